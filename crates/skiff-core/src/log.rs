@@ -36,7 +36,7 @@ pub(crate) struct Log {
     pub(crate) terms: TermHistory,
     /// The most recent entries, contiguous up to `last`.
     cache: RunQueue,
-    cache_limit: usize,
+    pub(crate) cache_limit: usize,
     /// Bytes of the cached entries after `committed`.
     pub(crate) uncommitted_bytes: usize,
     pub(crate) durable: Index,
@@ -248,7 +248,7 @@ impl Log {
     }
 
     /// Shrinks the cache to `limit` bytes. Only durable, committed entries up to `last` are evicted.
-    fn evict_to(&mut self, limit: usize, last: Index) {
+    pub(crate) fn evict_to(&mut self, limit: usize, last: Index) {
         self.cache.discard(self.durable.min(self.committed).min(last), limit);
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod commit_status;
 pub(crate) mod compaction;
 mod fingerprint;
+mod idle;
 mod install_snapshot;
 mod invariants;
 mod nomination;
@@ -89,6 +90,7 @@ impl Raft {
             hold: None,
             blocking_hold: None,
             commit_interval: 0,
+            failover_rank: None,
             log_time: LogTime::ZERO,
             leasing: None,
             awaits_nominee: false,

@@ -5,6 +5,7 @@ mod backup;
 mod balancer;
 mod cluster;
 mod commands;
+mod groups;
 mod hedging;
 mod instances;
 mod link;
@@ -41,6 +42,7 @@ use crate::{clock::FOREVER, error::StartError, response::decode_response};
 /// node.
 pub struct Client<M> {
     cluster: Arc<Cluster>,
+    groups: Arc<groups::Groups>,
     timeout: Duration,
     /// The session pool, if commands use sessions.
     sessions: Option<Arc<Pool>>,
@@ -50,7 +52,7 @@ pub struct Client<M> {
 impl<M> Clone for Client<M> {
     fn clone(&self) -> Self {
         let (cluster, sessions) = (Arc::clone(&self.cluster), self.sessions.clone());
-        Self { cluster, sessions, timeout: self.timeout, machine: PhantomData }
+        Self { cluster, sessions, groups: Arc::clone(&self.groups), ..*self }
     }
 }
 
@@ -122,10 +124,11 @@ impl<M> Client<M> {
         addresses: impl IntoIterator<Item = A>,
     ) -> Result<Self, StartError> {
         let addresses = addresses.into_iter().map(Into::into).collect();
-        let cluster = Cluster::new(Box::new(transport), cluster.into(), addresses)?;
+        let cluster = Cluster::new(Arc::new(transport), cluster.into(), addresses)?;
         let timeout = Duration::from_secs(3);
-        let cluster = Arc::new(cluster);
-        Ok(Self { cluster, sessions: None, timeout, machine: PhantomData })
+        let (groups, cluster) =
+            (groups::Groups::new(Arc::clone(&cluster.transport)), Arc::new(cluster));
+        Ok(Self { cluster, groups, sessions: None, timeout, machine: PhantomData })
     }
 
     /// Sends commands in sessions that expire after this idle time. Each command has exclusive use

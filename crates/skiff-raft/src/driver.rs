@@ -13,12 +13,14 @@ mod memory;
 pub(crate) mod network;
 pub(crate) mod publisher;
 pub(crate) mod reply;
+pub(crate) mod share;
 pub(crate) mod shutdown;
 pub(crate) mod storage;
+pub(crate) mod turns;
 pub(crate) mod wakeups;
 pub(crate) mod workers;
 
-use std::{future::poll_fn, mem, task::Poll, time::Duration};
+use std::{future::poll_fn, mem, sync::atomic::Ordering::Relaxed, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use skiff_replica::{
@@ -37,6 +39,7 @@ use self::{
     memory::Memory,
     network::Network,
     publisher::Publisher,
+    share::Share,
     storage::Storage,
 };
 use crate::{
@@ -46,10 +49,10 @@ use crate::{
     telemetry::{Telemetry, node_span},
 };
 
-/// Interval between status updates while no event forces one.
-const STATUS_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between transport ticks.
+/// Interval between transport ticks, and between status updates while no event forces one.
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
+/// The same for a group, since a host may have thousands.
+const GROUP_TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The parts of a driver that do its I/O.
 pub(crate) struct Components {
@@ -59,6 +62,8 @@ pub(crate) struct Components {
     pub(crate) callers: Callers,
     pub(crate) telemetry: Telemetry,
     pub(crate) publisher: Publisher,
+    /// Present if the node is a group on a host.
+    pub(crate) share: Option<Share>,
 }
 
 pub(crate) struct Driver {
@@ -69,6 +74,7 @@ pub(crate) struct Driver {
     callers: Callers,
     telemetry: Telemetry,
     publisher: Publisher,
+    share: Option<Share>,
     memory: Memory,
     mailbox: Mailbox,
     clock: Clock,
@@ -76,6 +82,7 @@ pub(crate) struct Driver {
     started_at: Instant,
     ticked_at: Instant,
     published_at: Instant,
+    interval: u64,
     /// A batch that takes longer to apply is reported as slow.
     slow_apply: Duration,
     /// The size of the last batch of requests.
@@ -95,7 +102,8 @@ impl Driver {
         clock: Clock,
         slow_apply: Duration,
     ) -> Self {
-        let Components { network, storage, machine, callers, telemetry, publisher } = components;
+        let Components { network, storage, machine, callers, telemetry, publisher, share } =
+            components;
         let now = clock.now();
         Self {
             replica,
@@ -105,7 +113,9 @@ impl Driver {
             callers,
             telemetry,
             publisher,
+            share,
             memory: Memory::default(),
+            interval: nanos(TICK_INTERVAL),
             mailbox,
             clock,
             now,
@@ -121,7 +131,7 @@ impl Driver {
     }
 
     /// Runs the node until it stops, and returns the reason.
-    pub(crate) async fn run(mut self, mut inbox: Receiver) -> Result<(), NodeError> {
+    pub(crate) async fn run(mut self: Box<Self>, mut inbox: Receiver) -> Result<(), NodeError> {
         let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
         let timer = tokio::time::sleep_until(self.clock.runtime_instant(self.now));
         tokio::pin!(timer);
@@ -132,12 +142,18 @@ impl Driver {
             self.network.flush(self.now, &self.replica);
             self.callers.wake();
             if let Some(ended) = self.ended.take() {
-                return self.shut_down(ended, inbox).await;
+                return Box::pin(self.shut_down(ended, inbox)).await;
             }
-            if self.now.since(self.published_at) >= nanos(STATUS_INTERVAL) {
+            if self.now.since(self.published_at) >= self.interval && !self.is_dormant() {
                 self.publish_status();
             }
-            let tick = self.tick().min(self.network.due());
+            let (mut tick, is_dormant) = (self.tick().min(self.network.due()), self.is_dormant());
+            if is_dormant && self.ticked_at == self.now {
+                // The last tick until something happens.
+                self.publish_status();
+                inbox.shrink();
+                tick = Instant(u64::MAX);
+            }
             let deadline = self.replica.deadline().map_or(tick, |at| at.min(tick));
             // An early wake-up is harmless, and cheaper than resetting the timer for every message.
             if timer.is_elapsed() || deadline < armed_for {
@@ -152,6 +168,20 @@ impl Driver {
                 }
                 () = inbox.wait(self.replica.awaits_apply()) => {}
                 () = &mut timer => {}
+            }
+            if let Some(share) = &self.share {
+                let can_wait = if inbox.is_empty() {
+                    deadline < tick && self.replica.only_lacks_leader()
+                } else {
+                    is_dormant
+                };
+                if can_wait && !self.storage.is_busy() && inbox.has_only_link_changes() {
+                    tokio::select! {
+                        () = share.budgets.pace() => {}
+                        () = inbox.wait_for_work() => {}
+                    }
+                }
+                self.replica.prevent_sleep(self.publisher.has_leader_task());
             }
             // A multi-thread runtime runs a woken task next, so the first caller would start a batch
             // of one. Let the other runnable callers submit too, unless the caller is alone.
@@ -170,6 +200,16 @@ impl Driver {
                 self.step(Input::Timeout);
             }
         }
+    }
+
+    /// Whether this is a group that needs no periodic work.
+    fn is_dormant(&self) -> bool {
+        self.share.is_some()
+            && self.machine.batches_in_flight() == 0
+            && (self.replica.is_asleep()
+                || (self.replica.raft().is_none() && self.replica.deadline().is_none()))
+            && self.network.is_idle()
+            && self.storage.streams().is_empty()
     }
 
     fn handle_batch(&mut self, inbox: &mut Receiver, limit: usize) {
@@ -257,7 +297,7 @@ impl Driver {
 
     /// Does the periodic work, and returns the time of the next tick.
     fn tick(&mut self) -> Instant {
-        if self.now.since(self.ticked_at) >= nanos(TICK_INTERVAL) {
+        if self.now.since(self.ticked_at) >= self.interval {
             self.ticked_at = self.now;
             self.network.transport().tick(self.now);
             if let Some(given) = self.machine.check_slow(self.now, self.slow_apply) {
@@ -266,10 +306,19 @@ impl Driver {
             }
             self.storage.streams().expire();
             self.callers.wake_overdue();
+            if let (is_dormant, Some(share)) = (self.is_dormant(), &mut self.share) {
+                let last = self.replica.raft().map(|raft| raft.last().index).unwrap_or_default();
+                let bytes = share.memory(last, is_dormant);
+                self.replica.set_memory_limit(bytes);
+                self.mailbox.set_limit(bytes);
+            }
             self.storage.remove_initial_if_obsolete(&self.replica);
         }
-        self.storage.check_space_if_due(self.now);
-        self.ticked_at.after(nanos(TICK_INTERVAL))
+        // Its result would cause another tick.
+        if !self.is_dormant() {
+            self.storage.check_space_if_due(self.now);
+        }
+        self.ticked_at.after(self.interval)
     }
 
     fn admit_clients(&mut self) {
@@ -296,6 +345,7 @@ impl Driver {
             Message::LastResort(is_on) => self.replica.set_last_resort(self.now, is_on),
             Message::Available(is_on) => self.replica.set_available(self.now, is_on),
             Message::LeaderTaskFailed => self.replica.leader_task_failed(self.now),
+            Message::TrimLog => self.replica.trim_log(self.now),
             Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
             Message::Barrier(reply) => drop(reply),
             Message::Detached(reason) => self.replica.set_detached(reason),
@@ -347,7 +397,10 @@ impl Driver {
                 });
             }
             Request::Status(reply) => {
-                self.publish_status();
+                if self.replica.is_asleep() {
+                    self.step(Input::Timeout);
+                }
+                self.publish(true);
                 let _gone = reply.send(self.telemetry.status());
             }
             Request::Input(input) => self.handle(Message::Input(*input)),
@@ -482,7 +535,7 @@ impl Driver {
             }
 
             Job::Describe { token } => {
-                let status = self.status();
+                let status = self.status(true);
                 let result = serde_json::to_vec(&status).map(Bytes::from).map_err(|error| {
                     Refused::Undecodable { reason: error.to_string(), outcome: Outcome::NotApplied }
                 });
@@ -521,10 +574,11 @@ impl Driver {
         self.telemetry.observe(&self.replica, &event);
         // The status first: a subscriber on another thread may read it at once.
         self.publish_status();
-        self.telemetry.emit(&self.replica, event);
+        self.telemetry.emit(&self.replica, event, self.share.as_ref().map(|it| || it.may_warn()));
     }
 
-    fn status(&mut self) -> Status {
+    /// The facts about the whole process are costly, so a group adds them only on request.
+    fn status(&mut self, with_process: bool) -> Status {
         let status = Status {
             uptime_ms: Some(self.now.since(self.started_at) / MILLISECOND),
             data_bytes: self.storage.data_bytes(),
@@ -532,9 +586,11 @@ impl Driver {
             pending_write: self.storage.write_times().pending(self.now),
             pending_apply_ms: self.machine.pending_for(self.now).map(|nanos| nanos / MILLISECOND),
             quota_used_bytes: self.publisher.quota_usage(),
-            memory_bytes: self.memory.measure(self.now),
+            memory_bytes: with_process.then(|| self.memory.measure(self.now)).flatten(),
             recent_commit_us: self.telemetry.metrics().recent_commit_us(),
-            tls: self.network.transport().tls_status(),
+            group: self.replica.group(),
+            asleep: self.replica.is_asleep(),
+            tls: with_process.then(|| self.network.transport().tls_status()).flatten(),
             connection_errors: self.network.transport().connection_errors(),
             ..self.telemetry.describe(&self.replica)
         };
@@ -542,11 +598,20 @@ impl Driver {
     }
 
     fn publish_status(&mut self) {
+        self.publish(self.share.is_none());
+    }
+
+    fn publish(&mut self, with_process: bool) {
         self.published_at = self.now;
         let (counts, batches) =
             (self.network.transport().counts(), self.machine.batches_in_flight());
-        let status = self.status();
+        let status = self.status(with_process);
+        let is_joining = status.leader.is_some() && !status.is_ready();
         self.telemetry.publish(&self.replica, status, &counts, self.mailbox.queued(), batches);
+        if let Some(share) = &self.share {
+            self.interval = nanos(if is_joining { TICK_INTERVAL } else { GROUP_TICK_INTERVAL });
+            share.budgets.has_changed.store(true, Relaxed);
+        }
     }
 }
 

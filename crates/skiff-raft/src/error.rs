@@ -51,6 +51,50 @@ pub enum StartError {
         /// The operating system's error.
         reason: String,
     },
+    /// The host cannot start, or cannot run this group.
+    #[error(transparent)]
+    Host(#[from] HostError),
+}
+
+/// Why a [`Host`](crate::Host) refused an operation. Except for `Store`, nothing was changed.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum HostError {
+    /// The host stores no such group.
+    #[error("this host stores no group {group}; `Host::groups` lists its groups")]
+    UnknownGroup {
+        /// The group's number.
+        group: u64,
+    },
+    /// The group runs on this host, or is being started or deleted.
+    #[error("group {group} is in use on this host; stop its node first")]
+    Running {
+        /// The group's number.
+        group: u64,
+    },
+    /// The replica has not learned of its removal.
+    #[error(
+        "this host may still be a member of group {group}; remove it from the group while its replica runs, or use `force_delete`"
+    )]
+    Member {
+        /// The group's number.
+        group: u64,
+    },
+    /// The host runs [`max_groups`](crate::HostBuilder::max_groups) groups already.
+    #[error("this host has reached its limit of {limit} groups; stop one, or use another host")]
+    TooManyGroups {
+        /// The limit.
+        limit: usize,
+    },
+    /// The host is stopping or has stopped.
+    #[error("the host has stopped; start a new one")]
+    Stopped,
+    /// The journal has lost so much that no group can be trusted.
+    #[error("{0}; if the other hosts are healthy, start this one with `HostBuilder::rejoin`")]
+    Journal(StoreError),
+    /// The storage failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
 }
 
 /// Why a node stopped, or why a wait for it failed.
@@ -87,7 +131,7 @@ impl StartError {
     #[must_use]
     pub const fn is_damage(&self) -> bool {
         match self {
-            Self::Store(error) => error.is_damage(),
+            Self::Store(error) | Self::Host(HostError::Journal(error)) => error.is_damage(),
             Self::Machine { reason } => {
                 matches!(MachineErrorKind::of(reason.as_str()), MachineErrorKind::Corruption)
             }

@@ -8,6 +8,9 @@ mod compat;
 mod condition;
 mod driver;
 mod error;
+mod host;
+mod hosting;
+mod mux;
 mod node;
 mod options;
 mod random;
@@ -23,7 +26,8 @@ pub use bytes::Bytes;
 pub use client::Client;
 pub use compat::{Fate, KeepsNothing, Mark, Taken, Why};
 pub use condition::{Condition, Impact};
-pub use error::{NodeError, StartError};
+pub use error::{HostError, NodeError, StartError};
+pub use host::{Host, HostBuilder};
 pub use node::{
     Builder, Changes, Cursor, Events, Feed, FeedError, FeedItem, Idle, IntoAddress, Leadership,
     Node, Session, Submitted, Watch,
@@ -47,8 +51,8 @@ pub use skiff_tcp::tls::{self, Tls};
 pub use skiff_tcp::{Address, AddressError};
 pub use skiff_wal as disk;
 pub use status::{
-    FeedHoldStatus, LogWrite, MemberRole, MemberStatus, NodeStanding, PeerStatus, Role,
-    SnapshotTransfer, Status,
+    FeedHoldStatus, GroupStatus, HostStatus, LogWrite, MemberRole, MemberStatus, NodeStanding,
+    PeerStatus, Role, SnapshotTransfer, Status,
 };
 pub use telemetry::{METRICS, Metric, MetricKind};
 
@@ -68,6 +72,7 @@ mod guides {
 
     guides! {
         Applications: "applications.md",
+        Groups: "groups.md",
         Guarantees: "guarantees.md",
         Options: "options.md",
         Providers: "providers.md",

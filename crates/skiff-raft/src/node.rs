@@ -18,10 +18,7 @@ use skiff_replica::{
     InstanceId, Leader, Outcome, Refused, SnapshotError, Snapshots, Stateless, TakenSnapshot,
     TransferError, core::NodeId, encode_command,
 };
-use tokio::{
-    sync::{broadcast, oneshot},
-    time::timeout_at,
-};
+use tokio::sync::{broadcast, oneshot};
 
 pub use self::{
     address::IntoAddress,
@@ -34,11 +31,9 @@ pub use self::{
 };
 use crate::{
     Condition, Consistency, Impact,
-    clock::deadline_after,
     driver::{
         mailbox::{Message, Request},
         reply,
-        shutdown::stop_timeout,
     },
     error::NodeError,
     options::Options,
@@ -468,12 +463,7 @@ impl<M: Snapshots> Node<M> {
     /// the state machine, such as its snapshot writer, is still busy. Call `stop` again to wait
     /// longer, or end the process: no acknowledged command is lost.
     pub async fn stop(&self) -> Result<(), NodeError> {
-        self.shared.mailbox.control(Input::Leave);
-        let timeout = stop_timeout(&self.shared.options, M::KEEPS_MARKS);
-        let (deadline, late) = (deadline_after(timeout), |_| NodeError::StopTimeout(timeout));
-        let ended = timeout_at(deadline, self.stopped()).await.map_err(late)?;
-        let released = timeout_at(deadline, self.shared.workers.clone().all_ended()).await;
-        ended.and_then(|()| released.map_err(late))
+        self.shared.stopper.clone().stop().await
     }
 
     /// The error for a wait that the node's end has interrupted.
@@ -488,10 +478,6 @@ impl<M: Snapshots> Node<M> {
     ///
     /// The error that stopped the node, if any.
     pub async fn stopped(&self) -> Result<(), NodeError> {
-        let mut ended = self.shared.ended.clone();
-        match ended.wait_for(Option::is_some).await {
-            Ok(ended) => ended.clone().unwrap_or(Err(NodeError::Gone)),
-            Err(_) => Err(NodeError::Gone),
-        }
+        self.shared.stopper.stopped().await
     }
 }

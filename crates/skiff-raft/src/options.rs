@@ -297,6 +297,25 @@ pub enum OptionsError {
         "the clock drift bound for lease reads is {0}; give a fraction from 0 to 1, such as 0.1 for 10%"
     )]
     ClockDrift(String),
+    /// A group was given an option that its host decides.
+    #[error(
+        "`{0}` cannot be set for a group, which shares the names, port and threads of its host; configure those with `Host::builder`"
+    )]
+    HostOption(&'static str),
+    /// A host has no address.
+    #[error("a host needs `listen`; use `127.0.0.1:0` for any free port")]
+    HostWithoutListen,
+    /// A count is zero or too large.
+    #[error("{option} is {value}, but must be from 1 to {limit}")]
+    #[non_exhaustive]
+    OutOfRange {
+        /// The option's name.
+        option: &'static str,
+        /// Its value.
+        value: usize,
+        /// The largest valid value.
+        limit: usize,
+    },
 }
 
 impl Options {

@@ -1,22 +1,22 @@
 //! Opens a node's storage, state machine and transport, and spawns its tasks.
 
-use std::{any::TypeId, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    any::TypeId,
+    pin::Pin,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use skiff_replica::{
-    Admission, Event, Input, Lineage, Opened, Outcome, Policy, Refused, Replica, Settings,
-    Standing, Start, Term,
+    Admission, Input, Lineage, Opened, Outcome, Policy, Refused, Replica, Settings, Standing,
+    Start, Term,
     core::{Config, NodeId},
     storage::{MemoryPersistence, OnLostData, Opening, Persistence, Store, StoreError, Successor},
     transport::{Accepted, Local, MemoryNetwork, MemoryTransport, Transport},
 };
 use skiff_tcp::TcpTransport;
 use skiff_wal::{DiskPersistence, backup::is_recovery_interrupted, disk::files::FileDisk};
-use tokio::{
-    runtime::Handle,
-    sync::{broadcast, watch},
-    task::JoinHandle,
-    time::timeout_at,
-};
+use tokio::{runtime::Handle, sync::watch, task::JoinHandle, time::timeout_at};
 
 use crate::{
     clock::{Clock, PauseProbe, nanos},
@@ -28,16 +28,18 @@ use crate::{
         mailbox::{Mailbox, Message, Receiver},
         network::Network,
         publisher::{Publisher, ReadPermits},
-        storage::Storage,
+        share::Share,
+        shutdown::{Stopper, stop_timeout},
+        storage::{Blocking, Storage},
         wakeups::{Relay, Wakeups},
-        workers::WorkersWatch,
     },
-    error::{NodeError, StartError},
+    error::StartError,
+    hosting::{Hosting, Running, Seat},
     options::{Options, OptionsError},
     random::{random_u64, random_u128},
     recover::RecoverError,
     status::Status,
-    telemetry::{NodeMetrics, RequestCounters, Telemetry},
+    telemetry::{EventBus, NodeMetrics, RequestCounters, Scope, Telemetry},
     threads::NodeThread,
 };
 
@@ -46,6 +48,9 @@ const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A busy leader sends its commit index without entries at most this often, in nanoseconds.
 const COMMIT_INTERVAL: u64 = 2_000_000;
+
+/// The most entries that a group sends or writes at once, so that its neighbours get their turns.
+const GROUP_TURN_BYTES: usize = 128 << 10;
 
 /// The state that all handles of a node share. Dropping it stops the node.
 pub(crate) struct RunningNode {
@@ -58,10 +63,9 @@ pub(crate) struct RunningNode {
     pub(crate) permits: Arc<ReadPermits>,
     /// The term, while this node leads and its state machine has caught up.
     pub(crate) leadership: watch::Receiver<Option<Term>>,
-    pub(crate) events: broadcast::WeakSender<Event>,
+    pub(crate) events: Weak<EventBus>,
     pub(crate) status: watch::Receiver<Status>,
-    pub(crate) ended: watch::Receiver<Option<Result<(), NodeError>>>,
-    pub(crate) workers: WorkersWatch,
+    pub(crate) stopper: Stopper,
 }
 
 impl Drop for RunningNode {
@@ -88,15 +92,16 @@ impl RunningNode {
 /// A persistence provider, and whether its stores may block.
 pub(crate) struct Provider {
     persistence: Arc<dyn Persistence>,
-    may_block: bool,
+    blocking: Blocking,
 }
 
 impl Provider {
     /// Assumes that every provider except [`MemoryPersistence`] may block.
     pub(crate) fn new<P: Persistence + 'static>(persistence: P) -> Self {
         let in_memory = [TypeId::of::<MemoryPersistence>(), TypeId::of::<Arc<MemoryPersistence>>()];
-        let may_block = !in_memory.contains(&TypeId::of::<P>());
-        Self { persistence: Arc::new(persistence), may_block }
+        let blocking =
+            if in_memory.contains(&TypeId::of::<P>()) { Blocking::None } else { Blocking::All };
+        Self { persistence: Arc::new(persistence), blocking }
     }
 }
 
@@ -107,10 +112,11 @@ pub(crate) struct Startup {
     pub(crate) transport: Option<Arc<dyn Transport>>,
     pub(crate) persistence: Option<Provider>,
     pub(crate) hooks: Hooks,
-    pub(crate) events: broadcast::Sender<Event>,
+    pub(crate) events: Arc<EventBus>,
     pub(crate) joined: Vec<String>,
     pub(crate) policy: Policy,
     pub(crate) is_init: bool,
+    pub(crate) host: Option<(Arc<Hosting>, u64)>,
 }
 
 impl Startup {
@@ -138,6 +144,7 @@ impl Startup {
 
     async fn run(mut self) -> Result<RunningNode, StartError> {
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
+        let seat = self.take_seat().await?;
         let mut settings = self.settings()?;
         let probe = PauseProbe::start();
         let provider = self.persistence.take().unwrap_or_else(|| match &self.options.data_dir {
@@ -164,11 +171,12 @@ impl Startup {
 
         // With a paused clock, the callers' timeouts would not wait for a node in real time.
         let is_real_time = !transport.is_in_process() && !probe.is_paused();
-        let is_isolated = options.isolated.unwrap_or(is_real_time);
-        let thread = is_isolated.then(NodeThread::spawn).transpose();
+        let is_isolated = seat.is_some() || options.isolated.unwrap_or(is_real_time);
+        let thread = (is_isolated && seat.is_none()).then(NodeThread::spawn).transpose();
         let thread = thread.map_err(|error| StartError::Thread { reason: error.to_string() })?;
         // The sockets, tasks and clock created from here on belong to the node's runtime.
-        let runtime = thread.as_ref().map_or(&application, NodeThread::runtime).clone();
+        let runtime = thread.as_ref().map_or(&application, NodeThread::runtime);
+        let runtime = seat.as_ref().map_or(runtime, |seat| &seat.thread().runtime).clone();
         let entered = runtime.enter();
         let (mailbox, inbox) = Mailbox::new(options.max_queue_bytes);
         let address = listen(&options, &store.identity, &*transport, &mailbox)?;
@@ -183,15 +191,35 @@ impl Startup {
             replica.step(clock.now(), input);
         }
 
-        let (machine, may_block) = ((machine, self.hooks), provider.may_block);
-        let parts = Parts { replica, store, may_block, machine, transport, clock, mailbox, inbox };
+        let (machine, blocking) = ((machine, self.hooks), provider.blocking);
+        let parts = Parts { replica, store, blocking, machine, transport, clock, mailbox, inbox };
         let application = (is_isolated || machine_type.own_thread).then_some(&application);
-        let (node, task) = parts.spawn(options, &self.events, application);
+        let (node, task) = parts.spawn(options, &self.events, application, seat);
         drop(entered);
         if let Some(thread) = thread {
             thread.run_until(task);
         }
         Ok(node)
+    }
+
+    /// Reserves a group's number, and supplies its host's transport and journal.
+    async fn take_seat(&mut self) -> Result<Option<Seat>, StartError> {
+        let Some((host, group)) = self.host.take() else { return Ok(None) };
+        let seat = host.seat(group, host.own.max_groups)?;
+        self.options.check_envelope_size(host.mux.transport.envelope_max())?;
+        host.budgets.pace().await;
+        let client_commands = self.machine.machine_type.client_commands || !host.options.has_tls();
+        self.transport.get_or_insert_with(|| Arc::new(host.mux.group(group, client_commands)));
+        if let (None, None, Some(journal)) =
+            (&self.persistence, &self.options.data_dir, host.journal())
+        {
+            self.persistence = Some(Provider {
+                persistence: Arc::new(journal.group(group)),
+                blocking: Blocking::Jobs,
+            });
+        }
+        (self.policy.sleep, self.policy.group) = (true, Some(group));
+        Ok(Some(seat))
     }
 
     /// The settings that decide how the node bootstraps.
@@ -243,7 +271,7 @@ impl Startup {
 struct Parts {
     replica: Replica,
     store: Store,
-    may_block: bool,
+    blocking: Blocking,
     machine: (Initial, Hooks),
     transport: Arc<dyn Transport>,
     clock: Clock,
@@ -257,23 +285,33 @@ impl Parts {
     fn spawn(
         self,
         options: Options,
-        events: &broadcast::Sender<Event>,
+        events: &Arc<EventBus>,
         application: Option<&Handle>,
+        seat: Option<Seat>,
     ) -> (RunningNode, JoinHandle<()>) {
-        let Self { replica, store, may_block, machine, transport, clock, mailbox, inbox } = self;
+        let Self { replica, store, blocking, machine, transport, clock, mailbox, inbox } = self;
         let name = store.identity.name.clone();
         if !options.timers {
             tracing::warn!(node = name, "timers are off: none fires while this node leads");
         }
-        let metrics = NodeMetrics::new(&name);
+        let scope = |seat: &Seat| {
+            if seat.host.own.group_metrics { Scope::Group(seat.group) } else { Scope::Summed }
+        };
+        let metrics = NodeMetrics::scoped(&name, seat.as_ref().map_or(Scope::Node, scope));
+        let host = seat.as_ref().map(|seat| Arc::clone(&seat.host));
+        let budgets = host.as_ref().map(|host| &host.budgets);
+        let (snapshots, pool) =
+            budgets.map(|it| (Arc::clone(&it.snapshots), Arc::clone(&it.pool))).unzip();
+        let share = budgets.map(|it| Share::new(Arc::clone(it), options.max_queue_bytes));
+        let timeout = stop_timeout(&options, machine.0.machine_type().is_durable);
         let (status, watched) = watch::channel(Status::of(&replica));
         let calls = metrics.local.clone();
         let network =
             Network::new(transport, options.max_client_queue_bytes, mailbox.clone(), &metrics);
-        let storage = Storage::new(store, may_block, clock, mailbox.clone(), &metrics);
+        let storage = Storage::new(store, blocking, snapshots, clock, mailbox.clone(), &metrics);
         let (workers, remaining) = (storage.workers().watch(), storage.workers().watch());
-        let relay = application.map(Relay::spawn);
-        let own_thread = application.zip(relay.clone());
+        let relay = application.filter(|_| host.is_none()).map(Relay::spawn);
+        let own_thread = application.map(|runtime| (runtime, relay.clone(), pool));
         let machine = MachineLane::new(
             (machine.0, machine.1, &options),
             own_thread,
@@ -288,17 +326,31 @@ impl Parts {
         let applied = machine.applied_log();
         let publisher = Publisher::new(clock, Arc::clone(&applied));
         let (permits, leadership) = (publisher.permits(), publisher.leadership());
-        let components = Components { network, storage, machine, callers, telemetry, publisher };
+        let components =
+            Components { network, storage, machine, callers, telemetry, publisher, share };
         let driver =
             Driver::new(replica, components, mailbox.clone(), clock, options.max_election_timeout);
         let (end, ended) = watch::channel(None);
+        let stopper = Stopper { mailbox: mailbox.clone(), ended, workers, timeout };
+        if let Some(seat) = &seat {
+            seat.occupy(Running { status: watched.clone(), stopper: stopper.clone() });
+        }
+        let host = host.map(|host| (host.working.subscribe(), host));
+        // Each enclosing future would otherwise reserve space for a copy.
+        let driver = Box::new(driver);
         let task = tokio::spawn(async move {
             // If the task panics or is dropped, waiters see the channel close.
-            let result = driver.run(inbox).await;
+            let run = Box::pin(driver.run(inbox));
+            let result = match &seat {
+                Some(seat) => seat.thread().clone().run(run).await,
+                None => run.await,
+            };
             let _hold = clock.hold(clock.now());
+            drop(seat);
             end.send_replace(Some(result));
             // An isolated node's runtime ends with this task, and must outlive the workers.
             remaining.all_ended().await;
+            drop(host);
         });
         let node = RunningNode {
             name,
@@ -309,10 +361,9 @@ impl Parts {
             applied,
             permits,
             leadership,
-            events: events.downgrade(),
+            events: Arc::downgrade(events),
             status: watched,
-            ended,
-            workers,
+            stopper,
         };
         (node, task)
     }
@@ -343,6 +394,11 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     settings.genesis_bytes = settings.genesis_bytes.min(payload_max);
     settings.core.append_bytes = settings.core.append_bytes.min(payload_max);
     settings.snapshots.piece_bytes = settings.snapshots.piece_bytes.min(payload_max);
+    if policy.group.is_some() {
+        let core = &mut settings.core;
+        (core.append_bytes, core.write_bytes) = (GROUP_TURN_BYTES, GROUP_TURN_BYTES);
+        (core.window_bytes, settings.snapshots.window_bytes) = (4 * GROUP_TURN_BYTES, 1 << 20);
+    }
     settings.waiting_bytes = options.max_queue_bytes;
     settings.reserve_bytes = options.disk_reserve_bytes;
     settings.sessions_max = options.max_sessions;
@@ -392,7 +448,7 @@ async fn open(
     })??)
 }
 
-fn default_transport(
+pub(crate) fn default_transport(
     options: &Options,
     client_commands: bool,
 ) -> Result<Arc<dyn Transport>, StartError> {

@@ -1,5 +1,6 @@
 //! A node's status, for operators and as JSON.
 
+mod host;
 mod roles;
 
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,10 @@ use skiff_replica::{
     transport::{ConnectionError, TlsStatus},
 };
 
-pub use self::roles::{MemberRole, NodeStanding, Role};
+pub use self::{
+    host::{GroupStatus, HostStatus},
+    roles::{MemberRole, NodeStanding, Role},
+};
 use crate::Condition;
 
 /// A node's status, from [`Node::status`](crate::Node::status) and
@@ -152,6 +156,12 @@ pub struct Status {
     pub memory_bytes: Option<u64>,
     /// The leader's mean time to commit a batch in the last second, in microseconds.
     pub recent_commit_us: Option<u64>,
+    /// The group's number, if the node runs on a [`Host`](crate::Host).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<u64>,
+    /// Whether the node has stopped its timers because its group is idle.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub asleep: bool,
 }
 
 /// One write to the log, including its sync.
@@ -260,6 +270,18 @@ pub struct FeedHoldStatus {
     pub available: bool,
 }
 
+impl NodeStanding {
+    const fn of(standing: replica::Standing) -> Self {
+        match standing {
+            replica::Standing::Fresh => Self::Fresh,
+            replica::Standing::Member => Self::Member,
+            replica::Standing::Removed => Self::Removed,
+            replica::Standing::Differs => Self::Diverged,
+            replica::Standing::Lost => Self::Lost,
+        }
+    }
+}
+
 impl FeedHoldStatus {
     fn of(held: replica::HeldLog) -> Self {
         let replica::HeldLog { hold, bytes, limit, is_complete, .. } = held;
@@ -350,14 +372,7 @@ impl From<replica::Status> for Status {
         Self {
             node: format!("{:032x}", from.node.0),
             instance: from.instance.map(|instance| format!("{:032x}", instance.0)),
-            standing: match from.standing {
-                replica::Standing::Fresh => NodeStanding::Fresh,
-                replica::Standing::Member => NodeStanding::Member,
-                replica::Standing::Removed => NodeStanding::Removed,
-                replica::Standing::Differs => NodeStanding::Diverged,
-                replica::Standing::Lost => NodeStanding::Lost,
-            }
-            .to_string(),
+            standing: NodeStanding::of(from.standing).to_string(),
             state: from.state.as_str().to_owned(),
             term: from.term.0,
             leader_address: from.leader.as_ref().map(|leader| leader.address.clone()),

@@ -1,25 +1,29 @@
 //! Publishes a node's events, status, log lines and metrics.
 
 mod divergence;
+mod events;
+mod host;
 mod logging;
 mod metrics;
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use skiff_replica::{Event, Replica, Standing, State};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::watch;
 
 use self::divergence::Divergence;
 pub use self::metrics::{METRICS, Metric, MetricKind};
 pub(crate) use self::{
+    events::EventBus,
+    host::HostMetrics,
     logging::node_span,
-    metrics::{NodeMetrics, RequestCounters, Since},
+    metrics::{NodeMetrics, RequestCounters, Scope, Since},
 };
 use crate::{Condition, condition, status::Status};
 
 pub(crate) struct Telemetry {
     metrics: NodeMetrics,
-    events: broadcast::Sender<Event>,
+    events: Arc<EventBus>,
     status: watch::Sender<Status>,
     divergence: Option<Divergence>,
     /// The application's conditions, by source.
@@ -29,7 +33,7 @@ pub(crate) struct Telemetry {
 impl Telemetry {
     pub(crate) const fn new(
         metrics: NodeMetrics,
-        events: broadcast::Sender<Event>,
+        events: Arc<EventBus>,
         status: watch::Sender<Status>,
     ) -> Self {
         Self { metrics, events, status, divergence: None, reported: BTreeMap::new() }
@@ -74,11 +78,19 @@ impl Telemetry {
         conditions
     }
 
-    /// Logs an event, counts it and sends it to the subscribers.
-    pub(crate) fn emit(&self, replica: &Replica, event: Event) {
-        node_span(replica).in_scope(|| logging::log(&event));
+    /// Logs an event, counts it and sends it to the subscribers. A group passes `may_warn`.
+    pub(crate) fn emit(
+        &self,
+        replica: &Replica,
+        event: Event,
+        may_warn: Option<impl Fn() -> bool>,
+    ) {
+        node_span(replica).in_scope(|| match may_warn {
+            Some(may_warn) => logging::log_for_group(&event, may_warn),
+            None => logging::log(&event),
+        });
         self.metrics.count(&event);
-        let _no_subscribers = self.events.send(event);
+        self.events.send(event);
     }
 
     /// Publishes the replica's status, and updates the gauges.

@@ -4,7 +4,7 @@ use std::{
     io,
     pin::pin,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
         mpsc,
     },
@@ -55,11 +55,23 @@ pub(crate) struct NodeThread {
 
 impl NodeThread {
     pub(crate) fn spawn() -> io::Result<Self> {
+        Self::spawn_with(|runtime| runtime)
+    }
+
+    /// A thread for many groups. Their bursts of blocking jobs must not leave hundreds of threads.
+    pub(crate) fn spawn_shared() -> io::Result<Self> {
+        Self::spawn_with(|runtime| {
+            runtime.max_blocking_threads(64).thread_keep_alive(Duration::from_secs(2))
+        })
+    }
+
+    fn spawn_with(configure: fn(&mut Builder) -> &mut Builder) -> io::Result<Self> {
         let (stop, stopped) = oneshot::channel();
         let (running, exit) = ExitWait::new(EXIT_TIMEOUT);
         let (started, handle) = mpsc::channel();
         let run = move || {
-            match Builder::new_current_thread().enable_all().thread_name("skiff-blocking").build() {
+            let mut builder = Builder::new_current_thread();
+            match configure(builder.enable_all().thread_name("skiff-blocking")).build() {
                 Ok(runtime) => {
                     let _gone = started.send(Ok(runtime.handle().clone()));
                     let _dropped = runtime.block_on(stopped);
@@ -86,6 +98,11 @@ impl NodeThread {
             thread.exit.skip();
         });
     }
+}
+
+/// Locks a mutex, even after a panic of its holder.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The calling thread's `tracing` subscriber, which may be its own and not the global one.

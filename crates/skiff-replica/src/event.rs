@@ -461,4 +461,9 @@ pub enum Refusal {
         /// That node's own address.
         address: String,
     },
+    /// The peer is a host of groups, and this node is standalone.
+    #[error(
+        "the peer is a host of groups, but this node is standalone: check the address, or start this node with `Host::group`"
+    )]
+    Host,
 }

@@ -24,6 +24,7 @@ mod replica;
 mod requests;
 mod sessions;
 mod settings;
+mod sleep;
 mod snapshot;
 mod status;
 mod stored;

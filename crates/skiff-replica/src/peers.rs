@@ -44,6 +44,8 @@ pub(crate) enum Received {
     OtherInstance(Box<Genesis>),
     /// The peer sent a request before its hello, and must be rejected.
     BeforeHello,
+    /// The peer is a host of groups, and must be rejected.
+    Host,
 }
 
 impl Peers {
@@ -70,8 +72,14 @@ impl Peers {
         self.links.open().collect()
     }
 
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        let hello = self.links.open().next().map(|_| self.next_hello_at);
+    /// Discounts time asleep. The transport would have reported a silent connection as down.
+    pub(crate) fn skip(&mut self, nanos: u64, local: &Local) {
+        self.next_hello_at = self.next_hello_at.after(nanos);
+        self.links.all_heard(local.now);
+    }
+
+    pub(crate) fn deadline(&self, is_asleep: bool) -> Option<Instant> {
+        let hello = self.links.open().next().filter(|_| !is_asleep).map(|_| self.next_hello_at);
         hello.into_iter().chain(self.links.deadline()).min()
     }
 
@@ -253,6 +261,7 @@ impl Peers {
         let sender = connection.peer.as_ref().map(|peer| (peer.node, peer.boot));
         let is_addressed = to == local.id() || to == NodeId::default();
         let received = match (body, sender) {
+            (Body::Channel(_), _) => Some(Received::Host),
             _ if group != GROUP => None,
             (Body::Hello(hello), _) => {
                 Some(Received::Hello(Box::new(Peer { node: from, boot, hello: *hello })))
@@ -267,6 +276,8 @@ impl Peers {
                 | Body::Got(_)
                 | Body::Progress { .. }
                 | Body::Clock { .. }
+                | Body::Sleep { .. }
+                | Body::Wake
                 | Body::Profile(_),
                 None,
             ) => None,

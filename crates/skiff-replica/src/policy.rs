@@ -81,6 +81,11 @@ pub struct Policy {
     /// The store's [successor](skiff_storage::LogStore::successor). Unless it is overridden, the
     /// node starts as [superseded](crate::Event::Superseded).
     pub successor: Option<Successor>,
+    /// An idle group stops its timers. All members must set this, and the transport must report a
+    /// silent connection as down. It turns `track_staleness` off, whose reads would be work.
+    pub sleep: bool,
+    /// The group's number on its host. It has no effect on the protocol.
+    pub group: Option<u64>,
     classify: Option<fn(&Bytes) -> CommandClass>,
     is_extended: Option<fn(&Bytes) -> bool>,
 }
@@ -104,7 +109,7 @@ impl Policy {
     }
 
     pub(crate) const fn tracks_staleness(&self) -> bool {
-        self.track_staleness || self.priority > 0
+        (self.track_staleness || self.priority > 0) && !self.sleep
     }
 
     /// Whether the command has an encoding that feature level 2 cannot decode.

@@ -1,8 +1,8 @@
 //! The replica's entry points, and the dispatch of inputs to its components.
 //!
 //! The submodules dispatch the rest: `outputs` for the core, `messages` for connections, `runs`,
-//! `routing` and `reads` for requests, `leadership` for the choice of a leader, and `lifecycle` for
-//! changes of phase. They hold no state and only call components.
+//! `routing` and `reads` for requests, `leadership` for the choice of a leader, `sleeping` for
+//! idle groups, and `lifecycle` for changes of phase. They hold no state and only call components.
 
 mod leadership;
 mod lifecycle;
@@ -13,6 +13,7 @@ mod reads;
 mod report;
 mod routing;
 mod runs;
+mod sleeping;
 
 use bytes::Bytes;
 use skiff_core::{self as core, Fault, Instant, LogTime, Raft, Token};
@@ -39,6 +40,7 @@ use crate::{
     requests::{Operation, Replay, Stage},
     sessions::FeedHold,
     settings::{Settings, Start},
+    sleep::Sleep,
     snapshot::Snapshots,
     status::{Health, PeerStatus, Status},
     types::{MachineError, MachineErrorKind, is_remote},
@@ -69,6 +71,7 @@ pub struct Replica {
     /// The node was removed, and completes its commands in flight until this instant.
     removal: Option<Instant>,
     quota_usage: u64,
+    sleep: Sleep,
 }
 
 impl Replica {
@@ -117,6 +120,7 @@ impl Replica {
             shutdown: None,
             removal: None,
             quota_usage: 0,
+            sleep: Sleep::default(),
             cx: Context::new(local, LogIo::new(log.last.index)),
         };
         match standing {
@@ -202,7 +206,7 @@ impl Replica {
         request: Option<Token>,
         step: impl FnOnce(&mut Self) -> Result<(), ReplicaError>,
     ) {
-        self.cx.local.now = self.cx.local.now.max(now);
+        self.set_now(now);
         if let Phase::Stopped = self.phase {
             if let Some(token) = request {
                 let reason = Refused::Stopped { outcome: Outcome::NotApplied, position: None };
@@ -233,6 +237,9 @@ impl Replica {
             member.log_time(&self.cx.local);
         }
         self.cx.requests.trim();
+        if self.cx.local.policy.sleep {
+            self.check_sleep();
+        }
     }
 
     /// When the next [`Input::Timeout`] is due.
@@ -245,7 +252,7 @@ impl Replica {
                 let stall = member.stall_deadline(&self.cx.local);
                 let stall = stall.into_iter().chain(self.transfers.deadline());
                 (
-                    member.raft.deadline(),
+                    self.sleep.until().or_else(|| member.raft.deadline()),
                     stall.chain(member.checkpoint_deadline()).chain(self.removal).min(),
                 )
             }
@@ -254,7 +261,8 @@ impl Replica {
             Phase::Joining(_) | Phase::Exiting(..) => (None, None),
             Phase::Stopped => return None,
         };
-        let (peers, requests) = (self.cx.peers.deadline(), self.cx.requests.deadline());
+        let (peers, requests) =
+            (self.cx.peers.deadline(self.is_asleep()), self.cx.requests.deadline());
         let (snapshots, shutdown) =
             (self.snapshots.deadline(), self.shutdown.map(Shutdown::deadline));
         // A branch-free fold, since drivers call this after every step.
@@ -537,7 +545,7 @@ impl Replica {
         if self.cx.requests.is_retry_due(now) {
             self.release_held();
         }
-        if self.raft().and_then(Raft::deadline).is_some_and(|at| at <= now) {
+        if !self.is_asleep() && self.raft().and_then(Raft::deadline).is_some_and(|at| at <= now) {
             self.phase.step_core(now, core::Input::Timeout);
         }
         self.seek_successor();

@@ -64,6 +64,11 @@ impl Snapshots {
         self.schedule.newest()
     }
 
+    pub(crate) fn trim_log(&mut self, member: &mut Member, cx: &mut Context) {
+        self.schedule.want_trim();
+        self.take_if_due(member, cx);
+    }
+
     pub(crate) fn transfers(&self) -> Vec<TransferStatus> {
         self.sender.list().collect()
     }

@@ -75,4 +75,6 @@ coverage! {
     leaders_placed,
     /// Completed trials of a leader's choice of its successor.
     succession_trials,
+    /// Completed trials of a sleeping group, including the crash of its leader.
+    sleep_trials,
 }

@@ -32,7 +32,7 @@ use crate::{
     coverage::Coverage,
     erased::AnyWorkload,
     failure::panic_message,
-    plan::{MS, SimPlan},
+    plan::{Feature, MS, SimPlan},
     power_cut::{CrashRanges, DiskAtCut, PowerCut},
     report::Report,
     workload::Workload,
@@ -137,6 +137,9 @@ impl<'w> World<'w> {
         for (number, (at, _)) in plan.actions.iter().enumerate() {
             queue.at(*at, 0, Event::Action(number));
         }
+        if plan.has(Feature::Sleep) {
+            queue.at(0, 0, Event::Keepalive);
+        }
         queue.at(plan.nanos, 0, Event::Heal);
     }
 
@@ -154,6 +157,10 @@ impl<'w> World<'w> {
             Event::Start => faults.start(cluster, clients, node)?,
             Event::Action(number) => faults.begin(cluster, clients, number)?,
             Event::ActionEnds(number) => Faults::end(cluster, node, number),
+            Event::Keepalive => {
+                let Cluster { cx, nodes, .. } = cluster;
+                cx.network.keepalive(&mut cx.queue, |node| nodes[node].is_responsive());
+            }
             Event::Heal => *liveness = Some(Liveness::begin(cluster, clients)?),
             Event::Probe => {
                 return liveness.as_mut().map_or(Ok(false), |it| it.probe(cluster, clients));

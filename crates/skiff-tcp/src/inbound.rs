@@ -1,17 +1,22 @@
 //! Checks each received envelope against the sender's role and the client quota, and delivers it.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use skiff_transport::{
-    Answer, Ask, Body, Envelope, Hello, Inbox, Refusal, Request, Signal, Standing, wire::WireError,
+    Answer, Ask, Body, Channel, Envelope, Hello, Inbox, Refusal, Request, Signal, Standing,
+    wire::WireError,
 };
 
 use crate::{
     audit,
     counters::count,
+    lock::lock,
     refusal::Verdict,
     shared::Shared,
     socket::Socket,
@@ -19,17 +24,28 @@ use crate::{
     strand::{Ended, Receiver},
 };
 
+/// The most channels whose groups a link remembers.
+const CHANNELS_MAX: usize = 1 << 18;
+
 /// The receiving end of one link.
 pub(crate) struct Inbound {
     shared: Arc<Shared>,
     state: Arc<State>,
     inbox: Inbox,
     is_reading_backup: AtomicBool,
+    /// On a host: the group of each channel, for the audit log.
+    groups: Mutex<BTreeMap<u64, u64>>,
 }
 
 impl Inbound {
     pub(crate) const fn new(shared: Arc<Shared>, state: Arc<State>, inbox: Inbox) -> Self {
-        Self { shared, state, inbox, is_reading_backup: AtomicBool::new(false) }
+        Self {
+            shared,
+            state,
+            inbox,
+            is_reading_backup: AtomicBool::new(false),
+            groups: Mutex::new(BTreeMap::new()),
+        }
     }
 
     /// Delivers a signal, unless the connection is closed.
@@ -53,8 +69,8 @@ impl Inbound {
         }
         let refusal = Refusal { code: "EDENIED".to_owned(), message, ..Refusal::default() };
         let body = Body::Answer(Box::new(Answer { id: request.id, result: Err(refusal) }));
-        let sent =
-            self.state.current_link().map(|link| link.send(&anonymous(body), &shared.settings));
+        let answer = Envelope { group: envelope.group, ..anonymous(body) };
+        let sent = self.state.current_link().map(|link| link.send(&answer, &shared.settings));
         sent.and_then(Result::ok).ok_or(Ended::Stalled)
     }
 
@@ -64,12 +80,13 @@ impl Inbound {
             && socket.proof().is_some_and(|proof| proof.is_client())
     }
 
-    fn audit(&self, request: &Request, socket: &Socket) {
+    fn audit(&self, request: &Request, channel: u64, socket: &Socket) {
         let is_reading = || self.is_reading_backup.swap(true, Ordering::Relaxed);
         if let Some(request) = audit::describe(request, is_reading) {
             let (node, peer) = (self.shared.node(), &self.state.peer);
             let identity = socket.identity().unwrap_or("none (plaintext)");
-            tracing::info!(target: audit::TARGET, node, %peer, identity, request, "admin request");
+            let group = lock(&self.groups).get(&channel).copied();
+            tracing::info!(target: audit::TARGET, node, group, %peer, identity, request, "admin request");
         }
     }
 }
@@ -108,11 +125,19 @@ impl Receiver for Inbound {
                 if hello.standing == Standing::Client {
                     self.require_client_place()?;
                 }
-                if has_tls {
-                    self.state.set_hello(Hello::clone(hello));
+                if has_tls && !self.state.set_hello(Hello::clone(hello)) {
+                    return Err(Ended::Forbidden("the peer changed its node name".to_owned()));
                 }
             }
-            Body::Request(request) if has_tls => self.audit(request, socket),
+            Body::Request(request) if has_tls => self.audit(request, envelope.group, socket),
+            Body::Channel(Channel::Open(group)) if has_tls => {
+                let mut groups = lock(&self.groups);
+                groups.entry(envelope.group).or_insert(*group);
+                if groups.len() > CHANNELS_MAX {
+                    groups.pop_first();
+                }
+            }
+            Body::Channel(Channel::Close) => _ = lock(&self.groups).remove(&envelope.group),
             _ => {}
         }
         self.tell(Signal::Received(envelope));

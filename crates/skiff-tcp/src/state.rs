@@ -38,13 +38,15 @@ impl State {
         lock(&self.hello).clone()
     }
 
-    /// A claim to be a node cannot be withdrawn.
-    pub(crate) fn set_hello(&self, hello: Hello) {
+    /// A claim to be a node cannot be withdrawn. Returns `false` if the hello changes it.
+    pub(crate) fn set_hello(&self, hello: Hello) -> bool {
         let mut last = lock(&self.hello);
-        let is_client = |hello: &Hello| hello.standing == Standing::Client;
-        if !is_client(&hello) || last.as_deref().is_none_or(is_client) {
-            *last = Some(Arc::new(hello));
+        match last.as_deref().filter(|last| last.standing != Standing::Client) {
+            Some(_) if hello.standing == Standing::Client => {}
+            Some(claim) if claim.name != hello.name => return false,
+            _ => *last = Some(Arc::new(hello)),
         }
+        true
     }
 
     pub(crate) fn last_error(&self) -> Option<ConnectionError> {

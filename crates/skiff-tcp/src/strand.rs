@@ -29,6 +29,8 @@ use crate::{
 /// A reader lets the other tasks run after this many messages in a row. A large batch then moves
 /// through client, leader and followers in parts, and they work at the same time.
 const BURST: usize = 128;
+/// The same across the channels of a host. A reader that falls behind the groups causes elections.
+const CHANNELS_BURST: usize = 16_384;
 
 /// How long a replacement socket waits for the `Switch` marker.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -121,7 +123,7 @@ impl Strand {
         turn: Turn,
         renewal: &Notify,
     ) -> Ended {
-        let mut reader = Reader { to, renewal, turn: Some(turn), burst: 0 };
+        let mut reader = Reader { to, renewal, turn: Some(turn), burst: 0, channel: (0, 0) };
         loop {
             let socket = lock(&self.input).socket.clone();
             if let Err(ended) = reader.until_switch(&socket, limit, &self.reads).await {
@@ -143,6 +145,8 @@ struct Reader<'a, R> {
     turn: Option<Turn>,
     /// The frames since the task last yielded.
     burst: usize,
+    /// The last message's channel, and how many messages of the burst came before it began.
+    channel: (u64, usize),
 }
 
 impl<R: Receiver> Reader<'_, R> {
@@ -168,7 +172,7 @@ impl<R: Receiver> Reader<'_, R> {
                     reads.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.burst = 0;
+                    (self.burst, self.channel.1) = (0, 0);
                     socket.stream().readable().await.map_err(Ended::Io)?;
                 }
                 Err(error) => return Err(Ended::Io(error)),
@@ -181,8 +185,8 @@ impl<R: Receiver> Reader<'_, R> {
     async fn deliver(&mut self, frames: &mut Frames, socket: &Socket) -> Result<bool, Ended> {
         while let Some(payload) = frames.next().map_err(Ended::Frame)? {
             self.burst += 1;
-            if self.burst > BURST {
-                self.burst = 1;
+            if self.burst > CHANNELS_BURST.min(self.channel.1 + BURST) {
+                (self.burst, self.channel.1) = (1, 0);
                 tokio::task::yield_now().await;
             }
             match Marker::of(&payload) {
@@ -200,7 +204,12 @@ impl<R: Receiver> Reader<'_, R> {
                 let _ = timeout(*most, other.cancelled()).await;
             }
             match decoded {
-                Ok(envelope) => self.to.receive(envelope, socket)?,
+                Ok(envelope) => {
+                    if envelope.group != self.channel.0 {
+                        self.channel = (envelope.group, self.burst);
+                    }
+                    self.to.receive(envelope, socket)?;
+                }
                 Err(error) if error.is_unknown() => self.to.unknown(&error),
                 Err(error) => return Err(Ended::Envelope(error)),
             }

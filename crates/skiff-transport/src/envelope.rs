@@ -3,7 +3,7 @@
 mod request;
 
 use bytes::Bytes;
-use skiff_core::{Entry, Index, LogTime, Membership, Message, NodeId, Position, Term};
+use skiff_core::{Entry, Index, LogTime, Membership, Message, NodeId, Position, Round, Term};
 
 pub use self::request::{
     Answer, Ask, Consistency, MemberChange, Outcome, Refusal, Request, SessionAsk,
@@ -15,7 +15,7 @@ const BULK_THRESHOLD: usize = 16 << 10;
 /// A message between two nodes, or between a client and a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Envelope {
-    /// The Raft group, currently always 0. Reserved so that groups can share a connection.
+    /// The [channel](Channel) on a connection to a host of groups, and otherwise 0.
     pub group: u64,
     /// The sender's node ID, or zero for a client.
     pub from: NodeId,
@@ -141,6 +141,33 @@ pub enum Body {
         /// That entry's time, plus the time under a leader since.
         time: LogTime,
     },
+    /// The leader of an idle group has stopped its heartbeats.
+    Sleep {
+        /// The leader's term.
+        term: Term,
+        /// Its last heartbeat round.
+        round: Round,
+        /// Its last entry, which is committed.
+        last: Position,
+    },
+    /// Makes a sleeping member restart its timers.
+    Wake,
+    /// Controls the channel with the number in [`Envelope::group`].
+    Channel(Channel),
+}
+
+/// The body of [`Body::Channel`]. A channel is one group's part of a connection to a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Channel {
+    /// The dialler binds a new channel number to this group.
+    Open(u64),
+    /// The group runs on the host, and the channel is up.
+    Opened,
+    /// The group does not run on the host. `Opened` follows when it starts.
+    Absent,
+    /// Either side ends the channel.
+    Close,
 }
 
 /// The body of [`Body::Profile`].

@@ -14,9 +14,9 @@ pub mod wire;
 pub use adapter::{CallAdapter, CallTransport};
 pub use call::{Call, CallConnection, CallReply, Calls, Reply};
 pub use envelope::{
-    Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Fitness, Found,
-    Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile,
-    Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, Fetch, Fetched, Fitness,
+    Found, Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome,
+    Profile, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 pub use memory::{MemoryNetwork, MemoryTransport};
 pub use status::{CertificateStatus, ConnectionError, LinkStatus, TlsStatus};

@@ -98,6 +98,9 @@ pub struct ConnectionError {
     pub incoming: bool,
     /// Whether TLS settings or certificates are the cause, so that a retry alone will not help.
     pub tls: bool,
+    /// Whether the process at the address does not run the group that was asked for.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_group: bool,
     /// The cause.
     pub reason: String,
 }

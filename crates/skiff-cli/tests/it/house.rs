@@ -91,7 +91,7 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["replica"],
     &["bootstrap", "repair", "membership"],
     &["snapshot", "stored"],
-    &["apply"],
+    &["apply", "sleep"],
     &["context"],
     &["requests"],
     &["peers", "log_io"],
@@ -112,7 +112,7 @@ const CLI_LAYERS: &[&[&str]] = &[
     &["commands"],
     &["config", "local_cluster", "status_page"],
     &["diagnosis"],
-    &["connect", "filesystem", "logging", "signals"],
+    &["connect", "filesystem", "group_copy", "logging", "signals"],
     &["output"],
     &["clock", "error", "machine", "parse", "platform", "version"],
 ];

@@ -68,7 +68,12 @@ impl Follower {
         self.last_contact = None;
         if let Some(at) = local.election_deadline {
             let released = local.now.after(local.promise_left());
-            let soon = released.after(local.rng.between(0, local.config.heartbeat_interval));
+            let interval = local.config.heartbeat_interval;
+            let soon = released.after(match local.failover_rank {
+                // The first waits briefly, so that the others have noticed too.
+                Some(rank) => interval.saturating_mul(rank).saturating_add(interval / 16),
+                None => local.rng.between(0, interval),
+            });
             local.election_deadline = Some(at.min(soon));
         }
     }

@@ -184,6 +184,13 @@ impl Leader {
         }
     }
 
+    pub(crate) fn restart_timers(&mut self, local: &Local) {
+        self.heartbeat_at = local.now;
+        for peer in self.peers.values_mut().filter(|peer| peer.has_replied && !peer.paused) {
+            peer.last_contact = local.now;
+        }
+    }
+
     /// Runs the timers for heartbeats, transfer, membership changes, stepping down and snapshots.
     pub(crate) fn tick(&mut self, local: &mut Local) -> Transition {
         let heartbeat = local.now >= self.heartbeat_at;

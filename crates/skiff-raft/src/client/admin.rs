@@ -32,7 +32,15 @@ impl<M> Client<M> {
     ///
     /// If the node does not respond in time.
     pub async fn status(&self, address: &str) -> Result<Status, ReadError> {
-        match self.cluster.retry_at(address, &Ask::Status, Instant::now() + self.timeout).await {
+        self.ask_json(address, &Ask::Status).await
+    }
+
+    pub(super) async fn ask_json<T: serde::de::DeserializeOwned>(
+        &self,
+        address: &str,
+        ask: &Ask,
+    ) -> Result<T, ReadError> {
+        match self.cluster.retry_at(address, ask, Instant::now() + self.timeout).await {
             Attempt::Answered(answer) => serde_json::from_slice(&answer?)
                 .map_err(|error| ReadError::Undecodable { reason: error.to_string() }),
             Attempt::NotSent | Attempt::Lost => Err(ReadError::Disconnected),

@@ -35,7 +35,7 @@ const SURVEY_INTERVAL: Duration = Duration::from_millis(1);
 /// The state that all clones of a client share.
 pub(super) struct Cluster {
     pub(super) name: String,
-    pub(super) transport: Box<dyn Transport>,
+    pub(super) transport: Arc<dyn Transport>,
     pub(super) addresses: Vec<String>,
     links: Mutex<BTreeMap<String, Arc<Link>>>,
     pub(super) instances: Arc<Instances>,
@@ -44,22 +44,42 @@ pub(super) struct Cluster {
     /// The address to try first: the last known leader, or the next in rotation.
     first: Mutex<String>,
     /// The next key for a single-command session. Starts at a random value.
-    keys: AtomicU64,
+    keys: Arc<AtomicU64>,
     /// Whether every address has been contacted once.
     surveyed: AtomicBool,
 }
 
 impl Cluster {
     pub(super) fn new(
-        transport: Box<dyn Transport>,
+        transport: Arc<dyn Transport>,
         name: String,
         addresses: Vec<String>,
     ) -> Result<Self, StartError> {
-        let first = addresses.first().cloned().ok_or_else(|| TransportError::Address {
+        addresses.first().ok_or_else(|| TransportError::Address {
             address: String::new(),
             reason: "a client needs the address of at least one node".to_owned(),
         })?;
-        Ok(Self {
+        Ok(Self::with_keys(transport, name, addresses, Arc::new(random_u64()?.into())))
+    }
+
+    /// Another group at the same addresses.
+    pub(super) fn sibling(&self, transport: Arc<dyn Transport>) -> Self {
+        Self::with_keys(
+            transport,
+            self.name.clone(),
+            self.addresses.clone(),
+            Arc::clone(&self.keys),
+        )
+    }
+
+    fn with_keys(
+        transport: Arc<dyn Transport>,
+        name: String,
+        addresses: Vec<String>,
+        keys: Arc<AtomicU64>,
+    ) -> Self {
+        let first = addresses.first().cloned().unwrap_or_default();
+        Self {
             name,
             transport,
             addresses,
@@ -68,8 +88,8 @@ impl Cluster {
             up: watch::channel(()).0,
             first: Mutex::new(first),
             surveyed: AtomicBool::new(false),
-            keys: AtomicU64::new(random_u64()?),
-        })
+            keys,
+        }
     }
 
     /// Returns a new key for a single-command session.
@@ -266,6 +286,5 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         let links = self.links.get_mut().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(links).values().for_each(|link| link.close());
-        self.transport.shutdown();
     }
 }

@@ -28,9 +28,9 @@ use super::{balancer::Redials, instances::Instances};
 /// A failed attempt to connect sends no signal, so a waiting request checks for one this often.
 pub(super) const FAILURE_POLL: Duration = Duration::from_millis(20);
 
-/// How long TLS must keep failing before requests do. The next attempts may reach another node behind
-/// a load balancer.
-const TLS_GRACE: Duration = Duration::from_millis(250);
+/// How long TLS must keep failing, or a group be absent, before requests fail. The next attempts may
+/// reach another node behind a load balancer.
+const FAILURE_GRACE: Duration = Duration::from_millis(250);
 
 /// Error codes that have no variant in [`Refused`].
 pub(super) const OTHER_INSTANCE: &str = "EOTHERINSTANCE";
@@ -70,8 +70,8 @@ struct State {
     version: AtomicU32,
     feature_level: AtomicU32,
     connected: AtomicBool,
-    /// When the current series of TLS failures was first noticed.
-    tls_fails_since: Mutex<Option<Instant>>,
+    /// When the current series of such failures was first noticed.
+    fails_since: Mutex<Option<Instant>>,
     node: watch::Sender<Node>,
     /// Notified when the node's hello arrives.
     on_hello: watch::Sender<()>,
@@ -116,7 +116,7 @@ impl Link {
             version: AtomicU32::new(0),
             feature_level: AtomicU32::new(0),
             connected: AtomicBool::new(false),
-            tls_fails_since: Mutex::default(),
+            fails_since: Mutex::default(),
             node: watch::channel(Node::Unknown).0,
             on_hello,
             waiting: Mutex::default(),
@@ -134,7 +134,7 @@ impl Link {
     /// Waits for the node's hello. Returns whether the node accepts requests by `until`.
     pub(super) async fn wait_up(&self, until: Instant) -> bool {
         let mut node = self.state.node.subscribe();
-        while self.tls_failure().is_none() {
+        while self.lasting_failure().is_none() {
             let known = node.wait_for(|node| !matches!(node, Node::Unknown));
             let poll = until.min(Instant::now() + FAILURE_POLL);
             if tokio::time::timeout_at(poll, known).await.is_ok() || poll == until {
@@ -144,15 +144,17 @@ impl Link {
         self.is_up()
     }
 
-    /// The error to report if certificates or TLS settings prevent the connection.
-    fn tls_failure(&self) -> Option<Refused> {
+    /// The error to report if TLS prevents the connection, or the group does not run there.
+    fn lasting_failure(&self) -> Option<Refused> {
         let is_down = !self.state.connected.load(Ordering::Relaxed);
-        let error = self.connection.last_error().filter(|error| error.tls && is_down);
-        let mut since = self.state.tls_fails_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let error =
+            self.connection.last_error().filter(|error| (error.tls || error.no_group) && is_down);
+        let mut since = self.state.fails_since.lock().unwrap_or_else(PoisonError::into_inner);
         *since = error.is_some().then(|| since.unwrap_or_else(Instant::now));
-        let (ConnectionError { address, reason, .. }, since) = error.zip(*since)?;
+        let (ConnectionError { address, reason, tls, .. }, since) = error.zip(*since)?;
         let message = || format!("cannot connect to {address}: {reason}");
-        (since.elapsed() >= TLS_GRACE).then(|| refusal(TLS_FAILED, message()))
+        (since.elapsed() >= FAILURE_GRACE)
+            .then(|| refusal(if tls { TLS_FAILED } else { "EGROUP" }, message()))
     }
 
     /// The record for a new link to the same address, if that might reach another node and is due.
@@ -221,7 +223,7 @@ impl Link {
                 OTHER_INSTANCE,
                 self.state.instances.describe_conflict(*theirs, address),
             )),
-            Node::Unknown => self.tls_failure(),
+            Node::Unknown => self.lasting_failure(),
             Node::Up(_) | Node::Leaving => None,
         }
     }
@@ -335,7 +337,7 @@ impl State {
     fn on_signal(&self, connection: &dyn Connection, signal: Signal) {
         match signal {
             Signal::Up => {
-                *self.tls_fails_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
+                *self.fails_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
                 self.connected.store(true, Ordering::Relaxed);
                 self.send_hello(connection, false);
             }

@@ -28,7 +28,7 @@ const SINGLE_LIFETIME_MAX: Duration = Duration::from_secs(24 * 3600);
 pub(super) struct Pool {
     free: Mutex<Vec<PooledSession>>,
     /// The idle time after which a session expires.
-    timeout: Duration,
+    pub(super) timeout: Duration,
 }
 
 /// An open session.

@@ -1,6 +1,7 @@
 //! The driver's side of the state machine: its task, and the batches in flight.
 
 mod erased;
+mod pool;
 mod queries;
 mod source;
 mod space_guard;
@@ -15,10 +16,10 @@ use std::{
     time::Duration,
 };
 
-use skiff_replica::{Event, Index, Instant, Refused, ReplicaError, Token, storage::FeedStore};
+use skiff_replica::{Index, Instant, Refused, ReplicaError, Token, storage::FeedStore};
 use tokio::{
     runtime::Handle,
-    sync::{broadcast, mpsc, oneshot},
+    sync::{mpsc, oneshot},
     task::spawn_blocking,
 };
 use tracing::{Span, warn};
@@ -32,6 +33,7 @@ use self::{
 };
 pub(crate) use self::{
     erased::{Hooks, MachineType},
+    pool::Pool,
     source::{MachineSlot, MachineSource},
 };
 use super::{
@@ -46,7 +48,7 @@ use crate::{
     clock::{Clock, Hold, nanos},
     error::NodeError,
     options::Options,
-    telemetry::NodeMetrics,
+    telemetry::{EventBus, NodeMetrics},
     threads::{self, ExitWait},
 };
 
@@ -54,11 +56,22 @@ use crate::{
 /// the state machine's files are free for a restart. A stuck thread is left behind.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The callers' runtime, and either a relay to it or a host's pool.
+type Application<'a> = (&'a Handle, Option<Relay>, Option<Arc<Pool>>);
+
 /// The state machine that a node starts with.
 pub(crate) enum Initial {
     Open(SharedMachine, MachineType),
     /// The node has lost data. The state machine is opened after its old files are quarantined.
     Deferred(MachineSource),
+}
+
+impl Initial {
+    pub(crate) const fn machine_type(&self) -> MachineType {
+        let (Self::Open(_, machine_type) | Self::Deferred(MachineSource { machine_type, .. })) =
+            self;
+        *machine_type
+    }
 }
 
 /// Ends the state machine's work when dropped, however the node ends.
@@ -99,26 +112,26 @@ pub(crate) struct MachineLane {
 }
 
 impl MachineLane {
-    /// With `application`, the state machine gets its own thread, which serves callers on that
-    /// runtime through that relay. Otherwise it is a task on the current runtime.
+    /// With `application`, the state machine runs in that pool or on its own thread, and serves
+    /// callers on that runtime. Otherwise it is a task on the current runtime.
     pub(crate) fn new(
         (initial, hooks, options): (Initial, Hooks, &Options),
-        application: Option<(&Handle, Relay)>,
+        application: Option<Application<'_>>,
         clock: Clock,
         storage: &Storage,
         mailbox: &Mailbox,
-        events: broadcast::Sender<Event>,
+        events: Arc<EventBus>,
         metrics: &NodeMetrics,
     ) -> Self {
-        let (Initial::Open(_, machine_type)
-        | Initial::Deferred(MachineSource { machine_type, .. })) = initial;
+        let machine_type = initial.machine_type();
         let (work, queue) = mpsc::unbounded_channel();
-        let own_thread = |runtime: &Handle| {
+        let own_thread = |(runtime, pool): (&Handle, _)| {
             let (running, exit) = ExitWait::new(EXIT_TIMEOUT);
             let (runtime, subscriber) = (runtime.clone(), threads::subscriber());
-            (OwnThread { runtime, subscriber, running }, exit)
+            (OwnThread { runtime, subscriber, pool, running }, exit)
         };
-        let (runtime, relay) = application.unzip();
+        let (runtime, relay) =
+            application.map(|(runtime, relay, pool)| ((runtime, pool), relay)).unzip();
         let (own_thread, thread) = runtime.map(own_thread).unzip();
         let (is_abandoned, applied) = (Arc::default(), Arc::<AppliedLog>::default());
         let emits = machine_type.emits;
@@ -126,7 +139,7 @@ impl MachineLane {
             applied.history.require();
         }
         let spawn = {
-            let (mailbox, wakeups) = (mailbox.clone(), Wakeups::new(relay));
+            let (mailbox, wakeups) = (mailbox.clone(), Wakeups::new(relay.flatten()));
             let (is_abandoned, applied) = (Arc::clone(&is_abandoned), Arc::clone(&applied));
             let (done, latency) = (metrics.local.done.clone(), metrics.apply.clone());
             let (sessions, (store, snapshots)) = (metrics.session_gauges(), storage.snapshots());

@@ -20,7 +20,7 @@ use skiff_replica::{
     ReadError, Refused,
     core::Entry,
     storage::StoreError,
-    transport::{Connection, Consistency, SessionAsk},
+    transport::{Connection, Consistency, SessionAsk, Signal},
 };
 use tokio::sync::oneshot;
 
@@ -135,6 +135,8 @@ pub(crate) enum Message {
     LastResort(bool),
     Available(bool),
     LeaderTaskFailed,
+    /// The host's journal needs space.
+    TrimLog,
     FeedHolds(Vec<FeedHold>),
     /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),
@@ -171,6 +173,10 @@ impl Mailbox {
             mailbox.clone(),
             Receiver { mailbox, messages, requests, commands: VecDeque::new(), handled: 0 },
         )
+    }
+
+    pub(crate) fn set_limit(&self, bytes: usize) {
+        self.queues().limit = bytes;
     }
 
     fn queues(&self) -> MutexGuard<'_, Queues> {
@@ -294,6 +300,44 @@ pub(crate) struct Receiver {
 }
 
 impl Receiver {
+    /// Whether the only news, if any, are connections that went up or down.
+    pub(crate) fn has_only_link_changes(&self) -> bool {
+        let is_change = |message| {
+            matches!(
+                message,
+                &Message::Input(Input::Signal { signal: Signal::Up | Signal::Down(_), .. })
+            )
+        };
+        self.requests.is_empty() && self.messages.iter().all(is_change)
+    }
+
+    /// Waits for anything but such changes.
+    pub(crate) async fn wait_for_work(&mut self) {
+        poll_fn(|context| {
+            loop {
+                self.take(None);
+                if !self.has_only_link_changes() {
+                    return Poll::Ready(());
+                }
+                let mut queues = self.mailbox.queues();
+                if queues.messages.is_empty() && queues.requests.is_empty() {
+                    (queues.driver, queues.awaits_apply) = (Some(context.waker().clone()), true);
+                    return Poll::Pending;
+                }
+            }
+        })
+        .await;
+    }
+
+    /// Frees the buffers of an idle node.
+    pub(crate) fn shrink(&mut self) {
+        let queues = &mut *self.mailbox.queues();
+        queues.block = BytesMut::new();
+        [&mut queues.messages, &mut self.messages].into_iter().for_each(VecDeque::shrink_to_fit);
+        [&mut queues.requests, &mut self.requests].into_iter().for_each(VecDeque::shrink_to_fit);
+        [&mut queues.commands, &mut self.commands].into_iter().for_each(VecDeque::shrink_to_fit);
+    }
+
     /// Waits for a message or a request. Always lets the runtime's other tasks run first, because
     /// they write what the driver has just sent. Cancel safe.
     pub(crate) async fn wait(&mut self, awaits_apply: bool) {
@@ -327,7 +371,7 @@ impl Receiver {
         (queues.driver, queues.awaits_apply) = (waker.cloned(), awaits_apply == Some(true));
     }
 
-    fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty() && self.requests.is_empty()
     }
 

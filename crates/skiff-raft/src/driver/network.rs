@@ -98,6 +98,11 @@ impl Network {
         self.backlog.due().min(self.clients.due())
     }
 
+    /// Whether no request or response waits here.
+    pub(super) fn is_idle(&self) -> bool {
+        self.backlog.due() == Instant(u64::MAX) && !self.clients.any_waiting()
+    }
+
     /// Dials `address`. Returns the input that reports an immediate failure.
     pub(super) fn connect(&mut self, link: LinkId, address: &str) -> Option<Input> {
         let connected = self.transport.connect(address).map(|new| self.listen(link, new));

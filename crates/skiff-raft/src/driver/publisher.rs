@@ -66,6 +66,11 @@ impl Publisher {
         Arc::clone(&self.permits)
     }
 
+    /// Whether a task waits for changes of leadership. The node's handle has one receiver itself.
+    pub(crate) fn has_leader_task(&self) -> bool {
+        self.leadership.receiver_count() > 1
+    }
+
     pub(crate) fn quota_usage(&self) -> u64 {
         self.applied.quota_usage()
     }

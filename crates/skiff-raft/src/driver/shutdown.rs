@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use skiff_replica::LEAVING_TIMEOUTS;
 
-use crate::options::Options;
+use skiff_replica::Input;
+use tokio::{sync::watch, time::timeout_at};
+
+use super::{mailbox::Mailbox, workers::WorkersWatch};
+use crate::{clock::deadline_after, error::NodeError, options::Options};
 
 /// The longest wait for snapshots that are being written.
 pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -18,6 +22,33 @@ pub(crate) fn stop_timeout(options: &Options, is_durable: bool) -> Duration {
     let leaving = options.max_election_timeout.saturating_mul(LEAVING_TIMEOUTS);
     let machine = if is_durable { CHECKPOINT_TIMEOUT } else { Duration::ZERO };
     leaving.saturating_add(SNAPSHOT_TIMEOUT + MARGIN + machine)
+}
+
+/// Stops a node, and waits until its files are free.
+#[derive(Clone)]
+pub(crate) struct Stopper {
+    pub(crate) mailbox: Mailbox,
+    pub(crate) ended: watch::Receiver<Option<Result<(), NodeError>>>,
+    pub(crate) workers: WorkersWatch,
+    pub(crate) timeout: Duration,
+}
+
+impl Stopper {
+    pub(crate) async fn stop(self) -> Result<(), NodeError> {
+        self.mailbox.control(Input::Leave);
+        let (deadline, late) =
+            (deadline_after(self.timeout), |_| NodeError::StopTimeout(self.timeout));
+        let ended = timeout_at(deadline, self.stopped()).await.map_err(late)?;
+        let released = timeout_at(deadline, self.workers.all_ended()).await;
+        ended.and_then(|()| released.map_err(late))
+    }
+
+    pub(crate) async fn stopped(&self) -> Result<(), NodeError> {
+        match self.ended.clone().wait_for(Option::is_some).await {
+            Ok(ended) => ended.clone().unwrap_or(Err(NodeError::Gone)),
+            Err(_) => Err(NodeError::Gone),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -24,7 +24,10 @@ use skiff_replica::{
         Written,
     },
 };
-use tokio::{sync::mpsc, task::spawn_blocking};
+use tokio::{
+    sync::{Semaphore, mpsc},
+    task::spawn_blocking,
+};
 use tracing::{Span, warn};
 
 pub(super) use self::{backup_streams::BackupStreams, snapshot_task::SnapshotWork};
@@ -51,9 +54,19 @@ const LOAD_BYTES: usize = 1 << 20;
 /// The most bytes of entries that a feed reads ahead. A larger entry is read alone.
 const FEED_BYTES: usize = 256 << 10;
 
+/// Which calls of a store may block.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Blocking {
+    None,
+    /// All but the checks of free space, which a host makes for its groups.
+    Jobs,
+    All,
+}
+
 /// Methods that return `Option<Input>` return the job's result if it completed at once.
 pub(crate) struct Storage {
     lane: DiskLane,
+    blocking: Blocking,
     clock: Clock,
     snapshots: Arc<dyn SnapshotStore>,
     snapshot_task: SnapshotTask,
@@ -76,7 +89,8 @@ pub(crate) struct Storage {
 impl Storage {
     pub(crate) fn new(
         store: Store,
-        may_block: bool,
+        blocking: Blocking,
+        permits: Option<Arc<Semaphore>>,
         clock: Clock,
         mailbox: Mailbox,
         metrics: &NodeMetrics,
@@ -84,12 +98,14 @@ impl Storage {
         let workers = Workers::default();
         Self {
             feed: store.log.feed(),
-            lane: DiskLane::new(store.log, may_block),
+            lane: DiskLane::new(store.log, blocking != Blocking::None),
+            blocking,
             clock,
             snapshot_task: SnapshotTask::spawn(
                 Arc::clone(&store.snapshots),
                 mailbox.clone(),
                 &workers,
+                permits,
             ),
             snapshots: store.snapshots,
             streams: BackupStreams::default(),
@@ -291,7 +307,8 @@ impl Storage {
             return;
         }
         let (reader, mailbox) = (self.reader(), self.mailbox.clone());
-        let data_size = self.lane.may_block().then(|| self.data_size.clone());
+        let may_block = self.blocking == Blocking::All;
+        let data_size = may_block.then(|| self.data_size.clone());
         let check = move || {
             let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
@@ -302,7 +319,7 @@ impl Storage {
             }
             mailbox.input(Input::Room { room });
         };
-        if self.lane.may_block() { self.workers.spawn_blocking(check) } else { check() }
+        if may_block { self.workers.spawn_blocking(check) } else { check() }
     }
 
     pub(super) const fn space_checked(&mut self) {
@@ -347,7 +364,14 @@ mod tests {
     use super::{disk_lane::tests::store, *};
 
     fn storage() -> Storage {
-        Storage::new(store(), true, Clock::start(), Mailbox::new(1).0, &NodeMetrics::new("a"))
+        Storage::new(
+            store(),
+            Blocking::All,
+            None,
+            Clock::start(),
+            Mailbox::new(1).0,
+            &NodeMetrics::new("a"),
+        )
     }
 
     #[tokio::test]

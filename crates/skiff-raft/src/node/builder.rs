@@ -11,20 +11,18 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    Encoded, Event, InstanceId, MachineError, Policy, Queries, Snapshots, State, Stateless,
+    Encoded, InstanceId, MachineError, Policy, Queries, Snapshots, State, Stateless,
     transport::Transport,
 };
-use tokio::sync::broadcast;
 
-use super::{
-    Node,
-    events::{BACKLOG, Events},
-};
+use super::{Node, events::Events};
 use crate::{
     driver::machine::{Hooks, MachineSource},
     error::StartError,
+    hosting::Hosting,
     options::{Options, OptionsError},
     startup::{Provider, Startup},
+    telemetry::EventBus,
 };
 
 /// Configures a node. Created by [`Node::builder`].
@@ -40,6 +38,8 @@ pub struct Builder<M: Snapshots = Stateless> {
     transport: Option<Arc<dyn Transport>>,
     persistence: Option<Provider>,
     hooks: Hooks,
+    /// The host and the number of a group.
+    host: Option<(Arc<Hosting>, u64)>,
     typed: PhantomData<fn() -> M>,
 }
 
@@ -50,6 +50,10 @@ impl<M: Snapshots> fmt::Debug for Builder<M> {
 }
 
 impl Builder {
+    pub(crate) fn hosted(host: Arc<Hosting>, group: u64) -> Self {
+        Self { host: Some((host, group)), ..Self::new() }
+    }
+
     pub(crate) fn new() -> Self {
         Self {
             options: Options::default(),
@@ -57,6 +61,7 @@ impl Builder {
             machine: MachineSource::ready(Stateless),
             transport: None,
             persistence: None,
+            host: None,
             hooks: Hooks::default(),
             typed: PhantomData,
         }
@@ -82,13 +87,14 @@ impl<M: Snapshots> Builder<M> {
     }
 
     fn with_machine<N: Snapshots>(self, machine: MachineSource) -> Builder<N> {
-        let Self { options, has_cluster, transport, persistence, .. } = self;
+        let Self { options, has_cluster, transport, persistence, host, .. } = self;
         Builder {
             options,
             has_cluster,
             machine,
             transport,
             persistence,
+            host,
             hooks: Hooks::default(),
             typed: PhantomData,
         }
@@ -145,6 +151,13 @@ impl<M: Snapshots> Builder<M> {
     ///
     /// If an option is invalid, or two options conflict.
     pub fn build(mut self) -> Result<Idle<M>, OptionsError> {
+        if let Some((host, group)) = &self.host {
+            host.check(&self.options, self.transport.is_some())?;
+            if *group == 0 {
+                return Err(OptionsError::Zero("a group's number"));
+            }
+            self.options.listen = Some(host.mux.address().to_owned());
+        }
         if let (Some(transport), Some(_)) = (&self.transport, &self.options.listen) {
             if transport.is_in_process() {
                 return Err(OptionsError::Both("transport", "listen"));
@@ -184,7 +197,8 @@ impl<M: Snapshots> Builder<M> {
     /// [`StartError::AlreadyInitialised`] if the storage holds a cluster's data; otherwise as
     /// [`start`](Self::start).
     pub async fn init(self) -> Result<InstanceId, StartError> {
-        if self.persistence.is_none() && self.options.data_dir.is_none() {
+        let has_journal = self.host.as_ref().is_some_and(|(host, _)| host.journal().is_some());
+        if self.persistence.is_none() && self.options.data_dir.is_none() && !has_journal {
             return Err(OptionsError::InitWithoutStorage.into());
         }
         let node = Node::<M>::new(self.build()?.into_startup().for_init().start().await?);
@@ -209,7 +223,7 @@ impl<M: Snapshots> Builder<M> {
 /// none of them.
 pub struct Idle<M: Snapshots> {
     builder: Builder<M>,
-    events: broadcast::Sender<Event>,
+    events: Arc<EventBus>,
     joined: Vec<String>,
 }
 
@@ -221,7 +235,7 @@ impl<M: Snapshots> fmt::Debug for Idle<M> {
 
 impl<M: Snapshots> Idle<M> {
     fn new(builder: Builder<M>) -> Self {
-        Self { builder, events: broadcast::channel(BACKLOG).0, joined: Vec::new() }
+        Self { builder, events: Arc::default(), joined: Vec::new() }
     }
 
     /// The node's options.
@@ -260,7 +274,7 @@ impl<M: Snapshots> Idle<M> {
 
     fn into_startup(self) -> Startup {
         let Self { builder, events, joined } = self;
-        let Builder { options, machine, transport, persistence, hooks, .. } = builder;
+        let Builder { options, machine, transport, persistence, hooks, host, .. } = builder;
         let mut policy = Policy::new::<M>();
         policy.local_commands_checked = M::Command::ENCODE_CHECKS;
         Startup {
@@ -268,6 +282,7 @@ impl<M: Snapshots> Idle<M> {
             machine,
             transport,
             persistence,
+            host,
             hooks,
             events,
             joined,

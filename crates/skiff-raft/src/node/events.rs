@@ -5,9 +5,6 @@ use tokio::sync::{broadcast, watch};
 
 use crate::status::Status;
 
-/// The number of events that a subscriber may lag before it misses some.
-pub(crate) const BACKLOG: usize = 4096;
-
 /// A subscription to a node's events, from [`Node::events`](crate::Node::events) or
 /// [`Idle::events`](crate::Idle::events).
 ///

@@ -78,6 +78,8 @@ impl<M: Snapshots> Node<M> {
         mut task: impl FnMut(Leadership) -> F,
     ) -> Result<F::Output, NodeError> {
         let mut leadership = self.shared.leadership.clone();
+        // A sleeping leader wakes when it sees the new subscriber.
+        self.shared.mailbox.input(skiff_replica::Input::Timeout);
         loop {
             let leads = leadership.wait_for(Option::is_some).await.map(|term| *term);
             let Ok(Some(term)) = leads else { return Err(self.stop_error().await) };

@@ -47,7 +47,7 @@ impl<M: Snapshots> Node<M> {
         let (name, timeout) = (name.into(), self.options().change_timeout);
         let status = |_| async {
             let status = self.status().await;
-            let has_stopped = self.shared.ended.borrow().is_some();
+            let has_stopped = self.shared.stopper.ended.borrow().is_some();
             if has_stopped { Err(ChangeError::Stopped) } else { Ok(status) }
         };
         match Status::prepare_promotion(&name, timeout, status).await? {

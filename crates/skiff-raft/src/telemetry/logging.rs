@@ -14,9 +14,35 @@ pub(crate) fn node_span(replica: &Replica) -> Span {
         target: "skiff::driver",
         "node",
         name = replica.identity().name,
+        group = replica.group(),
         term = raft.map_or(0, |raft| raft.term().0),
         index = raft.map_or(0, |raft| raft.last().index.0)
     )
+}
+
+/// Logs the routine events of a group at debug level, because one failed host causes thousands.
+pub(crate) fn log_for_group(event: &Event, may_warn: impl Fn() -> bool) {
+    use Event::*;
+    let is_routine = matches!(
+        event,
+        Loaded
+            | State(_)
+            | ElectionTimeout
+            | LeaderChanged { .. }
+            | Formed { .. }
+            | Waiting(_)
+            | PeerConnected(_)
+            | PeerDisconnected { .. }
+            | TransferStarted { .. }
+            | TransferDone { .. }
+            | SnapshotTaken { .. }
+            | LogCompacted { .. }
+    );
+    if !is_routine && (matches!(event, Error(_)) || may_warn()) {
+        log(event)
+    } else {
+        debug!(target: TARGET, ?event)
+    }
 }
 
 /// Logs an event at the level that matches its severity.

@@ -129,9 +129,47 @@ pub const METRICS: &[Metric] = &[
     metric(H, "skiff_apply_seconds", SECONDS, &[], "Time to apply a batch to the state machine"),
 ];
 
+/// The owner of a set of metrics.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Node,
+    /// A group with its own label.
+    Group(u64),
+    /// A group that adds to its host's counters and histograms, and has no gauges.
+    Summed,
+    /// A host, with the gauges for its disk and certificates.
+    Host,
+}
+
+/// Registers series with the labels of their owner.
+struct Owner(String, Scope);
+
+impl Owner {
+    fn labels(&self, more: &[(&'static str, &str)]) -> Vec<(&'static str, String)> {
+        let mut labels = vec![("node", self.0.clone())];
+        if let Scope::Group(group) = self.1 {
+            labels.push(("group", group.to_string()));
+        }
+        labels.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
+        labels
+    }
+
+    fn counter(&self, name: &'static str, more: &[(&'static str, &str)]) -> Counter {
+        metrics::counter!(name, &self.labels(more))
+    }
+
+    fn gauge(&self, name: &'static str, more: &[(&'static str, &str)]) -> Option<Gauge> {
+        let is_shared = || {
+            ["skiff_tls_", "skiff_disk_", "skiff_log_bytes"].iter().any(|it| name.starts_with(it))
+        };
+        let exists = self.1 != Scope::Summed && (self.1 != Scope::Host || is_shared());
+        exists.then(|| metrics::gauge!(name, &self.labels(more)))
+    }
+}
+
 /// The metric handles of one node.
 pub(crate) struct NodeMetrics {
-    node: String,
+    node: Owner,
     gauges: BTreeMap<&'static str, Gauge>,
     states: [(State, Gauge, Counter); 4],
     peers: BTreeMap<String, BTreeMap<&'static str, Gauge>>,
@@ -139,7 +177,8 @@ pub(crate) struct NodeMetrics {
     transport: BTreeMap<&'static str, Counter>,
     leader_changes: Counter,
     election_timeouts: Counter,
-    refused: Counter,
+    /// The counter, and what this node has added to it.
+    refused: (Counter, u64),
     storage_faults: Counter,
     divergences: Counter,
     snapshots: Snapshots,
@@ -178,8 +217,8 @@ struct Snapshots {
 }
 
 impl Snapshots {
-    fn new(node: &str) -> Self {
-        let counter = |what: &'static str| metrics::counter!("skiff_snapshots_total", "node" => node.to_owned(), "what" => what);
+    fn new(node: &Owner) -> Self {
+        let counter = |what| node.counter("skiff_snapshots_total", &[("what", what)]);
         Self {
             taken: counter("taken"),
             sent: counter("sent"),
@@ -199,11 +238,9 @@ pub(crate) struct RequestCounters {
 }
 
 impl RequestCounters {
-    fn new(node: &str, from: &'static str) -> Self {
-        let counter = |outcome: &'static str| {
-            let node = node.to_owned();
-            metrics::counter!("skiff_calls_total", "node" => node, "from" => from, "outcome" => outcome)
-        };
+    fn new(node: &Owner, from: &'static str) -> Self {
+        let counter =
+            |outcome| node.counter("skiff_calls_total", &[("from", from), ("outcome", outcome)]);
         Self {
             done: counter("done"),
             not_applied: counter("not applied"),
@@ -223,40 +260,43 @@ impl RequestCounters {
     }
 }
 
-fn condition_gauge(node: &str, code: &str, impact: Impact) -> ((String, Impact), Gauge) {
-    let labels = [("node", node), ("code", code), ("impact", impact.as_str())];
-    let labels = labels.map(|(name, value)| (name, value.to_owned()));
-    ((code.to_owned(), impact), metrics::gauge!("skiff_condition", &labels))
+fn condition_gauge(node: &Owner, code: &str, impact: Impact) -> Option<((String, Impact), Gauge)> {
+    let gauge = node.gauge("skiff_condition", &[("code", code), ("impact", impact.as_str())])?;
+    Some(((code.to_owned(), impact), gauge))
 }
 
 impl NodeMetrics {
-    pub(crate) fn new(node: &str) -> Self {
-        METRICS.iter().for_each(describe);
-        let node = &*label_of(node);
-        let label = || node.to_owned();
-        let counter = |name: &'static str| metrics::counter!(name, "node" => label());
-        let histogram = |name: &'static str| metrics::histogram!(name, "node" => label());
+    #[cfg(test)]
+    pub(crate) fn new(name: &str) -> Self {
+        Self::scoped(name, Scope::Node)
+    }
+
+    pub(crate) fn scoped(name: &str, scope: Scope) -> Self {
+        if matches!(scope, Scope::Node | Scope::Host) {
+            METRICS.iter().for_each(describe);
+        }
+        let node = &Owner(label_of(name), scope);
+        let counter = |name| node.counter(name, &[]);
+        let histogram = |name: &'static str| metrics::histogram!(name, &node.labels(&[]));
         let plain = METRICS.iter().filter(|m| m.kind == G && m.labels.is_empty());
-        let gauges = plain.map(|m| (m.name, metrics::gauge!(m.name, "node" => label()))).collect();
+        let gauges = plain.filter_map(|m| Some((m.name, node.gauge(m.name, &[])?))).collect();
         let states = [State::Idle, State::Follower, State::Candidate, State::Leader].map(|state| {
             let name = state.as_str();
-            let is = metrics::gauge!("skiff_state", "node" => label(), "state" => name);
-            let to =
-                metrics::counter!("skiff_state_changes_total", "node" => label(), "to" => name);
-            (state, is, to)
+            let is = node.gauge("skiff_state", &[("state", name)]).unwrap_or_else(Gauge::noop);
+            (state, is, node.counter("skiff_state_changes_total", &[("to", name)]))
         });
-        let snapshot_bytes = |way: &'static str| metrics::counter!("skiff_snapshot_bytes_total", "node" => label(), "way" => way);
+        let snapshot_bytes = |way| node.counter("skiff_snapshot_bytes_total", &[("way", way)]);
         Self {
-            node: label(),
+            node: Owner(label_of(name), scope),
             gauges,
             states,
             peers: BTreeMap::new(),
             // One series exists from the start, so that the metric does.
-            conditions: [condition_gauge(node, "disk-full", Impact::Degraded)].into(),
+            conditions: condition_gauge(node, "disk-full", Impact::Degraded).into_iter().collect(),
             transport: BTreeMap::new(),
             leader_changes: counter("skiff_leader_changes_total"),
             election_timeouts: counter("skiff_election_timeouts_total"),
-            refused: counter("skiff_refused_total"),
+            refused: (counter("skiff_refused_total"), 0),
             divergences: counter("skiff_replicas_differ_total"),
             storage_faults: counter("skiff_storage_trouble_total"),
             snapshots: Snapshots::new(node),
@@ -341,7 +381,11 @@ impl NodeMetrics {
         for (state, is, _) in &self.states {
             is.set(u32::from(*state == status.role().into()));
         }
-        self.refused.absolute(status.refused);
+        self.refused.0.increment(status.refused.saturating_sub(self.refused.1));
+        self.refused.1 = status.refused;
+        if self.node.1 == Scope::Summed {
+            return;
+        }
         self.measure_conditions(&status.conditions);
         let known = |value: Option<u64>| value.map_or(f64::NAN, number);
         let tls = status.tls.as_ref();
@@ -393,9 +437,10 @@ impl NodeMetrics {
     pub(crate) fn measure_transport(&mut self, counts: &[(&'static str, u64)]) {
         for (what, count) in counts {
             let node = &self.node;
-            let counter = self.transport.entry(what).or_insert_with(|| {
-                metrics::counter!("skiff_transport_total", "node" => node.clone(), "what" => *what)
-            });
+            let counter = self
+                .transport
+                .entry(what)
+                .or_insert_with(|| node.counter("skiff_transport_total", &[("what", what)]));
             counter.absolute(*count);
         }
     }
@@ -403,7 +448,7 @@ impl NodeMetrics {
     fn measure_conditions(&mut self, conditions: &[Condition]) {
         for Condition { code, impact, .. } in conditions {
             if !self.conditions.contains_key(&(code.clone(), *impact)) {
-                self.conditions.extend([condition_gauge(&self.node, code, *impact)]);
+                self.conditions.extend(condition_gauge(&self.node, code, *impact));
             }
         }
         for ((code, impact), gauge) in &self.conditions {
@@ -424,11 +469,9 @@ impl NodeMetrics {
             let Some(id) = &peer.id else { continue };
             let node = &self.node;
             let gauges = self.peers.entry(id.clone()).or_insert_with(|| {
-                let gauge = |m: &Metric| {
-                    let (node, peer) = (node.clone(), label_of(id));
-                    (m.name, metrics::gauge!(m.name, "node" => node, "peer" => peer))
-                };
-                of_peers().map(gauge).collect()
+                let gauge =
+                    |m: &Metric| Some((m.name, node.gauge(m.name, &[("peer", &label_of(id))])?));
+                of_peers().filter_map(gauge).collect()
             });
             for (name, gauge) in gauges {
                 gauge.set(match *name {
@@ -452,7 +495,7 @@ fn number(value: u64) -> f64 {
 }
 
 /// Names stored by the first release may contain control characters, which exporters pass on.
-fn label_of(name: &str) -> String {
+pub(super) fn label_of(name: &str) -> String {
     name.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}")
 }
 

@@ -24,6 +24,7 @@ mod engines;
 mod examples;
 mod frames;
 mod full;
+mod groups;
 mod in_process;
 mod isolation;
 mod machine_faults;

@@ -81,6 +81,14 @@ impl Member {
         clock.time
     }
 
+    /// Counts the time since the last step in full, because the group was asleep under a leader.
+    pub(crate) const fn count_sleep(&mut self, local: &Local) {
+        if let Some(at) = &mut self.clock.led_at {
+            self.clock.time.0 = self.clock.time.0.saturating_add(local.now.since(*at));
+            *at = local.now;
+        }
+    }
+
     /// The message that gives a peer the time since the last entry, unless that is negligible.
     pub(crate) fn share_time(&mut self, link: LinkId, cx: &Context) -> Option<Body> {
         let (peer, time) = (cx.links().peer(link)?, self.log_time(&cx.local));

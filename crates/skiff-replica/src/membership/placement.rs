@@ -56,6 +56,11 @@ impl Placement {
         (now.since(since) >= self.delay(to, cx)).then_some(to)
     }
 
+    /// When the preferred voter of the last check will have been eligible for long enough.
+    pub(super) fn due_at(&self, cx: &Context) -> Option<Instant> {
+        self.candidate.map(|(to, since)| since.after(self.delay(to, cx)))
+    }
+
     pub(super) fn record_attempt(&mut self, to: NodeId, cx: &Context) {
         let count = DOUBLINGS_MAX.min(self.attempts_at(to, cx).map_or(0, |one| one.count) + 1);
         self.attempts.insert(to, Attempts { boot: boot(to, cx), count, latest_at: cx.local.now });

@@ -86,6 +86,11 @@ impl Transfers {
         }
     }
 
+    /// When a transfer by priority is due, if a voter outranks this leader.
+    pub(crate) fn placement_at(&self, cx: &Context) -> Option<Instant> {
+        self.placement.due_at(cx)
+    }
+
     /// Starts, continues or ends the search for a successor.
     pub(crate) fn advance(
         &mut self,

@@ -145,6 +145,11 @@ impl Links {
         self.paths.get(&node).copied()
     }
 
+    /// The preferred connection to each node.
+    pub(crate) fn paths(&self) -> Vec<LinkId> {
+        self.paths.values().copied().collect()
+    }
+
     /// The latest hello of a connected node.
     pub(crate) fn hello_of(&self, node: NodeId) -> Option<&Hello> {
         Some(&self.peer(self.path(node)?)?.hello)
@@ -286,6 +291,10 @@ impl Links {
         let link = self.links.get_mut(&link).filter(|link| link.is_up)?;
         link.heard_at = now;
         Some(link)
+    }
+
+    pub(super) fn all_heard(&mut self, now: Instant) {
+        self.links.values_mut().filter(|link| link.is_up).for_each(|link| link.heard_at = now);
     }
 
     /// Records a valid hello. Returns whether this is the first connection to that node.

@@ -65,6 +65,7 @@ impl Replica {
             let before = replica.profile();
             change(replica);
             if replica.profile() != before {
+                replica.wake();
                 for link in replica.cx.links().open().collect::<Vec<_>>() {
                     replica.send_profile(link);
                 }
@@ -74,7 +75,7 @@ impl Replica {
         });
     }
 
-    fn profile(&self) -> Profile {
+    pub(super) fn profile(&self) -> Profile {
         let (local, policy) = (&self.cx.local, &self.cx.local.policy);
         let mut profile = Profile::default();
         profile.lease_promise =
@@ -87,6 +88,11 @@ impl Replica {
         };
         let is_current = matches!(&self.phase, Phase::Member(member)
             if member.is_current_within(local.timeouts.peer_silence, local.now));
+        // A sleeping group makes no reads.
+        let is_current = is_current
+            || (policy.sleep
+                && !self.is_replaying()
+                && self.raft().is_some_and(|it| it.leader().is_some()));
         if profile.fitness == Fitness::Fit && is_current && !policy.last_resort {
             profile.priority = policy.priority;
         }

@@ -9,6 +9,7 @@ use crate::{
     event::{Event, Refusal},
     membership::{self, admission, changes, removal, shutdown::Shutdown},
     peers::{MISNAMED, Peer, Received, Verdict, addresses, verify_hello},
+    sleep::Point,
     types::LinkId,
     view::{member_at, member_named},
 };
@@ -22,6 +23,9 @@ impl Replica {
             Signal::Up => {
                 // The previous connection is gone, even if no signal said so.
                 self.disconnected(link, "the peer reconnected");
+                if let LinkId::Dialled(_) = link {
+                    self.wake();
+                }
                 if self.cx.peers.connected(link, self.cx.local.now) {
                     self.send_hello(link);
                 }
@@ -38,6 +42,9 @@ impl Replica {
                     Some(Received::Hello(peer)) => self.hello(link, *peer),
                     Some(Received::OtherInstance(shown)) => {
                         self.other_instance_shown(link, &shown)?
+                    }
+                    Some(Received::Host) => {
+                        self.reject(link, &self.cx.links().address(link), Refusal::Host)
                     }
                     Some(Received::BeforeHello) => {
                         let reason =
@@ -58,6 +65,9 @@ impl Replica {
         // A new node has no instance yet, so it listens to the members of any.
         let is_new = matches!(self.phase, Phase::New);
         let may_admit = is_ours || (is_member && is_new);
+        if is_ours && self.cx.local.policy.sleep {
+            self.wake_for(from, &body);
+        }
         match body {
             Body::Raft { term, message } if is_ours => {
                 if self.cx.local.policy.lease_drift_ppm.is_some()
@@ -74,6 +84,10 @@ impl Replica {
                     member.time_shared(last, time, &self.cx.local);
                 }
             }
+            Body::Sleep { term, round, last } if is_ours => {
+                self.sleep_ordered(from, Point { term, round, last })
+            }
+            Body::Sleep { .. } | Body::Wake => {}
             Body::Request(request) => self.remote_request(link, *request),
             Body::Answer(answer) => self.answered(link, *answer),
             Body::Genesis(shown) if is_member && !is_ours && self.bootstrapped_alone() => {
@@ -242,6 +256,7 @@ impl Replica {
         self.request_repair();
         self.snapshots.peer_heard(node, before.is_none(), self.phase.member(), &mut self.cx);
         if before.is_none() {
+            self.wake();
             self.resume_invitations();
         }
     }
@@ -333,11 +348,15 @@ impl Replica {
     fn disconnected(&mut self, link: LinkId, reason: &str) {
         let cx = &mut self.cx;
         if let Some(node) = cx.peers.disconnected(link, reason, self.phase.view(), &mut cx.local) {
+            self.prepare_failover(node);
+            let cx = &mut self.cx;
             self.phase.step_core(cx.local.now, core::Input::Unreachable { node });
             if !self.phase.view().is_member(node) {
                 cx.peers.forget_node(node);
             }
+            self.wake();
         }
+        let cx = &mut self.cx;
         for token in cx.requests.forwarded_on(link) {
             cx.refuse(token, Refused::Disconnected);
         }
@@ -385,8 +404,8 @@ impl Replica {
         self.close_all(links, "the peer is no longer a member", false);
     }
 
-    /// The periodic work that accompanies a round of hellos.
-    pub(super) fn hello_interval(&mut self) {
+    /// The periodic work that accompanies a round of hellos, and precedes sleep.
+    pub(super) fn periodic_work(&mut self) {
         let hints = self.phase.member().map(|member| {
             membership::record_member_updates(&mut member.raft, &self.cx);
             addresses::hinted(&member.raft, self.cx.links(), &self.cx.local)
@@ -402,11 +421,18 @@ impl Replica {
             self.peer_list.check(&member.raft, &mut self.cx);
             member.append_due_digest(&self.cx);
             self.transfers.place(&mut member.raft, &self.cx);
-            if self.cx.local.policy.tracks_staleness() {
-                member.refresh(self.cx.local.now);
-            }
         }
         self.check_digests();
+    }
+
+    pub(super) fn hello_interval(&mut self) {
+        self.periodic_work();
+        if let Some(member) =
+            self.phase.member().filter(|_| self.cx.local.policy.tracks_staleness())
+        {
+            member.refresh(self.cx.local.now);
+        }
+        self.wake_peers_if_leaderless();
         for link in self.cx.peers.start_hello_round(&self.cx.local) {
             self.send_hello(link);
             if self.shutdown.is_none() {

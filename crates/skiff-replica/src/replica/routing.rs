@@ -61,6 +61,9 @@ impl Replica {
     /// The entry point of all local and remote requests.
     pub(super) fn handle_request(&mut self, token: Token, operation: Operation, deadline: Instant) {
         let is_inquiry = matches!(operation, Operation::Status | Operation::CommitStatus(_));
+        if !matches!(operation, Operation::Status) {
+            self.wake();
+        }
         if deadline <= self.cx.local.now {
             self.expire(token);
         } else if let Some(successor) = self.phase.superseded_by().filter(|_| !is_inquiry) {

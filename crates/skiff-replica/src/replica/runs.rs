@@ -21,7 +21,7 @@ impl Replica {
         first: Token,
         commands: &mut Vec<LocalCommand>,
     ) -> bool {
-        self.cx.local.now = self.cx.local.now.max(now);
+        self.set_now(now);
         if self.append_run(first, commands).is_some() {
             commands.clear();
             self.finish_step();

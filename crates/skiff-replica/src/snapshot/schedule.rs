@@ -40,6 +40,8 @@ pub(super) struct Schedule {
     /// The size of the entries submitted since the newest snapshot, and their padding in the log.
     bytes: u64,
     padding: u64,
+    /// The store shares its space with other logs, and wants some of it back.
+    is_trim_wanted: bool,
     retry_at: Option<Instant>,
     failures: u32,
     /// While the disk is full: the index and time of the last attempt to reclaim space.
@@ -67,17 +69,21 @@ impl Schedule {
         self.padding += bytes;
     }
 
+    pub(super) const fn want_trim(&mut self) {
+        self.is_trim_wanted = true;
+    }
+
     pub(super) const fn restored(&mut self) {
         self.bytes = 0;
     }
 
     pub(super) fn is_due(&self, submitted: Index, cx: &Context) -> bool {
         let count = self.entries_until(submitted);
-        let is_padded = is_automatic(&cx.local) && self.is_padded(cx);
+        let is_wasteful = is_automatic(&cx.local) && self.is_wasteful(cx);
         let cost = if cx.local.policy.snapshots_on_demand { 0 } else { self.newest.size };
         let free = cx.space().room().map_or(0, |room| room.free);
         let cost = log_per_snapshot(cost, (count, self.bytes), free);
-        count > 0 && (is_padded || cx.local.settings.snapshots.is_due(count, self.bytes, cost))
+        count > 0 && (is_wasteful || cx.local.settings.snapshots.is_due(count, self.bytes, cost))
     }
 
     /// Whether the store holds a full snapshot that a stub would free.
@@ -141,11 +147,11 @@ impl Schedule {
     pub(super) fn succeeded(&mut self, info: SnapshotInfo, bytes: u64, cx: &Context) -> u64 {
         // The trailing window is measured in entries, so it could keep all the padding.
         let mut keep = cx.local.settings.core.keep_entries;
-        if self.is_padded(cx) || cx.space().is_low() {
+        if self.is_wasteful(cx) || cx.space().is_low() {
             keep = keep.min(self.entries_until(info.meta.position.index) / PADDING_DIVISOR);
         }
         (self.bytes, self.padding) = (self.bytes.saturating_sub(bytes), 0);
-        (self.retry_at, self.failures) = (None, 0);
+        (self.retry_at, self.failures, self.is_trim_wanted) = (None, 0, false);
         self.stored(info);
         keep
     }
@@ -177,12 +183,13 @@ impl Schedule {
         index.0.saturating_sub(self.newest.meta.position.index.0)
     }
 
-    fn is_padded(&self, cx: &Context) -> bool {
+    fn is_wasteful(&self, cx: &Context) -> bool {
         let limit = match cx.local.policy.snapshots_on_demand {
             true => STUB_PADDING_MAX,
             false => PADDING_MAX.max(self.newest.size),
         };
         self.padding > limit.min(cx.space().available() / PADDING_DIVISOR)
+            || (self.is_trim_wanted && self.bytes >= self.newest.size)
     }
 }
 

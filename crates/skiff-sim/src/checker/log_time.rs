@@ -1,5 +1,5 @@
 //! Between any two committed entries, the log time advances no further than the fastest clock. A
-//! pause of the leader counts for at most `max_election_timeout`.
+//! pause of the leader counts for at most `max_election_timeout`, unless its group sleeps.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,9 @@ pub(crate) struct LogTimes {
     /// The lowest lead of the log time over the fastest clock so far, and its entry.
     lowest: (i128, Index),
     checked: Index,
-    /// For each term, when its leader last ran, and the highest log time that it could have then.
-    running: BTreeMap<Term, (Instant, u64)>,
+    /// For each term, when its leader last ran, the highest log time that it could have then, and
+    /// the longest gap that counts from there.
+    running: BTreeMap<Term, (Instant, u64, u64)>,
 }
 
 impl LogTimes {
@@ -33,11 +34,11 @@ impl LogTimes {
         }
     }
 
-    /// A leader has handled an event at `now` on its own clock.
+    /// A leader has handled an event at `now` on its own clock. `gap_max` limits the next gap.
     pub(crate) fn runs(&mut self, raft: &Raft, now: Instant, gap_max: u64) -> Verdict {
         let time = raft.last_time().0;
-        let (at, limit) = self.running.entry(raft.term()).or_insert((now, time));
-        (*at, *limit) = (now, *limit + now.since(*at).min(gap_max));
+        let (at, limit, gap) = self.running.entry(raft.term()).or_insert((now, time, 0));
+        (*at, *limit, *gap) = (now, *limit + now.since(*at).min(*gap), gap_max);
         must(time <= *limit, || {
             format!("a leader counted {} ns too much of a pause", time - *limit)
         })

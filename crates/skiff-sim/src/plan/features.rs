@@ -22,4 +22,6 @@ pub enum Feature {
     SnapshotsOnDemand,
     /// Like `SnapshotsOnDemand`, but each start of a node draws the setting from the seed.
     SomeSnapshotsOnDemand,
+    /// The group sleeps while it is idle, as on a host. Connections that are silent for 2 s close.
+    Sleep,
 }

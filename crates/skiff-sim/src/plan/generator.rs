@@ -4,6 +4,7 @@
 mod extras;
 mod faults;
 mod on_demand;
+mod sleep;
 
 use fastrand::Rng;
 

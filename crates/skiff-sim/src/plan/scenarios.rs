@@ -44,6 +44,9 @@ impl Scenario {
         Self { name: "minority-reads", make: minority_reads },
         Self { name: "learner-reads", make: learner_reads },
         Self { name: "failover-reads", make: failover_reads },
+        Self { name: "idle-group", make: idle_group },
+        Self { name: "idle-timers", make: idle_timers },
+        Self { name: "isolated-sleeper", make: isolated_sleeper },
     ];
 
     /// Looks up a scenario by name.
@@ -189,6 +192,29 @@ fn learner_reads(mut draft: Draft) -> Draft {
 fn failover_reads(mut draft: Draft) -> Draft {
     draft.plan.knobs.disk_max = 10 * MS;
     draft.calls(Request::Read).close_connections()
+}
+
+/// No fault keeps the liveness check from testing sleep.
+fn idle_group(draft: Draft) -> Draft {
+    draft.with(Feature::Sleep).with(Feature::Priorities)
+}
+
+fn idle_timers(draft: Draft) -> Draft {
+    timers(draft).with(Feature::Sleep)
+}
+
+/// The leader is cut off in its sleep. Requests are so rare that it may be replaced before it wakes.
+fn isolated_sleeper(mut draft: Draft) -> Draft {
+    let requests = [Request::Command, Request::Command, Request::Read, Request::LeaseRead];
+    for (number, request) in (0..).zip(requests) {
+        let (at, seed) = (START + (100 + number * 400) * MS, draft.random.u64(..));
+        draft.plan.calls.push(ClientCall::new(at, seed, request, SECOND));
+    }
+    draft.with(Feature::Sleep).with(Feature::Leases).partition(
+        START,
+        Cut::Isolate(LEADER),
+        2 * LONG,
+    )
 }
 
 /// A plan under construction.

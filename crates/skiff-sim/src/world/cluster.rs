@@ -137,7 +137,8 @@ impl<'w> Cluster<'w> {
             if raft.last().term == raft.term() {
                 cx.checkers.log_times.leads(raft.last(), || self.fastest_clock.read(now).0);
             }
-            let verdict = cx.checkers.log_times.runs(raft, local_now, ELECTION_TIMEOUT);
+            let gap_max = if replica.is_asleep() { u64::MAX } else { ELECTION_TIMEOUT };
+            let verdict = cx.checkers.log_times.runs(raft, local_now, gap_max);
             cx.checkers.strict("log_time", verdict)?;
         }
         let instance = replica.identity().instance.unwrap_or_default();

@@ -3,6 +3,7 @@
 mod conditions;
 mod distant_timer_trial;
 mod progress;
+mod sleep_trial;
 mod stability;
 mod stall_trial;
 mod succession_trial;
@@ -14,6 +15,7 @@ pub(crate) use self::progress::REPLACE_TIMEOUT;
 use self::{
     conditions::{Conditions, PROBE_INTERVAL, Subject},
     progress::Progress,
+    sleep_trial::{SleepTrial, common_leader},
     stability::{Stability, Status},
     stall_trial::StallTrial,
     succession_trial::SuccessionTrial,
@@ -39,11 +41,14 @@ pub(crate) struct Liveness {
     identities_lost: u64,
 }
 
-/// The stages of the check, in their order. Each of the last four exists once it has begun.
+/// The stages of the check, in their order. Each of the last five exists once it has begun.
 struct Stages {
+    /// Until then, a group that may sleep must find a leader without requests.
+    unaided_until: Option<u64>,
     progress: Progress,
     timer_trial: TimerTrial,
     stability: Option<Stability>,
+    sleep_trial: Option<SleepTrial>,
     stall_trial: Option<StallTrial>,
     transfer_trial: Option<TransferTrial>,
     succession_trial: Option<SuccessionTrial>,
@@ -55,7 +60,12 @@ impl Liveness {
         let conditions = Conditions::establish(cluster, clients)?;
         let (progress, timer_trial) = (Progress::new(cluster, &conditions), TimerTrial::Pending);
         let (stability, stall_trial, transfer_trial) = (None, None, None);
+        let is_unaided = cluster.cx.plan.has(Feature::Sleep)
+            && conditions.is_fault_free(&cluster.cx)
+            && !cluster.has_churn();
         let stages = Stages {
+            unaided_until: is_unaided.then(|| cluster.cx.now() + sleep_trial::TIMEOUT),
+            sleep_trial: None,
             progress,
             timer_trial,
             stability,
@@ -122,6 +132,22 @@ impl Stages {
 
     /// Returns the time until the next step, or `None` once all stages have passed.
     fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<Option<u64>> {
+        if let Some(until) = self.unaided_until {
+            let Subject { cluster, .. } = &*subject;
+            cluster.require("sleep", subject.now() < until, || {
+                "without requests, the nodes find no common leader".into()
+            })?;
+            self.unaided_until.take_if(|_| common_leader(subject).is_some());
+            self.progress.restart(subject.now());
+            return Ok(Some(PROBE_INTERVAL));
+        }
+        if let Some(trial) = &mut self.sleep_trial {
+            let (true, Some(leader)) = (trial.advance(subject)?, subject.cluster.leader()) else {
+                return Ok(Some(PROBE_INTERVAL));
+            };
+            self.sleep_trial = None;
+            return self.begin_next_trial(subject, leader);
+        }
         if let Some(trial) = &mut self.succession_trial {
             return Ok((!trial.advance(subject)?).then_some(PROBE_INTERVAL));
         }
@@ -130,7 +156,13 @@ impl Stages {
             (Some(stability), None, None) => match stability.check(subject)? {
                 Status::Running => {}
                 Status::Outranked => self.restart(&mut subject.cluster.cx, 0),
-                Status::Passed { leader } => return self.begin_next_trial(subject, leader),
+                Status::Passed { leader } => {
+                    self.sleep_trial = SleepTrial::begin(subject);
+                    if self.sleep_trial.is_none() {
+                        return self.begin_next_trial(subject, leader);
+                    }
+                    subject.cluster.cx.checkers.commit_delay = None;
+                }
             },
             (_, Some(trial), None) => {
                 return match (trial.advance(subject)?, subject.cluster.leader()) {

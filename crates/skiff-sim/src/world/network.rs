@@ -61,6 +61,8 @@ struct Host {
 struct Route {
     /// The number of partitions that block the route.
     partitions: u32,
+    /// The keepalives in a row that have not arrived.
+    missed: u32,
     /// No message arrives before this time.
     clogged_until: u64,
     /// When the last envelope that may not be overtaken arrives.
@@ -159,6 +161,20 @@ impl<'w> Network<'w> {
         }
     }
 
+    /// Resets the connections that have been silent for 2 s, and schedules the next check.
+    pub(crate) fn keepalive(&mut self, queue: &mut Queue, is_responsive: impl Fn(usize) -> bool) {
+        let count = self.hosts.len();
+        for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
+            let route = &mut self.hosts[from].routes[to];
+            route.missed =
+                if route.partitions > 0 || !is_responsive(from) { route.missed + 1 } else { 0 };
+            if route.missed > 4 && from != to {
+                self.reset(queue, (from, to));
+            }
+        }
+        queue.after(500 * MS, 0, super::queue::Event::Keepalive);
+    }
+
     /// The connection of a link, and its other end.
     pub(crate) fn peer(&self, end: End) -> Option<(usize, End)> {
         let (_, connection) = self.hosts[end.node].links.iter().find(|it| it.0 == end.link)?;
@@ -170,8 +186,8 @@ impl<'w> Network<'w> {
         self.connections[connection].is_some()
     }
 
-    /// Sends an envelope, and returns its destination unless the link is down. Only Raft messages
-    /// are reordered or duplicated.
+    /// Sends an envelope, and returns its destination unless the link is down. Only the messages
+    /// of Raft and of sleep are reordered or duplicated.
     pub(crate) fn send(
         &mut self,
         queue: &mut Queue,
@@ -185,7 +201,7 @@ impl<'w> Network<'w> {
             self.counters.lost += 1;
             return Some(to);
         }
-        let is_raft = matches!(envelope.body, Body::Raft { .. });
+        let is_raft = matches!(envelope.body, Body::Raft { .. } | Body::Sleep { .. } | Body::Wake);
         let mut at = queue.now() + self.latency();
         let route = &mut self.hosts[from.node].routes[to];
         at = at.max(route.clogged_until);

@@ -22,6 +22,8 @@ pub(crate) enum Event {
     Action(usize),
     /// That action's duration has passed.
     ActionEnds(usize),
+    /// The transports look for silent connections.
+    Keepalive,
     /// The fault phase ends, and the liveness check begins.
     Heal,
     /// The liveness check takes its next step.

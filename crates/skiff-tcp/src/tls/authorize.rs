@@ -1,14 +1,14 @@
 //! Decides what each role may send.
 
-use skiff_transport::{Ask, Body, Envelope, Hello, Standing};
+use skiff_transport::{Ask, Body, Channel, Envelope, Hello, Standing};
 
 use super::{Identity, Role};
 use crate::refusal::Verdict;
 
 /// Checks an envelope from the holder of `identity`. Anything not listed needs the peer role.
 pub(super) fn authorize(identity: &Identity, envelope: &Envelope) -> Verdict {
-    if identity.role != Role::Peer && (envelope.from != Default::default() || envelope.group != 0) {
-        return Verdict::Close(format!("the client {identity} claimed a node ID or a group"));
+    if identity.role != Role::Peer && envelope.from != Default::default() {
+        return Verdict::Close(format!("the client {identity} claimed a node ID"));
     }
     match &envelope.body {
         Body::Hello(hello) => check_hello(identity, hello),
@@ -20,6 +20,7 @@ pub(super) fn authorize(identity: &Identity, envelope: &Envelope) -> Verdict {
                 identity.role
             )),
         },
+        Body::Channel(Channel::Open(_) | Channel::Close) => Verdict::Allow,
         _ if identity.role == Role::Peer => Verdict::Allow,
         _ => {
             Verdict::Close(format!("the client {identity} sent a message that only nodes may send"))
@@ -29,7 +30,7 @@ pub(super) fn authorize(identity: &Identity, envelope: &Envelope) -> Verdict {
 
 const fn required_role(ask: &Ask) -> Role {
     match ask {
-        Ask::Query { .. } | Ask::Status | Ask::Fate { .. } => Role::Read,
+        Ask::Query { .. } | Ask::Status | Ask::HostStatus | Ask::Fate { .. } => Role::Read,
         // Asking for the time can append an entry.
         Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_) | Ask::Time => Role::Write,
         Ask::Change(_)

@@ -77,6 +77,8 @@ pub enum Ask {
     IndexedCommand(Bytes),
     /// Changes a feed hold. The bytes are those of its log entry. The response is empty.
     Hold(Bytes),
+    /// Returns the status of a host and its groups, as JSON.
+    HostStatus,
 }
 
 impl Ask {

@@ -33,6 +33,9 @@ pub(super) mod body {
     pub(in crate::wire) const READ_INDEX: u32 = 39;
     pub(in crate::wire) const READ_INDEX_REPLY: u32 = 40;
     pub(in crate::wire) const REMOVED: u32 = 41;
+    pub(in crate::wire) const SLEEP: u32 = 64;
+    pub(in crate::wire) const WAKE: u32 = 65;
+    pub(in crate::wire) const CHANNEL: u32 = 66;
 }
 
 pub(super) const fn id(id: u128) -> pb::Id {

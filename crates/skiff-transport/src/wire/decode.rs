@@ -16,9 +16,9 @@ use super::{
     entries, generated as pb,
 };
 use crate::envelope::{
-    Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Fitness, Found,
-    Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile,
-    Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, Fetch, Fetched, Fitness,
+    Found, Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome,
+    Profile, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 /// Decodes all of `bytes` as one envelope. Entry payloads and large commands are not copied, so
@@ -99,6 +99,25 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
         body::CLOCK => {
             let pb::Clock { last, time } = pb::Clock::decode(part)?;
             return Ok(Body::Clock { last: core_position(last), time: LogTime(time) });
+        }
+        body::SLEEP => {
+            let pb::Sleep { term, round, last } = pb::Sleep::decode(part)?;
+            return Ok(Body::Sleep {
+                term: Term(term),
+                round: Round(round),
+                last: core_position(last),
+            });
+        }
+        body::WAKE => return Ok(pb::Wake::decode(part).map(|_| Body::Wake)?),
+        body::CHANNEL => {
+            let pb::Channel { step, group } = pb::Channel::decode(part)?;
+            return Ok(Body::Channel(match step {
+                1 => Channel::Open(group),
+                2 => Channel::Opened,
+                3 => Channel::Absent,
+                4 => Channel::Close,
+                _ => return Err(WireError::Malformed("channel: unknown step")),
+            }));
         }
         body::PROFILE => {
             let pb::Profile { lease_promise, priority, fitness, last_resort } =
@@ -326,6 +345,7 @@ fn request(part: Bytes) -> Result<Request, WireError> {
         }
         Some(pb::request::Ask::Snapshot(pb::TakeSnapshot {})) => Ask::Snapshot,
         Some(pb::request::Ask::Compare(pb::Compare {})) => Ask::Compare,
+        Some(pb::request::Ask::HostStatus(pb::Status {})) => Ask::HostStatus,
         Some(pb::request::Ask::LogTime(pb::LogTime {})) => Ask::Time,
         Some(pb::request::Ask::Backup(pb::Backup { position, offset, bytes_max })) => {
             let position = position.map(|position| core_position(Some(position)));

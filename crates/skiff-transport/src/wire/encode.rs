@@ -10,9 +10,9 @@ use super::{
     generated as pb,
 };
 use crate::envelope::{
-    Admission, Answer, Ask, Body, Consistency, Envelope, Fetch, Fetched, Fitness, Found, Genesis,
-    Got, Hello, Joins, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress, Refusal,
-    Request, SessionAsk, SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Channel, Consistency, Envelope, Fetch, Fetched, Fitness, Found,
+    Genesis, Got, Hello, Joins, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress,
+    Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 /// Encodes `envelope` and appends it to `out`.
@@ -50,6 +50,20 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
                 &pb::Clock { last: Some(position(*last)), time: time.0 },
                 out,
             );
+        }
+        Body::Sleep { term, round, last } => {
+            let it = pb::Sleep { term: term.0, round: round.0, last: Some(position(*last)) };
+            message::encode(body::SLEEP, &it, out);
+        }
+        Body::Wake => message::encode(body::WAKE, &pb::Wake {}, out),
+        Body::Channel(it) => {
+            let (step, group) = match it {
+                Channel::Open(group) => (1, *group),
+                Channel::Opened => (2, 0),
+                Channel::Absent => (3, 0),
+                Channel::Close => (4, 0),
+            };
+            message::encode(body::CHANNEL, &pb::Channel { step, group }, out);
         }
         Body::Profile(it) => message::encode(body::PROFILE, &profile(it), out),
         Body::Fetched(it) => entries::encode(body::FETCHED, &fetched(it), out),
@@ -208,6 +222,7 @@ fn request(request: &Request) -> pb::Request {
         }
         Ask::Snapshot => pb::request::Ask::Snapshot(pb::TakeSnapshot {}),
         Ask::Compare => pb::request::Ask::Compare(pb::Compare {}),
+        Ask::HostStatus => pb::request::Ask::HostStatus(pb::Status {}),
         Ask::Time => pb::request::Ask::LogTime(pb::LogTime {}),
         Ask::Backup { position: at, offset, bytes_max } => {
             let (position, offset, bytes_max) = (at.map(position), *offset, *bytes_max);

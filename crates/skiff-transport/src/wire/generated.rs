@@ -26,13 +26,13 @@ pub struct Envelope {
     pub to: ::core::option::Option<Id>,
     #[prost(uint64, tag = "4")]
     pub boot: u64,
-    /// The sender's term. Set for bodies numbered 32 and above.
+    /// The sender's term. Set for bodies numbered 32 to 63.
     #[prost(uint64, tag = "5")]
     pub term: u64,
     /// Fields numbered 16 and above are bodies. Exactly one must be present.
     #[prost(
         oneof = "envelope::Body",
-        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41"
+        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 64, 65, 66"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -94,6 +94,13 @@ pub mod envelope {
         ReadIndexReply(super::ReadIndexReply),
         #[prost(message, tag = "41")]
         Removed(super::Removed),
+        /// Messages between hosts of groups.
+        #[prost(message, tag = "64")]
+        Sleep(super::Sleep),
+        #[prost(message, tag = "65")]
+        Wake(super::Wake),
+        #[prost(message, tag = "66")]
+        Channel(super::Channel),
     }
 }
 /// The sender's identity and state. A node is "fresh" until it belongs to a cluster.
@@ -282,7 +289,7 @@ pub struct Request {
     pub hops: u32,
     #[prost(
         oneof = "request::Ask",
-        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33, 36"
+        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33, 36, 37"
     )]
     pub ask: ::core::option::Option<request::Ask>,
 }
@@ -321,6 +328,8 @@ pub mod request {
         /// A change of a feed hold, encoded as in its log entry.
         #[prost(bytes, tag = "36")]
         Hold(::prost::bytes::Bytes),
+        #[prost(message, tag = "37")]
+        HostStatus(super::Status),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -605,4 +614,24 @@ pub struct ReadIndexReply {
     /// Absent if the responding node is not the leader.
     #[prost(uint64, optional, tag = "2")]
     pub index: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sleep {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub round: u64,
+    #[prost(message, optional, tag = "3")]
+    pub last: ::core::option::Option<Position>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Wake {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Channel {
+    /// 1: open; 2: opened; 3: absent; 4: close.
+    #[prost(uint32, tag = "1")]
+    pub step: u32,
+    /// The group to open.
+    #[prost(uint64, tag = "2")]
+    pub group: u64,
 }

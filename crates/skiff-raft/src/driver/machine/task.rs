@@ -21,13 +21,14 @@ use skiff_replica::{
 };
 use tokio::{
     runtime::Handle,
-    sync::{broadcast, mpsc, oneshot},
+    sync::{mpsc, oneshot},
     task::JoinHandle,
 };
 use tracing::Dispatch;
 
 use super::{
     erased::{Applied, Committed, Hooks, Machine, SharedMachine, Waiting},
+    pool::Pool,
     queries::{DeferredQueries, Query},
     space_guard::guarded,
 };
@@ -41,7 +42,7 @@ use crate::{
         wakeups::Wakeups,
         workers::Workers,
     },
-    telemetry::Since,
+    telemetry::{EventBus, Since},
     threads,
 };
 
@@ -81,6 +82,8 @@ pub(crate) struct OwnThread {
     /// The application's runtime, which is the current one for the state machine's code.
     pub(super) runtime: Handle,
     pub(super) subscriber: Option<Dispatch>,
+    /// A host's threads, which take the place of the state machine's own.
+    pub(super) pool: Option<Arc<Pool>>,
     /// Dropped when the thread ends.
     pub(super) running: std::sync::mpsc::Sender<()>,
 }
@@ -101,7 +104,7 @@ pub(crate) struct MachineTask {
     /// Results that go to the driver with the next flush.
     pub(super) results: Vec<Message>,
     pub(super) mailbox: Mailbox,
-    pub(super) events: broadcast::Sender<Event>,
+    pub(super) events: Arc<EventBus>,
     pub(super) hooks: Hooks,
     /// Counts the responses to local callers.
     pub(super) done: Counter,
@@ -130,7 +133,7 @@ impl MachineTask {
             mailbox.input(Input::MachineFailed { index, reason: reason.clone() });
             Err(reason)
         };
-        let Some(OwnThread { runtime, subscriber, running }) = thread else {
+        let Some(OwnThread { runtime, subscriber, pool, running }) = thread else {
             let task = tokio::spawn(self.run(work));
             return workers.spawn(async move {
                 match task.await {
@@ -141,10 +144,20 @@ impl MachineTask {
             });
         };
         let (end, ended) = oneshot::channel();
-        let started = threads::spawn("skiff-machine", subscriber, move || {
-            let _gone = end.send(threads::block_on(&runtime, self.run(work)));
+        let task = Box::pin(self.run(work));
+        let task = async move {
+            let _gone = end.send(task.await);
             drop(running);
-        });
+        };
+        let started = match pool {
+            Some(pool) => {
+                pool.spawn(task);
+                Ok(())
+            }
+            None => threads::spawn("skiff-machine", subscriber, move || {
+                threads::block_on(&runtime, task)
+            }),
+        };
         workers.spawn(async move {
             match (started, ended.await) {
                 (Ok(()), Ok(last)) => last,
@@ -396,13 +409,13 @@ impl MachineTask {
     }
 
     fn emit_applied(&self, apply: &Committed) {
-        if self.events.receiver_count() == 0 {
+        if !self.events.has_subscribers() {
             return;
         }
         let is_command =
             |payload: &Payload| matches!(payload, Payload::Command(_) | Payload::Session(_));
         for entry in apply.entries.iter().filter(|entry| is_command(&entry.payload)) {
-            let _no_subscribers = self.events.send(Event::AppliedLog(entry.index));
+            self.events.send(Event::AppliedLog(entry.index));
         }
     }
 

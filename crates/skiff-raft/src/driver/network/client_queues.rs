@@ -192,6 +192,10 @@ impl ClientQueues {
         self.usage.update(&mut client, |client| *client = Client::default());
     }
 
+    pub(crate) const fn any_waiting(&self) -> bool {
+        self.usage.waiting > 0
+    }
+
     pub(crate) const fn is_over_budget(&self) -> bool {
         self.usage.waiting + self.usage.unsent > self.usage.budget
     }

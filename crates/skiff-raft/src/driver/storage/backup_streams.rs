@@ -87,6 +87,10 @@ impl BackupStreams {
         stream.content.read_at(offset, bytes_max)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.try_lock().is_ok_and(|streams| streams.is_empty())
+    }
+
     /// Drops the streams that no client reads any more. Does not block.
     pub(crate) fn expire(&self) {
         if let Ok(mut streams) = self.0.try_lock() {

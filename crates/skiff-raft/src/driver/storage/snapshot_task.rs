@@ -12,7 +12,7 @@ use skiff_replica::{
     write_snapshot,
 };
 use tokio::{
-    sync::mpsc,
+    sync::{Semaphore, mpsc},
     task::{JoinHandle, JoinSet, spawn_blocking},
 };
 
@@ -40,15 +40,17 @@ pub(crate) struct SnapshotTask {
 }
 
 impl SnapshotTask {
-    /// Spawns the task, which runs until it is stopped or all senders are dropped.
+    /// Spawns the task, which runs until it is stopped or all senders are dropped. Each view needs
+    /// one of the `permits`, if there are any.
     pub(crate) fn spawn(
         store: Arc<dyn SnapshotStore>,
         mailbox: Mailbox,
         workers: &Workers,
+        permits: Option<Arc<Semaphore>>,
     ) -> Self {
         let (work, queue) = mpsc::unbounded_channel();
         let aborted = Arc::new(AtomicBool::new(false));
-        let task = workers.spawn(run(store, mailbox, queue, Arc::clone(&aborted)));
+        let task = workers.spawn(run(store, mailbox, queue, Arc::clone(&aborted), permits));
         Self { work, aborted, task }
     }
 
@@ -69,7 +71,9 @@ async fn run(
     mailbox: Mailbox,
     mut queue: mpsc::UnboundedReceiver<SnapshotWork>,
     aborted: Arc<AtomicBool>,
+    permits: Option<Arc<Semaphore>>,
 ) {
+    let running = Workers::default();
     let mut incoming = Incoming::default();
     let mut writing = JoinSet::new();
     while let Some(work) = queue.recv().await {
@@ -91,7 +95,7 @@ async fn run(
                 while writing.try_join_next().is_some() {}
                 let (store, mailbox) = (Arc::clone(&store), mailbox.clone());
                 let aborted = Arc::clone(&aborted);
-                writing.spawn_blocking(move || {
+                let write = move || {
                     // Also abort if the runtime is shutting down, because it waits for this thread.
                     let is_wanted = || !aborted.load(Ordering::Relaxed) && !mailbox.is_closed();
                     let result = write_snapshot(&*store, &meta, view, &is_wanted);
@@ -99,10 +103,23 @@ async fn run(
                         let _retried_after_the_next_snapshot = store.remove_stubs();
                     }
                     mailbox.input(Input::SnapshotTaken { position: meta.position, result });
+                };
+                let Some(permits) = permits.clone() else {
+                    writing.spawn_blocking(write);
+                    continue;
+                };
+                let stopped = running.watch().all_ended();
+                writing.spawn(async move {
+                    let _permit = tokio::select! {
+                        permit = permits.acquire() => permit.ok(),
+                        () = stopped => None,
+                    };
+                    let _ended = spawn_blocking(write).await;
                 });
             }
         }
     }
+    drop(running);
     discard(incoming).await;
     while writing.join_next().await.is_some() {}
 }

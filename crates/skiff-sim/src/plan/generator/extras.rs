@@ -42,6 +42,7 @@ impl SimPlan {
             self.add_pipelines(&mut stream(self.seed, 43));
         }
         self.add_snapshots_on_demand();
+        self.add_sleep();
         self.calls.sort_by_key(|it| it.at);
     }
 

@@ -119,7 +119,8 @@ fn a_client_cannot_claim_a_node_id() {
     let (ca, hello) = (Ca::new("CA"), hello("orders", "", Standing::Client));
     let as_member = Envelope { from: skiff_core::NodeId(2), ..hello.clone() };
     assert_eq!(fate(&ca, Role::Admin, &as_member), Fate::Disconnected);
-    assert_eq!(fate(&ca, Role::Admin, &Envelope { group: 1, ..hello }), Fate::Disconnected);
+    assert_eq!(fate(&ca, Role::Admin, &Envelope { group: 1, ..as_member }), Fate::Disconnected);
+    assert_eq!(fate(&ca, Role::Admin, &Envelope { group: 1, ..hello }), Fate::Delivered);
 }
 
 #[test]

@@ -7,9 +7,9 @@ use skiff_core::{
     Payload, Position, Round, Term,
 };
 use skiff_transport::{
-    Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
-    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal,
-    Request, SessionAsk, SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, Fetch, Fetched, Found,
+    Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress,
+    Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 pub(super) fn any_envelope() -> BoxedStrategy<Envelope> {
@@ -63,6 +63,12 @@ fn any_body() -> BoxedStrategy<Body> {
         1 => (position(), number()).prop_map(|(last, time)| Body::Clock { last, time: LogTime(time) }),
         1 => any_fetched().prop_map(|it| Body::Fetched(Box::new(it))),
         1 => any_profile(),
+        1 => (number(), number(), position())
+            .prop_map(|(term, round, last)| Body::Sleep { term: Term(term), round: Round(round), last }),
+        1 => Just(Body::Wake),
+        1 => (number(), 0..4_usize).prop_map(|(group, at)| {
+            Body::Channel([Channel::Open(group), Channel::Opened, Channel::Absent, Channel::Close][at])
+        }),
         1 => any_offer().prop_map(|it| Body::Offer(Box::new(it))),
         1 => any_chunk().prop_map(|it| Body::Piece(Box::new(it))),
         1 => any_snapshot_ack().prop_map(|it| Body::Got(Box::new(it))),
@@ -276,6 +282,7 @@ fn any_request() -> BoxedStrategy<Request> {
             Ask::Session(SessionAsk::Single { key, until, command })
         }),
         Just(Ask::Time),
+        Just(Ask::HostStatus),
         "[a-z]{0,9}".prop_map(|name| Ask::Demote { name }),
         any::<Vec<u8>>().prop_map(|command| Ask::IndexedCommand(command.into())),
         any::<Vec<u8>>().prop_map(|change| Ask::Hold(change.into())),

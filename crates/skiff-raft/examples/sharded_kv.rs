@@ -1,0 +1,161 @@
+//! A key-value store with one Raft group for each shard. Run this in three terminals, as `a`, `b`
+//! and `c` on ports 7001 to 7003:
+//!
+//! ```sh
+//! cargo run --release --example sharded_kv -- a 127.0.0.1:7001 data/a 1000 \
+//!     127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
+//! ```
+//!
+//! Type `create` into each, once. Then type `put KEY VALUE`, `get KEY` or `status` into any. To move
+//! shard 7 from `a` to a fourth host, start that with the same list, and type `adopt 7 a` into it.
+
+use std::{collections::BTreeMap, env, error::Error, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use skiff::{
+    At, Builder, Client, Consistency, Host, HostError, MemberChange, Node, NodeStanding, Queries,
+    StartError, StateMachine,
+};
+use tokio::io::{AsyncBufReadExt, BufReader, stdin};
+
+type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Shard(BTreeMap<String, String>);
+
+impl StateMachine for Shard {
+    type Command = (String, String);
+    type Response = ();
+
+    fn apply(&mut self, (key, value): Self::Command, _: At) {
+        self.0.insert(key, value);
+    }
+}
+
+impl Queries for Shard {
+    type Query = String;
+    type Answer = Option<String>;
+
+    fn query(&self, key: String) -> Option<String> {
+        self.0.get(&key).cloned()
+    }
+}
+
+#[derive(Clone)]
+struct Store {
+    host: Host,
+    client: Client<Shard>,
+    /// The hosts on which the shards are created.
+    first_hosts: Vec<String>,
+    shards: u64,
+}
+
+impl Store {
+    fn builder(&self, shard: u64) -> Builder<Shard> {
+        self.host.group(shard).state_machine(Shard::default()).answer_queries()
+    }
+
+    /// Starts a replica unless it runs, and keeps it running in the background.
+    async fn start(&self, shard: u64, builder: Builder<Shard>) -> Result {
+        let (node, store) = match builder.start().await {
+            Err(StartError::Host(HostError::Running { .. })) => return Ok(()),
+            started => (started?, self.clone()),
+        };
+        tokio::spawn(async move {
+            if let Err(error) = store.supervise(shard, node).await {
+                eprintln!("shard {shard}: {error}");
+            }
+        });
+        Ok(())
+    }
+
+    /// Restarts a replica that finds its data corrupt, so that it repairs it. Deletes a replica that
+    /// has moved to another host.
+    async fn supervise(&self, shard: u64, mut node: Node<Shard>) -> Result {
+        while node.watch().wait_for(|it| it.standing() == NodeStanding::Removed).await.is_none() {
+            match node.stop().await {
+                Err(error) if error.is_damage() => {
+                    node = self.builder(shard).forbid_bootstrap().start().await?
+                }
+                stopped => return Ok(stopped?),
+            }
+        }
+        node.stop().await?;
+        Ok(self.host.delete(shard).await?)
+    }
+
+    /// The hash must be the same in every process and release, which the standard library's is not.
+    fn shard_of(&self, key: &str) -> Client<Shard> {
+        self.client.group(xxhash_rust::xxh3::xxh3_64(key.as_bytes()) % self.shards + 1)
+    }
+
+    async fn execute(&self, line: &str) -> Result<String> {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["put", key, value] => {
+                self.shard_of(key).command((key.to_owned(), value.to_owned())).await?
+            }
+            ["get", key] => {
+                let value = self.shard_of(key).query(Consistency::Linearizable, key.into()).await?;
+                return Ok(format!("{value:?}"));
+            }
+            ["create"] => {
+                for shard in 1..=self.shards {
+                    self.start(shard, self.builder(shard).peers(&self.first_hosts)).await?;
+                }
+            }
+            ["adopt", shard, from] => {
+                let shard = shard.parse()?;
+                self.start(shard, self.builder(shard).forbid_bootstrap()).await?;
+                let (name, address) = (from.to_owned(), self.host.address().to_owned());
+                self.client.group(shard).change(MemberChange::Replace { name, address }).await?;
+            }
+            ["status"] => {
+                let status = self.host.status();
+                let (ready, leading) = (status.count(|it| it.ready), status.count(|it| it.leading));
+                return Ok(format!(
+                    "{} shards, {ready} ready, {leading} led here",
+                    status.groups.len()
+                ));
+            }
+            _ => {
+                return Err(
+                    "expected create, put KEY VALUE, get KEY, adopt SHARD FROM or status".into()
+                );
+            }
+        }
+        Ok("ok".to_owned())
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    let arguments: Vec<String> = env::args().collect();
+    let [_, name, listen, dir, shards, hosts, advertise @ ..] = &arguments[..] else {
+        return Err("usage: sharded_kv NAME ADDRESS DIRECTORY SHARDS HOSTS [ADVERTISE]".into());
+    };
+    let shards = shards.parse::<std::num::NonZeroU64>()?.get();
+    let host = Host::builder().id(name).listen(listen).data_dir(dir);
+    let host = host.advertise(advertise.first().unwrap_or(listen)).start().await?;
+    let first_hosts: Vec<_> = hosts.split(',').map(String::from).collect();
+    let client = Client::new("skiff", &first_hosts)?.with_timeout(Duration::from_secs(10));
+    let store = Store { host, client, first_hosts, shards };
+
+    for stored in store.host.status().groups {
+        match &*stored.standing {
+            "removed" => store.host.delete(stored.group).await?,
+            // An interrupted `create` or `adopt` must be repeated.
+            "fresh" => {}
+            _ => store.start(stored.group, store.builder(stored.group).forbid_bootstrap()).await?,
+        }
+    }
+    println!("serving at {}", store.host.address());
+    let mut lines = BufReader::new(stdin()).lines();
+    while let Some(line) = lines.next_line().await? {
+        println!(
+            "{}",
+            store.execute(&line).await.unwrap_or_else(|error| format!("error: {error}"))
+        );
+    }
+    Ok(store.host.stop().await?)
+}

@@ -1,0 +1,106 @@
+//! The budgets that the groups of a host share, and one group's part of them.
+
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use skiff_replica::Index;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
+
+use super::{machine::Pool, turns::Turns};
+
+/// This many groups may start, campaign, or wake for a change of their connections in each interval.
+/// Its timer waits behind the running groups, so the interval stretches under load.
+const PACE: (usize, Duration) = (16, Duration::from_millis(3));
+/// Time beyond this counts twice.
+const BUSY: Duration = Duration::from_millis(20);
+/// The most snapshots that are written at once.
+const SNAPSHOTS_MAX: usize = 4;
+/// The least memory for a group's queues.
+const MEMORY_MIN: usize = 64 << 10;
+
+pub(crate) struct Budgets {
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) snapshots: Arc<Semaphore>,
+    /// A group has published a status since the host last looked.
+    pub(crate) has_changed: AtomicBool,
+    /// The warnings of all groups since then.
+    pub(crate) warnings: AtomicUsize,
+    thread: Turns,
+    turns: Arc<Semaphore>,
+    memory: usize,
+    /// The groups whose logs are growing.
+    writers: AtomicUsize,
+}
+
+impl Budgets {
+    /// The most warnings that are logged between two looks.
+    pub(crate) const WARNINGS_MAX: usize = 20;
+
+    pub(crate) fn new(pool: Arc<Pool>, thread: Turns, memory: usize) -> Arc<Self> {
+        let [snapshots, turns] =
+            [SNAPSHOTS_MAX, PACE.0].map(|count| Arc::new(Semaphore::new(count)));
+        let (has_changed, (warnings, writers)) = (AtomicBool::new(true), Default::default());
+        Arc::new(Self { pool, snapshots, has_changed, warnings, thread, turns, memory, writers })
+    }
+
+    /// Waits for a group's turn to wake. Thousands at once would miss their election timeouts.
+    pub(crate) async fn pace(&self) {
+        let turn = Arc::clone(&self.turns).acquire_owned().await;
+        let (thread, began) = (self.thread.clone(), Instant::now());
+        self.thread.runtime.spawn(async move {
+            thread.run(pin!(sleep(PACE.1))).await;
+            sleep(began.elapsed().saturating_sub(BUSY).min(20 * BUSY)).await;
+            drop(turn);
+        });
+    }
+}
+
+pub(crate) struct Share {
+    pub(crate) budgets: Arc<Budgets>,
+    /// The group's own limit.
+    memory: usize,
+    last: Index,
+    is_writing: bool,
+}
+
+impl Share {
+    pub(crate) const fn new(budgets: Arc<Budgets>, memory: usize) -> Self {
+        Self { budgets, memory, last: Index::ZERO, is_writing: false }
+    }
+
+    /// The size of each of the group's queues. The groups that write get equal parts, so the
+    /// largest user is refused first.
+    pub(super) fn memory(&mut self, last: Index, is_dormant: bool) -> usize {
+        self.set_writing(last != self.last && !is_dormant);
+        self.last = last;
+        let writers = self.budgets.writers.load(Relaxed) + usize::from(!self.is_writing);
+        (self.budgets.memory / writers).max(MEMORY_MIN).min(self.memory)
+    }
+
+    pub(super) fn may_warn(&self) -> bool {
+        self.budgets.warnings.fetch_add(1, Relaxed) < Budgets::WARNINGS_MAX
+    }
+
+    fn set_writing(&mut self, is_writing: bool) {
+        match (std::mem::replace(&mut self.is_writing, is_writing), is_writing) {
+            (false, true) => _ = self.budgets.writers.fetch_add(1, Relaxed),
+            (true, false) => _ = self.budgets.writers.fetch_sub(1, Relaxed),
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.set_writing(false);
+    }
+}

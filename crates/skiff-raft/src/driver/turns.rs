@@ -1,0 +1,52 @@
+//! Runs the groups of one thread in batches.
+//!
+//! Tokio takes tasks that other threads wake one at a time, and runs the sockets' tasks in between.
+//! Each message would then cost a system call. So one task wakes all waiting drivers together.
+
+use std::{
+    future::poll_fn,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Wake, Waker},
+};
+
+use tokio::{runtime::Handle, sync::mpsc, task::yield_now};
+
+/// The sockets are served after at most this many wake-ups.
+const BATCH_MAX: usize = 1024;
+
+#[derive(Clone)]
+pub(crate) struct Turns {
+    pub(crate) runtime: Handle,
+    woken: mpsc::UnboundedSender<Waker>,
+}
+
+impl Turns {
+    pub(crate) fn spawn(runtime: &Handle) -> Self {
+        let (woken, mut queue) = mpsc::unbounded_channel();
+        runtime.spawn(async move {
+            let mut batch = Vec::new();
+            while queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
+                batch.drain(..).for_each(Waker::wake);
+                super::requeue().await;
+                yield_now().await;
+            }
+        });
+        Self { runtime: runtime.clone(), woken }
+    }
+
+    /// Awaits a future in these batches. It must stay in one task of the runtime.
+    pub(crate) async fn run<F: Future + Unpin>(self, mut future: F) -> F::Output {
+        let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        let waker = Waker::from(Arc::new(Batched(task, self.woken)));
+        poll_fn(|_| Pin::new(&mut future).poll(&mut Context::from_waker(&waker))).await
+    }
+}
+
+struct Batched(Waker, mpsc::UnboundedSender<Waker>);
+
+impl Wake for Batched {
+    fn wake(self: Arc<Self>) {
+        let _runtime_has_ended = self.1.send(self.0.clone());
+    }
+}

@@ -1,0 +1,181 @@
+//! Runs many Raft groups in one process.
+
+mod builder;
+mod front;
+mod monitor;
+
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+
+use skiff_replica::{Admission, Standing};
+use tokio::{
+    task::{JoinSet, spawn_blocking},
+    time::{sleep, timeout},
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub use self::builder::HostBuilder;
+use crate::{
+    driver::shutdown::SNAPSHOT_TIMEOUT,
+    error::{HostError, NodeError},
+    hosting::Hosting,
+    node::Builder,
+    status::HostStatus,
+    threads::lock,
+};
+
+/// A host that stops polls this often for groups that were still starting.
+const START_POLL: Duration = Duration::from_millis(10);
+
+/// Supplies one port, one log and a few threads to many Raft groups. Each group is an ordinary
+/// [`Node`](crate::Node). Cheap to clone; the host ends with its last handle and its last group.
+///
+/// ```
+/// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let host = skiff::Host::builder().id("a").listen("127.0.0.1:0").start().await?;
+/// let node = host.group(7).bootstrap().start().await?;
+/// node.ready().await?;
+/// assert_eq!(host.status().count(|group| group.leading), 1);
+/// host.stop().await?;
+/// # Ok(()) }
+/// ```
+#[doc(alias("multi-raft", "shard"))]
+#[derive(Clone)]
+pub struct Host(Arc<Hosting>);
+
+impl fmt::Debug for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Host").field("id", &self.0.name).finish_non_exhaustive()
+    }
+}
+
+impl Host {
+    /// Configures a host.
+    pub fn builder() -> HostBuilder {
+        HostBuilder::new()
+    }
+
+    /// The host's name, which is also that of its replica in each group.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.0.name
+    }
+
+    /// The address at which other hosts and clients reach all its groups.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        self.0.mux.address()
+    }
+
+    /// Configures this host's replica of a group, whose number must not be zero. Starting it opens
+    /// the stored replica, or creates one.
+    ///
+    /// Some defaults differ from a standalone node's. Members need an
+    /// [invitation](Admission::Invitation), and the [priority](Builder::priority) is a hash of the
+    /// group and the host, from 1 to 65,536, which spreads the leaders evenly. The heartbeat
+    /// interval is 300 ms and the election timeout 1 to 2 s, since a host may have thousands awake.
+    pub fn group(&self, group: u64) -> Builder {
+        let [low, high, ..] = xxh3_64_with_seed(self.id().as_bytes(), group).to_le_bytes();
+        Builder::hosted(Arc::clone(&self.0), group)
+            .id(self.id())
+            .cluster(&self.0.options.cluster)
+            .heartbeat_interval(Duration::from_millis(300))
+            .min_election_timeout(Duration::from_secs(1))
+            .max_election_timeout(Duration::from_secs(2))
+            .admission(Admission::Invitation)
+            .priority(u32::from(u16::from_le_bytes([low, high])) + 1)
+    }
+
+    /// The directory for the `machine-` files of a group's
+    /// [durable state machine](Builder::state_machine_with); `None` without a data directory.
+    #[must_use]
+    pub fn group_dir(&self, group: u64) -> Option<PathBuf> {
+        Some(self.0.journal()?.group_dir(group))
+    }
+
+    /// The numbers of the groups that run or are stored here, in ascending order.
+    #[must_use]
+    pub fn groups(&self) -> Vec<u64> {
+        self.status().groups.iter().map(|it| it.group).collect()
+    }
+
+    /// The status of the host and its groups. Wakes no group.
+    #[must_use]
+    pub fn status(&self) -> HostStatus {
+        self.0.status()
+    }
+
+    /// Deletes the data of a stopped replica that was removed from its group, or never joined it.
+    ///
+    /// # Errors
+    ///
+    /// If the group is unknown, the replica runs or may still be a member, or the disk fails.
+    pub async fn delete(&self, group: u64) -> Result<(), HostError> {
+        self.delete_if(group, |standing| matches!(standing, Standing::Fresh | Standing::Removed))
+            .await
+    }
+
+    /// Like [`delete`](Self::delete), but also for a member. The group loses a voter.
+    ///
+    /// # Errors
+    ///
+    /// If the group is unknown, the replica runs, or the disk fails.
+    pub async fn force_delete(&self, group: u64) -> Result<(), HostError> {
+        self.delete_if(group, |_| true).await
+    }
+
+    async fn delete_if(
+        &self,
+        group: u64,
+        is_allowed: fn(Standing) -> bool,
+    ) -> Result<(), HostError> {
+        let seat = self.0.seat(group, usize::MAX)?;
+        let deleted = spawn_blocking(move || {
+            let stored = seat.host.journal().and_then(|it| Some((it.standing(group)?, it)));
+            match stored.ok_or(HostError::UnknownGroup { group })? {
+                (standing, journal) if is_allowed(standing) => Ok(journal.delete(group)?),
+                _ => Err(HostError::Member { group }),
+            }
+        });
+        deleted.await.unwrap_or(Err(HostError::Stopped))
+    }
+
+    /// [Stops](crate::Node::stop) every group, which transfers its leadership first, and then frees
+    /// the port and the directory.
+    ///
+    /// # Errors
+    ///
+    /// The first error of a group. After a [timeout](NodeError::StopTimeout), call it again.
+    pub async fn stop(&self) -> Result<(), NodeError> {
+        let (host, mut result) = (&self.0, Ok(()));
+        lock(&host.register).is_stopping = true;
+        while !lock(&host.register).groups.is_empty() {
+            let running: Vec<_> = lock(&host.register)
+                .groups
+                .values()
+                .flatten()
+                .map(|it| it.stopper.clone())
+                .collect();
+            let mut stops = JoinSet::new();
+            for stopper in running {
+                host.budgets.pace().await;
+                stops.spawn(stopper.stop());
+            }
+            for stopped in stops.join_all().await {
+                if let Err(NodeError::StopTimeout(_)) = stopped {
+                    return stopped;
+                }
+                result = result.and(stopped);
+            }
+            sleep(START_POLL).await;
+        }
+        let released = timeout(SNAPSHOT_TIMEOUT, host.working.closed()).await;
+        released.map_err(|_| NodeError::StopTimeout(SNAPSHOT_TIMEOUT))?;
+        host.mux.transport.shutdown();
+        let journal = lock(&host.register).journal.take();
+        host.has_stopped.send_replace(true);
+        // The monitor may be using the journal.
+        host.has_stopped.closed().await;
+        let _closed = spawn_blocking(move || drop(journal)).await;
+        result
+    }
+}

@@ -1,0 +1,190 @@
+//! Configures and starts a host.
+
+use std::{
+    num::NonZero,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+    thread,
+};
+
+use skiff_replica::{
+    core::NodeId,
+    storage::{Opening, StoreError},
+    transport::Local,
+};
+use skiff_wal::journal::Journal;
+use tokio::{runtime::Handle, sync::watch, task::spawn_blocking};
+
+use super::{Host, front, monitor};
+use crate::{
+    driver::{machine::Pool, share::Budgets, turns::Turns},
+    error::{HostError, StartError},
+    hosting::{HostOptions, Hosting, Register},
+    mux::Mux,
+    node::{Builder, IntoAddress},
+    options::{Options, OptionsError},
+    startup::default_transport,
+    threads::NodeThread,
+};
+
+const GROUPS_MAX: usize = 65_536;
+const THREADS_MAX: usize = 64;
+
+/// Configures a [`Host`]. Options with the same name as a [node's](Builder) have the same meaning.
+#[derive(Debug)]
+#[must_use]
+pub struct HostBuilder {
+    node: Builder,
+    own: HostOptions,
+    threads: Option<usize>,
+}
+
+impl HostBuilder {
+    pub(super) fn new() -> Self {
+        let own =
+            HostOptions { max_groups: GROUPS_MAX, max_log_bytes: 512 << 20, group_metrics: false };
+        Self { node: Builder::new().max_queue_bytes(256 << 20), own, threads: None }
+    }
+
+    /// The host's name. Default: the stored name, the certificate's, or a generated one.
+    pub fn id(self, id: impl Into<String>) -> Self {
+        Self { node: self.node.id(id), ..self }
+    }
+
+    /// The cluster name of all groups. Default: the certificate's, or `skiff`.
+    pub fn cluster(self, cluster: impl Into<String>) -> Self {
+        Self { node: self.node.cluster(cluster), ..self }
+    }
+
+    /// The TCP address for all groups. Required.
+    pub fn listen<Kind>(self, address: impl IntoAddress<Kind>) -> Self {
+        Self { node: self.node.listen(address), ..self }
+    }
+
+    /// The address at which other hosts reach this one. Default: the listen address.
+    pub fn advertise<Kind>(self, address: impl IntoAddress<Kind>) -> Self {
+        Self { node: self.node.advertise(address), ..self }
+    }
+
+    /// Secures all connections with mutual TLS. A client's role holds for every group.
+    #[cfg(feature = "tls")]
+    pub fn tls(self, tls: crate::Tls) -> Self {
+        Self { node: self.node.tls(tls), ..self }
+    }
+
+    /// Allows plaintext on an address other than loopback.
+    pub fn insecure(self, insecure: bool) -> Self {
+        Self { node: self.node.insecure(insecure), ..self }
+    }
+
+    /// The most incoming connections.
+    pub fn max_connections(self, count: usize) -> Self {
+        Self { node: self.node.max_connections(count), ..self }
+    }
+
+    /// The directory for the data of all groups. Default: none, so data stays in memory.
+    pub fn data_dir(self, path: impl Into<PathBuf>) -> Self {
+        Self { node: self.node.data_dir(path), ..self }
+    }
+
+    /// Quarantines a journal that is too corrupt to open. Every replica then rejoins its group as a
+    /// new node. An intact journal is opened normally.
+    pub fn rejoin(self) -> Self {
+        Self { node: self.node.rejoin(), ..self }
+    }
+
+    /// The size of the queues of all groups. The groups that write share it equally, but each has
+    /// at least 64 KiB and room for one command. Default: 256 MiB.
+    pub fn max_queue_bytes(self, bytes: usize) -> Self {
+        Self { node: self.node.max_queue_bytes(bytes), ..self }
+    }
+
+    /// When the logs of all groups exceed this size, those above the mean take snapshots. A log may
+    /// still grow to the size of its snapshot. Default: 512 MiB.
+    pub const fn max_log_bytes(mut self, bytes: u64) -> Self {
+        self.own.max_log_bytes = bytes;
+        self
+    }
+
+    /// The most groups that run at once. Default and maximum: 65,536.
+    pub const fn max_groups(mut self, count: usize) -> Self {
+        self.own.max_groups = count;
+        self
+    }
+
+    /// Gives each group all metrics of a node, with the label `group`. Default: `false`, so that
+    /// the number of series does not grow with the groups.
+    pub const fn group_metrics(mut self, enabled: bool) -> Self {
+        self.own.group_metrics = enabled;
+        self
+    }
+
+    /// The threads that run Raft, up to 64. Default: half the cores, up to 4.
+    pub const fn threads(mut self, count: usize) -> Self {
+        self.threads = Some(count);
+        self
+    }
+
+    /// Opens the data directory and starts listening. Starts no group.
+    ///
+    /// # Errors
+    ///
+    /// If an option is invalid, the directory cannot be opened, or the address cannot be bound.
+    pub async fn start(self) -> Result<Host, StartError> {
+        let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
+        let cores = thread::available_parallelism().map_or(1, NonZero::get);
+        let count = self.threads.unwrap_or_else(|| (cores / 2).clamp(1, 4));
+        let (options, own) = (self.node.build()?.options().clone(), self.own);
+        for (option, value, limit) in
+            [("threads", count, THREADS_MAX), ("max_groups", own.max_groups, GROUPS_MAX)]
+        {
+            if !(1..=limit).contains(&value) {
+                return Err(OptionsError::OutOfRange { option, value, limit }.into());
+            }
+        }
+        options.listen.as_ref().ok_or(OptionsError::HostWithoutListen)?;
+        options.check_new_names()?;
+        let name = options.id.clone().unwrap_or_else(|| options.id_generator.make());
+        let journal = open_journal(&options, &name).await?;
+        let name = journal.as_ref().map_or(name, |journal| journal.name().to_owned());
+
+        let threads: Result<Vec<_>, _> = (0..count).map(|_| NodeThread::spawn_shared()).collect();
+        let threads = threads.map_err(|error| StartError::Thread { reason: error.to_string() })?;
+        let runtimes: Vec<_> = threads.iter().map(|thread| thread.runtime().clone()).collect();
+        let (first, has_stopped) = (runtimes[0].clone(), watch::Sender::new(false));
+        for (mut stopped, thread) in threads.into_iter().map(|it| (has_stopped.subscribe(), it)) {
+            thread.run_until(async move { _ = stopped.changed().await });
+        }
+        let _entered = first.enter();
+        let (cluster, listen) = (options.cluster.clone(), options.listen.clone());
+        let local = Local { cluster, name: name.clone(), node: NodeId::default(), listen };
+        let threads: Vec<_> = runtimes.iter().map(Turns::spawn).collect();
+        let pool = Pool::new(application, first.clone(), cores);
+        let host = Arc::new(Hosting {
+            mux: Mux::new(default_transport(&options, true)?),
+            budgets: Budgets::new(pool, threads[0].clone(), options.max_queue_bytes),
+            register: Mutex::new(Register { journal, ..Register::default() }),
+            name,
+            options,
+            own,
+            threads,
+            working: watch::Sender::default(),
+            has_stopped,
+        });
+        host.mux.listen(local, front::of(&host))?;
+        monitor::spawn(&host);
+        Ok(Host(host))
+    }
+}
+
+async fn open_journal(options: &Options, name: &str) -> Result<Option<Journal>, StartError> {
+    let Some(dir) = options.data_dir.clone() else { return Ok(None) };
+    let (cluster, fresh_name, rejoin) = (options.cluster.clone(), name.to_owned(), options.rejoin);
+    let opening =
+        Opening { cluster, name: options.id.clone(), fresh_name, rejoin, ..Opening::default() };
+    match spawn_blocking(move || Journal::open(&dir, &opening)).await {
+        Ok(Err(error)) if error.is_damage() => Err(HostError::Journal(error).into()),
+        Ok(opened) => Ok(Some(opened?)),
+        Err(error) => Err(StoreError::Other(format!("the journal panicked: {error}")).into()),
+    }
+}

@@ -1,0 +1,55 @@
+//! Answers the clients and nodes that connect to a host without naming a group.
+
+use std::sync::Arc;
+
+use skiff_replica::{
+    FEATURE_LEVEL,
+    transport::{Ask, Body, Channel, Hello, Standing},
+};
+use tokio::{sync::Semaphore, task::spawn_blocking};
+
+use crate::{
+    hosting::Hosting,
+    mux::{Front, answer},
+};
+
+/// The most status requests that are served at once. Each visits every group.
+const STATUSES_MAX: usize = 8;
+
+pub(super) fn of(host: &Arc<Hosting>) -> Front {
+    let (host, statuses) = (Arc::downgrade(host), Arc::new(Semaphore::new(STATUSES_MAX)));
+    Arc::new(move |body, reply| {
+        let Some(host) = host.upgrade() else { return };
+        let address = host.mux.address().to_owned();
+        match body {
+            Body::Hello(hello) if hello.standing == Standing::Client => {
+                let (cluster, name) = (host.options.cluster.clone(), host.name.clone());
+                let hello = Hello { cluster, name, address, ..Hello::default() };
+                // The host runs no state machine, so it must not look too old for a command.
+                let (feature_level, machine_version) = (FEATURE_LEVEL, u32::MAX);
+                reply(Body::Hello(Box::new(Hello { feature_level, machine_version, ..hello })));
+            }
+            // A standalone node reports this, and disconnects.
+            Body::Hello(_) => reply(Body::Channel(Channel::Absent)),
+            Body::Request(request) if request.ask == Ask::HostStatus => {
+                let Ok(permit) = Arc::clone(&statuses).try_acquire_owned() else {
+                    return reply(answer(
+                        request.id,
+                        Err(("EBUSY", "too many status requests; retry".into())),
+                    ));
+                };
+                spawn_blocking(move || {
+                    let (_permit, json) = (permit, serde_json::to_vec(&host.status()));
+                    reply(answer(request.id, Ok(json.unwrap_or_default().into())));
+                });
+            }
+            Body::Request(request) => {
+                let message = format!(
+                    "{address} is a host of groups: name one with `Client::group` or --group"
+                );
+                reply(answer(request.id, Err(("EGROUP", message))));
+            }
+            _ => {}
+        }
+    })
+}

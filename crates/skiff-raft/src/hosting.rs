@@ -1,0 +1,140 @@
+//! What a host supplies to its groups, and the register of those that run.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
+};
+
+use skiff_wal::journal::Journal;
+use tokio::sync::watch;
+
+use crate::{
+    driver::{mailbox::Mailbox, share::Budgets, shutdown::Stopper, turns::Turns},
+    error::HostError,
+    mux::Mux,
+    options::{Options, OptionsError},
+    status::{GroupStatus, HostStatus, Status},
+    threads::lock,
+};
+
+/// The options that only a host has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HostOptions {
+    pub(crate) max_groups: usize,
+    pub(crate) max_log_bytes: u64,
+    pub(crate) group_metrics: bool,
+}
+
+pub(crate) struct Hosting {
+    pub(crate) name: String,
+    /// The options that a standalone node would have for itself.
+    pub(crate) options: Options,
+    pub(crate) own: HostOptions,
+    pub(crate) mux: Arc<Mux>,
+    pub(crate) budgets: Arc<Budgets>,
+    /// The first also runs the sockets.
+    pub(crate) threads: Vec<Turns>,
+    pub(crate) register: Mutex<Register>,
+    /// Each group subscribes until its workers have ended.
+    pub(crate) working: watch::Sender<()>,
+    /// The runtimes end when this is set or dropped.
+    pub(crate) has_stopped: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+pub(crate) struct Register {
+    /// `None` for a group that is being started or deleted.
+    pub(crate) groups: BTreeMap<u64, Option<Running>>,
+    pub(crate) journal: Option<Journal>,
+    pub(crate) is_stopping: bool,
+}
+
+pub(crate) struct Running {
+    pub(crate) status: watch::Receiver<Status>,
+    pub(crate) stopper: Stopper,
+}
+
+impl Hosting {
+    pub(crate) fn journal(&self) -> Option<Journal> {
+        lock(&self.register).journal.clone()
+    }
+
+    pub(crate) fn mailbox(&self, group: u64) -> Option<Mailbox> {
+        Some(lock(&self.register).groups.get(&group)?.as_ref()?.stopper.mailbox.clone())
+    }
+
+    /// Reserves a group's number, unless `limit` numbers are taken.
+    pub(crate) fn seat(self: &Arc<Self>, group: u64, limit: usize) -> Result<Seat, HostError> {
+        let mut register = lock(&self.register);
+        if register.is_stopping {
+            return Err(HostError::Stopped);
+        } else if register.groups.contains_key(&group) {
+            return Err(HostError::Running { group });
+        } else if register.groups.len() >= limit {
+            return Err(HostError::TooManyGroups { limit });
+        }
+        register.groups.insert(group, None);
+        Ok(Seat { host: Arc::clone(self), group })
+    }
+
+    /// Refuses the options of a group that belong to its host.
+    pub(crate) fn check(&self, options: &Options, has_transport: bool) -> Result<(), OptionsError> {
+        let given = [
+            ("id", options.id.as_ref() != Some(&self.name)),
+            ("cluster", options.cluster != self.options.cluster),
+            ("listen", options.listen.is_some()),
+            ("advertise", options.advertise.is_some()),
+            ("tls", options.has_tls()),
+            ("insecure", options.insecure),
+            ("max_connections", options.max_connections.is_some()),
+            ("isolated", options.isolated.is_some()),
+            ("transport", has_transport),
+        ];
+        given.into_iter().find(|it| it.1).map_or(Ok(()), |it| Err(OptionsError::HostOption(it.0)))
+    }
+
+    pub(crate) fn status(&self) -> HostStatus {
+        let stored = self.journal().map(|journal| journal.groups()).unwrap_or_default();
+        let mut groups: BTreeMap<_, _> =
+            stored.iter().map(|it| (it.group, GroupStatus::stored(it))).collect();
+        for (group, running) in &lock(&self.register).groups {
+            groups.extend(
+                running.as_ref().map(|it| (*group, GroupStatus::of(*group, &it.status.borrow()))),
+            );
+        }
+        HostStatus {
+            id: self.name.clone(),
+            cluster: self.options.cluster.clone(),
+            address: self.mux.address().to_owned(),
+            groups: groups.into_values().collect(),
+            tls: self.mux.transport.tls_status(),
+            connection_errors: self.mux.transport.connection_errors(),
+        }
+    }
+}
+
+/// The exclusive use of a group's number on a host.
+pub(crate) struct Seat {
+    pub(crate) host: Arc<Hosting>,
+    pub(crate) group: u64,
+}
+
+impl Seat {
+    pub(crate) fn thread(&self) -> &Turns {
+        let hash = xxhash_rust::xxh3::xxh3_64(&self.group.to_le_bytes()).to_le_bytes()[0];
+        &self.host.threads[usize::from(hash) % self.host.threads.len()]
+    }
+
+    pub(crate) fn occupy(&self, running: Running) {
+        lock(&self.host.register).groups.insert(self.group, Some(running));
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        // A driver that panics does not shut its transport down.
+        self.host.mux.stop_accepting(self.group);
+        let _running = lock(&self.host.register).groups.remove(&self.group);
+        self.host.budgets.has_changed.store(true, Relaxed);
+    }
+}

@@ -1,0 +1,73 @@
+//! The status of a host and its groups.
+
+use serde::{Deserialize, Serialize};
+use skiff_replica::transport::{ConnectionError, TlsStatus};
+use skiff_wal::journal::StoredGroup;
+
+use super::{NodeStanding, Role, Status};
+
+/// The status of a [`Host`](crate::Host).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HostStatus {
+    /// The host's name, which is also that of its replicas.
+    pub id: String,
+    /// The cluster's name.
+    pub cluster: String,
+    /// The address at which other hosts reach it.
+    pub address: String,
+    /// The groups that run or are stored on it, in ascending order.
+    pub groups: Vec<GroupStatus>,
+    /// The TLS configuration and the open connections.
+    pub tls: Option<TlsStatus>,
+    /// Why connections are down or were refused.
+    pub connection_errors: Vec<ConnectionError>,
+}
+
+/// A short status of one replica on a host, up to a second old.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct GroupStatus {
+    /// The group's number.
+    pub group: u64,
+    /// Whether the replica runs.
+    pub running: bool,
+    /// Whether it is [ready](Status::is_ready).
+    pub ready: bool,
+    /// Whether it is the leader.
+    pub leading: bool,
+    /// Whether it has stopped its timers.
+    pub asleep: bool,
+    /// Its [membership state](Status::standing).
+    pub standing: String,
+    /// The size of its log on disk.
+    pub log_bytes: u64,
+}
+
+impl GroupStatus {
+    pub(crate) fn of(group: u64, status: &Status) -> Self {
+        Self {
+            group,
+            running: true,
+            ready: status.is_ready(),
+            leading: status.role() == Role::Leader,
+            asleep: status.asleep,
+            standing: status.standing.clone(),
+            log_bytes: status.log_bytes.unwrap_or(0),
+        }
+    }
+
+    pub(crate) fn stored(&StoredGroup { group, standing, log_bytes, .. }: &StoredGroup) -> Self {
+        let standing = NodeStanding::of(standing).as_str().to_owned();
+        Self { group, standing, log_bytes, ..Self::default() }
+    }
+}
+
+impl HostStatus {
+    /// The number of groups for which `holds` is true.
+    pub fn count(&self, holds: impl Fn(&GroupStatus) -> bool) -> usize {
+        self.groups.iter().filter(|group| holds(group)).count()
+    }
+}

@@ -1,0 +1,207 @@
+//! Dispatches falling asleep and waking, and the limits of a replica that shares a host.
+
+use skiff_core::{Instant, Message, NodeId, Raft, Round};
+use skiff_transport::{Body, Fitness};
+
+use super::Replica;
+use crate::sleep::{Point, is_isolated};
+
+impl Replica {
+    /// Whether the replica has stopped its timers because its group is [idle](crate::Policy::sleep).
+    #[must_use]
+    pub const fn is_asleep(&self) -> bool {
+        self.sleep.until().is_some()
+    }
+
+    /// Whether the replica has no leader, and no request waits for one. A busy host may then delay
+    /// its deadline.
+    #[must_use]
+    pub fn only_lacks_leader(&self) -> bool {
+        self.raft().and_then(Raft::leader).is_none()
+            && self.cx.requests.len() == 0
+            && self.shutdown.is_none()
+    }
+
+    /// The [group](crate::Policy::group) of a replica on a host.
+    #[must_use]
+    pub const fn group(&self) -> Option<u64> {
+        self.cx.local.policy.group
+    }
+
+    /// From the next step on, keeps the group awake while this node leads.
+    pub const fn prevent_sleep(&mut self, is_prevented: bool) {
+        self.sleep.is_prevented = is_prevented;
+    }
+
+    /// Limits each of the node's queues, and its entry cache, to this size.
+    pub fn set_memory_limit(&mut self, bytes: usize) {
+        let settings = &mut self.cx.local.settings;
+        (settings.waiting_bytes, settings.remote_bytes) = (bytes, bytes);
+        if let Some(member) = self.phase.member() {
+            member.raft.set_memory_limit(bytes);
+        }
+    }
+
+    /// Takes a snapshot and compacts most of the log, as soon as the log exceeds the last snapshot.
+    pub fn trim_log(&mut self, now: Instant) {
+        self.advance(now, None, |replica| {
+            if let Some(member) = replica.phase.member() {
+                replica.snapshots.trim_log(member, &mut replica.cx);
+            }
+            Ok(())
+        });
+    }
+
+    /// Sets the clock. Precedes every step.
+    #[inline]
+    pub(super) fn set_now(&mut self, now: Instant) {
+        let gap = now.since(self.cx.local.now);
+        self.cx.local.now = self.cx.local.now.max(now);
+        if self.is_asleep()
+            && let Some(member) = self.phase.member()
+        {
+            member.raft.restart_timers(self.cx.local.now);
+            member.count_sleep(&self.cx.local);
+            self.cx.peers.skip(gap, &self.cx.local);
+        }
+    }
+
+    /// Records work, and restarts the timers if they were stopped.
+    pub(super) fn wake(&mut self) {
+        if self.sleep.end()
+            && let Some(raft) = self.raft().filter(|raft| !self.sleep.is_overtaken(raft))
+            && let Some(leader) = raft.leader()
+        {
+            // Without heartbeats, this follower would campaign against a healthy leader.
+            self.cx.peers.send_to(leader, Body::Wake, &mut self.cx.local);
+        }
+    }
+
+    /// Wakes for a member's message, unless it may have been in flight when the group fell asleep.
+    pub(super) fn wake_for(&mut self, from: NodeId, body: &Body) {
+        let is_work = match body {
+            Body::Raft { message: Message::Append(_) | Message::AppendReply(_), .. }
+            | Body::Sleep { .. }
+            | Body::Clock { .. } => false,
+            Body::Profile(profile) => {
+                self.is_asleep()
+                    && profile.priority > self.cx.local.policy.priority
+                    && self.transfers.placement_at(&self.cx).is_none()
+                    && self
+                        .raft()
+                        .is_some_and(|it| it.is_leader() && it.membership().is_voter(from))
+            }
+            _ => true,
+        };
+        if is_work {
+            self.wake();
+        }
+    }
+
+    /// A member without a leader cannot tell whether the others sleep. Called with each hello round.
+    pub(super) fn wake_peers_if_leaderless(&mut self) {
+        if self.cx.local.policy.sleep && self.raft().and_then(Raft::leader).is_none() {
+            for link in self.cx.links().paths() {
+                self.cx.send(link, Body::Wake);
+            }
+        }
+    }
+
+    /// If the leader's connection was lost, wakes the other followers, and lets them campaign in
+    /// order of priority. On a busy host, random delays would split many votes.
+    pub(super) fn prepare_failover(&mut self, lost: NodeId) {
+        if !self.cx.local.policy.sleep || self.raft().and_then(Raft::leader) != Some(lost) {
+            return;
+        }
+        let (own, links) = ((self.profile().priority, self.cx.local.id()), self.cx.links());
+        let Some(member) = self.phase.member() else { return };
+        let voters = member.raft.membership().voters.iter();
+        let ranks = voters.filter_map(|id| Some((links.profile(links.path(*id)?).priority, *id)));
+        member.raft.set_failover_rank(ranks.filter(|other| *other > own).count() as u64);
+        for link in links.paths() {
+            self.cx.send(link, Body::Wake);
+        }
+    }
+
+    pub(super) fn sleep_ordered(&mut self, from: NodeId, order: Point) {
+        let is_valid = |raft: &&Raft| raft.leader() == Some(from) && self.sleep.is_new(order, raft);
+        let Some(last) = self.raft().filter(is_valid).map(Raft::last) else { return };
+        self.periodic_work();
+        if last == order.last && self.may_fall_asleep() && self.idle_round().is_some() {
+            return self.fall_asleep(order);
+        }
+        self.sleep.end();
+        if let Some(member) = self.phase.member() {
+            member.raft.restart_timers(self.cx.local.now);
+        }
+        self.cx.peers.send_to(from, Body::Wake, &mut self.cx.local);
+    }
+
+    /// Follows every step of a replica that may sleep.
+    pub(super) fn check_sleep(&mut self) {
+        let (Some(raft), Some(acknowledged)) = (self.raft(), self.idle_round()) else {
+            return self.wake();
+        };
+        let (point, is_leader) = (Point::of(raft), raft.is_leader());
+        if let Some(until) = self.sleep.until() {
+            if until <= self.cx.local.now || self.sleep.is_overtaken(raft) {
+                self.wake();
+            }
+        } else if is_leader {
+            if self.sleep.is_due(point, acknowledged) && self.may_fall_asleep() {
+                self.order_sleep(point);
+            }
+        } else if raft.leader().is_none() && self.may_fall_asleep() {
+            self.sleep.begin(point, true, &self.cx.local);
+        }
+    }
+
+    fn order_sleep(&mut self, point @ Point { term, round, last }: Point) {
+        self.periodic_work();
+        if self.idle_round().is_some() {
+            for link in self.cx.links().paths() {
+                self.cx.send(link, Body::Sleep { term, round, last });
+            }
+            self.fall_asleep(point);
+            self.sleep.end_by(self.transfers.placement_at(&self.cx));
+        }
+    }
+
+    fn fall_asleep(&mut self, point: Point) {
+        self.sleep.begin(point, self.profile().fitness == Fitness::Fit, &self.cx.local);
+        // Peers detect a stale data directory by the last hello.
+        for link in self.cx.links().paths() {
+            self.send_hello(link);
+        }
+        for link in self.cx.links().open().collect::<Vec<_>>() {
+            self.send_profile(link);
+        }
+        if let Some(member) = self.phase.member() {
+            self.retention.tick(member, &mut self.cx);
+            member.raft.release_cache();
+        }
+    }
+
+    /// The conditions that need not last during sleep, so that clients can connect and ask for the
+    /// status.
+    fn may_fall_asleep(&self) -> bool {
+        let links = self.cx.links();
+        self.cx.local.policy.sleep
+            && self.cx.requests.len() == 0
+            && links.open().all(|link| links.peer(link).is_some())
+    }
+
+    /// [`Raft::idle_round`], unless another component needs the timers.
+    fn idle_round(&self) -> Option<Round> {
+        let raft = self.raft().filter(|_| self.shutdown.is_none() && self.removal.is_none())?;
+        if is_isolated(raft, &self.cx) {
+            return Some(raft.round());
+        }
+        let links = self.cx.links();
+        let round = raft.idle_round(|id| links.path(id).is_some())?;
+        let has_duties =
+            self.timer.is_set() || self.sleep.is_prevented || self.transfers.deadline().is_some();
+        let is_outdated = links.peers().any(|(_, peer)| peer.hello.term > raft.term());
+        (!(is_outdated || (raft.is_leader() && has_duties))).then_some(round)
+    }
+}

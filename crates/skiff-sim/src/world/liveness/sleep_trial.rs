@@ -1,0 +1,138 @@
+//! An idle group must sleep without a message, wake without an election, and replace a crashed
+//! leader without a client's request.
+
+use skiff_replica::core::{LogTime, Raft, Term};
+
+use super::conditions::Subject;
+use crate::{
+    plan::{Feature, Request, SECOND},
+    world::{context::Step, driver::Driver, node::Crash},
+};
+
+/// The time for an election, for the members to catch up, and for a transfer that backs off.
+pub(super) const TIMEOUT: u64 = 70 * SECOND;
+/// A group must stay asleep and silent for this long. It exceeds every election timeout and lease.
+const REST: u64 = SECOND;
+const DOWNTIME: u64 = 5 * SECOND;
+
+/// What last disturbed the group.
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    Requests,
+    FollowerWoken { term: Term, pre_votes_lost: u64 },
+    CommandSent { time: LogTime },
+    LeaderCrashed { leader: usize },
+    LeaderRestarted,
+}
+
+pub(super) struct SleepTrial {
+    stage: Stage,
+    began_at: u64,
+    /// Since when all nodes sleep, and the messages until then.
+    rest: (u64, u64),
+}
+
+impl SleepTrial {
+    pub(super) fn begin(subject: &Subject<'_, '_>) -> Option<Self> {
+        let (now, plan) = (subject.now(), subject.cluster.cx.plan);
+        // Without a no-op, a new leader cannot commit its log.
+        let is_fair = plan.knobs.noop
+            && plan.knobs.pre_vote
+            && subject.conditions.is_fault_free(&subject.cluster.cx)
+            && !subject.cluster.has_churn();
+        (plan.has(Feature::Sleep) && is_fair).then_some(Self {
+            stage: Stage::Requests,
+            began_at: now,
+            rest: (now, 0),
+        })
+    }
+
+    /// Returns whether the trial has passed.
+    pub(super) fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<bool> {
+        let (now, cluster, stage) = (subject.now(), &*subject.cluster, self.stage);
+        let require =
+            |holds, text| cluster.require("sleep", holds, || format!("after {stage:?}, {text}"));
+        if let Stage::LeaderCrashed { leader } = stage {
+            require(!cluster.nodes[leader].is_running(), "no leader was elected")?;
+            self.stage = cluster.leader().map_or(stage, |_| Stage::LeaderRestarted);
+            return Ok(false);
+        }
+        let sleeps = |node: &usize| cluster.nodes[*node].replica().is_some_and(|it| it.is_asleep());
+        let messages = cluster.cx.activity.messages;
+        let is_outranked =
+            cluster.leader().is_some_and(|it| subject.conditions.is_outranked(cluster, it));
+        if is_outranked || self.rest.1 != messages || !subject.conditions.healthy.iter().all(sleeps)
+        {
+            self.rest = (now, messages);
+        }
+        let leader = common_leader(subject);
+        if let Some(leader) = leader.filter(|leader| cluster.nodes[*leader].timer().is_some()) {
+            require(!sleeps(&leader), "the leader sleeps although a timer is set")?;
+            return Ok(now >= self.began_at + REST / 4);
+        }
+        let leading = leader.and_then(|leader| Some((leader, cluster.raft(leader)?)));
+        let Some((leader, raft)) = leading.filter(|_| now >= self.rest.0 + REST) else {
+            return require(
+                now < self.began_at + TIMEOUT,
+                "the group does not sleep under its preferred leader",
+            )
+            .map(|()| false);
+        };
+        let is_current = |node: &usize| cluster.nodes[*node].applied() == Some(raft.last().index);
+        require(
+            subject.conditions.healthy.iter().all(is_current),
+            "a member sleeps while it lags",
+        )?;
+        let followers: Vec<_> = subject.conditions.successors(cluster, leader).collect();
+        let (term, time, pre_votes_lost) =
+            (raft.term(), raft.last_time(), cluster.cx.reached.pre_votes_lost);
+        (self.began_at, self.rest.0) = (now, now);
+        self.stage = match stage {
+            Stage::Requests => {
+                wake(subject, *followers.first().unwrap_or(&leader))?;
+                Stage::FollowerWoken { term, pre_votes_lost }
+            }
+            Stage::FollowerWoken { term: before, pre_votes_lost: lost } => {
+                require((before, lost) == (term, pre_votes_lost), "a node has campaigned")?;
+                subject.send(leader, Request::Command, SECOND)?;
+                Stage::CommandSent { time }
+            }
+            Stage::CommandSent { time: before } => {
+                require(
+                    time == before || time.0 > before.0 + REST,
+                    "the log time stood still during sleep",
+                )?;
+                if 2 * followers.len() <= raft.membership().voters.len() {
+                    return Ok(true);
+                }
+                let (node, cx) = subject.cluster.node(leader);
+                node.crash(cx, Crash::PowerCut, DOWNTIME);
+                Stage::LeaderCrashed { leader }
+            }
+            Stage::LeaderCrashed { .. } | Stage::LeaderRestarted => {
+                subject.cluster.cx.coverage.sleep_trials += 1;
+                return Ok(true);
+            }
+        };
+        Ok(false)
+    }
+}
+
+/// The leader, if every healthy node follows it.
+pub(super) fn common_leader(
+    Subject { cluster, conditions, .. }: &Subject<'_, '_>,
+) -> Option<usize> {
+    let followed = |node: &usize| cluster.raft(*node).and_then(Raft::leader);
+    cluster
+        .leader()
+        .filter(|leader| conditions.healthy.iter().all(|it| followed(it) == followed(leader)))
+}
+
+/// Wakes a node for a reason that its leader does not see.
+fn wake(Subject { cluster, clients, .. }: &mut Subject<'_, '_>, number: usize) -> Step {
+    let (node, cx) = cluster.node(number);
+    if let (now, Some(replica)) = (node.now(cx), node.replica_mut()) {
+        [false, true].into_iter().for_each(|is_available| replica.set_available(now, is_available));
+    }
+    Driver::new(cluster, *clients, number).run_jobs()
+}
