@@ -4,8 +4,8 @@ use clap::{Parser, Subcommand};
 
 use crate::{
     commands::{
-        admin, backup, bench, cert, completions, demo, doctor, init, keys, log, member, recover,
-        sim, snapshot, status,
+        admin, backup, bench, cert, completions, demo, doctor, hosts, init, keys, log, member,
+        recover, sim, snapshot, status,
     },
     config::Serve,
     error::EXIT_CODES,
@@ -104,6 +104,8 @@ Example:
 
     /// Check the cluster's health, and name each problem and its remedy
     Doctor(doctor::Doctor),
+    /// Summarise hosts that run many Raft groups
+    Hosts(hosts::Hosts),
 
     /// Create, renew, revoke and inspect TLS certificates
     Cert(cert::Cert),

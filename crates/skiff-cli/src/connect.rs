@@ -26,6 +26,9 @@ struct NodesArgs {
     /// Directory with the client's ca.crt, tls.crt and tls.key, such as certs/admin
     #[arg(long, env = "SKIFF_TLS", value_name = "DIR")]
     tls: Option<std::ffi::OsString>,
+    /// The Raft group, if the nodes are hosts of groups
+    #[arg(long, value_parser = crate::parse::group, value_name = "NUMBER")]
+    group: Option<u64>,
     /// Request timeout, as in 500ms, 3s or 1m30s
     #[arg(long, default_value = "3s", value_parser = duration::parse, value_name = "DURATION")]
     timeout: Duration,
@@ -39,6 +42,7 @@ pub(crate) struct Nodes {
     /// The cluster's name, if one was given.
     cluster: Option<String>,
     pub(crate) tls: Option<PathBuf>,
+    pub(crate) group: Option<u64>,
     pub(crate) timeout: Duration,
 }
 
@@ -54,7 +58,8 @@ impl Args for Nodes {
 
 impl FromArgMatches for Nodes {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let NodesArgs { nodes, cluster, tls, timeout } = NodesArgs::from_arg_matches(matches)?;
+        let NodesArgs { nodes, cluster, tls, group, timeout } =
+            NodesArgs::from_arg_matches(matches)?;
         let invalid = |reason: String| clap::Error::raw(ErrorKind::ValueValidation, reason + "\n");
         let nodes = Address::list(&nodes.join(","))
             .map_err(|error| invalid(format!("--nodes (or SKIFF_NODES): {error}")))?;
@@ -67,6 +72,7 @@ impl FromArgMatches for Nodes {
             nodes: nodes.into_iter().map(Into::into).collect(),
             cluster: cluster.filter(|name| !name.is_empty()),
             tls: tls.filter(|dir| !dir.is_empty()).map(Into::into),
+            group,
             timeout,
         })
     }
@@ -83,7 +89,8 @@ impl Nodes {
             Some(dir) => Client::with_tls(self.credentials(dir)?, addresses),
             None => Client::new(self.cluster.as_deref().unwrap_or(DEFAULT_CLUSTER), addresses),
         };
-        Ok(client.map_err(Failure::start)?.with_timeout(self.timeout))
+        let client = client.map_err(Failure::start)?.with_timeout(self.timeout);
+        Ok(self.group.map(|group| client.group(group)).unwrap_or(client))
     }
 
     fn credentials(&self, dir: &std::path::Path) -> Result<Tls, Failure> {
@@ -119,7 +126,12 @@ impl Nodes {
     pub(crate) fn flags(&self) -> String {
         let cluster = self.cluster.as_ref().map(|name| format!(" --cluster {}", quoted(name)));
         let tls = self.tls.as_ref().map(|dir| format!(" --tls {}", quoted(dir)));
-        format!("--nodes {}{}", quoted(self.addresses()), tls.or(cluster).unwrap_or_default())
+        let group = self.group.map(|group| format!(" --group {group}")).unwrap_or_default();
+        format!(
+            "--nodes {}{}{group}",
+            quoted(self.addresses()),
+            tls.or(cluster).unwrap_or_default()
+        )
     }
 }
 

@@ -9,6 +9,8 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+use std::{fs, path::Path};
+
 #[cfg(target_os = "linux")]
 pub(crate) use self::linux::*;
 #[cfg(not(target_os = "linux"))]
@@ -23,4 +25,11 @@ pub(crate) struct MemoryLimit {
     pub(crate) name: &'static str,
     pub(crate) used: u64,
     pub(crate) limit: u64,
+}
+
+/// The ID of the process that has the directory open.
+pub(crate) fn lock_holder(dir: &Path) -> Option<u32> {
+    let lock = dir.join("LOCK");
+    let pid = fs::read_to_string(&lock).ok()?.trim().parse().ok()?;
+    holds_lock(pid, &lock).then_some(pid)
 }

@@ -41,6 +41,7 @@ use crate::{
     connect::Nodes,
     error::{Exit, Failure},
     filesystem::KeepOwner,
+    group_copy::GroupCopy,
     machine::{Machine, only_copy},
     output::{self, Progress},
     parse::size,
@@ -78,6 +79,11 @@ pub(crate) struct Backup {
 pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
     if args.local {
         args.nodes.nodes.truncate(1);
+    }
+    let group_copy;
+    if let (Some(dir), Some(group)) = (&mut args.data_dir, args.nodes.group) {
+        group_copy = GroupCopy::of(dir, group)?;
+        group_copy.dir.path().clone_into(dir);
     }
     let archive = Archive(args.file.clone());
     let _lock;

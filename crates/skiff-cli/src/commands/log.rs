@@ -5,6 +5,7 @@ mod describe;
 mod diagnosis;
 mod dump;
 mod export;
+mod journal;
 mod repair_plan;
 mod verify;
 
@@ -12,12 +13,20 @@ use std::path::Path;
 
 pub(crate) use self::args::Log;
 use self::{args::LogAction, diagnosis::Diagnosis};
-use crate::{error::Failure, output};
+use crate::{error::Failure, group_copy::GroupCopy, output, platform};
 
 pub(crate) fn run(args: &Log) -> Result<(), Failure> {
     use LogAction::{Dump, Export, RepairPlan, Verify};
     let (Dump(target) | Verify(target) | RepairPlan(target) | Export(target)) = &args.action;
-    let diagnosis = Diagnosis::of(&target.dir)?;
+    if let (Verify(_) | RepairPlan(_), None) = (&args.action, target.group)
+        && let Some(host) =
+            skiff::disk::journal::Inspection::of(&target.dir).map_err(Failure::store)?
+    {
+        warn_if_locked(platform::lock_holder(&target.dir), &target.dir);
+        return journal::verify(&host, &target.dir, target.json);
+    }
+    let copy = target.group.map(|group| GroupCopy::of(&target.dir, group)).transpose()?;
+    let diagnosis = Diagnosis::of(copy.as_ref().map_or(&target.dir, |copy| copy.dir.path()))?;
     if matches!(args.action, Dump(_) | Export(_)) {
         warn_if_locked(diagnosis.holder, &target.dir);
     }
@@ -26,7 +35,13 @@ pub(crate) fn run(args: &Log) -> Result<(), Failure> {
         Verify(_) => verify::run(&diagnosis, target.json),
         RepairPlan(_) => repair_plan::run(&diagnosis, target.json),
         Export(_) => export::run(&diagnosis, target.json),
+    }?;
+    if copy.is_some_and(|copy| copy.is_partial) {
+        return Err(Failure::corrupt(
+            "the group's log has a gap; start the host to repair it".to_owned(),
+        ));
     }
+    Ok(())
 }
 
 /// Warns that a log that is being written may appear corrupt.

@@ -20,6 +20,7 @@ use crate::{
     connect,
     error::Failure,
     filesystem::KeepOwner,
+    group_copy::GroupCopy,
     machine::{Machine, database_file, only_copy},
     output::{self, NextSteps, Progress},
 };
@@ -32,6 +33,9 @@ pub(crate) struct Recover {
     /// The data directory of a stopped node
     #[arg(conflicts_with = "config")]
     dir: PathBuf,
+    /// In a host's directory, the group to recover
+    #[arg(long, value_parser = crate::parse::group, value_name = "NUMBER", conflicts_with_all = ["id", "cluster", "clear_lost_mark", "clear_superseded_mark"])]
+    group: Option<u64>,
     /// Print the plan and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -68,7 +72,7 @@ pub(crate) struct Recover {
 }
 
 pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
-    let _owner = (!args.dry_run).then(|| KeepOwner::of(&args.dir));
+    let _owner = (!args.dry_run && args.group.is_none()).then(|| KeepOwner::of(&args.dir));
     if args.clear_lost_mark {
         let risk =
             "If this directory really is a stale copy, the cluster may lose acknowledged writes.";
@@ -83,7 +87,12 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     let report = |plan: &Plan, recovered: Option<&Recovered>| {
         report(&args, certificate.as_ref(), plan, recovered)
     };
-    let plan = match with_progress("reading the data", || args.recovery(names).plan()) {
+    let copy = args.group.map(|group| GroupCopy::of(&args.dir, group)).transpose()?;
+    let dir = copy.as_ref().map_or(&*args.dir, |copy| copy.dir.path());
+    // Opening the journal keeps the host from starting meanwhile.
+    let journal = copy.as_ref().filter(|_| !args.dry_run).map(|copy| copy.open_journal(&args.dir));
+    let journal = journal.transpose()?;
+    let plan = match with_progress("reading the data", || args.recovery(dir, names).plan()) {
         Err(RecoverError::Interrupted(_)) if !args.dry_run => {
             output::note("finishing an interrupted recovery with its original options");
             let recovered = recover::finish(&args.dir)?;
@@ -98,15 +107,15 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     }
     // A log that does not continue the snapshot may have followed a stub that is lost.
     let (database, is_cut_off) =
-        (database_file(&args.dir), plan.last == plan.snapshot && !plan.warnings.is_empty());
-    let uses_database = only_copy(&args.dir).is_some() || (is_cut_off && database.exists());
+        (database_file(dir), plan.last == plan.snapshot && !plan.warnings.is_empty());
+    let uses_database = only_copy(dir).is_some() || (is_cut_off && database.exists());
     if uses_database && !plan.warnings.is_empty() {
         output::note(format_args!(
             "all writes in {} are kept too; move that file away to recover without it",
             database.display()
         ));
     }
-    let leader = if args.force { None } else { live_leader(&plan, &args.tls).await? };
+    let leader = if args.force { None } else { live_leader(&plan, &args).await? };
     if args.dry_run {
         leader.into_iter().for_each(output::note);
         return report(&plan, None);
@@ -117,10 +126,15 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
         )));
     }
     confirm(&args, "The old members must never run again with their current data.")?;
-    let recovered = with_progress("copying the snapshot and the log", || match uses_database {
-        true => plan.execute_with(|| RedbKv::open(database)),
-        false => plan.execute(),
-    })?;
+    let mut recovered =
+        with_progress("copying the snapshot and the log", || match uses_database {
+            true => plan.execute_with(|| RedbKv::open(database)),
+            false => plan.execute(),
+        })?;
+    if let Some((journal, group)) = journal.zip(args.group) {
+        journal.import(group, dir).map_err(Failure::store)?;
+        recovered.originals = format!("aside/{group}-");
+    }
     report(&plan, Some(&recovered))
 }
 
@@ -130,8 +144,8 @@ fn with_progress<T>(activity: &'static str, work: impl FnOnce() -> T) -> T {
 }
 
 impl Recover {
-    fn recovery(&self, names: Names) -> Recovery {
-        let mut recovery = Recovery::new(&self.dir);
+    fn recovery(&self, dir: &Path, names: Names) -> Recovery {
+        let mut recovery = Recovery::new(dir);
         if let Some(id) = names.id {
             recovery = recovery.id(id);
         }
@@ -143,7 +157,7 @@ impl Recover {
 }
 
 /// Describes a member that has a leader or refuses to be asked, and warns of other survivors.
-async fn live_leader(plan: &Plan, tls: &TlsArgs) -> Result<Option<String>, Failure> {
+async fn live_leader(plan: &Plan, args: &Recover) -> Result<Option<String>, Failure> {
     let mut addresses = Vec::new();
     for (name, address) in &plan.other_members {
         match address.parse::<Address>() {
@@ -157,11 +171,12 @@ async fn live_leader(plan: &Plan, tls: &TlsArgs) -> Result<Option<String>, Failu
     if addresses.is_empty() {
         return Ok(None);
     }
-    let client = match tls.load()? {
+    let client = match args.tls.load()? {
         Some(tls) => Client::<Kv>::with_tls(tls, &addresses),
         None => Client::<Kv>::new(&plan.old_cluster, &addresses),
     };
     let client = client.map_err(Failure::start)?.with_timeout(PROBE_TIMEOUT);
+    let client = args.group.map(|group| client.group(group)).unwrap_or(client);
     for (address, answer) in connect::query_statuses(&client, &addresses).await {
         let Ok(status) = answer else { continue };
         let is_same = status.instance == Some(format!("{:032x}", plan.instance.0));
@@ -235,6 +250,12 @@ fn report(
         "recovered as the only member of instance {instance}; the original files are kept as {}*",
         originals.display()
     ));
+    if args.group.is_some() {
+        output::line(
+            "start the host and the group; then delete the old replicas on other hosts, and add empty ones",
+        );
+        return Ok(());
+    }
     output::line(
         "(if the directory belongs to your own program, start that instead of `skiff serve`)",
     );

@@ -23,6 +23,7 @@ mod console;
 mod doctor;
 mod engines;
 mod etcd;
+mod groups;
 #[cfg(target_os = "linux")]
 mod guides;
 mod house;

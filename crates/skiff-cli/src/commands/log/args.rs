@@ -68,6 +68,9 @@ Example:
 pub(crate) struct Target {
     /// The node's data directory
     pub(crate) dir: PathBuf,
+    /// In a host's directory, the group; the command reads a temporary copy of it
+    #[arg(long, value_parser = crate::parse::group, value_name = "NUMBER")]
+    pub(crate) group: Option<u64>,
     /// Print JSON, one object per line
     #[arg(long)]
     pub(crate) json: bool,

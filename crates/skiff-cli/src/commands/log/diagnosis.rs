@@ -50,7 +50,7 @@ pub(super) struct Voter {
 
 impl Diagnosis {
     pub(super) fn of(dir: &Path) -> Result<Self, Failure> {
-        let holder = lock_holder(dir);
+        let holder = platform::lock_holder(dir);
         let (mut inspection, mut examined) = examine(dir)?;
         // A concurrent write can look like corruption, but then the next scan differs.
         for _ in 0..if holder.is_some() { MAX_RESCANS } else { 0 } {
@@ -309,13 +309,6 @@ impl Diagnosis {
         let mut all = std::iter::once(self.dir.clone()).chain(own).chain(segments);
         not_a_file.or_else(|| all.find(|path| platform::is_write_denied(path)))
     }
-}
-
-/// The ID of the process that has the directory open.
-fn lock_holder(dir: &Path) -> Option<u32> {
-    let lock = dir.join("LOCK");
-    let pid = fs::read_to_string(&lock).ok()?.trim().parse().ok()?;
-    platform::holds_lock(pid, &lock).then_some(pid)
 }
 
 fn inspect_dir(dir: &Path) -> Result<Inspection, Failure> {

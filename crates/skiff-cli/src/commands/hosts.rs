@@ -1,0 +1,95 @@
+//! `skiff hosts`: a summary of each host of groups.
+
+use clap::Args;
+use serde_json::json;
+use skiff::{GroupStatus, HostStatus};
+
+use crate::{
+    connect::Nodes,
+    error::Failure,
+    output::{self, escaped},
+};
+
+/// The most groups that one line names.
+const NAMED_MAX: usize = 10;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+A host is a program that runs many Raft groups with the library's `Host`. Asks each address in
+--nodes, and wakes no group. Exit code 1 if a host does not respond. For one group, use
+`skiff status --group N` or `skiff doctor --group N`.
+
+Example:
+  skiff hosts --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
+pub(crate) struct Hosts {
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object for each host, with all its groups
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) async fn run(Hosts { mut nodes, json }: Hosts) -> Result<(), Failure> {
+    let (only, client) = (nodes.group.take(), nodes.client()?);
+    let requests = nodes.nodes.iter().cloned().map(|address| {
+        let client = client.clone();
+        tokio::spawn(async move { client.host_status(&address).await })
+    });
+    let (mut hosts, mut errors) = (Vec::new(), Vec::new());
+    for (address, request) in nodes.nodes.iter().zip(requests.collect::<Vec<_>>()) {
+        let object = match request.await.map_err(Failure::failed)? {
+            Ok(mut status) => {
+                status.groups.retain(|it| only.is_none_or(|group| group == it.group));
+                hosts.push(status);
+                json!({ "address": address, "status": hosts.last() })
+            }
+            Err(error) => {
+                errors.push(escaped(&format!("no host responds at {address}: {error}")));
+                json!({ "address": address, "error": error.to_string() })
+            }
+        };
+        if json {
+            output::json(&object)?;
+        }
+    }
+    if !json && !hosts.is_empty() {
+        print(&hosts);
+    }
+    if errors.is_empty() { Ok(()) } else { Err(Failure::failed(errors.join("\n"))) }
+}
+
+fn print(hosts: &[HostStatus]) {
+    let rows = hosts.iter().map(|host| {
+        let count = |holds: fn(&GroupStatus) -> bool| host.count(holds).to_string();
+        let (id, address) = (escaped(&host.id), escaped(&host.address));
+        [
+            id,
+            address,
+            count(|_| true),
+            count(|it| it.ready),
+            count(|it| it.leading),
+            count(|it| it.asleep),
+        ]
+    });
+    let header = ["HOST", "ADDRESS", "GROUPS", "READY", "LEADING", "ASLEEP"];
+    output::line(output::table(header, 2..6, rows).trim_fmt());
+    for host in hosts {
+        for (running, state) in [(true, "not ready"), (false, "stopped")] {
+            let groups = host.groups.iter().filter(|it| !it.ready && it.running == running);
+            if let Some(groups) = list(groups.map(|it| it.group)) {
+                output::line(format_args!("{state} on {}: {groups}", escaped(&host.id)));
+            }
+        }
+        for error in &host.connection_errors {
+            output::line(escaped(&format!("{} and {}: {}", host.id, error.address, error.reason)));
+        }
+    }
+}
+
+/// The first few group numbers; `None` if there are none.
+pub(super) fn list(mut groups: impl Iterator<Item = u64>) -> Option<String> {
+    let named: Vec<_> = groups.by_ref().take(NAMED_MAX).map(|group| group.to_string()).collect();
+    let more =
+        Some(groups.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+    (!named.is_empty()).then(|| named.join(", ") + &more.unwrap_or_default())
+}

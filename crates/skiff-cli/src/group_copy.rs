@@ -1,0 +1,62 @@
+//! Lets the commands for a node's data directory work on one group of a host.
+
+use std::path::Path;
+
+use skiff::disk::journal::{Inspection, Journal};
+use tempfile::TempDir;
+
+use crate::{error::Failure, output, platform};
+
+/// A temporary data directory with the data of one group.
+pub(crate) struct GroupCopy {
+    pub(crate) dir: TempDir,
+    /// Whether corruption has cut the log short.
+    pub(crate) is_partial: bool,
+    host: Inspection,
+}
+
+impl GroupCopy {
+    pub(crate) fn of(dir: &Path, group: u64) -> Result<Self, Failure> {
+        let usage = |text| Failure::usage(format!("{} {text}", dir.display()));
+        require_stopped(dir)?;
+        let host = Inspection::of(dir).map_err(Failure::store)?;
+        let host =
+            host.ok_or_else(|| usage("is not the directory of a host; omit --group".into()))?;
+        if host.groups().iter().all(|it| it.group != group) {
+            return Err(usage(format!(
+                "holds no group {group}; `skiff log verify --json` lists its groups"
+            )));
+        }
+        let copy = TempDir::with_prefix(format!("skiff-copy-of-group-{group}-"))?;
+        let gap = host.extract(group, copy.path()).map_err(Failure::store)?;
+        if let Some(gap) = &gap {
+            output::note(format_args!(
+                "entry {} of group {group} is corrupt, so the copy ends before it and counts as stale",
+                gap.first
+            ));
+        }
+        require_stopped(dir)?;
+        Ok(Self { dir: copy, is_partial: gap.is_some(), host })
+    }
+
+    /// Opens the host's journal for writing. Files of another user would lock the host out.
+    pub(crate) fn open_journal(&self, dir: &Path) -> Result<Journal, Failure> {
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::MetadataExt;
+            let owner = dir.join("journal").metadata()?.uid();
+            if owner != self.dir.path().metadata()?.uid() {
+                let dir = dir.display();
+                return Err(Failure::failed(format!(
+                    "{dir} belongs to user {owner}; run this command as that user"
+                )));
+            }
+        }
+        Journal::open(dir, &self.host.opening()).map_err(Failure::store)
+    }
+}
+
+fn require_stopped(dir: &Path) -> Result<(), Failure> {
+    let Some(pid) = platform::lock_holder(dir) else { return Ok(()) };
+    Err(Failure::failed(format!("{} is in use by process {pid}: stop it first", dir.display())))
+}

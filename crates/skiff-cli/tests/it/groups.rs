@@ -1,0 +1,72 @@
+//! The commands that work on a host of groups.
+
+use std::{fs, process::Command};
+
+use skiff::{Host, Node};
+use skiff_kv::Kv;
+use skiff_test_support::{eventually, finish, free_address, said};
+
+#[test]
+fn one_group_is_inspected_backed_up_and_recovered() {
+    let (runtime, dir) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let addresses = [free_address(), free_address()];
+    let start = async |at: usize| -> (Host, Vec<Node<Kv>>) {
+        let (name, mut nodes) = (["a", "b"][at], Vec::new());
+        let host = Host::builder().id(name).listen(&addresses[at]).data_dir(dir.path().join(name));
+        let host = host.start().await.unwrap();
+        for group in [7, 8] {
+            let node = host.group(group).state_machine(Kv::default()).answer_queries();
+            nodes.push(node.peers(&addresses).start().await.unwrap());
+        }
+        (host, nodes)
+    };
+    let expect = |line: &str, code, text: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
+        command.args(line.split(' ')).env("SKIFF_NODES", &addresses[0]).current_dir(&dir);
+        let output = finish(command);
+        assert!(
+            output.status.code() == Some(code) && said(&output).contains(text),
+            "{line}: {output:?}"
+        );
+    };
+    let hosts = [0, 1].map(|at| runtime.block_on(start(at)));
+    expect("put key seventh --group 7 --timeout 20s", 0, "");
+    expect("put key eighth --group 8 --timeout 20s", 0, "");
+    eventually("sleep", || hosts.iter().all(|it| it.0.status().count(|it| it.asleep) == 2));
+    expect("hosts", 0, "ASLEEP");
+    expect("status --group 7 --json", 0, r#""group":7"#);
+    expect("status --group 9", 1, "group 9 does not run");
+    expect("status --group 0", 2, "from 1 up");
+    expect("get key", 1, "--group");
+    expect("doctor --group 9", 1, "group 9 does not run");
+    expect("backup live --group 8", 0, "");
+    expect("backup torn --group 7 --data-dir a", 1, "in use");
+    expect("recover a --group 7 --yes --force", 1, "in use");
+    runtime.block_on(hosts[1].1[1].snapshot()).unwrap();
+    hosts.iter().for_each(|it| runtime.block_on(it.0.stop()).unwrap());
+
+    expect("log verify a", 0, "2 of 2 groups");
+    expect("log export a", 1, "--group");
+    expect("log export a --group 8", 0, "put \"key\", 6 bytes");
+    expect("log dump a --group 9", 2, "no group 9");
+    expect("backup stopped --group 7 --data-dir a", 0, "");
+    expect("recover a --group 7 --yes", 0, "aside/7-");
+    let (host, _nodes) = runtime.block_on(start(0));
+    expect("get key --group 7 --timeout 20s", 0, "seventh");
+    expect("doctor --group 7", 0, "healthy");
+    expect("hosts", 0, "not ready on a: 8");
+    runtime.block_on(host.stop()).unwrap();
+
+    let segment = dir.path().join("b/journal/log-00000000000000000001");
+    let mut bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(6).rposition(|it| it == b"eighth").unwrap();
+    bytes[at] ^= 1;
+    fs::write(&segment, &bytes).unwrap();
+    expect("log verify b --json", 5, r#""rejoin":[]"#);
+    expect("log export b --group 8", 0, "are in the snapshot");
+    fs::remove_dir_all(dir.path().join("b/groups/8")).unwrap();
+    expect("log export b --group 8", 5, "of group 8 is corrupt");
+    bytes[at..].fill(0);
+    fs::write(segment, bytes).unwrap();
+    expect("log verify b", 5, "rejoin as new nodes: 7, 8");
+}
