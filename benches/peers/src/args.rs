@@ -15,7 +15,7 @@ pub(crate) struct Args {
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
     /// Length of a trial, after a warm-up of a fifth of it. Default: 1; 2 for durable and etcd-api;
-    /// 8 for large-values; 10 for large-store
+    /// 8 for large-values; 10 for large-store; 3 for groups
     #[arg(long, value_parser = parse_seconds)]
     seconds: Option<Duration>,
     /// Comma-separated numbers of callers. Default: 1,64,256,1024; 1,64 for shapes; 64 for scaling;
@@ -40,6 +40,9 @@ pub(crate) struct Args {
     /// The etcd binary. Default: unpack Debian's package next to this program
     #[arg(long, value_name = "PATH")]
     pub(crate) etcd: Option<PathBuf>,
+    /// A conda environment with rabbitmq-server, which includes ra. Default: do not run ra
+    #[arg(long, value_name = "DIR")]
+    pub(crate) ra: Option<PathBuf>,
     /// Directory for servers and logs; must be on a disk. Default: next to this program
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
@@ -59,6 +62,8 @@ pub(crate) enum Suite {
     EtcdApi,
     EtcdMemory,
     LargeStore,
+    Groups,
+    Hosts,
     LogAppend,
     LogWrites,
     LogReopen,

@@ -2,6 +2,7 @@
 
 mod durable;
 mod front_end;
+pub(crate) mod groups;
 mod large_store;
 mod large_values;
 mod log;
@@ -31,9 +32,10 @@ pub(crate) struct Plan<'a> {
 impl<'a> Plan<'a> {
     /// Builds and fetches the servers first, so that nothing is compiled between measurements.
     pub(crate) fn new(args: &'a Args) -> Result<Self> {
-        use Suite::{LogAppend, LogReopen, LogWrites, Memory, Scaling};
-        let in_process =
-            |suite: &Suite| matches!(suite, Memory | Scaling | LogAppend | LogWrites | LogReopen);
+        use Suite::{Groups, Hosts, LogAppend, LogReopen, LogWrites, Memory, Scaling};
+        let in_process = |suite: &Suite| {
+            matches!(suite, Groups | Hosts | Memory | Scaling | LogAppend | LogWrites | LogReopen)
+        };
         let needs_servers = !args.suites().iter().all(in_process);
         Ok(Self { args, environment: needs_servers.then(|| Environment::new(args)).transpose()? })
     }
@@ -59,6 +61,8 @@ impl<'a> Plan<'a> {
             Suite::EtcdApi => front_end::run(self.args, environment()?).await,
             Suite::EtcdMemory => front_end::run_memory(self.args, environment()?).await,
             Suite::LargeStore => large_store::run(self.args, environment()?).await,
+            Suite::Groups => groups::run_rates(self.args).await?,
+            Suite::Hosts => groups::run_operation(self.args).await?,
             Suite::LogAppend => log::run_append(self.args).await?,
             Suite::LogWrites => log::run_writes(self.args).await?,
             Suite::LogReopen => log::run_reopen(self.args).await?,
