@@ -169,11 +169,9 @@ impl Replica {
 
     fn fall_asleep(&mut self, point: Point) {
         self.sleep.begin(point, self.profile().fitness == Fitness::Fit, &self.cx.local);
-        // Peers detect a stale data directory by the last hello.
-        for link in self.cx.links().paths() {
-            self.send_hello(link);
-        }
+        // Peers rely on the last hello and profile of whichever connection they prefer.
         for link in self.cx.links().open().collect::<Vec<_>>() {
+            self.send_hello(link);
             self.send_profile(link);
         }
         if let Some(member) = self.phase.member() {
