@@ -24,7 +24,8 @@ pub enum StoreError {
     },
     /// The disk is full. The write had no effect, and the store remains usable.
     #[error(
-        "no space left for the log in {}; free some disk space, and the node resumes automatically",
+        "no space left for the log in {}; free some disk space, and the node resumes \
+         automatically if it is running",
         path.display()
     )]
     Full {
@@ -34,7 +35,7 @@ pub enum StoreError {
     /// The process or the system has reached its limit of open files and sockets.
     #[error(
         "cannot create a file for {}: too many open files; raise the limit (`ulimit -n`), and the \
-         node resumes automatically",
+         node resumes automatically if it is running",
         path.display()
     )]
     TooManyFiles {

@@ -149,13 +149,14 @@ impl<D: Disk> Reader<D> {
         length: usize,
     ) -> Result<Bytes, StoreError> {
         let name = || segment::name(place.segment);
-        let failed = |error| disk::failed("read", self.disk.path(&name()), error);
+        let failed = |action, error| disk::failed(action, self.disk.path(&name()), error);
         let (_, file) = match open {
             Some(open) if open.0 == place.segment => open,
-            _ => open.insert((place.segment, self.disk.open(&name()).map_err(failed)?)),
+            _ => open
+                .insert((place.segment, self.disk.open(&name()).map_err(|it| failed("open", it))?)),
         };
         let mut bytes = vec![0; record::entry_len(length)];
-        disk::read_at(file, &mut bytes, place.offset).map_err(failed)?;
+        disk::read_at(file, &mut bytes, place.offset).map_err(|it| failed("read", it))?;
         match record::salvage_entry(
             &bytes[record::HEAD..],
             record::entry_seed(self.log, place.segment),

@@ -80,6 +80,16 @@ pub(crate) fn recover<D: Disk>(
     watermark: Watermark,
     files: &Files,
 ) -> Result<Recovery, StoreError> {
+    recover_to(disk, stored, Some(watermark), files)
+}
+
+/// Without a watermark, also accepts a log that has lost its end. Such a log must only be read.
+pub(crate) fn recover_to<D: Disk>(
+    disk: &D,
+    stored: &IdentityFile,
+    watermark: Option<Watermark>,
+    files: &Files,
+) -> Result<Recovery, StoreError> {
     let log_files =
         LogFiles { disk, log: stored.log, segments: &files.segments, repairs: &files.repairs };
     let first = log_files.first_segment()?;
@@ -117,6 +127,7 @@ pub(crate) fn recover<D: Disk>(
             let proof = "and no valid batch remains at the start of the log";
             return Err(log_files.corrupt(&end, Index::ZERO, proof));
         }
+        let Some(watermark) = watermark else { break (end, last, past_end) };
         // The header of a torn batch newer than the watermark describes the log before it.
         let is_newer = end.header.is_some_and(|torn| torn.number > watermark.batch);
         let synced =
@@ -140,7 +151,7 @@ pub(crate) fn recover<D: Disk>(
     }
     let fragments_end = past_end.data_end.filter(|_| !log_files.is_recycled(end.place.segment));
     let mut remarks = log_files.remarks(&end, fragments_end);
-    if watermark.is_degraded {
+    if watermark.is_some_and(|it| it.is_degraded) {
         remarks.push(format!(
             "{} is missing or corrupt, so a loss of entries after index {} cannot be ruled out; \
              starting the node recreates the file",

@@ -1,7 +1,7 @@
 //! Converts between a group in a journal and an ordinary data directory.
 
 use std::{
-    fmt, fs,
+    fmt, fs, mem,
     path::Path,
     sync::{Arc, Mutex},
 };
@@ -23,13 +23,13 @@ use super::{
 };
 use crate::{
     disk::{self, Disk, files::FileDisk},
-    files::Files,
+    files::{self, Files},
     identity,
     inspect::ReadOnlyDisk,
     log::Log,
     open::Opened,
     reader::{Reader, Shared, Visible},
-    recovery::{Recovery, recover},
+    recovery::{Recovery, recover, recover_to},
     store::options,
     synced::Watermark,
     tail_copy,
@@ -72,7 +72,7 @@ impl Inspection {
         let (watermark, files) = (Watermark::read(&disk, &stored, format)?, Files::find(&disk)?);
         let (recovery, lost_end) = match recover(&disk, &stored, watermark, &files) {
             Err(error) if error.is_damage() => {
-                (recover(&disk, &stored, Watermark { batch: 0, ..watermark }, &files), Some(error))
+                (recover_to(&disk, &stored, None, &files), Some(error))
             }
             recovery => (recovery, None),
         };
@@ -82,7 +82,10 @@ impl Inspection {
         let mut table = replay(&journal, &recovered)?;
         if let Some(error) = lost_end {
             table.lose_before(Index(u64::MAX));
-            recovered.remarks.push(format!("the host starts only with `rejoin`: {error}"));
+            recovered.remarks.push(format!(
+                "{error}. As it is, the host starts only with `rejoin`, which empties all its \
+                 logs: first save each group that has no other replica with `Inspection::extract`"
+            ));
         }
         layout.orphans(&table)?.into_iter().for_each(|state| table.set(state, Index::ZERO));
         let logs = Logs { table: Mutex::new(table), journal };
@@ -118,6 +121,7 @@ impl Inspection {
 
     /// Copies a group into the empty directory `to`, as a standalone node would store it. Returns the
     /// first gap that no snapshot covers, if any. The copy then ends there, and is marked as lost.
+    /// The copy of a [lost](Standing::Lost) group may lack writes even without a gap.
     ///
     /// # Errors
     ///
@@ -146,7 +150,7 @@ impl Journal {
         self.shared.layout.require_no_import(group)?;
         let imports = self.shared.layout.imports();
         let staged = imports.join(format!("{group}.tmp"));
-        layout::copy(from, &staged)
+        layout::copy(from, &staged, files::holds_node_data)
             .and_then(|()| fs::rename(&staged, imports.join(group.to_string())))
             .and_then(|()| FileDisk::new(&imports).sync_dir())
             .inspect_err(|_| drop(fs::remove_dir_all(&staged)))
@@ -158,21 +162,38 @@ impl Journal {
     /// Imports and removes a staged directory, or removes an incomplete one.
     pub(super) fn finish_import(&self, name: &str) -> Result<(), StoreError> {
         let imports = self.shared.layout.imports();
-        let (dir, done) = (imports.join(name), imports.join(format!("{name}.done")));
-        name.parse().map_or(Ok(()), |group| self.replace(group, &dir))?;
-        // A partly removed directory must not be imported again.
-        fs::rename(&dir, &done)
-            .and_then(|()| FileDisk::new(&imports).sync_dir())
-            .and_then(|()| fs::remove_dir_all(done))
+        let mut dir = imports.join(name);
+        if let Ok(group) = name.parse() {
+            self.replace(group, &dir)?;
+            // A partly removed directory must not be imported again.
+            let staged = mem::replace(&mut dir, imports.join(format!("{name}.done")));
+            fs::rename(&staged, &dir).map_err(|error| disk::failed("rename", staged, error))?;
+        }
+        FileDisk::new(&imports)
+            .sync_dir()
+            .and_then(|()| fs::remove_dir_all(&dir))
             .map_err(|error| disk::failed("remove", dir, error))
     }
 
     fn open_source(&self, from: &Path) -> Result<Opened<FileDisk>, StoreError> {
         let disk = FileDisk::new(from);
         let empty = || StoreError::Other(format!("{} holds no node's data", from.display()));
-        identity::read(&disk)?.ok_or_else(empty)?;
+        if identity::read(&disk)?.ok_or_else(empty)?.identity.standing == Standing::Lost {
+            return Err(StoreError::Other(format!(
+                "{} may lack acknowledged writes; if no other replica remains, run `skiff recover` on it first",
+                from.display()
+            )));
+        }
         let strict = Opening { on_lost_data: OnLostData::Refuse, ..opening(&self.shared.host) };
-        Log::open(disk, &strict, options(SEGMENT_BYTES.0)?)
+        Log::open(disk, &strict, options(SEGMENT_BYTES.0)?).map_err(|error| match error {
+            StoreError::Foreign { what, found, wanted } => StoreError::Other(format!(
+                "{} has the {what} name {found:?}, but the host has {wanted:?}; if its cluster is \
+                 stopped for good, `skiff recover DIR --id NAME --cluster NAME` makes it a new \
+                 instance with the host's names",
+                from.display()
+            )),
+            error => error,
+        })
     }
 
     fn replace(&self, group: u64, from: &Path) -> Result<(), StoreError> {

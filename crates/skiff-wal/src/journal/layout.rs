@@ -40,10 +40,10 @@ impl Layout {
 
     /// The import would later discard the group's votes and writes.
     pub(super) fn require_no_import(&self, group: u64) -> Result<(), StoreError> {
-        let dir = self.imports().join(group.to_string());
-        if list(&dir)?.is_empty() {
-            return Ok(());
-        }
+        // A crash can undo the renaming of a finished import that is not yet removed.
+        let names = [group.to_string(), format!("{group}.done")];
+        let found = list(&self.imports())?.into_iter().find(|name| names.contains(name));
+        let Some(dir) = found.map(|name| self.imports().join(name)) else { return Ok(()) };
         Err(StoreError::Other(format!(
             "the import of group {group} is unfinished; restart the host to finish it, or move {} away",
             dir.display()
@@ -127,7 +127,7 @@ pub(super) fn transfer(from: &Path, to: &Path, is_move: bool) -> Result<(), Stor
     names.retain(|name| files::is_outside_log(name));
     let done = || {
         for (from, to) in names.iter().map(|name| (from.join(name), to.join(name))) {
-            if is_move { fs::rename(from, to) } else { copy(&from, &to) }?;
+            if is_move { fs::rename(from, to) } else { copy(&from, &to, |_| true) }?;
         }
         FileDisk::new(to).sync_dir()?;
         if is_move { FileDisk::new(from).sync_dir() } else { Ok(()) }
@@ -135,8 +135,8 @@ pub(super) fn transfer(from: &Path, to: &Path, is_move: bool) -> Result<(), Stor
     done().map_err(|error| disk::failed("write", to.to_owned(), error))
 }
 
-/// Durably copies a file or a directory.
-pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
+/// Durably copies a file, or the wanted entries of a directory.
+pub(super) fn copy(from: &Path, to: &Path, is_wanted: fn(&str) -> bool) -> io::Result<()> {
     if !from.is_dir() {
         fs::copy(from, to)?;
         return fs::File::options().write(true).open(to)?.sync_data();
@@ -145,6 +145,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     FileDisk::new(from)
         .list()?
         .iter()
-        .try_for_each(|name| copy(&from.join(name), &to.join(name)))?;
+        .filter(|name| is_wanted(name))
+        .try_for_each(|name| copy(&from.join(name), &to.join(name), |_| true))?;
     FileDisk::new(to).sync_dir()
 }

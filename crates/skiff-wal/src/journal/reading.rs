@@ -118,17 +118,24 @@ impl<D: Disk> Logs<D> {
             Ok(_) => self.journal.corrupt(run.at.place, run.at.record, "a record is malformed"),
             Err(error) => error,
         };
-        let mut table = lock(&self.table);
-        let Some(runs) = table.groups.get_mut(&group).map(|it| &mut it.runs) else {
+        if error.is_damage() {
+            self.discard(group, run, &error);
             return Ok(None);
-        };
-        if !error.is_damage() {
-            let has_moved = runs.after(run.prev.index).all(|now| now.at != run.at);
-            return if has_moved { Ok(None) } else { Err(error) };
         }
-        if runs.mark_corrupt(run.at.record) {
+        let table = lock(&self.table);
+        let mut runs =
+            table.groups.get(&group).into_iter().flat_map(|it| it.runs.after(run.prev.index));
+        if runs.any(|now| now.at == run.at) { Err(error) } else { Ok(None) }
+    }
+
+    /// Makes a run's record a gap in the group's log, unless its entries have moved.
+    pub(super) fn discard(&self, group: u64, run: Run, error: &StoreError) {
+        if lock(&self.table)
+            .groups
+            .get_mut(&group)
+            .is_some_and(|it| it.runs.mark_corrupt(run.at.record))
+        {
             tracing::error!(group, %error, "log entries are corrupt; restart the group to repair them");
         }
-        Ok(None)
     }
 }

@@ -1,6 +1,6 @@
 //! Frees the oldest segment by copying what is still needed from it to the end of the journal.
 
-use std::mem;
+use std::{collections::BTreeMap, mem};
 
 use skiff_core::{Entry, Index};
 use skiff_storage::StoreError;
@@ -19,11 +19,16 @@ const SLACK_SEGMENTS: u64 = 4;
 const STATE_COPIES: usize = 8;
 /// Consecutive runs are copied into one record, up to this size.
 const MERGED_BYTES: usize = 64 << 10;
+/// A bad sector must not keep its segment, and so all later ones, for good. Its records count as
+/// corrupt once this many steps could sync a round but not read them, which takes five minutes.
+const READ_ATTEMPTS: u32 = 60;
 
 #[derive(Default)]
 pub(super) struct Reclaimer {
     /// The groups before this one need nothing from the oldest segment.
     next_group: u64,
+    /// The records that the last step could not read, with the number of such steps in a row.
+    unreadable: BTreeMap<Index, u32>,
 }
 
 impl Reclaimer {
@@ -54,10 +59,16 @@ impl Reclaimer {
         }
         drop(table);
 
-        let (mut file, mut merged) = (None, 0);
+        let (mut file, mut merged, mut unreadable) = (None, 0, Vec::new());
         for &(state, run) in &runs {
-            let Some(mut read) = writer.logs.read_run(state.group, run, &mut file)? else {
-                continue;
+            let mut read = match writer.logs.read_run(state.group, run, &mut file) {
+                Ok(Some(read)) => read,
+                Ok(None) => continue,
+                Err(error @ StoreError::Io { action: "read", .. }) => {
+                    unreadable.push((state.group, run, error));
+                    continue;
+                }
+                Err(error) => return Err(error),
             };
             merged += run.at.length;
             match records.last_mut() {
@@ -82,6 +93,13 @@ impl Reclaimer {
         // The compaction has its own round, whose summary covers the last copies.
         let is_done = runs.is_empty() && records.is_empty();
         writer.round(records, is_done.then_some(end)).error.map_or(Ok(()), Err)?;
+        let count = |record| (record, self.unreadable.get(&record).unwrap_or(&0) + 1);
+        self.unreadable = unreadable.iter().map(|(_, run, _)| count(run.at.record)).collect();
+        let is_lost = |record| self.unreadable[&record] >= READ_ATTEMPTS;
+        for (group, run, error) in unreadable.extract_if(.., |it| is_lost(it.1.at.record)) {
+            writer.logs.discard(group, run, &error);
+        }
+        unreadable.pop().map_or(Ok(()), |(.., error)| Err(error))?;
         self.next_group = runs.last().map_or(self.next_group, |(state, _)| state.group);
         if is_done {
             let mut table = lock(&writer.logs.table);

@@ -13,7 +13,10 @@ use super::{
 };
 use crate::{
     Log, LogId, Options,
-    disk::sim::{Fate, PAGE, SimDisk},
+    disk::{
+        Disk, DiskFile,
+        sim::{Fate, PAGE, SimDisk},
+    },
 };
 
 const GROUPS: u64 = 5;
@@ -269,19 +272,81 @@ fn wider_corruption_is_repaired_or_reported_for_good() {
 
 #[test]
 fn reclaiming_passes_a_corrupt_record_and_leaves_a_gap() {
+    let (failures, repaired) = reclaim_after(|disk, name, at| _ = disk.flip_bit(name, at, 0));
+    assert_eq!((failures, repaired), (0, vec![1]));
+}
+
+#[test]
+fn reclaiming_retries_an_unreadable_sector_and_then_leaves_a_gap() {
+    let (failures, repaired) = reclaim_after(|disk, name, at| _ = disk.break_sector(name, at));
+    assert!(failures == 59 && repaired.contains(&1), "{failures}, {repaired:?}");
+}
+
+#[test]
+fn reclaiming_loses_nothing_to_a_brief_read_error() {
     let disk = SimDisk::new();
     let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
     run.rounds(20).unwrap();
     let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
-    disk.flip_bit(&crate::segment::name(first.at.place.segment), first.at.place.offset + 60, 0);
+    let (name, mut failures) = (crate::segment::name(first.at.place.segment), 0);
+    disk.break_sector(&name, first.at.place.offset);
     for _ in 0..200 {
         run.commit(Vec::new()).unwrap();
-        while run.reclaimer.step(&mut run.writer, 1 << 20).unwrap() {}
+        while run
+            .reclaimer
+            .step(&mut run.writer, 1 << 20)
+            .inspect_err(|_| failures += 1)
+            .unwrap_or(false)
+        {}
+        if let Some(content) = disk.content(&name).filter(|_| failures == 50) {
+            disk.open(&name).unwrap().write_at(&content, 0).unwrap();
+        }
+    }
+    assert_eq!(failures, 50);
+    assert!(run.writer.log.tail.base.index >= first.at.record, "the segment was kept");
+    assert_eq!(Run::open(&disk.fork(), 0, &Model::new()).unwrap().model(), run.acknowledged);
+}
+
+#[test]
+fn each_unreadable_record_has_its_own_attempts() {
+    let disk = SimDisk::new();
+    let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
+    run.rounds(20).unwrap();
+    let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
+    let (name, mut failures) = (crate::segment::name(first.at.place.segment), 0);
+    for offset in (0..disk.content(&name).unwrap().len() as u64).step_by(512) {
+        disk.break_sector(&name, offset);
+    }
+    // With this budget, only the first record is tried.
+    while failures < 59 {
+        run.commit(Vec::new()).unwrap();
+        failures += u32::from(run.reclaimer.step(&mut run.writer, 1).is_err());
+    }
+    assert!(run.reclaimer.step(&mut run.writer, 1 << 20).is_err());
+}
+
+/// Corrupts the oldest record of group 1. Returns the failed steps, and the groups that had gaps.
+fn reclaim_after(corrupt: fn(&SimDisk, &str, u64)) -> (u32, Vec<u64>) {
+    let disk = SimDisk::new();
+    let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
+    run.rounds(20).unwrap();
+    let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
+    corrupt(&disk, &crate::segment::name(first.at.place.segment), first.at.place.offset + 60);
+    let mut failures = 0;
+    for _ in 0..200 {
+        run.commit(Vec::new()).unwrap();
+        while run
+            .reclaimer
+            .step(&mut run.writer, 1 << 20)
+            .inspect_err(|_| failures += 1)
+            .unwrap_or(false)
+        {}
     }
     assert!(pages(&disk).len() * PAGE <= 9 * (32 << 10), "the journal keeps growing");
     let mut again = Run::open(&disk.fork(), 0, &run.acknowledged).unwrap();
-    assert_eq!((1..=GROUPS).filter(|group| again.repair(*group)).collect::<Vec<_>>(), [1]);
+    let repaired = (1..=GROUPS).filter(|group| again.repair(*group)).collect();
     assert_eq!(again.model(), run.acknowledged);
+    (failures, repaired)
 }
 
 #[test]
