@@ -16,6 +16,8 @@ pub(crate) struct Holds {
     lowest: BTreeMap<Index, Index>,
     /// The highest index that each node has applied and still has, and its log's base.
     nodes: BTreeMap<NodeId, (Index, Index)>,
+    /// The applied index of each node that has crashed since it was last observed.
+    crashed: BTreeMap<NodeId, Index>,
 }
 
 /// The lowest hold if there is none.
@@ -40,8 +42,15 @@ impl Holds {
         must(hold <= held, || format!("the log is held after {held}, but no hold needs it"))
     }
 
+    /// An event that ends in a crash is observed only after the restart.
+    pub(crate) fn crashed(&mut self, node: NodeId, applied: Index) {
+        let highest = self.crashed.entry(node).or_default();
+        *highest = applied.max(*highest);
+    }
+
     /// Checks a node after an event. `is_exempt` if its disk may be full or may have lost entries.
     pub(crate) fn observe(&mut self, raft: &Raft, applied: Index, is_exempt: bool) -> Verdict {
+        let before_crash = self.crashed.remove(&raft.id()).unwrap_or_default();
         if self.lowest.is_empty() {
             return Ok(());
         }
@@ -55,7 +64,10 @@ impl Holds {
         }
         // The compaction may have happened at any point of the event.
         let first = self.lowest.range(..=from).next_back().map_or(NONE, |(_, hold)| *hold);
-        let hold = self.lowest.range(from..=node.0).fold(first, |most, (_, hold)| most.max(*hold));
+        let hold = self
+            .lowest
+            .range(from..=node.0.max(before_crash))
+            .fold(first, |most, (_, hold)| most.max(*hold));
         must(base <= hold, || format!("the log was compacted to {base}, past a hold at {hold}"))
     }
 }

@@ -10,7 +10,7 @@ use skiff_replica::{
 use crate::erased::{AnyApplier, AnyWorkload};
 
 /// The position of a cluster's first entry.
-const GENESIS: Position = Position { term: Term(1), index: Index(1) };
+pub(super) const GENESIS: Position = Position { term: Term(1), index: Index(1) };
 
 #[derive(Default)]
 pub(crate) struct Reference {

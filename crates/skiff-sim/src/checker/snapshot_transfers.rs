@@ -11,6 +11,7 @@ use skiff_replica::{
     transport::{Got, Offer, SnapshotPiece},
 };
 
+use super::reference::GENESIS;
 use crate::{
     failure::{Verdict, must},
     plan::SECOND,
@@ -119,7 +120,10 @@ impl SnapshotTransfers {
             // A member that is already past the snapshot cannot use it, and gets another.
             let is_waiting = peer.is_some_and(|peer| {
                 let responds = peer.heard.is_some_and(|time| now.since(time) < CONTACT_TIMEOUT);
-                peer.state == PeerState::NeedsSnapshot && responds && at.index >= peer.matched
+                // The bootstrap transfer outlives a lost acknowledgement, until a newer one starts.
+                let is_installed = at == GENESIS && peer.matched == at.index;
+                let is_past = is_installed || peer.matched > at.index;
+                peer.state == PeerState::NeedsSnapshot && responds && !is_past
             });
             // The leader may have compacted earlier in this turn, while the member was silent.
             must(!is_waiting || self.returned.contains(&to) || base <= at.index, || {

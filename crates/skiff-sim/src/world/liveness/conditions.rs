@@ -131,7 +131,11 @@ impl Conditions {
         let mut chosen =
             Self { healthy: cluster.all().collect(), fault: Ailment::None, faulty: None };
         let is_static = plan.mode == Mode::Crash && !cluster.has_churn() && cluster.is_complete();
-        if !is_static || cluster.is_crash_point_run() {
+        // A node that lost its state machine's data has failed already, and any peer may hold the
+        // only state that can repair it.
+        let is_repairing =
+            cluster.nodes.iter().filter_map(Node::replica).any(|it| it.is_repairing());
+        if !is_static || is_repairing || cluster.is_crash_point_run() {
             return chosen;
         }
         let knobs = &plan.knobs;

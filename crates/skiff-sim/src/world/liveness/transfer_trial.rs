@@ -22,6 +22,8 @@ pub(super) struct TransferTrial {
     /// The transfer request, and then the command that precedes the shutdown request.
     attempt: usize,
     is_shutting_down: bool,
+    /// The successor's starts. A restart that was scheduled earlier may cut its downtime short.
+    starts: u64,
 }
 
 impl TransferTrial {
@@ -32,7 +34,8 @@ impl TransferTrial {
     ) -> Step<Option<Self>> {
         let to = Successor::Node(Who::Node(successor));
         let attempt = subject.clients.transfer(subject.cluster, leader, to)?;
-        Ok(attempt.map(|attempt| Self { successor, attempt, is_shutting_down: false }))
+        let starts = subject.cluster.nodes[successor].history().starts;
+        Ok(attempt.map(|attempt| Self { successor, attempt, is_shutting_down: false, starts }))
     }
 
     /// Returns whether the trial has passed.
@@ -48,7 +51,9 @@ impl TransferTrial {
             }
             let is_done = attempt.state == State::Succeeded && cluster.leader() == Some(node);
             require(is_done, "did not complete a leadership transfer")?;
-        } else if cluster.nodes[node].is_running() {
+        } else if cluster.nodes[node].is_running()
+            && cluster.nodes[node].history().starts == self.starts
+        {
             return require(waited <= 2 * TIMEOUT, "did not shut down in time").map(|()| false);
         } else {
             require(cluster.leader().is_some(), "shut down without leaving a leader")?;

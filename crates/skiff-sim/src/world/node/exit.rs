@@ -20,6 +20,9 @@ const SHUTDOWN_TIMEOUT: u64 = 5 * ELECTION_TIMEOUT * 11 / 10;
 impl Node {
     /// Ends the process, if there is one, and restarts it after `down`.
     pub(crate) fn crash(&mut self, cx: &mut Context<'_>, crash: Crash, down: u64) {
+        if let Some((raft, applied)) = self.raft().zip(self.applied()) {
+            cx.checkers.holds.crashed(raft.id(), applied);
+        }
         let Some(mut process) = self.process.take() else { return };
         let is_kill = crash == Crash::Kill;
         cx.trace(self.number, || if is_kill { "is killed" } else { "loses power" }.to_owned());
