@@ -252,7 +252,7 @@ impl Replica {
                 let stall = member.stall_deadline(&self.cx.local);
                 let stall = stall.into_iter().chain(self.transfers.deadline());
                 (
-                    self.sleep.until().or_else(|| member.raft.deadline()),
+                    self.wakes_at().or_else(|| member.raft.deadline()),
                     stall.chain(member.checkpoint_deadline()).chain(self.removal).min(),
                 )
             }
@@ -417,6 +417,7 @@ impl Replica {
                     self.phase.member().map_or(0, |member| member.uncheckpointed_bytes());
                 if cx.log.space_measured(room, uncheckpointed, &mut cx.local) {
                     self.broadcast_hello();
+                    self.report_space_in_group();
                 }
                 if let Some(member) = self.phase.member() {
                     self.retention.tick(member, &mut self.cx);

@@ -27,6 +27,7 @@ pub(crate) mod reads;
 pub(crate) mod reference;
 pub(crate) mod responses;
 pub(crate) mod sessions;
+mod sleep;
 pub(crate) mod snapshot_transfers;
 pub(crate) mod snapshots;
 pub(crate) mod stalls;
@@ -123,6 +124,7 @@ pub(crate) struct Checkers {
 pub(crate) struct ProcessCheckers {
     monotonic: Monotonic,
     election_timer: election_timer::ElectionTimer,
+    pub(crate) sleep: sleep::Sleep,
     pub(crate) stalls: stalls::Stalls,
     pub(crate) transfers: snapshot_transfers::SnapshotTransfers,
 }

@@ -133,15 +133,16 @@ fn check_invitation(
     local: &Local,
 ) -> Result<(), String> {
     let (address, is_closed) = (&new.address, policy(local) == Admission::Invitation);
+    let group = local.policy.group.map(|group| format!(" --group {group}")).unwrap_or_default();
     match predecessor(members, new).and_then(|id| members.nodes.get(&id)) {
         _ if members.contains(new.node) || members.contains(new.former) => Ok(()),
         Some(Node { name, .. }) if is_closed || declines_replacement => Err(format!(
             "the node has the name or address of member `{name}` but not its data, and does not \
              replace it automatically: check that its volume is mounted, or run `skiff member \
-             replace {name} {address}`"
+             replace {name} {address}{group}`"
         )),
         None if is_closed => Err(format!(
-            "the cluster admits members by invitation only: run `skiff member add {address}`"
+            "the cluster admits members by invitation only: run `skiff member add {address}{group}`"
         )),
         _ => Ok(()),
     }

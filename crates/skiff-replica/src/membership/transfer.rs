@@ -106,6 +106,11 @@ impl Transfers {
         let Some(reason) = self.reason(member, application, is_stopping, cx) else { return };
         let mut search = Search::resume(previous, reason, &member.raft, now);
         let mut candidates = successor::candidates(&member.raft, cx);
+        // Hosts often fill up together, and searches would keep all their groups awake.
+        let is_futile = reason == Reason::DiskFull && !candidates.iter().any(Candidate::is_able);
+        if is_futile && cx.local.policy.sleep {
+            return;
+        }
         for one in &mut candidates {
             one.failed_at = self.tried.get(&one.id).copied();
             one.is_backing_off = self.placement.is_backing_off(one.id, cx);
@@ -127,9 +132,7 @@ impl Transfers {
                 }
             }
             Choice::Pending => {
-                self.holds_commands = is_first
-                    && reason == Reason::DiskFull
-                    && candidates.iter().any(Candidate::is_able);
+                self.holds_commands = is_first && reason == Reason::DiskFull && !is_futile;
             }
         }
         search.poll(&candidates, member, cx);

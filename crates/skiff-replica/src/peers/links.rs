@@ -186,6 +186,12 @@ impl Links {
         self.links.iter().filter(|(_, link)| link.is_open()).map(|(id, _)| *id)
     }
 
+    /// When the oldest open connection without a valid hello came up.
+    pub(crate) fn unverified_since(&self) -> Option<Instant> {
+        let unverified = self.links.values().filter(|link| link.is_open() && link.peer.is_none());
+        unverified.map(|link| link.up_since).min()
+    }
+
     pub(crate) fn all(&self) -> impl Iterator<Item = LinkId> {
         self.links.keys().copied()
     }

@@ -23,9 +23,6 @@ impl Replica {
             Signal::Up => {
                 // The previous connection is gone, even if no signal said so.
                 self.disconnected(link, "the peer reconnected");
-                if let LinkId::Dialled(_) = link {
-                    self.wake();
-                }
                 if self.cx.peers.connected(link, self.cx.local.now) {
                     self.send_hello(link);
                 }
@@ -66,7 +63,7 @@ impl Replica {
         let is_new = matches!(self.phase, Phase::New);
         let may_admit = is_ours || (is_member && is_new);
         if is_ours && self.cx.local.policy.sleep {
-            self.wake_for(from, &body);
+            self.wake_for(&body);
         }
         match body {
             Body::Raft { term, message } if is_ours => {
@@ -78,7 +75,16 @@ impl Replica {
                 self.phase
                     .step_core(self.cx.local.now, core::Input::Message { from, term, message });
             }
-            Body::Profile(profile) => self.cx.peers.set_profile(link, profile),
+            Body::Profile(profile) => {
+                self.cx.peers.set_profile(link, profile);
+                // A full leader does not poll for a successor while it sleeps.
+                if self.is_asleep() && self.cx.space().refuses(0).is_some() {
+                    self.seek_successor();
+                }
+                if profile.priority > self.cx.local.policy.priority {
+                    self.place_in_sleep();
+                }
+            }
             Body::Clock { last, time } if is_ours => {
                 if let Some(member) = self.phase.member() {
                     member.time_shared(last, time, &self.cx.local);

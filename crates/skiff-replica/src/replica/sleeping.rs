@@ -22,6 +22,12 @@ impl Replica {
             && self.shutdown.is_none()
     }
 
+    /// Whether the next deadline only ends the sleep. A busy host may then delay it.
+    #[must_use]
+    pub fn only_awaits_waking(&self) -> bool {
+        self.is_asleep() && self.deadline() == self.wakes_at()
+    }
+
     /// The [group](crate::Policy::group) of a replica on a host.
     #[must_use]
     pub const fn group(&self) -> Option<u64> {
@@ -77,23 +83,40 @@ impl Replica {
         }
     }
 
+    /// When the sleep ends at the latest. An unfinished handshake needs further hello rounds.
+    pub(super) fn wakes_at(&self) -> Option<Instant> {
+        let (until, timeout) = (self.sleep.until()?, self.cx.local.timeouts.election);
+        Some(self.cx.links().unverified_since().map_or(until, |at| until.min(at.after(timeout))))
+    }
+
     /// Wakes for a member's message, unless it may have been in flight when the group fell asleep.
-    pub(super) fn wake_for(&mut self, from: NodeId, body: &Body) {
-        let is_work = match body {
+    pub(super) fn wake_for(&mut self, body: &Body) {
+        let is_work = !matches!(
+            body,
             Body::Raft { message: Message::Append(_) | Message::AppendReply(_), .. }
-            | Body::Sleep { .. }
-            | Body::Clock { .. } => false,
-            Body::Profile(profile) => {
-                self.is_asleep()
-                    && profile.priority > self.cx.local.policy.priority
-                    && self.transfers.placement_at(&self.cx).is_none()
-                    && self
-                        .raft()
-                        .is_some_and(|it| it.is_leader() && it.membership().is_voter(from))
-            }
-            _ => true,
-        };
+                | Body::Sleep { .. }
+                | Body::Clock { .. }
+                | Body::Profile(_)
+        );
         if is_work {
+            self.wake();
+        }
+    }
+
+    /// A follower's last profile arrives when the leader sleeps, and may call for a transfer.
+    pub(super) fn place_in_sleep(&mut self) {
+        if self.is_asleep()
+            && let Some(member) = self.phase.member().filter(|it| it.raft.is_leader())
+        {
+            self.transfers.place(&mut member.raft, &self.cx);
+            self.sleep.end_by(self.transfers.placement_at(&self.cx));
+        }
+    }
+
+    /// The disk became full or free. The leader gets the new profile with the next hello round, or
+    /// when the group falls asleep again.
+    pub(super) fn report_space_in_group(&mut self) {
+        if self.cx.local.policy.sleep {
             self.wake();
         }
     }
@@ -143,7 +166,7 @@ impl Replica {
             return self.wake();
         };
         let (point, is_leader) = (Point::of(raft), raft.is_leader());
-        if let Some(until) = self.sleep.until() {
+        if let Some(until) = self.wakes_at() {
             if until <= self.cx.local.now || self.sleep.is_overtaken(raft) {
                 self.wake();
             }
@@ -170,7 +193,7 @@ impl Replica {
     fn fall_asleep(&mut self, point: Point) {
         self.sleep.begin(point, self.profile().fitness == Fitness::Fit, &self.cx.local);
         // Peers rely on the last hello and profile of whichever connection they prefer.
-        for link in self.cx.links().open().collect::<Vec<_>>() {
+        for link in self.cx.peers.start_hello_round(&self.cx.local) {
             self.send_hello(link);
             self.send_profile(link);
         }

@@ -45,8 +45,10 @@ impl Scenario {
         Self { name: "learner-reads", make: learner_reads },
         Self { name: "failover-reads", make: failover_reads },
         Self { name: "idle-group", make: idle_group },
+        Self { name: "idle-learner", make: idle_learner },
         Self { name: "idle-timers", make: idle_timers },
         Self { name: "isolated-sleeper", make: isolated_sleeper },
+        Self { name: "idle-full-disks", make: idle_full_disks },
     ];
 
     /// Looks up a scenario by name.
@@ -197,6 +199,19 @@ fn failover_reads(mut draft: Draft) -> Draft {
 /// No fault keeps the liveness check from testing sleep.
 fn idle_group(draft: Draft) -> Draft {
     draft.with(Feature::Sleep).with(Feature::Priorities)
+}
+
+/// A learner that misses its `Sleep` must wake the leader, since it can win no election.
+fn idle_learner(mut draft: Draft) -> Draft {
+    draft.plan.knobs.loss = 100_000;
+    draft.plan.add(START, Action::Demote { receiver: Who::Leader, target: Who::Node(1) });
+    draft.with(Feature::Sleep).nodes(4)
+}
+
+/// With this reserve, the sleep trial fills all disks, and then frees those of the followers.
+fn idle_full_disks(mut draft: Draft) -> Draft {
+    draft.plan.knobs.reserve_bytes = Some(1 << 30);
+    draft.with(Feature::Sleep)
 }
 
 fn idle_timers(draft: Draft) -> Draft {

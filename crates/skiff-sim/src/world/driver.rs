@@ -147,7 +147,13 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             }
             ProcessEvent::Disconnected(link) => {
                 let signal = Signal::Down("the connection broke".to_owned());
+                let was_asleep = node.replica().is_some_and(|it| it.is_asleep());
                 node.step(cx, Input::Signal { link, signal });
+                if let (now, Some(replica)) = (node.now(cx), node.replica()) {
+                    cx.checkers.processes[end(link).node]
+                        .sleep
+                        .disconnected(link, was_asleep, replica, now);
+                }
                 cx.network.redial(&mut cx.queue, end(link));
             }
             ProcessEvent::Message { connection, link, bytes } => {

@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     checker::{commit_delay::CommitDelay, snapshots::is_same_content},
-    plan::{Ailment, Feature},
+    plan::{Action, Ailment, Feature},
     random::pick,
 };
 
@@ -60,9 +60,12 @@ impl Liveness {
         let conditions = Conditions::establish(cluster, clients)?;
         let (progress, timer_trial) = (Progress::new(cluster, &conditions), TimerTrial::Pending);
         let (stability, stall_trial, transfer_trial) = (None, None, None);
+        let keeps_members =
+            |it: &Action| matches!(it, Action::Demote { .. }) || !it.changes_membership();
         let is_unaided = cluster.cx.plan.has(Feature::Sleep)
             && conditions.is_fault_free(&cluster.cx)
-            && !cluster.has_churn();
+            && !cluster.has_wiped_member()
+            && cluster.cx.plan.actions.iter().all(|(_, it)| keeps_members(it));
         let stages = Stages {
             unaided_until: is_unaided.then(|| cluster.cx.now() + sleep_trial::TIMEOUT),
             sleep_trial: None,

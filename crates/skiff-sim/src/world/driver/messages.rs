@@ -58,6 +58,7 @@ pub(super) fn receive(
         return Ok(());
     };
     cx.trace(to.node, || format!("<- n{from}  {}", trace::body(&envelope.body)));
+    cx.checkers.processes[to.node].sleep.receives(to.link, &envelope);
     let (now, transfers) = (node.now(cx), &mut cx.checkers.processes[to.node].transfers);
     match &envelope.body {
         Body::Got(reply) => transfers.receives_acknowledgement(reply),

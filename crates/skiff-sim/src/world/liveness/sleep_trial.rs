@@ -1,11 +1,15 @@
 //! An idle group must sleep without a message, wake without an election, and replace a crashed
 //! leader without a client's request.
 
-use skiff_replica::core::{LogTime, Raft, Term};
+use skiff_replica::{
+    Input,
+    core::{LogTime, Raft, Term},
+    transport::Signal,
+};
 
 use super::conditions::Subject;
 use crate::{
-    plan::{Feature, Request, SECOND},
+    plan::{Feature, MS, Request, SECOND},
     world::{context::Step, driver::Driver, node::Crash},
 };
 
@@ -13,15 +17,30 @@ use crate::{
 pub(super) const TIMEOUT: u64 = 70 * SECOND;
 /// A group must stay asleep and silent for this long. It exceeds every election timeout and lease.
 const REST: u64 = SECOND;
+const HEARTBEAT_INTERVAL: u64 = 50 * MS;
 const DOWNTIME: u64 = 5 * SECOND;
+/// If the reserve is larger, the trial begins with disks of this size, which count as full.
+const SMALL_DISK: u64 = 1 << 29;
 
 /// What last disturbed the group.
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     Requests,
-    FollowerWoken { term: Term, pre_votes_lost: u64 },
-    CommandSent { time: LogTime },
-    LeaderCrashed { leader: usize },
+    DisksFilled,
+    FollowersFreed,
+    LeaderFreed,
+    FollowerWoken {
+        term: Term,
+        pre_votes_lost: u64,
+    },
+    CommandSent {
+        time: LogTime,
+    },
+    /// `outranked` is a follower that must let another campaign first.
+    LeaderCrashed {
+        leader: usize,
+        outranked: Option<usize>,
+    },
     LeaderRestarted,
 }
 
@@ -52,7 +71,13 @@ impl SleepTrial {
         let (now, cluster, stage) = (subject.now(), &*subject.cluster, self.stage);
         let require =
             |holds, text| cluster.require("sleep", holds, || format!("after {stage:?}, {text}"));
-        if let Stage::LeaderCrashed { leader } = stage {
+        if let Stage::LeaderCrashed { leader, outranked } = stage {
+            let delay =
+                outranked.and_then(|it| cluster.cx.checkers.processes[it].sleep.failover_delay);
+            require(
+                delay.is_none_or(|it| it >= HEARTBEAT_INTERVAL),
+                "a follower campaigns out of turn",
+            )?;
             require(!cluster.nodes[leader].is_running(), "no leader was elected")?;
             self.stage = cluster.leader().map_or(stage, |_| Stage::LeaderRestarted);
             return Ok(false);
@@ -61,7 +86,19 @@ impl SleepTrial {
         let messages = cluster.cx.activity.messages;
         let is_outranked =
             cluster.leader().is_some_and(|it| subject.conditions.is_outranked(cluster, it));
-        if is_outranked || self.rest.1 != messages || !subject.conditions.healthy.iter().all(sleeps)
+        let is_full =
+            |node: usize| cluster.nodes[node].replica().is_some_and(|it| it.health().disk_full);
+        let awaits_disks = match stage {
+            Stage::DisksFilled => !cluster.all().all(is_full),
+            Stage::FollowersFreed => cluster.leader().is_some_and(is_full),
+            Stage::LeaderFreed => cluster.all().any(is_full),
+            _ => false,
+        };
+        require(!awaits_disks || now < self.began_at + 3 * SECOND, "the change has no effect")?;
+        if is_outranked
+            || awaits_disks
+            || self.rest.1 != messages
+            || !subject.conditions.healthy.iter().all(sleeps)
         {
             self.rest = (now, messages);
         }
@@ -88,7 +125,19 @@ impl SleepTrial {
             (raft.term(), raft.last_time(), cluster.cx.reached.pre_votes_lost);
         (self.began_at, self.rest.0) = (now, now);
         self.stage = match stage {
-            Stage::Requests => {
+            Stage::Requests if cluster.cx.plan.knobs.reserve_bytes > Some(SMALL_DISK) => {
+                cluster.nodes.iter().for_each(|it| it.disk.files().limit(Some(SMALL_DISK)));
+                Stage::DisksFilled
+            }
+            Stage::DisksFilled => {
+                followers.iter().for_each(|it| cluster.nodes[*it].disk.files().limit(None));
+                Stage::FollowersFreed
+            }
+            Stage::FollowersFreed => {
+                cluster.nodes.iter().for_each(|it| it.disk.files().limit(None));
+                Stage::LeaderFreed
+            }
+            Stage::Requests | Stage::LeaderFreed => {
                 wake(subject, *followers.first().unwrap_or(&leader))?;
                 Stage::FollowerWoken { term, pre_votes_lost }
             }
@@ -105,9 +154,16 @@ impl SleepTrial {
                 if 2 * followers.len() <= raft.membership().voters.len() {
                     return Ok(true);
                 }
+                let outranked = followers.iter().copied().find(|node| {
+                    let (checkers, own) =
+                        (&cluster.cx.checkers, cluster.nodes[*node].policy().priority);
+                    let known = &checkers.processes[*node].sleep;
+                    followers.iter().any(|it| known.priority_of(checkers.logs[*it].node) > own)
+                });
                 let (node, cx) = subject.cluster.node(leader);
+                cx.checkers.processes.iter_mut().for_each(|it| it.sleep.failover_delay = None);
                 node.crash(cx, Crash::PowerCut, DOWNTIME);
-                Stage::LeaderCrashed { leader }
+                Stage::LeaderCrashed { leader, outranked }
             }
             Stage::LeaderCrashed { .. } | Stage::LeaderRestarted => {
                 subject.cluster.cx.coverage.sleep_trials += 1;
@@ -128,11 +184,16 @@ pub(super) fn common_leader(
         .filter(|leader| conditions.healthy.iter().all(|it| followed(it) == followed(leader)))
 }
 
-/// Wakes a node for a reason that its leader does not see.
+/// Wakes a node for a reason that its leader does not see, and delivers its last `Sleep` again.
 fn wake(Subject { cluster, clients, .. }: &mut Subject<'_, '_>, number: usize) -> Step {
     let (node, cx) = cluster.node(number);
     if let (now, Some(replica)) = (node.now(cx), node.replica_mut()) {
         [false, true].into_iter().for_each(|is_available| replica.set_available(now, is_available));
+    }
+    if let Some((link, order)) = cx.checkers.processes[number].sleep.order.take() {
+        node.step(cx, Input::Signal { link, signal: Signal::Received(order) });
+        let is_awake = node.replica().is_none_or(|it| !it.is_asleep());
+        cluster.require("sleep", is_awake, || "a duplicated `Sleep` undoes a wake-up".into())?;
     }
     Driver::new(cluster, *clients, number).run_jobs()
 }

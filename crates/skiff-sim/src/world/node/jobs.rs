@@ -231,9 +231,14 @@ impl Node {
 
     /// The disk is modelled as large and filled by other programs.
     fn report_free_space(&mut self, cx: &Context<'_>) {
-        let Some(process) = &self.process else { return };
+        let Some(process) = &mut self.process else { return };
         let room = process.log.reader().room().map(|room| Room { total: u64::MAX, ..room });
-        self.step(cx, Input::Room { room });
+        let free_bytes = room.as_ref().map(|room| room.free);
+        // A host reports only changes to a sleeping group.
+        if free_bytes != process.free_bytes || !process.replica.is_asleep() {
+            process.free_bytes = free_bytes;
+            self.step(cx, Input::Room { room });
+        }
     }
 
     fn record_log_result(

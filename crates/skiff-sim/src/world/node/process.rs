@@ -22,6 +22,8 @@ pub(super) struct Process {
     pub(super) machine: Machine,
     /// The time of the earliest scheduled wake-up.
     pub(super) wake_at: Option<u64>,
+    /// The free space that the replica last received.
+    pub(super) free_bytes: Option<u64>,
 }
 
 /// The contents of a data directory at startup.
@@ -56,6 +58,7 @@ impl Process {
             snapshots: SnapshotIo::new(launcher.node),
             machine: Machine::new(launcher.node, applier),
             wake_at: None,
+            free_bytes: None,
         })
     }
 
