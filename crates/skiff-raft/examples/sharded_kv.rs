@@ -105,6 +105,8 @@ impl Store {
             }
             ["adopt", shard, from] => {
                 let shard = shard.parse()?;
+                // Fails for an unknown shard, before an empty replica starts.
+                self.client.group(shard).query(Consistency::Linearizable, String::new()).await?;
                 self.start(shard, self.builder(shard).forbid_bootstrap()).await?;
                 let (name, address) = (from.to_owned(), self.host.address().to_owned());
                 self.client.group(shard).change(MemberChange::Replace { name, address }).await?;

@@ -1,12 +1,15 @@
-//! The node's task. It feeds inputs to the replica and hands each resulting [`Job`] to a component.
+//! The node's task. It feeds inputs to the replica and hands each resulting job to a component.
 //! All protocol decisions are the replica's.
 //!
+//! `inputs`, `jobs` and `ticks` are parts of the task. The other modules are components:
 //! `machine` uses `storage` and `callers`; `network` uses none of them. Components return immediate
 //! results to the driver, and send later ones to its `mailbox`.
 
 pub(crate) mod applied;
 pub(crate) mod callers;
 pub(crate) mod history;
+mod inputs;
+mod jobs;
 pub(crate) mod machine;
 pub(crate) mod mailbox;
 mod memory;
@@ -16,43 +19,32 @@ pub(crate) mod reply;
 pub(crate) mod share;
 pub(crate) mod shutdown;
 pub(crate) mod storage;
+mod ticks;
 pub(crate) mod turns;
 pub(crate) mod wakeups;
 pub(crate) mod workers;
 
-use std::{future::poll_fn, mem, sync::atomic::Ordering::Relaxed, task::Poll, time::Duration};
+use std::{future::poll_fn, mem, task::Poll, time::Duration};
 
-use bytes::Bytes;
-use skiff_replica::{
-    self as replica, Call, Event, Index, Input, Instant, Job, LocalCommand, Outcome, Refused,
-    Replica, Task, Token,
-    core::Run,
-    storage::{LogStore, Successor},
-    transport::Signal,
-};
+use skiff_replica::{Input, Instant, LocalCommand, Replica, transport::Signal};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::{
-    callers::{Caller, Callers},
-    machine::{Committed, MachineLane, Query, Work},
-    mailbox::{BATCH_MAX, Command, Mailbox, Message, Receiver, Request},
+    callers::Callers,
+    machine::MachineLane,
+    mailbox::{BATCH_MAX, Mailbox, Message, Receiver},
     memory::Memory,
     network::Network,
     publisher::Publisher,
     share::Share,
     storage::Storage,
+    ticks::TICK_INTERVAL,
 };
 use crate::{
     clock::{Clock, nanos},
     error::NodeError,
-    status::{MILLISECOND, Status},
     telemetry::{Telemetry, node_span},
 };
-
-/// Interval between transport ticks, and between status updates while no event forces one.
-const TICK_INTERVAL: Duration = Duration::from_millis(50);
-/// The same for a group, since a host may have thousands.
-const GROUP_TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The parts of a driver that do its I/O.
 pub(crate) struct Components {
@@ -83,6 +75,9 @@ pub(crate) struct Driver {
     ticked_at: Instant,
     published_at: Instant,
     interval: u64,
+    was_dormant: bool,
+    /// A dormant group has had its last tick, and only traffic that did not wake it since.
+    is_resting: bool,
     /// A batch that takes longer to apply is reported as slow.
     slow_apply: Duration,
     /// The size of the last batch of requests.
@@ -116,6 +111,8 @@ impl Driver {
             share,
             memory: Memory::default(),
             interval: nanos(TICK_INTERVAL),
+            was_dormant: false,
+            is_resting: false,
             mailbox,
             clock,
             now,
@@ -144,19 +141,16 @@ impl Driver {
             if let Some(ended) = self.ended.take() {
                 return Box::pin(self.shut_down(ended, inbox)).await;
             }
-            if self.now.since(self.published_at) >= self.interval && !self.is_dormant() {
-                self.publish_status();
-            }
-            let (mut tick, is_dormant) = (self.tick().min(self.network.due()), self.is_dormant());
-            if is_dormant && self.ticked_at == self.now {
-                // The last tick until something happens.
-                self.publish_status();
-                inbox.shrink();
-                tick = Instant(u64::MAX);
-            }
+            let tick = self.tick();
             let deadline = self.replica.deadline().map_or(tick, |at| at.min(tick));
+            if self.is_resting {
+                inbox.shrink();
+            }
             // An early wake-up is harmless, and cheaper than resetting the timer for every message.
-            if timer.is_elapsed() || deadline < armed_for {
+            if timer.is_elapsed()
+                || deadline < armed_for
+                || (self.is_resting && deadline > armed_for)
+            {
                 armed_for = deadline;
                 timer.as_mut().reset(self.clock.runtime_instant(deadline));
             }
@@ -169,19 +163,8 @@ impl Driver {
                 () = inbox.wait(self.replica.awaits_apply()) => {}
                 () = &mut timer => {}
             }
-            if let Some(share) = &self.share {
-                let can_wait = if inbox.is_empty() {
-                    deadline < tick && self.replica.only_lacks_leader()
-                } else {
-                    is_dormant
-                };
-                if can_wait && !self.storage.is_busy() && inbox.has_only_link_changes() {
-                    tokio::select! {
-                        () = share.budgets.pace() => {}
-                        () = inbox.wait_for_work() => {}
-                    }
-                }
-                self.replica.prevent_sleep(self.publisher.has_leader_task());
+            if self.share.is_some() {
+                self.await_turn(&mut inbox, deadline < tick).await;
             }
             // A multi-thread runtime runs a woken task next, so the first caller would start a batch
             // of one. Let the other runnable callers submit too, unless the caller is alone.
@@ -202,37 +185,40 @@ impl Driver {
         }
     }
 
-    /// Whether this is a group that needs no periodic work.
-    fn is_dormant(&self) -> bool {
-        self.share.is_some()
-            && self.machine.batches_in_flight() == 0
-            && (self.replica.is_asleep()
-                || (self.replica.raft().is_none() && self.replica.deadline().is_none()))
-            && self.network.is_idle()
-            && self.storage.streams().is_empty()
-    }
-
-    fn handle_batch(&mut self, inbox: &mut Receiver, limit: usize) {
-        for _ in 0..limit {
-            let Some(message) = inbox.next_message() else { break };
-            self.handle(message);
-        }
-        if inbox.requests() > 0 {
-            self.last_batch = inbox.requests();
-        }
-        let mut served = 0;
-        while served < limit
-            && let Some(request) = inbox.next_request()
+    /// Lets a group wait behind the others, unless it has work that a client or a peer awaits.
+    async fn await_turn(&mut self, inbox: &mut Receiver, is_replica_due: bool) {
+        let Some(share) = &self.share else { return };
+        let can_wait = if inbox.is_empty() {
+            is_replica_due && self.replica.only_lacks_leader()
+        } else {
+            self.was_dormant
+        };
+        if self.is_resting
+            && inbox.is_empty()
+            && !self.storage.is_busy()
+            && self.replica.only_awaits_waking()
         {
-            served += if let Request::Commands(count) = request { count } else { 1 };
-            self.serve(request, inbox);
+            tokio::select! {
+                () = share.budgets.pace_last() => {}
+                () = inbox.wait(true) => {}
+            }
+        } else if can_wait && !self.storage.is_busy() && inbox.has_only_link_changes() {
+            tokio::select! {
+                () = share.budgets.pace() => {}
+                () = inbox.wait_for_work() => {}
+            }
         }
+        self.is_resting &= inbox.has_only_traffic();
+        self.replica.prevent_sleep(self.publisher.has_leader_task());
     }
 
     fn disk_job_completed(&mut self, result: Option<Input>) {
-        self.now = self.clock.now();
+        (self.now, self.is_resting) = (self.clock.now(), false);
         self.step_if(result);
         self.run_jobs();
+        if self.was_dormant {
+            self.storage.check_space_if_due(self.now);
+        }
         for stop in mem::take(&mut self.deferred_stops) {
             self.handle(Message::Input(stop));
         }
@@ -295,322 +281,11 @@ impl Driver {
         }
     }
 
-    /// Does the periodic work, and returns the time of the next tick.
-    fn tick(&mut self) -> Instant {
-        if self.now.since(self.ticked_at) >= self.interval {
-            self.ticked_at = self.now;
-            self.network.transport().tick(self.now);
-            if let Some(given) = self.machine.check_slow(self.now, self.slow_apply) {
-                let applied = self.replica.status().core.map_or(Index::ZERO, |core| core.applied);
-                self.emit(Event::SlowMachine { applied, given });
-            }
-            self.storage.streams().expire();
-            self.callers.wake_overdue();
-            if let (is_dormant, Some(share)) = (self.is_dormant(), &mut self.share) {
-                let last = self.replica.raft().map(|raft| raft.last().index).unwrap_or_default();
-                let bytes = share.memory(last, is_dormant);
-                self.replica.set_memory_limit(bytes);
-                self.mailbox.set_limit(bytes);
-            }
-            self.storage.remove_initial_if_obsolete(&self.replica);
-        }
-        // Its result would cause another tick.
-        if !self.is_dormant() {
-            self.storage.check_space_if_due(self.now);
-        }
-        self.ticked_at.after(self.interval)
-    }
-
     fn admit_clients(&mut self) {
         let admitted = self.network.admit(self.now, &self.replica);
         if !admitted.is_empty() {
             admitted.into_iter().for_each(|input| self.replica.step(self.now, input));
             self.run_jobs();
-        }
-    }
-
-    fn handle(&mut self, message: Message) {
-        match message {
-            Message::Input(Input::Signal { link, signal: Signal::Received(envelope) }) => {
-                if let Some(input) = self.network.receive(link, envelope, self.now, &self.replica) {
-                    self.replica.step(self.now, input);
-                }
-            }
-            Message::Input(stop @ (Input::Stop | Input::Leave)) if self.storage.is_busy() => {
-                self.deferred_stops.push(stop);
-            }
-            Message::Input(input) => self.step(input),
-            Message::Timer(timer) => self.replica.set_timer(*timer),
-            Message::Priority(priority) => self.replica.set_priority(self.now, priority),
-            Message::LastResort(is_on) => self.replica.set_last_resort(self.now, is_on),
-            Message::Available(is_on) => self.replica.set_available(self.now, is_on),
-            Message::LeaderTaskFailed => self.replica.leader_task_failed(self.now),
-            Message::TrimLog => self.replica.trim_log(self.now),
-            Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
-            Message::Barrier(reply) => drop(reply),
-            Message::Detached(reason) => self.replica.set_detached(reason),
-            Message::Conditions(source, conditions) => {
-                self.telemetry.report(source, conditions);
-                self.publish_status();
-            }
-            Message::Accepted(connection) => self.network.accept(connection),
-        }
-    }
-
-    /// Submits commands as one run. Dropping a caller cancels its command while that is possible.
-    /// The receiver of an ordered command is detached, so it never cancels.
-    #[inline(never)]
-    fn submit_run(&mut self, commands: impl Iterator<Item = Command>) {
-        let (mut run, first) = (mem::take(&mut self.run), self.callers.next_token());
-        for Command { bytes, mode, timeout, reply } in commands {
-            if !reply.is_cancelled() {
-                self.callers.insert(Caller::Command(reply));
-                run.push(LocalCommand::new(bytes, mode, self.now.after(timeout)));
-            }
-        }
-        if !self.advance(|replica, now| replica.request_run(now, first, &mut run)) {
-            (first.0..self.callers.next_token().0).for_each(|token| self.watch(Token(token)));
-        }
-        self.run = run;
-    }
-
-    fn serve(&mut self, request: Request, inbox: &mut Receiver) {
-        match request {
-            Request::Commands(count) => self.submit_run(inbox.commands(count)),
-            Request::Session { ask, timeout, reply } => {
-                self.request(Caller::Session(reply), Call::Session(ask).into(), timeout);
-            }
-            Request::Hold { change, timeout, reply } => {
-                self.request(Caller::Session(reply), replica::LocalRequest::Hold(change), timeout);
-            }
-            Request::Read { consistency, timeout, reply } => {
-                self.request(Caller::Read(reply), Call::Read(consistency).into(), timeout);
-            }
-            Request::Admin { request, timeout, reply } => {
-                self.request(Caller::Admin(reply), *request, timeout);
-            }
-            Request::Entries { range, reply } => self.storage.read_entries(range, reply),
-            Request::History { index, reply } => {
-                let (log, store) = (self.machine.applied_log(), self.storage.feed());
-                self.storage.workers().spawn_blocking(move || {
-                    let _gone = reply.send(log.history.read(&*store, index));
-                });
-            }
-            Request::Status(reply) => {
-                if self.replica.is_asleep() {
-                    self.step(Input::Timeout);
-                }
-                self.publish(true);
-                let _gone = reply.send(self.telemetry.status());
-            }
-            Request::Input(input) => self.handle(Message::Input(*input)),
-        }
-    }
-
-    /// Submits a local request. Dropping the caller cancels it while that is still possible.
-    fn request(&mut self, caller: Caller, request: replica::LocalRequest, timeout: Duration) {
-        if caller.is_gone() {
-            return;
-        }
-        let (token, deadline) = (self.callers.insert(caller), self.now.after(nanos(timeout)));
-        self.advance(|replica, now| replica.request(now, token, request, deadline));
-        self.watch(token);
-    }
-
-    fn watch(&self, token: Token) {
-        if self.replica.can_cancel(token) {
-            self.callers.watch(token, &self.mailbox);
-        }
-    }
-
-    fn run_jobs(&mut self) {
-        let mut entries = Run::default();
-        loop {
-            let task = self.replica.next_shared_task(&mut entries);
-            self.publisher.publish(&self.replica);
-            let Some(task) = task else { break };
-            self.run_task(task, &mut entries);
-        }
-        let committed = self.replica.raft().map(|raft| raft.committed());
-        self.telemetry.metrics().committed(committed.unwrap_or_default());
-    }
-
-    #[inline]
-    fn run_task(&mut self, task: Task, entries: &mut Run) {
-        match task.job {
-            Job::Connect { link, address } => {
-                let failure = self.network.connect(link, &address);
-                self.step_if(failure);
-            }
-            Job::Send { link, envelope } => {
-                self.network.send(link, envelope, self.now, &self.replica)
-            }
-            Job::Close { link } => self.network.close(link),
-
-            Job::Write(write) => {
-                if let (Some(last), Some(raft)) = (entries.last(), self.replica.raft()) {
-                    self.telemetry.metrics().sent(last.index, raft.is_leader());
-                }
-                let result =
-                    self.storage.write(write, mem::take(entries), task.is_repair, self.now);
-                self.step_if(result);
-            }
-            Job::SaveSnapshot { meta, content } => {
-                let result = self.storage.save_snapshot(meta, content);
-                self.step_if(result);
-            }
-            Job::Identify(identity) => self.on_disk(move |log| {
-                let result = log.identify(&identity).map_err(|error| error.to_string());
-                Some(Input::Identified { result })
-            }),
-            Job::BeginAnew(identity) => {
-                let opener = self.machine.take_opener();
-                self.on_disk(move |log| match log.begin_anew(&identity) {
-                    // The state machine reports success once it is open.
-                    Ok(recovered) => {
-                        let _ended = opener?.send(recovered.remarks);
-                        None
-                    }
-                    Err(error) => Some(Input::BegunAnew { result: Err(error.into()) }),
-                });
-            }
-            Job::Mend { prev, entries } => self.on_disk(move |log| {
-                let result = log.mend(prev, &entries).map_err(Into::into);
-                Some(Input::Mended { prev: Some(prev), result })
-            }),
-            Job::EndWith { entry } => self.on_disk(move |log| {
-                Some(Input::Mended { prev: None, result: log.end_with(&entry).map_err(Into::into) })
-            }),
-            Job::Reload => {
-                self.on_disk(|log| Some(Input::Reloaded { result: log.load().map_err(Into::into) }))
-            }
-            Job::Load { load, from, to, bytes_max } => {
-                self.storage.load(load, (from, to), bytes_max, node_span(&self.replica))
-            }
-            Job::KeepPiece(chunk) => self.storage.store_chunk(chunk),
-            Job::ForgetPieces => self.storage.discard_chunks(),
-            Job::ReadPiece { transfer, position, offset, bytes_max } => {
-                self.storage.read_chunk(transfer, (position, offset), bytes_max, task.is_stream);
-            }
-
-            Job::Apply(apply) => {
-                let callers = self.callers.take_batch(&apply.tokens);
-                self.machine.apply(
-                    Committed { entries: mem::take(entries), tokens: apply.tokens },
-                    callers,
-                    self.now,
-                );
-            }
-            Job::Capture => self.submit(Work::Capture { log: self.storage.reader() }),
-            Job::Restore { content, mark } => self.submit(Work::Restore { content, mark }),
-            Job::RestoreSnapshot { position, node } => {
-                self.submit(Work::RestoreSnapshot { position, node });
-            }
-            Job::Checkpoint { mark } => {
-                self.submit(Work::Checkpoint { mark, is_final: task.is_final });
-            }
-            Job::Digest { index } => self.submit(Work::Digest { index }),
-            Job::CloseMachine { index, reason } => {
-                self.submit(Work::Close { index, reason });
-            }
-            Job::TakeSnapshot { meta } if task.is_stream => {
-                let (log, streams) = (self.storage.reader(), self.storage.streams().clone());
-                self.submit(Work::StreamSnapshot { meta, log, streams });
-            }
-            Job::TakeSnapshot { meta } => {
-                let (log, removes_stubs) = (self.storage.reader(), task.removes_stubs);
-                self.submit(Work::TakeSnapshot { meta, log, removes_stubs });
-            }
-            Job::Query { token, query, until } => {
-                let until = std::time::Instant::now() + Duration::from_nanos(until.since(self.now));
-                self.submit(Work::Query(Query { token, bytes: query, until }));
-            }
-
-            Job::ReadReady { token, .. } => self.callers.allow_read(token),
-            Job::Respond { token, response } => self.callers.respond(token, response),
-            Job::Refuse { token, reason } => {
-                if let Some(reason) = self.callers.refuse(token, reason) {
-                    self.machine.refuse(token, reason);
-                }
-            }
-
-            Job::Describe { token } => {
-                let status = self.status(true);
-                let result = serde_json::to_vec(&status).map(Bytes::from).map_err(|error| {
-                    Refused::Undecodable { reason: error.to_string(), outcome: Outcome::NotApplied }
-                });
-                self.step(Input::Responded { token, result });
-            }
-            Job::Event(event @ Event::Superseded { instance, .. }) => {
-                self.on_disk(move |log| {
-                    if let Err(error) = log.set_successor(Successor::new(instance)) {
-                        let remedy = "do not restart it";
-                        tracing::error!(%error, "cannot record the node's successor: {remedy}");
-                    }
-                    None
-                });
-                self.emit(event);
-            }
-            Job::Event(event) => self.emit(event),
-            Job::Stop(result) => {
-                if let Err(error) = &result {
-                    self.emit(Event::Error(error.clone()));
-                }
-                self.ended = Some(result.map_err(NodeError::from));
-            }
-        }
-    }
-
-    fn submit(&self, work: Work) {
-        self.machine.submit(work, self.now);
-    }
-
-    fn on_disk(&mut self, job: impl FnOnce(&mut dyn LogStore) -> Option<Input> + Send + 'static) {
-        let result = self.storage.run(job);
-        self.step_if(result);
-    }
-
-    fn emit(&mut self, event: Event) {
-        self.telemetry.observe(&self.replica, &event);
-        // The status first: a subscriber on another thread may read it at once.
-        self.publish_status();
-        self.telemetry.emit(&self.replica, event, self.share.as_ref().map(|it| || it.may_warn()));
-    }
-
-    /// The facts about the whole process are costly, so a group adds them only on request.
-    fn status(&mut self, with_process: bool) -> Status {
-        let status = Status {
-            uptime_ms: Some(self.now.since(self.started_at) / MILLISECOND),
-            data_bytes: self.storage.data_bytes(),
-            recent_write: self.storage.write_times().recent(self.now),
-            pending_write: self.storage.write_times().pending(self.now),
-            pending_apply_ms: self.machine.pending_for(self.now).map(|nanos| nanos / MILLISECOND),
-            quota_used_bytes: self.publisher.quota_usage(),
-            memory_bytes: with_process.then(|| self.memory.measure(self.now)).flatten(),
-            recent_commit_us: self.telemetry.metrics().recent_commit_us(),
-            group: self.replica.group(),
-            asleep: self.replica.is_asleep(),
-            tls: with_process.then(|| self.network.transport().tls_status()).flatten(),
-            connection_errors: self.network.transport().connection_errors(),
-            ..self.telemetry.describe(&self.replica)
-        };
-        Status { conditions: self.telemetry.conditions(&status), ..status }
-    }
-
-    fn publish_status(&mut self) {
-        self.publish(self.share.is_none());
-    }
-
-    fn publish(&mut self, with_process: bool) {
-        self.published_at = self.now;
-        let (counts, batches) =
-            (self.network.transport().counts(), self.machine.batches_in_flight());
-        let status = self.status(with_process);
-        let is_joining = status.leader.is_some() && !status.is_ready();
-        self.telemetry.publish(&self.replica, status, &counts, self.mailbox.queued(), batches);
-        if let Some(share) = &self.share {
-            self.interval = nanos(if is_joining { TICK_INTERVAL } else { GROUP_TICK_INTERVAL });
-            share.budgets.has_changed.store(true, Relaxed);
         }
     }
 }

@@ -86,11 +86,22 @@ pub enum HostError {
         /// The limit.
         limit: usize,
     },
+    /// The host has no data directory, or the number is zero.
+    #[error(
+        "cannot store group {group}: the host needs a `data_dir`, and the group a number from 1 up"
+    )]
+    CannotStore {
+        /// The group's number.
+        group: u64,
+    },
     /// The host is stopping or has stopped.
     #[error("the host has stopped; start a new one")]
     Stopped,
     /// The journal has lost so much that no group can be trusted.
-    #[error("{0}; if the other hosts are healthy, start this one with `HostBuilder::rejoin`")]
+    #[error(
+        "{0}; if the other hosts are healthy, save each group that has no other replica with \
+         `Inspection::extract`, then start this host with `HostBuilder::rejoin`"
+    )]
     Journal(StoreError),
     /// The storage failed.
     #[error(transparent)]

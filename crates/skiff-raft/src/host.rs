@@ -110,8 +110,7 @@ impl Host {
     ///
     /// If the group is unknown, the replica runs or may still be a member, or the disk fails.
     pub async fn delete(&self, group: u64) -> Result<(), HostError> {
-        self.delete_if(group, |standing| matches!(standing, Standing::Fresh | Standing::Removed))
-            .await
+        self.delete_if(group, is_outside).await
     }
 
     /// Like [`delete`](Self::delete), but also for a member. The group loses a voter.
@@ -137,6 +136,27 @@ impl Host {
             }
         });
         deleted.await.unwrap_or(Err(HostError::Stopped))
+    }
+
+    /// Stores a copy of a stopped node's data directory, such as a
+    /// [restored](crate::backup::restore) one, as the replica of a group. The node must have the
+    /// host's name and cluster name, and must not run again.
+    ///
+    /// # Errors
+    ///
+    /// If the host has no data directory, its replica runs or may still be a member, or the
+    /// directory is in use, is corrupt or has other names.
+    pub async fn import(&self, group: u64, dir: impl Into<PathBuf>) -> Result<(), HostError> {
+        let (seat, dir) = (self.0.seat(group, usize::MAX)?, dir.into());
+        let imported = spawn_blocking(move || {
+            let journal = seat.host.journal().filter(|_| group != 0);
+            let journal = journal.ok_or(HostError::CannotStore { group })?;
+            if !journal.standing(group).is_none_or(is_outside) {
+                return Err(HostError::Member { group });
+            }
+            Ok(journal.import(group, &dir)?)
+        });
+        imported.await.unwrap_or(Err(HostError::Stopped))
     }
 
     /// [Stops](crate::Node::stop) every group, which transfers its leadership first, and then frees
@@ -178,4 +198,9 @@ impl Host {
         let _closed = spawn_blocking(move || drop(journal)).await;
         result
     }
+}
+
+/// Whether a replica is certainly not a member.
+const fn is_outside(standing: Standing) -> bool {
+    matches!(standing, Standing::Fresh | Standing::Removed)
 }

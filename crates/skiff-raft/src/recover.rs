@@ -243,7 +243,9 @@ const fn standing_warning(standing: Standing) -> Option<&'static str> {
         Standing::Differs => {
             Some("this node's state diverged from the majority; its snapshot may be wrong")
         }
-        Standing::Lost => Some("a peer reported this directory as a stale copy"),
+        Standing::Lost => {
+            Some("acknowledged writes, since this directory is marked as a stale copy")
+        }
     }
 }
 

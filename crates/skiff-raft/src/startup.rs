@@ -8,10 +8,13 @@ use std::{
 };
 
 use skiff_replica::{
-    Admission, Input, Lineage, Opened, Outcome, Policy, Refused, Replica, Settings, Standing,
-    Start, Term,
+    Admission, Index, Input, Lineage, Opened, Outcome, Policy, Refused, Replica, Settings,
+    Standing, Start, Term,
     core::{Config, NodeId},
-    storage::{MemoryPersistence, OnLostData, Opening, Persistence, Store, StoreError, Successor},
+    storage::{
+        MemoryPersistence, OnLostData, Opening, Persistence, SnapshotInfo, Store, StoreError,
+        Successor,
+    },
     transport::{Accepted, Local, MemoryNetwork, MemoryTransport, Transport},
 };
 use skiff_tcp::TcpTransport;
@@ -156,6 +159,8 @@ impl Startup {
         // Open the state machine after the store. Until the directory is locked, its files may
         // belong to another node or be due for quarantine.
         let machine = if start.identity.standing == Standing::Lost {
+            // A group's snapshot may name none of today's members. They connect by themselves.
+            settings.has_peers |= seat.is_some() && options.forbid_bootstrap;
             Initial::Deferred(self.machine)
         } else {
             let (machine, opened) = self.machine.open().await?;
@@ -434,8 +439,10 @@ async fn open(
         let mut store = persistence.open(&opening)?;
         let recovered = store.log.load()?;
         let start = Start::of(store.identity.clone(), recovered, &*store.snapshots, Opened::Empty)?;
+        let may_follow_stubs =
+            |newest: &SnapshotInfo| !newest.meta.is_stub() && newest.meta.position.index > Index(1);
         if !uses_stubs
-            && start.snapshot.as_ref().is_some_and(|newest| !newest.meta.is_stub())
+            && start.snapshot.as_ref().is_some_and(may_follow_stubs)
             && start.remarks.is_empty()
         {
             let _retried_after_the_next_snapshot = store.snapshots.remove_stubs();

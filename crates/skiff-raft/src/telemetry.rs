@@ -43,6 +43,10 @@ impl Telemetry {
         &mut self.metrics
     }
 
+    pub(crate) fn has_subscribers(&self) -> bool {
+        self.events.has_subscribers()
+    }
+
     /// The last published status.
     pub(crate) fn status(&self) -> Status {
         self.status.borrow().clone()

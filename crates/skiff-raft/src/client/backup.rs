@@ -125,6 +125,12 @@ impl<M> Client<M> {
                     }
                     // Keep an earlier node's error, which is more informative.
                     Err(BackupError::Snapshot(SnapshotError::Disconnected)) => {}
+                    Err(BackupError::Snapshot(error))
+                        if error.code() == "EGROUP"
+                            && !matches!(
+                                failed,
+                                BackupError::Snapshot(SnapshotError::Disconnected)
+                            ) => {}
                     Err(error) => {
                         if let BackupError::Snapshot(SnapshotError::NotLeader {
                             leader: Some(leader),

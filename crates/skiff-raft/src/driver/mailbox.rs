@@ -137,6 +137,8 @@ pub(crate) enum Message {
     LeaderTaskFailed,
     /// The host's journal needs space.
     TrimLog,
+    /// The free space of the host's disk has changed.
+    CheckSpace,
     FeedHolds(Vec<FeedHold>),
     /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),
@@ -302,16 +304,20 @@ pub(crate) struct Receiver {
 impl Receiver {
     /// Whether the only news, if any, are connections that went up or down.
     pub(crate) fn has_only_link_changes(&self) -> bool {
-        let is_change = |message| {
-            matches!(
-                message,
-                &Message::Input(Input::Signal { signal: Signal::Up | Signal::Down(_), .. })
-            )
-        };
-        self.requests.is_empty() && self.messages.iter().all(is_change)
+        self.has_only(|signal| !matches!(signal, Signal::Received(_)))
     }
 
-    /// Waits for anything but such changes.
+    /// Whether envelopes have arrived or connections gone up, and nothing else.
+    pub(crate) fn has_only_traffic(&self) -> bool {
+        !self.is_empty() && self.has_only(|signal| !matches!(signal, Signal::Down(_)))
+    }
+
+    fn has_only(&self, holds: fn(&Signal) -> bool) -> bool {
+        let is_such = |message: &Message| matches!(message, Message::Input(Input::Signal { signal, .. }) if holds(signal));
+        self.requests.is_empty() && self.messages.iter().all(is_such)
+    }
+
+    /// Waits for anything but connections that go up or down.
     pub(crate) async fn wait_for_work(&mut self) {
         poll_fn(|context| {
             loop {

@@ -11,7 +11,7 @@ use std::{
 
 use skiff_replica::Index;
 use tokio::{
-    sync::Semaphore,
+    sync::{Mutex, Semaphore},
     time::{Instant, sleep},
 };
 
@@ -22,6 +22,9 @@ use super::{machine::Pool, turns::Turns};
 const PACE: (usize, Duration) = (16, Duration::from_millis(3));
 /// Time beyond this counts twice.
 const BUSY: Duration = Duration::from_millis(20);
+/// The end of a sleep waits for this long a pause in those turns, but at most `DEFERRAL_MAX`.
+const QUIET: Duration = Duration::from_millis(500);
+const DEFERRAL_MAX: Duration = Duration::from_secs(20);
 /// The most snapshots that are written at once.
 const SNAPSHOTS_MAX: usize = 4;
 /// The least memory for a group's queues.
@@ -36,6 +39,8 @@ pub(crate) struct Budgets {
     pub(crate) warnings: AtomicUsize,
     thread: Turns,
     turns: Arc<Semaphore>,
+    has_paced: AtomicBool,
+    deferred: Mutex<()>,
     memory: usize,
     /// The groups whose logs are growing.
     writers: AtomicUsize,
@@ -48,17 +53,46 @@ impl Budgets {
     pub(crate) fn new(pool: Arc<Pool>, thread: Turns, memory: usize) -> Arc<Self> {
         let [snapshots, turns] =
             [SNAPSHOTS_MAX, PACE.0].map(|count| Arc::new(Semaphore::new(count)));
-        let (has_changed, (warnings, writers)) = (AtomicBool::new(true), Default::default());
-        Arc::new(Self { pool, snapshots, has_changed, warnings, thread, turns, memory, writers })
+        let (has_changed, (warnings, has_paced, deferred, writers)) =
+            (AtomicBool::new(true), Default::default());
+        Arc::new(Self {
+            pool,
+            snapshots,
+            has_changed,
+            warnings,
+            thread,
+            turns,
+            has_paced,
+            deferred,
+            memory,
+            writers,
+        })
     }
 
     /// Waits for a group's turn to wake. Thousands at once would miss their election timeouts.
     pub(crate) async fn pace(&self) {
+        self.turn().await;
+        self.has_paced.store(true, Relaxed);
+    }
+
+    /// Like `pace`, for the end of a group's sleep. It also waits for other groups to stop starting
+    /// and reconnecting, so that transfers by priority do not prolong a host's restart.
+    pub(super) async fn pace_last(&self) {
+        let (latest, _first_in_line) = (Instant::now() + DEFERRAL_MAX, self.deferred.lock().await);
+        while Instant::now() < latest && self.has_paced.swap(false, Relaxed) {
+            sleep(QUIET).await;
+        }
+        self.turn().await;
+    }
+
+    async fn turn(&self) {
         let turn = Arc::clone(&self.turns).acquire_owned().await;
         let (thread, began) = (self.thread.clone(), Instant::now());
         self.thread.runtime.spawn(async move {
             thread.run(pin!(sleep(PACE.1))).await;
-            sleep(began.elapsed().saturating_sub(BUSY).min(20 * BUSY)).await;
+            if let Some(excess) = began.elapsed().checked_sub(BUSY) {
+                sleep(excess.min(20 * BUSY)).await;
+            }
             drop(turn);
         });
     }

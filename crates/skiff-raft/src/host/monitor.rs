@@ -1,6 +1,7 @@
 //! A host's periodic work, which each standalone node would do for itself.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -18,17 +19,35 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Counting visits every group, so a host with more does it less often.
+const COUNTED_PER_INTERVAL: usize = 2_500;
+/// The groups check the free space again when it has changed by this fraction.
+const SPACE_DIVISOR: u64 = 64;
+/// A check ends a group's wait for its turn, so only this many are requested at once.
+const CHECKED_PER_INTERVAL: usize = 250;
 
 struct Monitor {
     metrics: HostMetrics,
     /// The running, ready and leading groups, as last logged.
     counts: [usize; 3],
+    /// The intervals until the groups are counted again.
+    count_in: usize,
     log_bytes: u64,
+    /// The free space when the groups were last asked to check it.
+    free_bytes: Option<u64>,
+    /// The groups that have yet to be asked.
+    unchecked: Vec<u64>,
 }
 
 pub(super) fn spawn(host: &Arc<Hosting>) {
-    let mut monitor =
-        Monitor { metrics: HostMetrics::new(&host.name), counts: [0; 3], log_bytes: 0 };
+    let mut monitor = Monitor {
+        metrics: HostMetrics::new(&host.name),
+        counts: [0; 3],
+        count_in: 0,
+        log_bytes: 0,
+        free_bytes: None,
+        unchecked: Vec::new(),
+    };
     let host = Arc::downgrade(host);
     tokio::spawn(async move {
         while let Some(host) = host.upgrade() {
@@ -53,6 +72,7 @@ impl Monitor {
                     (status.disk_free_bytes, status.disk_total_bytes) =
                         (Some(room.free), Some(room.total));
                     status.log_bytes = Some(room.log);
+                    self.announce_space(host, room.free);
                 }
                 Ok(None) => {}
                 Err(error) => fail(host, &error),
@@ -68,12 +88,28 @@ impl Monitor {
                 "further warnings of groups were logged at debug level"
             );
         }
-        if host.budgets.has_changed.swap(false, Relaxed) {
+        self.count_in = self.count_in.saturating_sub(1);
+        if self.count_in == 0 && host.budgets.has_changed.swap(false, Relaxed) {
             let [running, ready, leading, ..] = self.metrics.count(&host.status());
+            self.count_in = running / COUNTED_PER_INTERVAL;
             if std::mem::replace(&mut self.counts, [running, ready, leading]) != self.counts {
                 tracing::info!(host = host.name, running, ready, leading, "groups changed");
             }
         }
+    }
+
+    /// A sleeping group would notice neither a full disk nor its recovery.
+    fn announce_space(&mut self, host: &Hosting, free: u64) {
+        let announced = self.free_bytes.get_or_insert(free);
+        if announced.abs_diff(free) > *announced / SPACE_DIVISOR {
+            // A group that was already asked is asked again after the others.
+            *announced = free;
+            let waiting: BTreeSet<_> = self.unchecked.iter().copied().collect();
+            self.unchecked
+                .extend(lock(&host.register).groups.keys().filter(|it| !waiting.contains(it)));
+        }
+        let groups = self.unchecked.drain(..self.unchecked.len().min(CHECKED_PER_INTERVAL));
+        groups.filter_map(|group| host.mailbox(group)).for_each(|it| it.put(Message::CheckSpace));
     }
 
     fn trim_logs(&mut self, host: &Hosting, journal: &Journal) {

@@ -40,6 +40,8 @@ pub struct GroupStatus {
     pub leading: bool,
     /// Whether it has stopped its timers.
     pub asleep: bool,
+    /// Whether its [disk is too full](Status::disk_full) for writes.
+    pub disk_full: bool,
     /// Its [membership state](Status::standing).
     pub standing: String,
     /// The size of its log on disk.
@@ -54,6 +56,7 @@ impl GroupStatus {
             ready: status.is_ready(),
             leading: status.role() == Role::Leader,
             asleep: status.asleep,
+            disk_full: status.disk_full,
             standing: status.standing.clone(),
             log_bytes: status.log_bytes.unwrap_or(0),
         }

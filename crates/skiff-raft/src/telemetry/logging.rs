@@ -1,6 +1,6 @@
 //! A node's events as log lines.
 
-use skiff_replica::{Event, Replica};
+use skiff_replica::{Event, Refusal, Replica};
 use tracing::{Span, debug, error, info, warn};
 
 /// The documented log target of events.
@@ -32,6 +32,7 @@ pub(crate) fn log_for_group(event: &Event, may_warn: impl Fn() -> bool) {
             | Formed { .. }
             | Waiting(_)
             | PeerConnected(_)
+            | PeerRefused { reason: Refusal::Removed { .. }, .. }
             | PeerDisconnected { .. }
             | TransferStarted { .. }
             | TransferDone { .. }
@@ -66,6 +67,9 @@ pub(crate) fn log(event: &Event) {
         Event::Waiting(waiting) => {
             let words: Vec<String> = waiting.iter().map(ToString::to_string).collect();
             info!(target: TARGET, "waiting: {}", words.join("; "));
+        }
+        Event::AdmissionWaits { name, address, reason, .. } => {
+            warn!(target: TARGET, peer = name, address, %reason, "a new node waits for admission");
         }
         Event::PeerRefused { address, reason } => {
             warn!(target: TARGET, address, %reason, "rejected a peer");
@@ -125,7 +129,7 @@ pub(crate) fn log(event: &Event) {
                 "rejoining as a new node: the other members hold all committed entries");
         }
         Event::Full { reason } => {
-            warn!(target: TARGET, "rejecting commands while leader: {reason}")
+            warn!(target: TARGET, "this node rejects commands if it leads: {reason}")
         }
         Event::WriteRefused { reason, .. } => {
             warn!(target: TARGET, "log write rejected and will be retried: {reason}");
@@ -195,8 +199,7 @@ pub(crate) fn log(event: &Event) {
         | Event::SlowDisk { .. }
         | Event::MendRefused { .. }
         | Event::LoadFailed { .. }
-        | Event::MachineReplaced { .. }
-        | Event::AdmissionWaits { .. } => warn!(target: TARGET, ?event),
+        | Event::MachineReplaced { .. } => warn!(target: TARGET, ?event),
         event => debug!(target: TARGET, ?event),
     }
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use skiff::{
     At, Builder, Client, CommandError, Consistency, Event, Host, HostBuilder, HostError,
     MemberChange, Node, NodeStanding, OptionsError, Refusal, Snapshots, StartError, StateMachine,
+    disk::journal::Inspection, recover::Recovery,
 };
 use skiff_test_support::{Wait, free_address};
 use tempfile::TempDir;
@@ -33,16 +34,8 @@ impl Site {
 
     async fn start(&self, builder: HostBuilder, groups: u64) -> (Host, Vec<Node<Counter>>) {
         let host = builder.start().await.unwrap();
-        // Rejoining takes twenty election timeouts.
-        let [heartbeat, min, max] = [100, 400, 600].map(Duration::from_millis);
-        let nodes = (1..=groups).map(|group| {
-            counter(&host, group)
-                .heartbeat_interval(heartbeat)
-                .min_election_timeout(min)
-                .max_election_timeout(max)
-                .peers(&self.addresses[..3])
-                .start()
-        });
+        let nodes = (1..=groups)
+            .map(|group| fast_counter(&host, group).peers(&self.addresses[..3]).start());
         let nodes = join_all(nodes).await.into_iter().map(Result::unwrap).collect();
         (host, nodes)
     }
@@ -68,6 +61,15 @@ impl Site {
 
 fn counter(host: &Host, group: u64) -> Builder<Counter> {
     host.group(group).state_machine(Counter::default()).command_timeout(PATIENCE)
+}
+
+/// With short election timeouts, since rejoining takes twenty.
+fn fast_counter(host: &Host, group: u64) -> Builder<Counter> {
+    let [heartbeat, min, max] = [100, 400, 600].map(Duration::from_millis);
+    counter(host, group)
+        .heartbeat_interval(heartbeat)
+        .min_election_timeout(min)
+        .max_election_timeout(max)
 }
 
 async fn alone<M: Snapshots>(builder: Builder<M>) -> Node<M> {
@@ -149,6 +151,53 @@ async fn a_host_without_its_journal_starts_only_to_rejoin() {
 }
 
 #[tokio::test]
+async fn a_replica_rejoins_although_its_snapshot_names_no_other_member() {
+    let site = Site::new();
+    let hosts = join_all((0..3).map(async |at| site.builder(at).start().await.unwrap())).await;
+    let mut nodes = vec![alone(fast_counter(&hosts[0], 1)).await];
+    for host in &hosts[1..] {
+        nodes.push(fast_counter(host, 1).forbid_bootstrap().start().await.unwrap());
+        nodes[0].add_voter(host.address()).await.unwrap();
+    }
+    site.client().exactly_once(PATIENCE).group(1).command(1_i64).await.unwrap();
+    hosts[0].stop().await.unwrap();
+    settled(&hosts[1]).await;
+    fs::remove_dir_all(site.dir.path().join("a/journal")).unwrap();
+    let host = site.builder(0).rejoin().start().await.unwrap();
+    let node = fast_counter(&host, 1).forbid_bootstrap().start().await.unwrap();
+    settled(&host).await;
+    assert_values(&[node]).await;
+}
+
+#[tokio::test]
+async fn a_last_replica_is_saved_from_a_journal_that_lost_its_end() {
+    let site = Site::new();
+    let (host, dir) = (site.builder(0).start().await.unwrap(), site.dir.path().join("a"));
+    let (node, filler) = (alone(counter(&host, 1)).await, alone(host.group(2)).await);
+    node.command(1).await.unwrap();
+    for _ in 0..24 {
+        filler.command(vec![1_u8; 900_000]).await.unwrap();
+    }
+    host.stop().await.unwrap();
+    let last = dir.join("journal/log-00000000000000000002");
+    let copy = |length: Option<u64>| site.dir.path().join(format!("copy-{length:?}"));
+    for length in [Some(2_000_001), Some(4096), Some(7), Some(0), None] {
+        let truncate = |length| fs::File::options().write(true).open(&last)?.set_len(length);
+        length.map_or_else(|| fs::remove_file(&last), truncate).unwrap();
+        assert!(site.builder(0).start().await.unwrap_err().is_damage());
+        let found = Inspection::of(&dir).unwrap().unwrap();
+        assert!(found.groups().iter().all(|it| it.standing == skiff::Standing::Lost));
+        assert_eq!(found.extract(1, &copy(length)).unwrap(), None);
+    }
+    Recovery::new(copy(None)).plan().unwrap().execute().unwrap();
+    let host = site.builder(0).rejoin().start().await.unwrap();
+    host.force_delete(1).await.unwrap();
+    assert!(host.import(1, copy(Some(0))).await.unwrap_err().to_string().contains("skiff recover"));
+    host.import(1, copy(None)).await.unwrap();
+    assert_values(&[counter(&host, 1).forbid_bootstrap().start().await.unwrap()]).await;
+}
+
+#[tokio::test]
 async fn a_host_finishes_an_interrupted_import_once() {
     let site = Site::new();
     site.builder(0).start().await.unwrap().stop().await.unwrap();
@@ -163,6 +212,40 @@ async fn a_host_finishes_an_interrupted_import_once() {
         assert!(host.group(2).start().await.unwrap_err().to_string().contains("unfinished"));
         host.stop().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_finished_import_is_removed_and_not_repeated() {
+    let site = Site::new();
+    site.builder(0).start().await.unwrap().stop().await.unwrap();
+    let imports = site.dir.path().join("a/import");
+    let source = Node::builder().id("a").data_dir(imports.join("1.done"));
+    alone(source.state_machine(Counter::default())).await.stop().await.unwrap();
+    // The removal of a directory fails on a file.
+    fs::write(imports.join("2.done"), "").unwrap();
+    let host = site.builder(0).start().await.unwrap();
+    let left: Vec<_> = imports.read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
+    assert_eq!((host.groups(), left), (vec![], vec!["2.done".into()]));
+    assert!(host.group(2).start().await.unwrap_err().to_string().contains("unfinished"));
+}
+
+#[tokio::test]
+async fn a_running_host_imports_a_node_but_replaces_no_member() {
+    let site = Site::new();
+    let (host, dir) = (site.builder(0).start().await.unwrap(), site.dir.path());
+    // The source contains the host's own directory, which must not be copied.
+    let source =
+        alone(Node::builder().id("a").data_dir(dir).state_machine(Counter::default())).await;
+    source.command(1).await.unwrap();
+    assert!(matches!(host.import(1, dir).await, Err(HostError::Store(_))));
+    source.stop().await.unwrap();
+    assert!(matches!(host.import(0, dir).await, Err(HostError::CannotStore { group: 0 })));
+    let other = site.builder(1).start().await.unwrap();
+    assert!(other.import(1, dir).await.unwrap_err().to_string().contains("--id"));
+    host.import(1, dir).await.unwrap();
+    assert!(matches!(host.import(1, dir).await, Err(HostError::Member { group: 1 })));
+    assert_values(&[counter(&host, 1).forbid_bootstrap().start().await.unwrap()]).await;
+    assert!(matches!(host.import(1, dir).await, Err(HostError::Running { group: 1 })));
 }
 
 #[tokio::test]
@@ -296,6 +379,8 @@ async fn a_sleeping_group_stops_ticking() {
     let site = Site::new();
     let host = site.builder(0).start().await.unwrap();
     let node = alone(counter(&host, 1)).await;
+    let client = site.client().group(1);
+    client.command(1).await.unwrap();
     let published_at = async || node.watch().wait_for(|it| it.asleep).await.unwrap().uptime_ms;
     eventually("the last tick", async || {
         let before = published_at().await;

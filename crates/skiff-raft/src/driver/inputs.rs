@@ -1,0 +1,126 @@
+//! Passes the mailbox's messages and requests to the replica.
+
+use std::{mem, time::Duration};
+
+use skiff_replica::{self as replica, Call, Input, LocalCommand, Token, transport::Signal};
+
+use super::{
+    Driver,
+    callers::Caller,
+    mailbox::{Command, Message, Receiver, Request},
+};
+use crate::clock::nanos;
+
+impl Driver {
+    pub(super) fn handle_batch(&mut self, inbox: &mut Receiver, limit: usize) {
+        for _ in 0..limit {
+            let Some(message) = inbox.next_message() else { break };
+            self.handle(message);
+        }
+        if inbox.requests() > 0 {
+            self.last_batch = inbox.requests();
+        }
+        let mut served = 0;
+        while served < limit
+            && let Some(request) = inbox.next_request()
+        {
+            served += if let Request::Commands(count) = request { count } else { 1 };
+            self.serve(request, inbox);
+        }
+    }
+
+    pub(super) fn handle(&mut self, message: Message) {
+        match message {
+            Message::Input(Input::Signal { link, signal: Signal::Received(envelope) }) => {
+                if let Some(input) = self.network.receive(link, envelope, self.now, &self.replica) {
+                    self.replica.step(self.now, input);
+                }
+            }
+            Message::Input(stop @ (Input::Stop | Input::Leave)) if self.storage.is_busy() => {
+                self.deferred_stops.push(stop);
+            }
+            Message::Input(input) => self.step(input),
+            Message::Timer(timer) => self.replica.set_timer(*timer),
+            Message::Priority(priority) => self.replica.set_priority(self.now, priority),
+            Message::LastResort(is_on) => self.replica.set_last_resort(self.now, is_on),
+            Message::Available(is_on) => self.replica.set_available(self.now, is_on),
+            Message::LeaderTaskFailed => self.replica.leader_task_failed(self.now),
+            Message::TrimLog => self.replica.trim_log(self.now),
+            Message::CheckSpace => self.storage.check_space(self.now),
+            Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
+            Message::Barrier(reply) => drop(reply),
+            Message::Detached(reason) => self.replica.set_detached(reason),
+            Message::Conditions(source, conditions) => {
+                self.telemetry.report(source, conditions);
+                self.publish_status();
+            }
+            Message::Accepted(connection) => self.network.accept(connection),
+        }
+    }
+
+    /// Submits commands as one run. Dropping a caller cancels its command while that is possible.
+    /// The receiver of an ordered command is detached, so it never cancels.
+    #[inline(never)]
+    fn submit_run(&mut self, commands: impl Iterator<Item = Command>) {
+        let (mut run, first) = (mem::take(&mut self.run), self.callers.next_token());
+        for Command { bytes, mode, timeout, reply } in commands {
+            if !reply.is_cancelled() {
+                self.callers.insert(Caller::Command(reply));
+                run.push(LocalCommand::new(bytes, mode, self.now.after(timeout)));
+            }
+        }
+        if !self.advance(|replica, now| replica.request_run(now, first, &mut run)) {
+            (first.0..self.callers.next_token().0).for_each(|token| self.watch(Token(token)));
+        }
+        self.run = run;
+    }
+
+    fn serve(&mut self, request: Request, inbox: &mut Receiver) {
+        match request {
+            Request::Commands(count) => self.submit_run(inbox.commands(count)),
+            Request::Session { ask, timeout, reply } => {
+                self.request(Caller::Session(reply), Call::Session(ask).into(), timeout);
+            }
+            Request::Hold { change, timeout, reply } => {
+                self.request(Caller::Session(reply), replica::LocalRequest::Hold(change), timeout);
+            }
+            Request::Read { consistency, timeout, reply } => {
+                self.request(Caller::Read(reply), Call::Read(consistency).into(), timeout);
+            }
+            Request::Admin { request, timeout, reply } => {
+                self.request(Caller::Admin(reply), *request, timeout);
+            }
+            Request::Entries { range, reply } => self.storage.read_entries(range, reply),
+            Request::History { index, reply } => {
+                let (log, store) = (self.machine.applied_log(), self.storage.feed());
+                self.storage.workers().spawn_blocking(move || {
+                    let _gone = reply.send(log.history.read(&*store, index));
+                });
+            }
+            Request::Status(reply) => {
+                if self.replica.is_asleep() {
+                    self.step(Input::Timeout);
+                }
+                self.publish(true);
+                let _gone = reply.send(self.telemetry.status());
+            }
+            Request::Input(input) => self.handle(Message::Input(*input)),
+        }
+    }
+
+    /// Submits a local request. Dropping the caller cancels it while that is still possible.
+    fn request(&mut self, caller: Caller, request: replica::LocalRequest, timeout: Duration) {
+        if caller.is_gone() {
+            return;
+        }
+        let (token, deadline) = (self.callers.insert(caller), self.now.after(nanos(timeout)));
+        self.advance(|replica, now| replica.request(now, token, request, deadline));
+        self.watch(token);
+    }
+
+    fn watch(&self, token: Token) {
+        if self.replica.can_cancel(token) {
+            self.callers.watch(token, &self.mailbox);
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Hands each of the replica's jobs to a component.
+
+use std::{mem, time::Duration};
+
+use bytes::Bytes;
+use skiff_replica::{
+    Event, Input, Job, Outcome, Refused, Task,
+    core::Run,
+    storage::{LogStore, Successor},
+};
+
+use super::{
+    Driver,
+    machine::{Committed, Query, Work},
+};
+use crate::{error::NodeError, telemetry::node_span};
+
+impl Driver {
+    pub(super) fn run_jobs(&mut self) {
+        let mut entries = Run::default();
+        loop {
+            let task = self.replica.next_shared_task(&mut entries);
+            self.publisher.publish(&self.replica);
+            let Some(task) = task else { break };
+            self.run_task(task, &mut entries);
+        }
+        let committed = self.replica.raft().map(|raft| raft.committed());
+        self.telemetry.metrics().committed(committed.unwrap_or_default());
+    }
+
+    #[inline]
+    fn run_task(&mut self, task: Task, entries: &mut Run) {
+        match task.job {
+            Job::Connect { link, address } => {
+                let failure = self.network.connect(link, &address);
+                self.step_if(failure);
+            }
+            Job::Send { link, envelope } => {
+                self.network.send(link, envelope, self.now, &self.replica)
+            }
+            Job::Close { link } => self.network.close(link),
+
+            Job::Write(write) => {
+                if let (Some(last), Some(raft)) = (entries.last(), self.replica.raft()) {
+                    self.telemetry.metrics().sent(last.index, raft.is_leader());
+                }
+                let result =
+                    self.storage.write(write, mem::take(entries), task.is_repair, self.now);
+                self.step_if(result);
+            }
+            Job::SaveSnapshot { meta, content } => {
+                let result = self.storage.save_snapshot(meta, content);
+                self.step_if(result);
+            }
+            Job::Identify(identity) => self.on_disk(move |log| {
+                let result = log.identify(&identity).map_err(|error| error.to_string());
+                Some(Input::Identified { result })
+            }),
+            Job::BeginAnew(identity) => {
+                let opener = self.machine.take_opener();
+                self.on_disk(move |log| match log.begin_anew(&identity) {
+                    // The state machine reports success once it is open.
+                    Ok(recovered) => {
+                        let _ended = opener?.send(recovered.remarks);
+                        None
+                    }
+                    Err(error) => Some(Input::BegunAnew { result: Err(error.into()) }),
+                });
+            }
+            Job::Mend { prev, entries } => self.on_disk(move |log| {
+                let result = log.mend(prev, &entries).map_err(Into::into);
+                Some(Input::Mended { prev: Some(prev), result })
+            }),
+            Job::EndWith { entry } => self.on_disk(move |log| {
+                Some(Input::Mended { prev: None, result: log.end_with(&entry).map_err(Into::into) })
+            }),
+            Job::Reload => {
+                self.on_disk(|log| Some(Input::Reloaded { result: log.load().map_err(Into::into) }))
+            }
+            Job::Load { load, from, to, bytes_max } => {
+                self.storage.load(load, (from, to), bytes_max, node_span(&self.replica))
+            }
+            Job::KeepPiece(chunk) => self.storage.store_chunk(chunk),
+            Job::ForgetPieces => self.storage.discard_chunks(),
+            Job::ReadPiece { transfer, position, offset, bytes_max } => {
+                self.storage.read_chunk(transfer, (position, offset), bytes_max, task.is_stream);
+            }
+
+            Job::Apply(apply) => {
+                let callers = self.callers.take_batch(&apply.tokens);
+                self.machine.apply(
+                    Committed { entries: mem::take(entries), tokens: apply.tokens },
+                    callers,
+                    self.now,
+                );
+            }
+            Job::Capture => self.submit(Work::Capture { log: self.storage.reader() }),
+            Job::Restore { content, mark } => self.submit(Work::Restore { content, mark }),
+            Job::RestoreSnapshot { position, node } => {
+                self.submit(Work::RestoreSnapshot { position, node });
+            }
+            Job::Checkpoint { mark } => {
+                self.submit(Work::Checkpoint { mark, is_final: task.is_final });
+            }
+            Job::Digest { index } => self.submit(Work::Digest { index }),
+            Job::CloseMachine { index, reason } => {
+                self.submit(Work::Close { index, reason });
+            }
+            Job::TakeSnapshot { meta } if task.is_stream => {
+                let (log, streams) = (self.storage.reader(), self.storage.streams().clone());
+                self.submit(Work::StreamSnapshot { meta, log, streams });
+            }
+            Job::TakeSnapshot { meta } => {
+                let (log, removes_stubs) = (self.storage.reader(), task.removes_stubs);
+                self.submit(Work::TakeSnapshot { meta, log, removes_stubs });
+            }
+            Job::Query { token, query, until } => {
+                let until = std::time::Instant::now() + Duration::from_nanos(until.since(self.now));
+                self.submit(Work::Query(Query { token, bytes: query, until }));
+            }
+
+            Job::ReadReady { token, .. } => self.callers.allow_read(token),
+            Job::Respond { token, response } => self.callers.respond(token, response),
+            Job::Refuse { token, reason } => {
+                if let Some(reason) = self.callers.refuse(token, reason) {
+                    self.machine.refuse(token, reason);
+                }
+            }
+
+            Job::Describe { token } => {
+                let status = self.status(true);
+                let result = serde_json::to_vec(&status).map(Bytes::from).map_err(|error| {
+                    Refused::Undecodable { reason: error.to_string(), outcome: Outcome::NotApplied }
+                });
+                self.step(Input::Responded { token, result });
+            }
+            Job::Event(event @ Event::Superseded { instance, .. }) => {
+                self.on_disk(move |log| {
+                    if let Err(error) = log.set_successor(Successor::new(instance)) {
+                        let remedy = "do not restart it";
+                        tracing::error!(%error, "cannot record the node's successor: {remedy}");
+                    }
+                    None
+                });
+                self.emit(event);
+            }
+            Job::Event(event) => self.emit(event),
+            Job::Stop(result) => {
+                if let Err(error) = &result {
+                    self.emit(Event::Error(error.clone()));
+                }
+                self.ended = Some(result.map_err(NodeError::from));
+            }
+        }
+    }
+
+    fn submit(&self, work: Work) {
+        self.machine.submit(work, self.now);
+    }
+
+    fn on_disk(&mut self, job: impl FnOnce(&mut dyn LogStore) -> Option<Input> + Send + 'static) {
+        let result = self.storage.run(job);
+        self.step_if(result);
+    }
+}

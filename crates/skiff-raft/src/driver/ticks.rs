@@ -1,0 +1,117 @@
+//! The driver's periodic work, and the status that it publishes then and with each event.
+
+use std::{mem, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use skiff_replica::{Event, Index, Instant};
+
+use super::Driver;
+use crate::{
+    clock::nanos,
+    status::{MILLISECOND, Status},
+};
+
+/// Interval between transport ticks, and between status updates while no event forces one.
+pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
+/// The same for a group, since a host may have thousands.
+const GROUP_TICK_INTERVAL: Duration = Duration::from_secs(1);
+const NEVER: Instant = Instant(u64::MAX);
+
+impl Driver {
+    /// Whether this is a group that needs no periodic work.
+    fn is_dormant(&self) -> bool {
+        self.share.is_some()
+            && self.machine.batches_in_flight() == 0
+            && (self.replica.is_asleep()
+                || (self.replica.raft().is_none() && self.replica.deadline().is_none()))
+            && self.network.is_idle()
+            && self.storage.streams().is_empty()
+    }
+
+    /// Does the periodic work, and returns the time of the next tick.
+    pub(super) fn tick(&mut self) -> Instant {
+        let is_dormant = self.is_dormant();
+        let falls_dormant = !mem::replace(&mut self.was_dormant, is_dormant) && is_dormant;
+        self.is_resting &= is_dormant;
+        if self.is_resting {
+            return NEVER;
+        }
+        if falls_dormant || self.now.since(self.ticked_at) >= self.interval {
+            (self.ticked_at, self.is_resting) = (self.now, is_dormant);
+            self.network.transport().tick(self.now);
+            if let Some(given) = self.machine.check_slow(self.now, self.slow_apply) {
+                let applied = self.replica.status().core.map_or(Index::ZERO, |core| core.applied);
+                self.emit(Event::SlowMachine { applied, given });
+            }
+            self.storage.streams().expire();
+            self.callers.wake_overdue();
+            if let Some(share) = &mut self.share {
+                let last = self.replica.raft().map(|raft| raft.last().index).unwrap_or_default();
+                let bytes = share.memory(last, is_dormant);
+                self.replica.set_memory_limit(bytes);
+                self.mailbox.set_limit(bytes);
+            }
+            self.storage.remove_initial_if_obsolete(&self.replica);
+        }
+        if self.is_resting || self.now.since(self.published_at) >= self.interval {
+            self.publish_status();
+        }
+        // Its result would cause another tick.
+        if !is_dormant {
+            self.storage.check_space_if_due(self.now);
+        }
+        if self.is_resting {
+            NEVER
+        } else {
+            self.ticked_at.after(self.interval).min(self.network.due())
+        }
+    }
+
+    pub(super) fn emit(&mut self, event: Event) {
+        self.telemetry.observe(&self.replica, &event);
+        // The status first: a subscriber on another thread may read it at once. A restarting host
+        // has many routine events, whose effects can wait for the next tick.
+        let is_routine =
+            matches!(event, Event::Loaded | Event::PeerConnected(_) | Event::ElectionTimeout);
+        if self.share.is_none() || !is_routine || self.telemetry.has_subscribers() {
+            self.publish_status();
+        }
+        self.telemetry.emit(&self.replica, event, self.share.as_ref().map(|it| || it.may_warn()));
+    }
+
+    /// The facts about the whole process are costly, so a group adds them only on request.
+    pub(super) fn status(&mut self, with_process: bool) -> Status {
+        let status = Status {
+            uptime_ms: Some(self.now.since(self.started_at) / MILLISECOND),
+            data_bytes: self.storage.data_bytes(),
+            recent_write: self.storage.write_times().recent(self.now),
+            pending_write: self.storage.write_times().pending(self.now),
+            pending_apply_ms: self.machine.pending_for(self.now).map(|nanos| nanos / MILLISECOND),
+            quota_used_bytes: self.publisher.quota_usage(),
+            memory_bytes: with_process.then(|| self.memory.measure(self.now)).flatten(),
+            recent_commit_us: self.telemetry.metrics().recent_commit_us(),
+            group: self.replica.group(),
+            asleep: self.replica.is_asleep(),
+            tls: with_process.then(|| self.network.transport().tls_status()).flatten(),
+            connection_errors: self.network.transport().connection_errors(),
+            ..self.telemetry.describe(&self.replica)
+        };
+        Status { conditions: self.telemetry.conditions(&status), ..status }
+    }
+
+    pub(super) fn publish_status(&mut self) {
+        self.publish(self.share.is_none());
+    }
+
+    pub(super) fn publish(&mut self, with_process: bool) {
+        self.published_at = self.now;
+        let (counts, batches) =
+            (self.network.transport().counts(), self.machine.batches_in_flight());
+        let status = self.status(with_process);
+        let is_joining = status.leader.is_some() && !status.is_ready();
+        self.telemetry.publish(&self.replica, status, &counts, self.mailbox.queued(), batches);
+        if let Some(share) = &self.share {
+            self.interval = nanos(if is_joining { TICK_INTERVAL } else { GROUP_TICK_INTERVAL });
+            share.budgets.has_changed.store(true, Relaxed);
+        }
+    }
+}
