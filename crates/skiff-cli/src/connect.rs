@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind};
-use skiff::{Address, Client, ReadError, Status, Tls};
+use skiff::{Address, Client, ReadError, Status, Tls, transport::ConnectionError};
 use skiff_kv::Kv;
 use tokio::task::JoinSet;
 
@@ -17,7 +17,8 @@ const DEFAULT_CLUSTER: &str = "skiff";
 
 #[derive(Args)]
 struct NodesArgs {
-    /// Comma-separated node addresses; a subset of the cluster, or a TCP load balancer, is enough
+    /// Comma-separated node addresses; a subset of the cluster, or a TCP load balancer, is enough.
+    /// For groups, list the hosts themselves
     #[arg(long, env = "SKIFF_NODES", default_value = "127.0.0.1:7001", value_name = "ADDRESSES")]
     nodes: Vec<String>,
     /// Cluster name; with --tls, the certificate's [default: skiff]
@@ -106,15 +107,16 @@ impl Nodes {
     }
 
     /// The error message for when no node responds within the timeout.
-    pub(crate) fn unreachable_message(&self) -> String {
+    pub(crate) fn unreachable_message(&self, client: &Client<Kv>) -> String {
         let cluster = match (&self.tls, &self.cluster) {
             (Some(_), _) => "the certificate's cluster".to_owned(),
             (None, name) => format!("cluster `{}`", name.as_deref().unwrap_or(DEFAULT_CLUSTER)),
         };
         let (addresses, timeout) = (self.addresses(), self.timeout);
+        let group = self.group.map(|group| format!(" of group {group}")).unwrap_or_default();
         format!(
-            "no response from {addresses} within {timeout:?}; are the nodes running, and in {cluster}?"
-        )
+            "no response from {addresses} within {timeout:?}; are the nodes{group} running, and in {cluster}?"
+        ) + &causes(client)
     }
 
     /// The addresses in the form that `--nodes` accepts.
@@ -141,6 +143,12 @@ pub(crate) fn causes(client: &Client<Kv>) -> String {
     let lines =
         errors.map(|error| format!("cannot connect to {}: {}", error.address, error.reason));
     lines.flat_map(|line| ["\n  ".to_owned(), escaped(&line)]).collect()
+}
+
+/// Describes a failed connection of the node or host `id`.
+pub(crate) fn connection_error(id: &str, error: &ConnectionError) -> String {
+    let action = if error.incoming { "refused a connection from" } else { "cannot connect to" };
+    format!("`{id}` {action} {}: {}", error.address, error.reason)
 }
 
 /// A node's address and the result of asking for its status.

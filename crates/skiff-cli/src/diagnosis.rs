@@ -7,6 +7,7 @@ mod certificates;
 mod cluster;
 mod conditions;
 mod finding;
+mod groups;
 mod instances;
 mod links;
 mod replication;
@@ -21,6 +22,7 @@ pub(crate) use self::{
     cluster::{election_timeout_ms, is_in_contact},
     conditions::reported,
     finding::{Finding, Severity},
+    groups::for_group,
     instances::is_foreign,
     survey::{DISCOVERY_TIMEOUT, Refusal, Survey, SurveyedNode, survey, survey_within},
 };

@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use skiff::disk::journal::{Inspection, Journal};
+use skiff::{
+    Standing,
+    disk::journal::{Inspection, Journal},
+};
 use tempfile::TempDir;
 
 use crate::{error::Failure, output, platform};
@@ -10,7 +13,7 @@ use crate::{error::Failure, output, platform};
 /// A temporary data directory with the data of one group.
 pub(crate) struct GroupCopy {
     pub(crate) dir: TempDir,
-    /// Whether corruption has cut the log short.
+    /// Whether the log may lack acknowledged writes.
     pub(crate) is_partial: bool,
     host: Inspection,
 }
@@ -22,10 +25,23 @@ impl GroupCopy {
         let host = Inspection::of(dir).map_err(Failure::store)?;
         let host =
             host.ok_or_else(|| usage("is not the directory of a host; omit --group".into()))?;
-        if host.groups().iter().all(|it| it.group != group) {
+        let Some(stored) = host.groups().into_iter().find(|it| it.group == group) else {
             return Err(usage(format!(
-                "holds no group {group}; `skiff log verify --json` lists its groups"
+                "holds no group {group}; `skiff log verify {} --json` lists its groups",
+                dir.display()
             )));
+        };
+        let is_lost = stored.standing == Standing::Lost;
+        if is_lost {
+            host.remarks().iter().for_each(|remark| output::note(output::escaped(remark)));
+            let mut files = dir.join("journal").read_dir()?.flatten();
+            if files.any(|it| it.file_name().to_string_lossy().starts_with("aside-")) {
+                output::note(format_args!(
+                    "warning: the quarantined files {}/journal/aside-* may hold more writes of \
+                     group {group}; see \"Save a last replica\" in docs/groups.md",
+                    dir.display()
+                ));
+            }
         }
         let copy = TempDir::with_prefix(format!("skiff-copy-of-group-{group}-"))?;
         let gap = host.extract(group, copy.path()).map_err(Failure::store)?;
@@ -36,7 +52,7 @@ impl GroupCopy {
             ));
         }
         require_stopped(dir)?;
-        Ok(Self { dir: copy, is_partial: gap.is_some(), host })
+        Ok(Self { dir: copy, is_partial: is_lost || gap.is_some(), host })
     }
 
     /// Opens the host's journal for writing. Files of another user would lock the host out.

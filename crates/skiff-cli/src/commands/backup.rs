@@ -18,7 +18,7 @@ use anyhow::Context;
 use clap::Args;
 use serde_json::json;
 use skiff::{
-    SnapshotError,
+    Client, SnapshotError,
     backup::{BackedUp, BackupError},
     recover::{self, RecoverError},
     storage::StoreError,
@@ -163,6 +163,9 @@ impl Job<'_> {
             return match on_thread(backup).await? {
                 Err(RecoverError::Backup(error)) => Err(self.error(&error)),
                 Err(error @ RecoverError::Corrupt(_)) => Err(Failure::corrupt(error)),
+                Err(error @ RecoverError::Replay(_)) => Err(Failure::failed(format!(
+                    "{error}\nfor your own state machine, back up a running node or call `recover::backup`"
+                ))),
                 done => Ok(done?),
             };
         }
@@ -172,7 +175,7 @@ impl Job<'_> {
             Some(node) => client.backup_local(node, to, force, progress).await,
             None => client.backup(to, force, progress).await,
         };
-        copied.map_err(|error| self.error(&error))
+        copied.map_err(|error| self.download_error(&error, &client))
     }
 
     async fn to_pipe(&self, mut to: Writer) -> Result<BackedUp, Failure> {
@@ -180,7 +183,7 @@ impl Job<'_> {
             let client = self.args.nodes.client()?;
             let progress = |done, total| self.progress.update("copying", done, total);
             let copied = client.backup_to(to, self.local_node(), progress).await;
-            return copied.map_err(|error| self.error(&error));
+            return copied.map_err(|error| self.download_error(&error, &client));
         }
         // The header holds the size and checksum, which are known only after the replay.
         let dir = tempfile::tempdir()
@@ -203,16 +206,25 @@ impl Job<'_> {
         })
     }
 
+    fn download_error(&self, error: &BackupError, client: &Client<Kv>) -> Failure {
+        let (failed, nodes) = (&self.failed, &self.args.nodes);
+        match error {
+            BackupError::Snapshot(cause)
+                if matches!(cause, SnapshotError::Disconnected)
+                    || (nodes.group.is_some() && cause.code() == "EGROUP") =>
+            {
+                Failure::failed(format!("{failed}: {}", nodes.unreachable_message(client)))
+            }
+            error => self.error(error),
+        }
+    }
+
     fn error(&self, error: &BackupError) -> Failure {
         let (failed, nodes) = (&self.failed, &self.args.nodes);
         match error {
             BackupError::Exists { .. } => Failure::usage(format!(
                 "{error}; use --force to replace it, or choose another name"
             )),
-            // The client has retried every node until the timeout.
-            BackupError::Snapshot(SnapshotError::Disconnected) => {
-                Failure::failed(format!("{failed}: {}", nodes.unreachable_message()))
-            }
             BackupError::Snapshot(error) if matches!(error.code(), "EDENIED" | "ETLS") => {
                 Failure::failed(format!("{failed}: {error}"))
             }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     connect::Nodes,
     diagnosis::{
-        DISCOVERY_TIMEOUT, Finding, Survey, SurveyedNode, diagnose, election_timeout_ms,
+        DISCOVERY_TIMEOUT, Finding, Survey, SurveyedNode, diagnose, election_timeout_ms, for_group,
         is_in_contact, is_settled, survey, survey_within,
     },
     error::Failure,
@@ -20,6 +20,8 @@ use crate::{
 
 /// A problem that an election or a restart can cause must last this many election timeouts.
 const CONFIRMATION_TIMEOUTS: u64 = 7;
+/// The same for a group, whose timeouts are much longer than its elections.
+const GROUP_CONFIRMATION_TIMEOUTS: u64 = 2;
 const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 const CONFIRMATION_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for a member that is known to run.
@@ -45,7 +47,10 @@ pub(crate) struct Doctor {
 pub(crate) async fn run(args: Doctor) -> Result<(), Failure> {
     let mut survey = confirmed_survey(&args.nodes.client()?, &args.nodes).await;
     survey.flags = args.nodes.flags();
-    let (findings, notes) = (diagnose(&survey), notes(&survey));
+    let (mut findings, notes) = (diagnose(&survey), notes(&survey));
+    if let Some(group) = args.nodes.group {
+        findings.iter_mut().for_each(|finding| for_group(finding, group, &survey.flags));
+    }
     if args.json {
         let healthy = findings.is_empty();
         output::json(&json!({ "healthy": healthy, "findings": findings, "notes": notes }))?;
@@ -69,7 +74,8 @@ async fn confirmed_survey(client: &Client<Kv>, nodes: &Nodes) -> Survey {
     if latest.statuses().next().is_none() {
         return latest;
     }
-    let period = election_timeout_ms(&latest).saturating_mul(CONFIRMATION_TIMEOUTS);
+    let timeouts = nodes.group.map_or(CONFIRMATION_TIMEOUTS, |_| GROUP_CONFIRMATION_TIMEOUTS);
+    let period = election_timeout_ms(&latest).saturating_mul(timeouts);
     let end = start + Duration::from_millis(period).clamp(CONFIRMATION_MIN, CONFIRMATION_MAX);
     while !is_settled(&latest) {
         sleep(SURVEY_INTERVAL).await;

@@ -5,7 +5,7 @@ use serde_json::json;
 use skiff::{GroupStatus, HostStatus};
 
 use crate::{
-    connect::Nodes,
+    connect::{Nodes, connection_error},
     error::Failure,
     output::{self, escaped},
 };
@@ -31,8 +31,8 @@ pub(crate) struct Hosts {
 
 pub(crate) async fn run(Hosts { mut nodes, json }: Hosts) -> Result<(), Failure> {
     let (only, client) = (nodes.group.take(), nodes.client()?);
-    let requests = nodes.nodes.iter().cloned().map(|address| {
-        let client = client.clone();
+    let requests = nodes.nodes.iter().map(|address| {
+        let (client, address) = (client.clone(), address.clone());
         tokio::spawn(async move { client.host_status(&address).await })
     });
     let (mut hosts, mut errors) = (Vec::new(), Vec::new());
@@ -44,13 +44,24 @@ pub(crate) async fn run(Hosts { mut nodes, json }: Hosts) -> Result<(), Failure>
                 json!({ "address": address, "status": hosts.last() })
             }
             Err(error) => {
+                let cause =
+                    client.connection_errors().into_iter().find(|it| it.address == *address);
+                let error = cause.map_or_else(|| error.to_string(), |it| it.reason);
                 errors.push(escaped(&format!("no host responds at {address}: {error}")));
-                json!({ "address": address, "error": error.to_string() })
+                json!({ "address": address, "error": error })
             }
         };
         if json {
             output::json(&object)?;
         }
+    }
+    if let Some(group) = only
+        && errors.is_empty()
+        && hosts.iter().all(|it| it.groups.is_empty())
+    {
+        return Err(Failure::failed(format!(
+            "no host has group {group}; omit --group, and add --json to list the groups"
+        )));
     }
     if !json && !hosts.is_empty() {
         print(&hosts);
@@ -74,14 +85,16 @@ fn print(hosts: &[HostStatus]) {
     let header = ["HOST", "ADDRESS", "GROUPS", "READY", "LEADING", "ASLEEP"];
     output::line(output::table(header, 2..6, rows).trim_fmt());
     for host in hosts {
-        for (running, state) in [(true, "not ready"), (false, "stopped")] {
-            let groups = host.groups.iter().filter(|it| !it.ready && it.running == running);
-            if let Some(groups) = list(groups.map(|it| it.group)) {
+        let report = |state: &str, holds: fn(&&GroupStatus) -> bool| {
+            if let Some(groups) = list(host.groups.iter().filter(holds).map(|it| it.group)) {
                 output::line(format_args!("{state} on {}: {groups}", escaped(&host.id)));
             }
-        }
+        };
+        report("not ready", |it| it.running && !it.ready);
+        report("stopped", |it| !it.running);
+        report("disk full", |it| it.disk_full);
         for error in &host.connection_errors {
-            output::line(escaped(&format!("{} and {}: {}", host.id, error.address, error.reason)));
+            output::line(escaped(&connection_error(&host.id, error)));
         }
     }
 }

@@ -26,7 +26,11 @@ pub(crate) fn run(args: &Log) -> Result<(), Failure> {
         return journal::verify(&host, &target.dir, target.json);
     }
     let copy = target.group.map(|group| GroupCopy::of(&target.dir, group)).transpose()?;
-    let diagnosis = Diagnosis::of(copy.as_ref().map_or(&target.dir, |copy| copy.dir.path()))?;
+    let mut diagnosis = Diagnosis::of(copy.as_ref().map_or(&target.dir, |copy| copy.dir.path()))?;
+    if let Some(group) = target.group {
+        diagnosis.label = format!("{} --group {group}", target.dir.display());
+        diagnosis.host = Some((target.dir.clone(), group));
+    }
     if matches!(args.action, Dump(_) | Export(_)) {
         warn_if_locked(diagnosis.holder, &target.dir);
     }
@@ -37,9 +41,7 @@ pub(crate) fn run(args: &Log) -> Result<(), Failure> {
         Export(_) => export::run(&diagnosis, target.json),
     }?;
     if copy.is_some_and(|copy| copy.is_partial) {
-        return Err(Failure::corrupt(
-            "the group's log has a gap; start the host to repair it".to_owned(),
-        ));
+        return Err(Failure::corrupt(diagnosis::PARTIAL_GROUP));
     }
     Ok(())
 }

@@ -243,9 +243,12 @@ async fn freshest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure>
     let statuses = answers.iter().rev().filter_map(|(_, answer)| answer.as_ref().ok());
     let freshest = statuses.max_by_key(|one| (one.role() == Role::Leader, one.term, one.committed));
     freshest.cloned().ok_or_else(|| match answers.last() {
-        Some((node, Err(error))) if !matches!(error, ReadError::Disconnected) => {
+        Some((node, Err(error)))
+            if !(matches!(error, ReadError::Disconnected)
+                || (nodes.group.is_some() && error.code() == "EGROUP")) =>
+        {
             Failure::failed(format!("no node responded; {node}: {error}"))
         }
-        _ => Failure::failed(nodes.unreachable_message()),
+        _ => Failure::failed(nodes.unreachable_message(client)),
     })
 }

@@ -256,9 +256,6 @@ fn report(
         );
         return Ok(());
     }
-    output::line(
-        "(if the directory belongs to your own program, start that instead of `skiff serve`)",
-    );
     output::line(NextSteps {
         dir: &args.dir,
         listen: plan.address.parse().ok().as_ref(),

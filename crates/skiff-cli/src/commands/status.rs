@@ -11,7 +11,7 @@ use serde_json::json;
 pub(crate) use self::priorities::preferred_over;
 use crate::{
     connect::{Nodes, StatusReply, check_instances, is_contested, query_statuses},
-    diagnosis::{Survey, SurveyedNode, survey},
+    diagnosis::{Refusal, Survey, SurveyedNode, survey},
     error::Failure,
     output::{self, escaped},
 };
@@ -56,14 +56,18 @@ pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
         } else {
             print(&survey, args.links);
         }
+        if survey.given.iter().all(|node| node.refusal == Some(Refusal::Group)) {
+            return Err(Failure::failed(
+                "give --group a group that these hosts run, or omit it for standalone nodes; \
+                 `skiff hosts --json` lists the groups",
+            ));
+        }
         let reply =
             |node: SurveyedNode| -> Option<StatusReply> { Some((node.address, Ok(node.status?))) };
         survey.given.into_iter().filter_map(reply).collect()
     };
     if replies.iter().all(|(_, reply)| reply.is_err()) {
-        return Err(Failure::failed(
-            args.nodes.unreachable_message() + &crate::connect::causes(&client),
-        ));
+        return Err(Failure::failed(args.nodes.unreachable_message(&client)));
     }
     check_instances(&replies, is_contested)
 }

@@ -22,6 +22,10 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
     } else if has(Refusal::OtherCluster) {
         let command = "skiff doctor --cluster NAME --nodes ADDRESSES";
         Finding::critical("wrong-cluster", problem, "name the nodes' cluster", command)
+    } else if has(Refusal::Group) {
+        let remedy = "start the group if it is stopped, give --group a group that these hosts \
+                      run, or omit it for standalone nodes. To list the groups";
+        Finding::critical("no-response", problem, remedy, "skiff hosts --json --nodes ADDRESSES")
     } else {
         let remedy = "check the addresses, and give those of more members. If the nodes are \
                       stopped, start each with its usual options";

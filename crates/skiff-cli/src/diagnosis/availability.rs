@@ -66,8 +66,8 @@ pub(super) fn absent_members(cluster: &Cluster<'_>, findings: &mut Vec<Finding>)
             "member-down"
         };
         let remedy = format!(
-            "start or reconnect `{}`. If it is gone for good, start an empty node with --wait and \
-             run",
+            "start or reconnect `{}`, or wait if it is rejoining. If it is gone for good, start an \
+             empty node with --wait and run",
             member.name
         );
         let command = cluster.replace_command(member.name);

@@ -55,6 +55,8 @@ pub(crate) enum Refusal {
     Tls,
     Denied,
     OtherCluster,
+    /// A host does not run the group, or needs one to be named.
+    Group,
 }
 
 impl Survey {
@@ -99,6 +101,7 @@ impl SurveyedNode {
                     "ETLS" => Some(Refusal::Tls),
                     "EDENIED" => Some(Refusal::Denied),
                     "EOTHERCLUSTER" => Some(Refusal::OtherCluster),
+                    "EGROUP" => Some(Refusal::Group),
                     _ => None,
                 };
                 self.error = Some(error.to_string());

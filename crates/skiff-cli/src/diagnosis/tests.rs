@@ -41,8 +41,19 @@ fn findings(change: impl FnOnce(&mut Vec<Value>)) -> Vec<Finding> {
     };
     let nodes = statuses.into_iter().map(node).collect();
     let flags = "--nodes a:1".to_owned();
-    let findings = diagnose(&Survey { taken_at: NOW, nodes, flags, given: Vec::new() });
-    for command in findings.iter().filter_map(|finding| finding.command.strip_prefix("skiff ")) {
+    let survey = Survey { taken_at: NOW, nodes, flags, given: Vec::new() };
+    let findings = diagnose(&survey);
+    let flags = "--nodes a:1 --group 7".to_owned();
+    let mut of_group = diagnose(&Survey { flags: flags.clone(), ..survey });
+    for finding in &mut of_group {
+        for_group(finding, 7, &flags);
+        assert!(!finding.remedy.contains("--wait") && !finding.command.contains("skiff serve"));
+    }
+    for command in findings
+        .iter()
+        .chain(&of_group)
+        .filter_map(|finding| finding.command.strip_prefix("skiff "))
+    {
         let words =
             command.split(' ').map(|word| if word.contains("ADDRESS") { "b:1" } else { word });
         if let Err(error) = Cli::try_parse_from(["skiff"].into_iter().chain(words)) {

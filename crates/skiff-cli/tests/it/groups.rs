@@ -36,6 +36,8 @@ fn one_group_is_inspected_backed_up_and_recovered() {
     expect("hosts", 0, "ASLEEP");
     expect("status --group 7 --json", 0, r#""group":7"#);
     expect("status --group 9", 1, "group 9 does not run");
+    expect("status --group 9", 1, "skiff hosts --json");
+    expect("hosts --group 9", 1, "no host has group 9");
     expect("status --group 0", 2, "from 1 up");
     expect("get key", 1, "--group");
     expect("doctor --group 9", 1, "group 9 does not run");
@@ -43,9 +45,15 @@ fn one_group_is_inspected_backed_up_and_recovered() {
     expect("backup torn --group 7 --data-dir a", 1, "in use");
     expect("recover a --group 7 --yes --force", 1, "in use");
     runtime.block_on(hosts[1].1[1].snapshot()).unwrap();
+    runtime.block_on(hosts[1].1[0].stop()).unwrap();
+    expect("status --group 7", 0, "no replica");
+    expect("doctor --group 7", 1, "skiff recover DATA_DIR --dry-run --group 7");
     hosts.iter().for_each(|it| runtime.block_on(it.0.stop()).unwrap());
 
     expect("log verify a", 0, "2 of 2 groups");
+    expect("log verify a --group 7", 0, "a --group 7 is intact");
+    expect("log repair-plan a --group 7", 0, "skiff recover a --group 7 --skip");
+    expect("doctor --group 7 --timeout 1s", 1, "skiff hosts");
     expect("log export a", 1, "--group");
     expect("log export a --group 8", 0, "put \"key\", 6 bytes");
     expect("log dump a --group 9", 2, "no group 9");
@@ -55,6 +63,7 @@ fn one_group_is_inspected_backed_up_and_recovered() {
     expect("get key --group 7 --timeout 20s", 0, "seventh");
     expect("doctor --group 7", 0, "healthy");
     expect("hosts", 0, "not ready on a: 8");
+    expect("hosts", 0, "`a` cannot connect to");
     runtime.block_on(host.stop()).unwrap();
 
     let segment = dir.path().join("b/journal/log-00000000000000000001");
@@ -69,4 +78,30 @@ fn one_group_is_inspected_backed_up_and_recovered() {
     bytes[at..].fill(0);
     fs::write(segment, bytes).unwrap();
     expect("log verify b", 5, "rejoin as new nodes: 7, 8");
+    expect("log verify b", 5, "Inspection::extract");
+    expect("recover b --group 7 --yes --force", 5, "Inspection::extract");
+    expect("log repair-plan b --group 7", 5, "skiff recover DIR --group 7");
+    expect("log verify b --group 7", 5, "is corrupt");
+    expect("hosts --timeout 1s", 1, "refused");
+    let host = Host::builder().listen(&addresses[1]).data_dir(dir.path().join("b")).rejoin();
+    runtime.block_on(async { host.start().await.unwrap().stop().await.unwrap() });
+    expect("recover b --group 7 --dry-run --force", 0, "b/journal/aside-*");
+}
+
+#[test]
+fn a_host_without_the_group_does_not_hide_a_stopped_host() {
+    let (runtime, dir) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let host = runtime.block_on(Host::builder().listen(free_address()).start()).unwrap();
+    let (running, stopped) = (host.address(), free_address());
+    for line in ["backup file", "member list", "status", "get key", "put key value"] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
+        command.args(line.split(' ')).args(["--group", "7", "--timeout", "2s"]);
+        command.env("SKIFF_NODES", format!("{stopped},{running}")).current_dir(&dir);
+        let text = said(&finish(command));
+        assert!(text.contains(&format!("cannot connect to {stopped}")), "{line}: {text}");
+        assert!(
+            text.contains("group 7 does not run") && !text.contains("--data-dir"),
+            "{line}: {text}"
+        );
+    }
 }

@@ -300,3 +300,23 @@ async fn small_writes_do_not_fill_a_volume_with_padding() {
     eventually_async("free space", write_all).await;
     node.stop().await.unwrap();
 }
+
+#[tokio::test]
+async fn sleeping_groups_report_a_full_disk_and_its_recovery() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(disk) = Mounted::tmpfs(&dir.path().join("disk"), 160 << 20) else { return };
+    let host = skiff::Host::builder().id("a").listen(free_address()).data_dir(disk.path());
+    let host = host.start().await.unwrap();
+    let node = host.group(7).state_machine(Kv::default()).bootstrap().start().await.unwrap();
+    let hosts = || said(&skiff(&["hosts", "--nodes", host.address()]));
+    let sleeps = async || node.status().await.asleep;
+    eventually_async("sleep", sleeps).await;
+    let ballast = disk.fill_but(0);
+    eventually_async("a full disk", async || hosts().contains("disk full on a: 7")).await;
+    assert!(node.status().await.disk_full);
+    eventually_async("sleep", sleeps).await;
+    ballast.remove();
+    eventually_async("free space", async || !hosts().contains("disk full")).await;
+    node.command(Command::put("key", "value")).await.unwrap();
+    host.stop().await.unwrap();
+}

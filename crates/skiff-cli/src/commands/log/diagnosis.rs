@@ -16,10 +16,16 @@ use crate::{error::Failure, platform};
 
 /// Limit on rescans of a directory in use while waiting for two scans to agree.
 const MAX_RESCANS: usize = 8;
+pub(super) const PARTIAL_GROUP: &str =
+    "the group's log may lack acknowledged writes; once the host runs, other members can repair it";
 
 /// The state of a data directory that determines how a node starts.
 pub(super) struct Diagnosis {
     pub(super) dir: PathBuf,
+    /// The directory as the user named it, with `--group` for the copy of a group.
+    pub(super) label: String,
+    /// If the directory is a group's copy: the host's directory, and the group.
+    pub(super) host: Option<(PathBuf, u64)>,
     pub(super) inspection: Inspection,
     /// ID of the process that holds the directory's lock.
     pub(super) holder: Option<u32>,
@@ -64,7 +70,15 @@ impl Diagnosis {
             }
         }
         let snapshots = inspection.snapshots();
-        Ok(Self { dir: dir.to_owned(), inspection, holder, examined, snapshots })
+        Ok(Self {
+            dir: dir.to_owned(),
+            label: dir.display().to_string(),
+            host: None,
+            inspection,
+            holder,
+            examined,
+            snapshots,
+        })
     }
 
     pub(super) fn gaps(&self) -> &[Hole] {
@@ -87,7 +101,7 @@ impl Diagnosis {
             return Err(Failure::store(error.clone()));
         }
         if let Some(first) = gaps.first() {
-            let dir = self.dir.display();
+            let dir = &self.label;
             let more = match gaps.len() {
                 1 => String::new(),
                 all => format!(" (and {} more gaps)", all - 1),
@@ -95,6 +109,10 @@ impl Diagnosis {
             let damaged = describe::entries(first.first, first.last.index);
             let advice = self.advice();
             return Err(Failure::corrupt(format!("{dir} is corrupt, {damaged}{more}: {advice}")));
+        }
+        let identity = self.inspection.identity().ok().flatten();
+        if self.host.is_some() && identity.is_some_and(|it| it.standing == Standing::Lost) {
+            return Err(Failure::corrupt(PARTIAL_GROUP));
         }
         self.check_snapshot().map_err(Failure::store)
     }
@@ -105,7 +123,7 @@ impl Diagnosis {
         else {
             return Ok(());
         };
-        let lost = |reason| Err(StoreError::Lost { path: self.dir.clone(), reason });
+        let lost = |reason| Err(StoreError::Lost { path: self.label.clone().into(), reason });
         let is_member = identity.standing == Standing::Member;
         match self.snapshots.last() {
             Some((_, Err(error))) => Err(error.clone()),
@@ -182,8 +200,12 @@ impl Diagnosis {
         if let Some(successor) = self.inspection.superseded_by() {
             let reason =
                 format!("node `{name}` is superseded by instance {successor}, and serves nothing");
-            let advice = "start the node on a new directory; to keep its instance instead, run \
-                          `skiff recover --clear-superseded-mark`";
+            let advice = if self.host.is_some() {
+                "`force_delete` the group, start it with `forbid_bootstrap()`, and add this host"
+            } else {
+                "start the node on a new directory; to keep its instance instead, run \
+                 `skiff recover --clear-superseded-mark`"
+            };
             return refuse(reason, advice.to_owned());
         }
         match identity.as_ref().map(|identity| identity.standing) {
@@ -200,9 +222,11 @@ impl Diagnosis {
                 return refuse(reason, advice.to_owned());
             }
             Some(Standing::Lost) => {
-                return Startup::Rejoin {
-                    reason: "another member reported this directory as stale".to_owned(),
+                let reason = match self.host {
+                    Some(_) => "the replica is stale, or the journal has lost some of its data",
+                    None => "another member reported this directory as stale",
                 };
+                return Startup::Rejoin { reason: reason.to_owned() };
             }
             Some(Standing::Fresh | Standing::Member) | None => {}
         }
@@ -224,8 +248,12 @@ impl Diagnosis {
 
     /// The recommended action for the operator.
     pub(super) fn advice(&self) -> String {
-        let no_quorum = "If a majority is permanently lost, run `skiff recover DIR` on the most \
-                         complete remaining directory";
+        let group = self.host.as_ref().map(|(_, group)| format!(" --group {group}"));
+        let no_quorum = format!(
+            "If a majority is permanently lost, run `skiff recover DIR{}` on the most complete \
+             remaining directory",
+            group.unwrap_or_default()
+        );
         match self.start() {
             Startup::Refuse { advice, .. } => advice,
             Startup::New => {
@@ -252,19 +280,21 @@ impl Diagnosis {
     /// A sentence on how to clear the stale mark, if the directory has it.
     fn stale_mark_advice(&self) -> String {
         match self.inspection.identity() {
-            Ok(Some(identity)) if identity.standing == Standing::Lost => format!(
-                ". If the directory is certainly not an old copy, `skiff recover {} \
+            Ok(Some(identity)) if identity.standing == Standing::Lost && self.host.is_none() => {
+                format!(
+                    ". If the directory is certainly not an old copy, `skiff recover {} \
                  --clear-lost-mark` clears the mark; on an old copy that can lose acknowledged \
                  writes",
-                self.dir.display()
-            ),
+                    self.label
+                )
+            }
             _ => String::new(),
         }
     }
 
     /// The remaining options if no intact copy exists.
     fn salvage_advice(&self) -> String {
-        let dir = self.dir.display();
+        let dir = &self.label;
         format!(
             "`skiff log export {dir}` prints the readable entries, and `skiff recover {dir} \
              --dry-run` shows whether a new cluster can be created from them"
@@ -275,7 +305,7 @@ impl Diagnosis {
     fn remedy(&self, error: &StoreError) -> String {
         const FROM_LATEST_COPY: &str = "as it was when the node last ran, and keep the node stopped \
                                         until then (an older copy lacks acknowledged writes)";
-        let dir = self.dir.display();
+        let dir = &self.label;
         let export = self.salvage_advice();
         match error {
             StoreError::NewerFormat { .. } => {

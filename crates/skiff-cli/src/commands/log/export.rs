@@ -52,7 +52,7 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
 /// Reports which snapshot, if any, covers the entries before the start of the log.
 fn report_log_start(diagnosis: &Diagnosis, base: Index) {
     if diagnosis.is_new() {
-        return output::note(format_args!("{} contains no data yet", diagnosis.dir.display()));
+        return output::note(format_args!("{} contains no data yet", diagnosis.label));
     }
     if base == Index::ZERO {
         return;
@@ -66,6 +66,9 @@ fn report_log_start(diagnosis: &Diagnosis, base: Index) {
     match covers {
         Some((_, true)) => output::note(format_args!(
             "the log starts after entry {base}; earlier entries are in the state machine's files"
+        )),
+        Some(_) if diagnosis.host.is_some() => output::note(format_args!(
+            "the log starts after entry {base}; earlier entries are in the snapshot of the group"
         )),
         Some((path, false)) => output::note(format_args!(
             "the log starts after entry {base}; earlier entries are in the snapshot {path}"

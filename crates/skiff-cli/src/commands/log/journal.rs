@@ -44,7 +44,8 @@ pub(super) fn verify(host: &Inspection, dir: &Path, json: bool) -> Result<(), Fa
     match affected {
         0 => Ok(()),
         _ => Err(Failure::corrupt(format!(
-            "corruption affects {}; start the host to repair it",
+            "corruption affects {}; save those that have no other replica, then start the host to \
+             repair the rest",
             count(affected, "group")
         ))),
     }

@@ -26,7 +26,7 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
 
 fn print_text(diagnosis: &Diagnosis, torn: Option<&Torn>) {
     let row = |head: &str, text: String| output::line(format_args!("{head:<10} {text}"));
-    row("directory", diagnosis.dir.display().to_string());
+    row("directory", diagnosis.label.clone());
     match diagnosis.inspection.identity() {
         Ok(Some(node)) => {
             let standing = describe::standing(node);
@@ -77,7 +77,7 @@ fn skip_hint(diagnosis: &Diagnosis) -> Option<String> {
         format!(
             "if an entry crashes the state machine on every node, skip it on one of them with \
              `skiff recover {} --skip INDEX`",
-            diagnosis.dir.display()
+            diagnosis.label
         )
     })
 }
@@ -105,7 +105,7 @@ fn as_json(diagnosis: &Diagnosis, torn: Option<&Torn>) -> Value {
         _ => None,
     };
     json!({
-        "dir": diagnosis.dir.display().to_string(),
+        "dir": diagnosis.host.as_ref().map_or(&diagnosis.dir, |(dir, _)| dir).display().to_string(),
         "node": identity.map(|node| json!({
             "name": node.name, "cluster": node.cluster, "standing": describe::standing(node),
         })),

@@ -70,7 +70,7 @@ fn as_json(
 }
 
 fn as_text(diagnosis: &Diagnosis, found: &Examined, is_sound: bool) -> String {
-    let dir = diagnosis.dir.display();
+    let dir = &diagnosis.label;
     if matches!(diagnosis.inspection.identity(), Ok(None)) {
         return format!("{dir} contains no data yet");
     }

@@ -4,6 +4,7 @@ use skiff::{NodeStanding, Status};
 
 use super::priorities;
 use crate::{
+    connect::connection_error,
     diagnosis::{Refusal, Survey, SurveyedNode, is_foreign, is_in_contact, reported},
     output::text::{HumanDuration, count, names},
 };
@@ -57,8 +58,8 @@ fn leadership(survey: &Survey) -> Option<String> {
 
 fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
     let (address, error) = (&node.address, node.error.as_deref().unwrap_or("no response"));
-    // A TLS error names the address already.
-    let line = if node.refusal == Some(Refusal::Tls) {
+    // These errors name the address already.
+    let line = if matches!(node.refusal, Some(Refusal::Tls | Refusal::Group)) {
         error.to_owned()
     } else {
         format!("{address}: {error}")
@@ -80,10 +81,7 @@ fn conditions(status: &Status, remarks: &mut Vec<String>) {
     if status.replaying && status.standing() == NodeStanding::Member {
         remarks.push(format!("`{id}` has not replayed its log since it started"));
     }
-    for error in &status.connection_errors {
-        let action = if error.incoming { "refused a connection from" } else { "cannot connect to" };
-        remarks.push(format!("`{id}` {action} {}: {}", error.address, error.reason));
-    }
+    remarks.extend(status.connection_errors.iter().map(|error| connection_error(id, error)));
     for peer in &status.peers {
         let address = &peer.address;
         remarks.extend(peer.rejection.iter().map(|why| format!("`{id}` rejects {address}: {why}")));

@@ -5,7 +5,7 @@ use indicatif::HumanBytes;
 use skiff::{NodeStanding, PeerStatus, Status};
 
 use crate::{
-    diagnosis::Survey,
+    diagnosis::{Refusal, Survey},
     output::{escaped, text::HumanDuration},
 };
 
@@ -33,7 +33,9 @@ pub(super) fn table(survey: &Survey) -> Table {
             Some(status) => row(&node.address, status, survey.leader()).to_vec(),
             None => {
                 let name = node.name.clone().unwrap_or_else(|| "-".to_owned());
-                vec![node.address.clone(), name, "no response".to_owned()]
+                let state =
+                    if node.refusal == Some(Refusal::Group) { "no replica" } else { "no response" };
+                vec![node.address.clone(), name, state.to_owned()]
             }
         };
         table.add_row(cells.iter().map(|cell| escaped(cell)));
