@@ -53,7 +53,9 @@ pub(crate) fn diagnose(survey: &Survey) -> Vec<Finding> {
 
 /// Whether a survey that is taken shortly afterwards can be expected to give the same findings.
 pub(crate) fn is_settled(survey: &Survey) -> bool {
-    examine(survey, 0).iter().all(|finding| !TRANSIENT.contains(&finding.code))
+    // A member that is cut off loses its leader well before its links count as silent.
+    Cluster::new(survey).is_none_or(|cluster| cluster.agrees_on_leader())
+        && examine(survey, 0).iter().all(|finding| !TRANSIENT.contains(&finding.code))
 }
 
 fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {

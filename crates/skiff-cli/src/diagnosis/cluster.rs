@@ -58,6 +58,12 @@ impl<'a> Cluster<'a> {
         })
     }
 
+    /// Whether the running members that responded all report the current leader, or its absence.
+    pub(super) fn agrees_on_leader(&self) -> bool {
+        let leader = self.leader();
+        self.statuses().all(|status| status.leader.as_ref() == leader)
+    }
+
     pub(super) fn leads(&self, name: &str) -> bool {
         self.leader().is_some_and(|leader| leader == name)
     }

@@ -29,8 +29,8 @@ fn healthy(names: &[&str]) -> Vec<Value> {
     names.iter().map(status).collect()
 }
 
-/// Diagnoses three nodes after `change`, and checks that the program accepts each command.
-fn findings(change: impl FnOnce(&mut Vec<Value>)) -> Vec<Finding> {
+/// A survey of three nodes after `change`.
+fn surveyed(change: impl FnOnce(&mut Vec<Value>)) -> Survey {
     let mut statuses = healthy(&["a", "b", "c"]);
     change(&mut statuses);
     let node = |status: Value| {
@@ -41,7 +41,12 @@ fn findings(change: impl FnOnce(&mut Vec<Value>)) -> Vec<Finding> {
     };
     let nodes = statuses.into_iter().map(node).collect();
     let flags = "--nodes a:1".to_owned();
-    let survey = Survey { taken_at: NOW, nodes, flags, given: Vec::new() };
+    Survey { taken_at: NOW, nodes, flags, given: Vec::new() }
+}
+
+/// Diagnoses that survey, and checks that the program accepts each command.
+fn findings(change: impl FnOnce(&mut Vec<Value>)) -> Vec<Finding> {
+    let survey = surveyed(change);
     let findings = diagnose(&survey);
     let flags = "--nodes a:1 --group 7".to_owned();
     let mut of_group = diagnose(&Survey { flags: flags.clone(), ..survey });
@@ -98,6 +103,17 @@ fn normal_operation_is_healthy() {
     assert_eq!(codes(just_restarted), [""; 0]);
     let large_batch = json!({ "ms": 400, "bytes": 16 << 20 });
     assert_eq!(codes(|all| all[0]["recent_write"] = large_batch), [""; 0]);
+}
+
+#[test]
+fn a_partition_is_suspected_before_its_links_count_as_silent() {
+    assert!(is_settled(&surveyed(|_| ())));
+    assert!(!is_settled(&surveyed(|all| all[2]["leader"] = Value::Null)));
+    let deposed = |all: &mut Vec<Value>| {
+        (all[2]["state"], all[2]["leader"], all[2]["term"]) =
+            (json!("leader"), json!("c"), json!(1));
+    };
+    assert!(!is_settled(&surveyed(deposed)));
 }
 
 #[test]

@@ -43,8 +43,8 @@ fn scenario(lab: &Lab) {
     let others: Vec<&str> = NODES.into_iter().filter(|name| *name != leader).collect();
     lab.run(&format!("blackhole add {leader} {}", others.join(" ")));
     lab.until(&admin, others[0], |status| status.leader.as_ref().is_some_and(|new| *new != leader));
-    history.wait_for_more(100);
     assert!(!lab.shell("skiff doctor").status.success(), "the doctor missed the partition");
+    history.wait_for_more(100);
     lab.run(&format!("blackhole del {leader} {}", others.join(" ")));
     lab.until(&admin, &leader, Status::is_ready);
 
