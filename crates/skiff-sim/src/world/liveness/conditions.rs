@@ -128,14 +128,11 @@ impl Conditions {
     /// if the cluster's settings and size require it to be tolerated.
     fn choose(cluster: &mut Cluster<'_>) -> Self {
         let (plan, count) = (cluster.cx.plan, cluster.nodes.len());
-        let mut chosen =
-            Self { healthy: cluster.all().collect(), fault: Ailment::None, faulty: None };
+        let unharmed =
+            || Self { healthy: (0..count).collect(), fault: Ailment::None, faulty: None };
+        let mut chosen = unharmed();
         let is_static = plan.mode == Mode::Crash && !cluster.has_churn() && cluster.is_complete();
-        // A node that lost its state machine's data has failed already, and any peer may hold the
-        // only state that can repair it.
-        let is_repairing =
-            cluster.nodes.iter().filter_map(Node::replica).any(|it| it.is_repairing());
-        if !is_static || is_repairing || cluster.is_crash_point_run() {
+        if !is_static || cluster.is_crash_point_run() {
             return chosen;
         }
         let knobs = &plan.knobs;
@@ -160,7 +157,12 @@ impl Conditions {
                 chosen.healthy.remove(random.usize(0..chosen.healthy.len()));
             }
         }
-        chosen
+        // A node that lost its state machine's data has failed already. Without an intact majority,
+        // any peer may hold the only state that can repair it.
+        let is_intact =
+            |node: &&usize| cluster.nodes[**node].replica().is_none_or(|it| !it.is_repairing());
+        let has_majority = chosen.healthy.iter().filter(is_intact).count() * 2 > count;
+        if has_majority || chosen.healthy.len() == count { chosen } else { unharmed() }
     }
 
     fn inject(&self, cluster: &mut Cluster<'_>) {
