@@ -49,6 +49,7 @@ impl Scenario {
         Self { name: "idle-timers", make: idle_timers },
         Self { name: "isolated-sleeper", make: isolated_sleeper },
         Self { name: "idle-full-disks", make: idle_full_disks },
+        Self { name: "lost-hellos", make: lost_hellos },
     ];
 
     /// Looks up a scenario by name.
@@ -212,6 +213,18 @@ fn idle_learner(mut draft: Draft) -> Draft {
 fn idle_full_disks(mut draft: Draft) -> Draft {
     draft.plan.knobs.reserve_bytes = Some(1 << 30);
     draft.with(Feature::Sleep)
+}
+
+/// Node 1 restarts in a sleeping group. Its connections open, but their first hellos are lost.
+fn lost_hellos(mut draft: Draft) -> Draft {
+    let (restart, nanos) = (START + LONG, 200 * MS);
+    for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 1)] {
+        draft = draft.fault(restart - MS, Fault::Clog { from, to, nanos });
+    }
+    draft
+        .with(Feature::Sleep)
+        .fault(START, Fault::Crash { who: Who::Node(1), power: false, down: LONG })
+        .partition(restart + nanos - 10 * MS, Cut::Isolate(Who::Node(1)), 20 * MS)
 }
 
 fn idle_timers(draft: Draft) -> Draft {
