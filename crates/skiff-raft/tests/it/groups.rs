@@ -249,6 +249,19 @@ async fn a_running_host_imports_a_node_but_replaces_no_member() {
 }
 
 #[tokio::test]
+async fn a_failed_backup_reports_the_error_of_the_host_with_the_group() {
+    let site = Site::new();
+    let hosts = join_all((0..3).map(async |at| site.builder(at).start().await.unwrap())).await;
+    let _node = counter(&hosts[1], 1).forbid_bootstrap().start().await.unwrap();
+    for (group, is_unknown) in [(1, false), (2, true)] {
+        let client = site.client().with_timeout(Duration::from_secs(3)).group(group);
+        let error =
+            client.backup(&site.dir.path().join("backup"), false, |_, _| ()).await.unwrap_err();
+        assert_eq!(error.to_string().contains("does not run"), is_unknown, "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_group_without_its_directory_acknowledges_no_write() {
     let site = Site::new();
     let host = site.builder(0).start().await.unwrap();
