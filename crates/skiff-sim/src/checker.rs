@@ -27,7 +27,7 @@ pub(crate) mod reads;
 pub(crate) mod reference;
 pub(crate) mod responses;
 pub(crate) mod sessions;
-mod sleep;
+pub(crate) mod sleep;
 pub(crate) mod snapshot_transfers;
 pub(crate) mod snapshots;
 pub(crate) mod stalls;

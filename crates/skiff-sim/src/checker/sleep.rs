@@ -1,12 +1,19 @@
-//! What the sleep trial needs to know of the messages that a process has received.
+//! The conditions under which a process may sleep, and the messages that the sleep trial needs.
 
 use std::collections::BTreeMap;
 
 use skiff_replica::{
     Instant, LinkId, Replica,
-    core::{NodeId, Raft},
+    core::{NodeId, Position, Raft},
     transport::{Body, Envelope},
 };
+
+use crate::{
+    failure::{Verdict, must},
+    plan::SECOND,
+};
+
+const DURATION_MAX: u64 = 1_200 * SECOND;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sleep {
@@ -16,6 +23,8 @@ pub(crate) struct Sleep {
     pub(crate) failover_delay: Option<u64>,
     /// The sender and priority of the last profile on each connection.
     priorities: BTreeMap<LinkId, (NodeId, u32)>,
+    /// The peer on each connection.
+    peers: BTreeMap<LinkId, NodeId>,
 }
 
 impl Sleep {
@@ -23,8 +32,30 @@ impl Sleep {
         match &envelope.body {
             Body::Sleep { .. } => self.order = Some((link, envelope.clone())),
             Body::Profile(it) => _ = self.priorities.insert(link, (envelope.from, it.priority)),
+            Body::Hello(_) => _ = self.peers.insert(link, envelope.from),
             _ => {}
         }
+    }
+
+    /// Checks a replica after a turn.
+    pub(crate) fn observe(&self, replica: &Replica, now: Instant) -> Verdict {
+        let Some(raft) = replica.raft().filter(|_| replica.is_asleep()) else { return Ok(()) };
+        let own = raft.id();
+        must(replica.deadline().is_some_and(|at| at.since(now) <= DURATION_MAX), || {
+            format!("{own} does not wake by itself")
+        })?;
+        let is_connected = |id| id == own || self.peers.values().any(|peer| *peer == id);
+        must(!raft.is_leader() || raft.membership().has_quorum(is_connected), || {
+            format!("{own} sleeps as leader without a connected quorum")
+        })
+    }
+
+    /// Checks a `Sleep`, unless later events of the same turn have outdated it.
+    pub(crate) fn sends_order(replica: &Replica, to: NodeId, last: Position) -> Verdict {
+        let raft = replica.raft().filter(|raft| replica.is_asleep() && raft.last() == last);
+        let lags =
+            |raft: &Raft| raft.status().peers.get(&to).is_some_and(|it| it.matched < last.index);
+        must(!raft.is_some_and(lags), || format!("the leader sleeps while {to} lacks entries"))
     }
 
     /// Follows the step in which the replica lost a connection.
@@ -36,6 +67,7 @@ impl Sleep {
         now: Instant,
     ) {
         self.priorities.remove(&link);
+        self.peers.remove(&link);
         if was_asleep && !replica.is_asleep() {
             self.failover_delay = replica.raft().and_then(Raft::deadline).map(|at| at.since(now));
         }

@@ -50,6 +50,8 @@ impl Scenario {
         Self { name: "isolated-sleeper", make: isolated_sleeper },
         Self { name: "idle-full-disks", make: idle_full_disks },
         Self { name: "lost-hellos", make: lost_hellos },
+        Self { name: "disconnected-sleeper", make: disconnected_sleeper },
+        Self { name: "idle-slow-disk", make: idle_slow_disk },
     ];
 
     /// Looks up a scenario by name.
@@ -225,6 +227,19 @@ fn lost_hellos(mut draft: Draft) -> Draft {
         .with(Feature::Sleep)
         .fault(START, Fault::Crash { who: Who::Node(1), power: false, down: LONG })
         .partition(restart + nanos - 10 * MS, Cut::Isolate(Who::Node(1)), 20 * MS)
+}
+
+/// A sleeping leader loses all its connections.
+fn disconnected_sleeper(draft: Draft) -> Draft {
+    draft.with(Feature::Sleep).close_connections()
+}
+
+/// Node 2 acknowledges heartbeats while it still writes the last command.
+fn idle_slow_disk(mut draft: Draft) -> Draft {
+    let seed = draft.random.u64(..);
+    draft.plan.calls.push(ClientCall::new(START + MS, seed, Request::Command, SECOND));
+    let slow = Fault::SlowDisk { who: Who::Node(2), each: 400 * MS, nanos: LONG };
+    draft.with(Feature::Sleep).fault(START, slow)
 }
 
 fn idle_timers(draft: Draft) -> Draft {

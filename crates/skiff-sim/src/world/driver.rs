@@ -92,6 +92,12 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         self.cluster.observe(self.node)?;
         let (node, cx) = self.cluster.node(self.node);
         cx.checkers.processes[self.node].transfers.end_turn();
+        if let Some(replica) = node.replica() {
+            cx.check(
+                "sleep",
+                cx.checkers.processes[self.node].sleep.observe(replica, node.now(cx)),
+            )?;
+        }
         // A stall is reported by a job, so it can be checked only now.
         if let (Some(timeout), Some(_)) = (cx.plan.stall_timeout, node.raft())
             && cx.now() > node.inbox.resumed_at() + SLACK

@@ -8,7 +8,7 @@ use skiff_replica::{
 };
 
 use crate::{
-    checker::transfers,
+    checker::{sleep::Sleep, transfers},
     plan::{Mode, Point},
     world::{
         context::{Context, Step},
@@ -27,6 +27,10 @@ pub(super) fn send(cx: &mut Context<'_>, node: &mut Node, from: End, envelope: &
             if let Some(raft) = node.raft() {
                 check_leader_message(cx, raft, (from.node, envelope.to), message)?;
             }
+        }
+        Body::Sleep { last, .. } => {
+            let verdict = node.replica().map(|it| Sleep::sends_order(it, envelope.to, *last));
+            cx.check("sleep", verdict.transpose())?;
         }
         Body::Offer(it) => cx.reached.snapshots_resumed += u64::from(transfers.sends_offer(it)),
         Body::Piece(chunk) => {

@@ -10,7 +10,11 @@ use skiff_replica::{
 use super::conditions::Subject;
 use crate::{
     plan::{Feature, MS, Request, SECOND},
-    world::{context::Step, driver::Driver, node::Crash},
+    world::{
+        context::{ELECTION_TIMEOUT, Step},
+        driver::Driver,
+        node::Crash,
+    },
 };
 
 /// The time for an election, for the members to catch up, and for a transfer that backs off.
@@ -130,6 +134,11 @@ impl SleepTrial {
                 Stage::DisksFilled
             }
             Stage::DisksFilled => {
+                let node = &cluster.nodes[leader];
+                let latest = node.now(&cluster.cx).after(40 * ELECTION_TIMEOUT);
+                let wakes =
+                    node.replica().and_then(|it| it.deadline()).is_some_and(|at| at <= latest);
+                require(wakes, "an unfit replica sleeps too long")?;
                 followers.iter().for_each(|it| cluster.nodes[*it].disk.files().limit(None));
                 Stage::FollowersFreed
             }
