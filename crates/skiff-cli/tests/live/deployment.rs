@@ -26,13 +26,13 @@ fn scenario(lab: &Lab) {
     NODES.into_iter().for_each(|host| lab.on(host, &block("4. Start the nodes", 0)));
     lab.run(&(block("5. Add the other nodes", 0) + &block("5. Add the other nodes", 1)));
 
+    let admin = lab.admin();
+    let term = lab.until(&admin, "a", Status::is_ready).term;
     let (history, asked) = (Arc::new(History::new()), Arc::new(Mutex::new(addresses(NODES))));
     let shop = Some(Tls::from_dir(lab.dir.join("certs/shop")).unwrap());
     let clients = Clients::start(lab.runtime.handle(), &history, &asked, (4, UNHURRIED), shop);
-    let admin = lab.admin();
     history.wait_for_more(100);
 
-    let term = lab.until(&admin, "a", Status::is_ready).term;
     rotate_ca(lab, &admin);
     history.wait_for_more(100);
     // With default timeouts, a busy test host can cause an election, which fails commands.
