@@ -93,9 +93,21 @@ impl<D: Disk> LogReader for Reader<D> {
         self.watch.as_ref().map_or(Ok(()), |watch| watch.probe())
     }
 
-    /// Counts the disk's free space. Unless an overwrite takes new blocks, also counts the rest of
-    /// the current segment and the preallocated and recycled ones.
+    /// Repeats a measurement that an allocation disturbed, since it may understate the space.
     fn room(&self) -> Option<Room> {
+        const ATTEMPTS: usize = 4;
+        const CHANGE_MAX: u64 = 256 << 10;
+        let steady =
+            (1..ATTEMPTS).map_while(|_| self.measure()).find(|(_, change)| *change <= CHANGE_MAX);
+        steady.or_else(|| self.measure()).map(|(room, _)| room)
+    }
+}
+
+impl<D: Disk> Reader<D> {
+    /// Counts the disk's free space. Unless an overwrite takes new blocks, also counts the rest of
+    /// the current segment and the preallocated and recycled ones. Also returns by how much the
+    /// disk's free space changed meanwhile.
+    fn measure(&self) -> Option<(Room, u64)> {
         let space = self.disk.space().ok()??;
         let names = self.disk.list().unwrap_or_default();
         let (free_bytes, step, used, spare) = {
@@ -107,15 +119,18 @@ impl<D: Disk> LogReader for Reader<D> {
         };
         // A file removed since the listing is already free space.
         let sizes = spare.into_iter().filter_map(|name| self.disk.open(name).ok()?.size().ok());
-        let spare = sizes.sum::<u64>();
-        let own = if self.disk.is_copy_on_write() { 0 } else { free_bytes + spare };
-        let log = used + spare;
-        let free = space.free + own;
-        Some(Room { path: self.disk.path(""), free, own, total: space.total, step, log })
+        // An unfinished segment is usable only if the disk also holds the rest of it.
+        let (mut spare, mut partial) = (0, 0);
+        sizes.for_each(|size| if size < step { partial += size } else { spare += size });
+        let (own, partial) =
+            if self.disk.is_copy_on_write() { (0, 0) } else { (free_bytes + spare, partial) };
+        // A segment that was allocated meanwhile must not also count as free disk space.
+        let after = self.disk.space().ok().flatten().unwrap_or(space).free;
+        let (free, log) = (space.free.min(after) + partial + own, used + spare);
+        let room = Room { path: self.disk.path(""), free, own, total: space.total, step, log };
+        Some((room, space.free.abs_diff(after)))
     }
-}
 
-impl<D: Disk> Reader<D> {
     pub(crate) const fn new(disk: D, log: LogId, shared: Arc<Shared>) -> Self {
         Self { disk, log, shared, watch: None }
     }

@@ -310,10 +310,11 @@ impl Storage {
         let may_block = self.blocking == Blocking::All;
         let data_size = may_block.then(|| self.data_size.clone());
         let check = move || {
-            let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
             mailbox
                 .put(Message::Detached(present.ok().and_then(Result::err).map(|e| e.to_string())));
+            // Measured late, since the replica assumes that it covers every completed write.
+            let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             if let Some((size, room)) = data_size.zip(room.as_ref()) {
                 size.measure(room);
             }

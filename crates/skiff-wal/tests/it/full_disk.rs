@@ -8,7 +8,7 @@ use skiff_storage::{
 use skiff_wal::{
     Opened,
     disk::{
-        Disk,
+        Disk, DiskFile,
         sim::{Fate, SimDisk},
     },
 };
@@ -225,6 +225,37 @@ fn log_reports_its_writable_space_as_free_space() {
     let space = reader.room().unwrap();
     assert_eq!((space.total, space.free < 4 * SMALLEST), (used(&disk), true), "{space:?}");
     assert!(space.free > 0, "preallocated space must count as free");
+}
+
+#[test]
+fn a_partly_allocated_segment_does_not_change_the_free_space() {
+    let disk = SimDisk::new();
+    let opened = open(&disk, TINY);
+    let reader = opened.log.reader();
+    disk.limit(Some(1 << 30));
+    let before = reader.room().unwrap();
+    allocate(&disk, 100, SMALLEST / 2);
+    assert_eq!(reader.room().unwrap(), before);
+}
+
+#[test]
+fn a_segment_allocated_during_a_measurement_counts_once() {
+    let disk = SimDisk::new();
+    let opened = open(&disk, TINY);
+    let reader = opened.log.reader();
+    disk.limit(Some(1 << 30));
+    let before = reader.room().unwrap();
+    let allocator =
+        std::thread::spawn(move || (100..1_100).for_each(|it| allocate(&disk, it, SMALLEST)));
+    while !allocator.is_finished() {
+        assert!(reader.room().unwrap().free <= before.free);
+    }
+    allocator.join().unwrap();
+}
+
+fn allocate(disk: &SimDisk, number: u64, size: u64) {
+    let zeros = vec![0; size.try_into().unwrap()];
+    disk.create(&format!("log-{number:020}")).unwrap().write_at(&zeros, 0).unwrap();
 }
 
 /// Includes the case in which the open marker needs a new segment.
