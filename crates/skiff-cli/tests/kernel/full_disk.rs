@@ -52,9 +52,9 @@ impl Small {
     fn says_what_to_do(&mut self) {
         let dir = path(&self.nodes.dir(0)).to_owned();
         let server = self.nodes.server(0);
-        server.hear(&format!(
-            "no space left for the log in {dir}; free some disk space, and the node resumes"
-        ));
+        // A measurement may precede the failed write, and then adds the sizes.
+        let line = server.hear(&format!("no space left for the log in {dir}"));
+        assert!(line.contains("; free some disk space, and the node resumes"), "{line}");
         assert!(server.runs());
     }
 }
