@@ -255,6 +255,9 @@ impl Driver {
             Input::WriteFailed { reason, .. } => {
                 tracing::error!(parent: &node_span(&self.replica), reason, "log write failed");
             }
+            Input::Persisted { .. } if self.storage.is_checking_space() => {
+                self.replica.measuring_space();
+            }
             Input::Room { .. } => self.storage.space_checked(),
             Input::Cancel { token } => drop(self.callers.remove(*token)),
             Input::Signal { link, signal: Signal::Up | Signal::Down(_) } => {

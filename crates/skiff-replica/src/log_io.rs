@@ -123,6 +123,10 @@ impl LogIo {
         self.update_space(local, |space| space.set_detached(reason))
     }
 
+    pub(crate) fn measuring_space(&mut self) {
+        self.space.measuring();
+    }
+
     /// Records a free-space measurement. `uncheckpointed` is the size of the entries that a durable
     /// state machine has only cached. Returns whether the ability to accept commands changed.
     pub(crate) fn space_measured(

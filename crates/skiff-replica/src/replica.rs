@@ -373,6 +373,12 @@ impl Replica {
         }
     }
 
+    /// Reports that free space is being measured. Writes that complete from now until the next
+    /// [`Input::Room`] are deducted from the result. A driver that measures at once may omit this.
+    pub fn measuring_space(&mut self) {
+        self.cx.log.measuring_space();
+    }
+
     /// An error stops the node.
     fn dispatch(&mut self, input: Input) -> Result<(), ReplicaError> {
         let cx = &mut self.cx;

@@ -313,7 +313,6 @@ impl Storage {
             let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
             mailbox
                 .put(Message::Detached(present.ok().and_then(Result::err).map(|e| e.to_string())));
-            // Measured late, since the replica assumes that it covers every completed write.
             let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             if let Some((size, room)) = data_size.zip(room.as_ref()) {
                 size.measure(room);
@@ -321,6 +320,10 @@ impl Storage {
             mailbox.input(Input::Room { room });
         };
         if may_block { self.workers.spawn_blocking(check) } else { check() }
+    }
+
+    pub(super) const fn is_checking_space(&self) -> bool {
+        self.is_checking_space
     }
 
     pub(super) const fn space_checked(&mut self) {

@@ -38,6 +38,8 @@ pub(crate) struct Space {
     appended: u64,
     writing: u64,
     written: u64,
+    /// The part of `written` that the measurement in flight covers.
+    covered: Option<u64>,
     /// Recent writes: the bytes of their entries, and the bytes that they took on disk.
     recent: (u64, u64),
     /// With a durable state machine: the space that its cache needed at the last measurement.
@@ -201,10 +203,14 @@ impl Space {
         self.room.as_ref()
     }
 
+    pub(super) fn measuring(&mut self) {
+        self.covered.get_or_insert(self.written);
+    }
+
     /// Records a measurement. The disk is full below the watermark, and stays full until a quarter
     /// more is free, so that the state does not flap.
     pub(super) fn measured(&mut self, room: Option<&Room>, reserve: u64) -> Option<Event> {
-        self.written = 0;
+        self.written -= self.covered.take().unwrap_or(self.written);
         self.budget = room.map(|room| Budget::of(room, self.watermark(room, reserve)));
         let low = room.zip(self.budget).and_then(|(room, budget)| {
             let watermark = self.watermark(room, reserve);
@@ -325,6 +331,20 @@ mod tests {
         assert!(space.reserve_holds(100) && !space.reserve_holds(3 << 20));
         let event = space.measured(Some(&small(3 * MEBI)), RESERVE);
         assert!(matches!(event, Some(Event::Full { .. })));
+    }
+
+    #[test]
+    fn writes_during_a_measurement_count_until_the_next_one() {
+        let (mut space, room) = (Space::default(), room(200 * MEBI, 1 << 40));
+        space.submit(30 * MEBI, true);
+        space.written();
+        space.measuring();
+        space.submit(100 * MEBI, true);
+        space.written();
+        space.measured(Some(&room), RESERVE);
+        assert!(space.holds_run(4 << 20) && !space.holds_run(5 << 20));
+        space.measured(Some(&room), RESERVE);
+        assert!(space.holds_run(104 << 20));
     }
 
     #[test]
