@@ -167,6 +167,10 @@ impl Snapshots {
         if streams {
             return cx.local.push(Job::TakeSnapshot { meta });
         }
+        // A checkpoint without space stops the node, so the snapshot must not take it first.
+        if !self.schedule.can_store(cx.space()) {
+            member.checkpoint_all(&mut cx.local);
+        }
         cx.local.emit(Event::SnapshotStarted { position });
         cx.local.push(Job::TakeSnapshot { meta });
         // The log is compacted only up to a durable state machine's checkpoint.
@@ -467,5 +471,29 @@ fn next_meta(member: &Member, cx: &Context) -> Option<SnapshotMeta> {
 fn retry_transfers(member: &mut Member, cx: &Context) {
     if cx.local.policy.snapshots_on_demand {
         member.raft.retry_snapshots();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_storage::Room;
+
+    use super::*;
+    use crate::testing::{commit, context, jobs, member};
+
+    #[test]
+    fn a_checkpoint_precedes_a_snapshot_on_a_full_disk() {
+        let (mut cx, mut member) = (context(), member());
+        cx.local.settings.marks.kept = true;
+        commit(&mut member, &mut cx);
+        // An older checkpoint is in flight.
+        member.checkpoint(&mut cx.local);
+        commit(&mut member, &mut cx);
+        jobs(&mut cx);
+        cx.log.space_measured(Some(Room::default()), 0, &mut cx.local);
+        Snapshots::default().take(false, &mut member, &mut cx);
+        let mut jobs = jobs(&mut cx);
+        jobs.retain(|job| matches!(job, Job::Checkpoint { .. } | Job::TakeSnapshot { .. }));
+        assert!(matches!(jobs[..], [Job::Checkpoint { .. }, Job::TakeSnapshot { .. }]), "{jobs:?}");
     }
 }

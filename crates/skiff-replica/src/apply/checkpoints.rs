@@ -86,12 +86,12 @@ impl Member {
         local.push(Job::Checkpoint { mark });
     }
 
-    /// Makes all submitted entries durable before a clean stop.
-    pub(crate) fn final_checkpoint(&self, local: &mut Local) {
+    /// Makes all submitted entries durable, even if an older checkpoint is in progress.
+    pub(crate) fn checkpoint_all(&mut self, local: &mut Local) {
         if let Some(mark) = self.next_checkpoint(local)
             && self.checkpoints.running != Some(mark.position.index)
         {
-            local.push(Job::Checkpoint { mark });
+            self.start_checkpoint(mark, local);
         }
     }
 

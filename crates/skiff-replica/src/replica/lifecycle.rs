@@ -347,7 +347,9 @@ impl Replica {
         let result = result.and_then(|()| self.phase.pending_error().cloned().map_or(Ok(()), Err));
         match self.transition(Phase::Stopped) {
             Phase::Stopped => return,
-            Phase::Member(member) if result.is_ok() => member.final_checkpoint(&mut self.cx.local),
+            Phase::Member(mut member) if result.is_ok() => {
+                member.checkpoint_all(&mut self.cx.local);
+            }
             _ => {}
         }
         self.refuse_all();
