@@ -18,6 +18,9 @@ const CHECK_INTERVAL: usize = 1 << 20;
 /// The space to leave free, and the largest fraction of a small disk that it may be.
 const FLOOR: u64 = 32 << 20;
 const FLOOR_DIVISOR: u64 = 32;
+/// Only a snapshot frees a full node's log. So one may go below the floor, if all of it leaves this
+/// fraction of the space that was free at its start.
+const LEFT_DIVISOR: u64 = 4;
 
 /// Unless its output `is_stored`, a writer is ended only for its own temporary files, so that a
 /// backup works on a full disk.
@@ -36,12 +39,14 @@ pub(crate) fn guarded(
             mailbox,
             is_stored,
             free,
+            left_min: free / LEFT_DIVISOR,
+            tail: None,
             unchecked: 0,
             written: 0,
             flushed: None,
             refusal: None,
         };
-        let result = view(&mut guard);
+        let result = view(&mut guard).and_then(|()| guard.finish());
         // An encoder may hide the cause.
         guard.refusal.map_or(result, |reason| Err(io::Error::other(reason)))
     })
@@ -54,6 +59,9 @@ struct Guard<'a> {
     is_stored: bool,
     /// The free space before the unchecked bytes.
     free: u64,
+    left_min: u64,
+    /// The output below the floor, held back until the whole snapshot is known to fit.
+    tail: Option<Vec<u8>>,
     unchecked: usize,
     written: u64,
     /// The bytes written before the last flush.
@@ -61,23 +69,51 @@ struct Guard<'a> {
     refusal: Option<String>,
 }
 
+impl Guard<'_> {
+    fn check(&mut self) -> io::Result<()> {
+        let room = self.log.room();
+        self.free = room.as_ref().map_or(0, available);
+        let Some(room) = room.filter(|room| self.is_stored && is_low(room)) else {
+            return self.write_tail();
+        };
+        let held = self.tail.get_or_insert_default().len() as u64;
+        if self.free < self.left_min + held {
+            self.refusal = Some(format!(
+                "no space left for a snapshot in {}: only about {} MiB fit; delete data down to \
+                 that size, or enlarge the volume",
+                room.path.display(),
+                (self.written - held + self.free.saturating_sub(self.left_min)) >> 20
+            ));
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
+
+    fn write_tail(&mut self) -> io::Result<()> {
+        let result = self.tail.take().map_or(Ok(()), |tail| self.to.write_all(&tail));
+        // The encoder was told that these bytes are written, so it must not continue without them.
+        result.inspect_err(|error| self.refusal = Some(error.to_string()))
+    }
+
+    fn finish(&mut self) -> io::Result<()> {
+        if self.tail.is_some() {
+            self.check()?;
+        }
+        self.write_tail()
+    }
+}
+
 impl Write for Guard<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unchecked >= CHECK_INTERVAL {
-            let room = self.log.room();
-            self.free = room.as_ref().map_or(0, available);
-            if let Some(room) = room.filter(|room| self.is_stored && is_low(room)) {
-                self.refusal = Some(format!(
-                    "no space left for a snapshot in {}: only about {} MiB fit; delete data down \
-                     to that size, or enlarge the volume",
-                    room.path.display(),
-                    self.written >> 20
-                ));
-                return Err(io::ErrorKind::StorageFull.into());
-            }
+            self.check()?;
             self.unchecked = 0;
         }
-        let written = self.to.write(&bytes[..bytes.len().min(CHECK_INTERVAL - self.unchecked)])?;
+        let bytes = &bytes[..bytes.len().min(CHECK_INTERVAL - self.unchecked)];
+        let written = match &mut self.tail {
+            Some(tail) => tail.write(bytes)?,
+            None => self.to.write(bytes)?,
+        };
         self.unchecked += written;
         self.written += written as u64;
         Ok(written)
@@ -109,4 +145,75 @@ const fn available(room: &Room) -> u64 {
 
 fn is_low(room: &Room) -> bool {
     available(room) < FLOOR.min(room.total / FLOOR_DIVISOR)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    };
+
+    use skiff_replica::{Index, core::Entry, storage::StoreError};
+
+    use super::*;
+
+    /// The free space and the content of a disk of 1 GiB.
+    struct Disk(AtomicU64, Mutex<Vec<u8>>);
+
+    impl LogReader for Disk {
+        fn read(&self, _: Index, _: Index, _: usize) -> Result<Vec<Entry>, StoreError> {
+            unreachable!("the guard only measures")
+        }
+
+        fn room(&self) -> Option<Room> {
+            Some(Room { free: self.0.load(Relaxed), total: 1 << 30, ..Room::default() })
+        }
+    }
+
+    impl Write for &Disk {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.fetch_sub(bytes.len() as u64, Relaxed);
+            self.1.lock().unwrap().write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    /// Returns whether the snapshot completed, and the space that it left. The free space changes
+    /// to `later` halfway through. Sizes are in MiB.
+    fn store(size: u8, free: u64, later: Option<u64>) -> (bool, u64) {
+        let disk = Arc::new(Disk(AtomicU64::new(free << 20), Mutex::default()));
+        let (log, shared): (Arc<dyn LogReader>, _) = (disk.clone(), disk.clone());
+        let view: SnapshotWriter = Box::new(move |to| {
+            (0..size).try_for_each(|part| {
+                if let Some(free) = later.filter(|_| part == size / 2) {
+                    shared.0.store(free << 20, Relaxed);
+                }
+                to.write_all(&vec![part; 1 << 20])
+            })
+        });
+        let result = guarded(view, &log, &Mailbox::new(1).0, true)(&mut &*disk);
+        let stored = disk.1.lock().unwrap();
+        assert_eq!(stored.chunks(1 << 20).map(|part| part[0]).eq(0..size), result.is_ok());
+        let fits = format!("about {size} MiB fit");
+        assert!(!result.as_ref().is_err_and(|error| error.to_string().contains(&fits)));
+        (result.is_ok(), disk.0.load(Relaxed) >> 20)
+    }
+
+    #[test]
+    fn a_snapshot_that_fits_completes_below_the_floor() {
+        assert_eq!(store(15, 20, None), (true, 5));
+        assert_eq!(store(2, 3, None), (true, 1));
+        assert_eq!(store(20, 20, Some(100)), (true, 81));
+    }
+
+    #[test]
+    fn a_snapshot_that_does_not_fit_ends_at_the_floor() {
+        assert_eq!(store(100, 80, None), (false, 31));
+        assert_eq!(store(16, 20, None), (false, 19));
+        assert_eq!(store(8, 20, Some(10)), (false, 10));
+    }
 }
