@@ -24,7 +24,8 @@ pub(super) fn without_members(survey: &Survey) -> Vec<Finding> {
         Finding::critical(
             "no-member",
             format!("no node that responded is a working member ({conditions})"),
-            "start the other members, and query them",
+            "if no other member exists, use `skiff recover` or `skiff restore`. Otherwise, start \
+             the other members and query them",
             format!("skiff doctor {} --nodes MEMBER_ADDRESS", survey.flags),
         )
     };

@@ -104,7 +104,8 @@ fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
         Some(ms) => ms > limit,
         None => entries > LAG_ENTRIES || peer.transfer.is_some(),
     };
-    let mut problem = format!("`{}` is {entries} entries behind the leader", member.name);
+    let noun = if entries == 1 { "entry" } else { "entries" };
+    let mut problem = format!("`{}` is {entries} {noun} behind the leader", member.name);
     if let Some(ms) = peer.trails_by_ms {
         problem += &format!(", the oldest from {} ago", HumanDuration(ms));
     }

@@ -89,7 +89,8 @@ pub(super) fn size(diagnosis: &Diagnosis, found: &Examined) -> String {
             let missing =
                 if lost > 0 { format!(", {lost} of them corrupt") } else { String::new() };
             let last = recovered.last.index;
-            format!("{} entries, from {first} to {last}{missing}", more.saturating_add(1))
+            let noun = if more == 0 { "entry" } else { "entries" };
+            format!("{} {noun}, from {first} to {last}{missing}", more.saturating_add(1))
         }
         None => "no entries".to_owned(),
     };
