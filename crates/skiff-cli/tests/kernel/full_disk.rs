@@ -314,6 +314,8 @@ async fn sleeping_groups_report_a_full_disk_and_its_recovery() {
     let ballast = disk.fill_but(0);
     eventually_async("a full disk", async || hosts().contains("disk full on a: 7")).await;
     assert!(node.status().await.disk_full);
+    let refused = node.command(Command::put("key", "value")).await;
+    assert!(matches!(refused, Err(CommandError::Full { .. })), "{refused:?}");
     eventually_async("sleep", sleeps).await;
     ballast.remove();
     eventually_async("free space", async || !hosts().contains("disk full")).await;

@@ -1,7 +1,12 @@
 //! Errors of write-back: the kernel takes the bytes, shows them to everyone, and cannot bring them onto
 //! the medium. A file system on a loop device whose file lies on a disk that is full.
 
+use skiff::{Consistency, Host};
+use skiff_kv::{Command, Kv};
+use tokio::time::timeout;
+
 use crate::{
+    common::{PATIENCE, eventually_async, free_address},
     history::History,
     mounted::{Mounted, PAGE, dig_holes, make_ext4},
     nodes::Nodes,
@@ -64,4 +69,53 @@ fn data_lost_in_write_back_is_unacknowledged_or_rewritten() {
     nodes.put(&history, "after").unwrap();
     nodes.kill(0);
     disk.unmount();
+}
+
+#[tokio::test]
+async fn a_failed_sync_stops_all_groups_of_a_host_and_keeps_their_writes() {
+    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    let Some(below) = Mounted::tmpfs(&dir.path().join("below"), 200 << 20) else { return };
+    let (image, at) = (below.path().join("image"), dir.path().join("disk"));
+    if !make_ext4(&image, 192 << 20) {
+        return;
+    }
+    let Some(disk) = Mounted::image(&image, &at) else { return };
+    let start = async || {
+        let host = Host::builder().id("a").listen(&address).data_dir(at.join("data"));
+        let (host, mut nodes) = (host.start().await.unwrap(), Vec::new());
+        for group in 1..=2 {
+            let node = host.group(group).state_machine(Kv::default()).command_timeout(PATIENCE);
+            let node = node.bootstrap().start().await.unwrap();
+            node.ready().await.unwrap();
+            nodes.push(node);
+        }
+        (host, nodes)
+    };
+    let (host, nodes) = start().await;
+    for node in nodes {
+        node.command(Command::put("before", "v")).await.unwrap();
+    }
+    // Digging holes must not race with a write.
+    host.stop().await.unwrap();
+    disk.sync();
+    dig_holes(&image);
+    let (host, nodes) = start().await;
+    eventually_async("sleep", async || host.status().count(|group| group.asleep) == 2).await;
+    let ballast = below.fill_but(0);
+
+    nodes[0].command(Command::put("lost", vec![1; VALUE])).await.unwrap_err();
+    for node in nodes {
+        let error = timeout(PATIENCE, node.stopped()).await.unwrap().unwrap_err();
+        assert!(error.to_string().contains("cannot sync"), "{error}");
+    }
+    let _failed = host.stop().await;
+
+    ballast.remove();
+    let (host, nodes) = start().await;
+    for node in nodes {
+        let is_kept = node.read(Consistency::Linearizable, |kv| kv.get("before").is_some());
+        assert_eq!(is_kept.await, Ok(true));
+        node.command(Command::put("after", "v")).await.unwrap();
+    }
+    host.stop().await.unwrap();
 }

@@ -400,3 +400,14 @@ fn a_record_has_the_documented_bytes() {
     );
     assert_eq!(Record::decode(bytes.into()), Some(record));
 }
+
+#[test]
+fn a_newer_host_format_is_refused_unchanged() {
+    let (dir, format) = (tempfile::tempdir().unwrap(), 1002_u32.to_le_bytes());
+    let mark = [&b"SKIFFIDE"[..], &crc32c::crc32c(&format).to_le_bytes(), &format].concat();
+    std::fs::write(dir.path().join("IDENTITY"), &mark).unwrap();
+    let error = super::Journal::open(dir.path(), &Opening::default()).unwrap_err();
+    assert!(matches!(error, StoreError::NewerFormat { found: 1002, known: 1001, .. }), "{error}");
+    assert_eq!(std::fs::read(dir.path().join("IDENTITY")).unwrap(), mark);
+    assert!(!dir.path().join("journal").exists());
+}
