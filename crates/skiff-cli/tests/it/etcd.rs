@@ -107,6 +107,34 @@ fn mistakes_in_the_options_are_explained() {
 }
 
 #[test]
+fn limits_and_the_token_lifetime_follow_their_flags() {
+    let site = Site::new();
+    let (_server, url) =
+        site.serve_etcd("--dev --max-txn-ops 1 --max-request-bytes 2000 --etcd-token-ttl 1s");
+    let range = format!(r#"{{"request_range":{KEY}}}"#);
+    call(&url, "kv/txn", &format!(r#"{{"success":[{range}]}}"#));
+    for (method, body, error) in [
+        ("kv/txn", format!(r#"{{"success":[{range},{range}]}}"#), "too many operations"),
+        ("kv/put", PUT.replace("dg==", &"A".repeat(4000)), "too large"),
+    ] {
+        let response = curl(&url, method, &body, &[]).unwrap();
+        assert!(response.to_string().contains(error), "{response}");
+    }
+
+    let root = r#"{"name":"root","password":"p","user":"root","role":"root"}"#;
+    for method in ["auth/user/add", "auth/user/grant", "auth/enable"] {
+        call(&url, method, root);
+    }
+    let login = call(&url, "auth/authenticate", root);
+    let header = [format!("-HAuthorization: {}", login["token"].as_str().unwrap())];
+    until(|| {
+        // Each use renews the token.
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        curl(&url, "kv/range", KEY, &header).filter(|response| response["code"] == 16)
+    });
+}
+
+#[test]
 fn a_cluster_is_inspected_changed_backed_up_and_recovered() {
     let (mut cluster, site) = (Cluster::new(), Site::new());
     (0..3).for_each(|node| cluster.start_with(node, &["--etcd", "127.0.0.1:0"]));

@@ -10,12 +10,13 @@ use crate::site::Site;
 #[test]
 fn keys_and_users_move_through_etcds_format_and_bad_files_create_nothing() {
     let site = Site::new();
-    let (server, url) = site.serve_etcd("--dev");
+    let (mut server, url) = site.serve_etcd("--dev");
     let root = r#"{"name":"root","password":"p","user":"root","role":"root"}"#;
     call(&url, "kv/put", PUT);
     for method in ["auth/user/add", "auth/user/grant", "auth/enable"] {
         call(&url, method, root);
     }
+    server.hear("the peer port accepts plaintext connections");
     site.ok(&format!("backup own --nodes {}", site.address));
     drop(server);
     let summary = "revision 2, keys 1, leases 0, users 1, roles 0, authentication on";
