@@ -178,7 +178,9 @@ const LARGE_BATCH: u64 = 128 << 10;
 fn create<D: Disk>(disk: &D, request: &SegmentRequest, name: &str) -> io::Result<Segment<D::File>> {
     let file = disk.create(name)?;
     let size = whole_pages(request.size);
-    if request.batch_bytes >= LARGE_BATCH && file.allocate(size).is_ok() {
+    // btrfs reports reserved blocks as free for a while, which would hide a full disk.
+    if request.batch_bytes >= LARGE_BATCH && !disk.is_copy_on_write() && file.allocate(size).is_ok()
+    {
         file.sync()?;
     } else {
         write_zeros(&file, 0, size)?;

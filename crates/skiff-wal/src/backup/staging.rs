@@ -62,4 +62,8 @@ impl<D: Disk> Disk for Staging<D> {
     fn path(&self, name: &str) -> PathBuf {
         if name.is_empty() { self.0.path(name) } else { self.0.path(&staged(name)) }
     }
+
+    fn is_copy_on_write(&self) -> bool {
+        self.0.is_copy_on_write()
+    }
 }
