@@ -259,7 +259,11 @@ test('nothing that three processes acknowledged is lost by kill -9', async (t) =
     const args = [example, peers[at], ports[at].split(':')[1], peers.join()];
     const child = spawn(process.execPath, args, { cwd, stdio: ['ignore', 'pipe', 'inherit'] });
     t.after(() => child.kill('SIGKILL'));
-    return { child, ready: new Promise((resolve) => child.stdout.once('data', resolve)) };
+    const ready = new Promise((resolve, reject) => {
+      child.stdout.once('data', resolve);
+      child.once('exit', (code) => reject(new Error(`${peers[at]} exited with ${code} before it was ready`)));
+    });
+    return { child, ready };
   };
   const running = [0, 1, 2].map(launch);
   await Promise.all(running.map(({ ready }) => ready));
