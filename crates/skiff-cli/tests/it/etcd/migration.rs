@@ -1,11 +1,34 @@
 //! `skiff snapshot export`, and `skiff restore` of its result.
 
-use std::fs::{self, File};
+use std::{
+    fs::{self, File},
+    process::Command,
+};
 
 use serde_json::Value;
 
 use super::{KEY, PUT, call, curl};
-use crate::site::Site;
+use crate::{
+    common::{finish, said},
+    site::Site,
+};
+
+#[test]
+fn a_saved_snapshot_has_the_format_that_its_flag_selects() {
+    // bbolt's first page header, magic number and version, in base64.
+    const BBOLT: &str = "AAAAAAAAAAAEAAAAAAAAAO3aDO0CAAAA";
+    for format in ["skiff", "etcd"] {
+        let site = Site::new();
+        let (_server, url) = site.serve_etcd(&format!("--dev --etcd-snapshot-format {format}"));
+        call(&url, "kv/put", PUT);
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--noproxy", "*", "--data", "{}"]);
+        curl.arg(format!("{url}/v3/maintenance/snapshot"));
+        let response = said(&finish(curl));
+        let (_, blob) = response.split_once(r#""blob":""#).expect(&response);
+        assert_eq!(blob.starts_with(BBOLT), format == "etcd", "{format}");
+    }
+}
 
 #[test]
 fn keys_and_users_move_through_etcds_format_and_bad_files_create_nothing() {
