@@ -1,5 +1,5 @@
 # The server's image: the program and its C library, without a shell. In a clone:
-#   docker build --file Containerfile --tag skiff:0.1.1 .
+#   docker build --file Containerfile --tag skiff:0.1.2 .
 
 FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends nodejs
