@@ -1,4 +1,4 @@
-//! Behaviour that differs between CI and a developer's machine.
+//! The settings that tests take from environment variables.
 
 use std::{
     env,
@@ -9,15 +9,14 @@ use std::{
 use fastrand::Rng;
 
 const SEED: &str = "SKIFF_TEST_SEED";
-const SEED_IN_CI: u64 = 1;
+const DEFAULT_SEED: u64 = 1;
 
-/// A generator seeded from `SKIFF_TEST_SEED`. Without it, the seed is fixed in CI and random
-/// elsewhere. A seed repeats a test's choices, but not the timing of its processes.
+/// A generator seeded from `SKIFF_TEST_SEED`. Without it, the seed is the same on every
+/// machine. A seed repeats a test's choices, but not the timing of its processes.
 pub fn rng() -> Rng {
     let seed = match env::var(SEED) {
         Ok(seed) => seed.parse().expect("SKIFF_TEST_SEED must be a number"),
-        Err(_) if is_ci() => SEED_IN_CI,
-        Err(_) => fastrand::u64(..),
+        Err(_) => DEFAULT_SEED,
     };
     say(&format!("{}: {SEED}={seed}", thread::current().name().unwrap_or_default()));
     Rng::with_seed(seed)

@@ -78,3 +78,13 @@ impl Shell {
         self.run(&format!("TERM=xterm script -qec '{command}' /dev/null"), code).0
     }
 }
+
+/// Whether [`Shell::on_terminal`] works. Some distributions package `script` separately.
+#[cfg(target_os = "linux")]
+fn has_terminal() -> bool {
+    let is_installed = Command::new("script").arg("--version").output().is_ok();
+    if !is_installed {
+        crate::common::skip("`script` of util-linux is not installed");
+    }
+    is_installed
+}

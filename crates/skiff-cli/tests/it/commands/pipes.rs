@@ -110,6 +110,9 @@ fn a_signal_undoes_a_stalled_restore() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_terminal_shows_progress_and_never_carries_a_backup() {
+    if !super::has_terminal() {
+        return;
+    }
     let (shell, _node) = backed_up();
     for command in ["backup -", "restore - --data-dir r --id r", "snapshot inspect -"] {
         assert!(shell.on_terminal(&format!("skiff {command}"), 2).contains("a terminal"));

@@ -64,10 +64,12 @@ fn values_are_exact_in_pipes_and_escaped_on_a_terminal() {
     shell.stdout("client put k - < value; client get k --raw | cmp - value");
     assert_eq!(shell.run("client put k - --quiet < value", 0), Default::default());
     #[cfg(target_os = "linux")]
-    for command in ["get k", "get k --raw", "list", "put k - < value"] {
-        let shown = shell.on_terminal(&format!("skiff {command} --timeout 30s"), 0);
-        assert!(shown.contains(r"\u{1b}]0;title\u{7}"), "{command}: {shown:?}");
-        assert!(!shown.contains(['\u{1b}', '\u{9b}']), "{command}: {shown:?}");
+    if super::has_terminal() {
+        for command in ["get k", "get k --raw", "list", "put k - < value"] {
+            let shown = shell.on_terminal(&format!("skiff {command} --timeout 30s"), 0);
+            assert!(shown.contains(r"\u{1b}]0;title\u{7}"), "{command}: {shown:?}");
+            assert!(!shown.contains(['\u{1b}', '\u{9b}']), "{command}: {shown:?}");
+        }
     }
     assert_eq!(shell.run("client delete k --quiet", 0), Default::default());
     assert_eq!(shell.run("client get k --raw", 3).0, "");
