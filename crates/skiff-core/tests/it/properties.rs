@@ -116,58 +116,104 @@ fn position(log: &[Entry], count: usize) -> Position {
     count.checked_sub(1).and_then(|at| log.get(at)).map_or(Position::ZERO, Entry::position)
 }
 
+/// A follower's log and commit index, computed the slow way.
+#[derive(Default)]
+struct Model {
+    log: Vec<Entry>,
+    term: usize,
+    /// The number of entries that are known to match the log of this term's leader.
+    verified: usize,
+    /// The highest commit index in the accepted appends of this term. A leader's commit index never
+    /// falls, so a lower one comes from a message that was overtaken.
+    leader_commit: usize,
+    committed: usize,
+}
+
+impl Model {
+    fn receive(&mut self, term: usize, append: &Append) {
+        if term < self.term {
+            return;
+        }
+        if term > self.term {
+            self.term = term;
+            self.verified = self.committed;
+            self.leader_commit = 0;
+        }
+        let prev = usize::try_from(append.prev.index.0).unwrap();
+        if prev > self.committed && position(&self.log, prev) != append.prev {
+            return;
+        }
+        for (at, new) in (prev..).zip(&append.entries) {
+            if self.log.get(at).is_some_and(|old| old.term != new.term) {
+                self.log.truncate(at);
+            }
+            if at == self.log.len() {
+                self.log.push(new.clone());
+            }
+        }
+        self.verified = self.verified.max(prev + append.entries.len());
+        self.leader_commit = self.leader_commit.max(usize::try_from(append.commit.0).unwrap());
+        self.committed = self.committed.max(self.verified.min(self.leader_commit));
+    }
+}
+
+/// Sends the appends to a follower and to the model, and compares them after each. Returns the
+/// final commit index.
+fn splice(sent: &[Sent]) -> Result<Index, TestCaseError> {
+    let membership = Membership::of((1..=9).map(NodeId));
+    let recovered = Recovered { membership, ..Recovered::default() };
+    let mut raft = Raft::new(Instant(0), Config::new(NodeId(9)), recovered).unwrap();
+    let mut store: Vec<Entry> = Vec::new();
+    let mut model = Model::default();
+    for (seq, one) in (1..).zip(sent) {
+        let term = one.leader + 1;
+        let log = log_of(term);
+        let from = one.from.min(log.len());
+        let append = Append {
+            seq,
+            round: Round(0),
+            prev: position(&log, from),
+            entries: log.iter().skip(from).take(one.count).cloned().collect(),
+            // Only the first entry, which all later logs share, may ever be committed.
+            commit: Index(one.commit.into()),
+        };
+        model.receive(term, &append);
+
+        let now = Instant(seq * MS);
+        let message = Message::Append(append);
+        raft.step(
+            now,
+            Input::Message { from: NodeId(term as u128), term: Term(term as u64), message },
+        );
+        while let Some(output) = raft.poll() {
+            if let Output::Persist(write) = output {
+                if let Some(from) = write.truncate_from {
+                    store.retain(|entry| entry.index < from);
+                }
+                store.extend(write.entries);
+                raft.step(now, Input::Persisted { write: write.id });
+            }
+        }
+        prop_assert_eq!(&store, &model.log);
+        prop_assert_eq!(raft.committed(), Index(model.committed as u64));
+    }
+    Ok(raft.committed())
+}
+
+#[test]
+fn a_commit_index_that_overtook_its_entry_counts_only_in_its_term() {
+    let heartbeat = Sent { leader: 0, from: 0, count: 0, commit: true };
+    let first_entry = |leader| Sent { leader, from: 0, count: 1, commit: false };
+    assert_eq!(splice(&[heartbeat.clone(), first_entry(0)]).unwrap(), Index(1));
+    assert_eq!(splice(&[heartbeat, first_entry(1)]).unwrap(), Index(0));
+}
+
 proptest! {
     /// A follower's log, spliced Append by Append, against a plain vector that is cut and extended
     /// the slow way.
     #[test]
     fn splicing_equals_a_plain_vector(sent in sent()) {
-        let me = NodeId(9);
-        let membership = Membership::of((1..=9).map(NodeId));
-        let recovered = Recovered { membership, ..Recovered::default() };
-        let mut raft = Raft::new(Instant(0), Config::new(me), recovered).unwrap();
-        let (mut model, mut term, mut store): (Vec<Entry>, usize, Vec<Entry>) = (Vec::new(), 0, Vec::new());
-        let (mut committed, mut verified) = (0_usize, 0_usize);
-        for (seq, one) in (1..).zip(sent) {
-            let t = one.leader + 1;
-            let log = log_of(t);
-            let from = one.from.min(log.len());
-            let entries: Vec<Entry> = log.iter().skip(from).take(one.count).cloned().collect();
-            // Only the part that all later logs share may ever be committed.
-            let commit = if one.commit { 1 } else { 0 };
-            let append = Append { seq, round: Round(0), prev: position(&log, from), entries: entries.clone(), commit: Index(commit) };
-            raft.step(Instant(seq * MS), Input::Message { from: NodeId(t as u128), term: Term(t as u64), message: Message::Append(append) });
-            if t >= term {
-                if t > term {
-                    (term, verified) = (t, committed);
-                }
-                let fits = from <= committed || model.get(from - 1).is_some_and(|e| e.term == log[from - 1].term);
-                if fits {
-                    for new in entries {
-                        let at = usize::try_from(new.index.0).unwrap() - 1;
-                        if model.get(at).is_some_and(|old| old.term != new.term) {
-                            model.truncate(at);
-                        }
-                        if at == model.len() {
-                            model.push(new.clone());
-                        }
-                        verified = verified.max(at + 1);
-                    }
-                    verified = verified.max(from);
-                    committed = committed.max(verified.min(usize::try_from(commit).unwrap()));
-                }
-            }
-            while let Some(output) = raft.poll() {
-                if let Output::Persist(write) = output {
-                    if let Some(from) = write.truncate_from {
-                        store.retain(|entry: &Entry| entry.index < from);
-                    }
-                    store.extend(write.entries);
-                    raft.step(Instant(seq * MS), Input::Persisted { write: write.id });
-                }
-            }
-            prop_assert_eq!(&store, &model);
-            prop_assert_eq!(raft.committed(), Index(committed as u64));
-        }
+        splice(&sent)?;
     }
 
     /// Nothing that anybody can say makes a node panic or break its invariants, and the same inputs
