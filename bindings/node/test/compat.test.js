@@ -8,9 +8,10 @@ const path = require('node:path');
 const { test } = require('node:test');
 const ts = require('typescript');
 
+const { directory, machine, single } = require('./support/native');
 const { start } = require('./support/nodes');
 const addresses = require('./support/ports');
-const { RELEASES, TYPED_RELEASES, fixture } = require('./support/releases');
+const { LOCK_RELEASES, RELEASES, TYPED_RELEASES, fixture } = require('./support/releases');
 
 const IDS = ['a', 'b', 'c'];
 
@@ -48,6 +49,36 @@ for (const release of RELEASES) {
     assert.strictEqual(restored[0], 20, 'the snapshot was read');
     assert.strictEqual(await nodes[0].command('new'), 41);
   });
+}
+
+// The commands that support/fixture-locks.js sends with each encoding.
+const BESIDE_LOCKS = {
+  json: [{ number: 1 }, { number: 2 }],
+  v8: [new Map([[1n, new Date(1)]]), new Map([[2n, new Date(2)]])],
+};
+
+for (const release of LOCK_RELEASES) {
+  for (const [encoding, commands] of Object.entries(BESIDE_LOCKS)) {
+    test(`locks written by ${release} keep their owners, tokens and waiters, with ${encoding}`, async (t) => {
+      const cwd = directory();
+      execFileSync('tar', ['-xzf', fixture(release, 'node-locks.tar.gz')], { cwd });
+      const list = machine([], (state, command) => [...state, command]);
+      const node = await single(t, { dataDir: path.join(cwd, encoding), locks: true, encoding, ...list });
+      assert.deepStrictEqual(await node.read(list.snapshot), commands);
+
+      const written = JSON.parse(fs.readFileSync(path.join(cwd, `${encoding}.locks.json`), 'utf8'));
+      const waiters = written.map(([name, , , , queue]) => [name, queue.length]);
+      assert.deepStrictEqual(waiters, [['in snapshot', 1], ['in log', 0]]);
+      assert.deepStrictEqual(node.engine.backend.machine.locks.save(), written);
+
+      const options = { ttl: 600_000 };
+      assert.strictEqual(await node.tryLock('in snapshot', options), null);
+      assert.strictEqual(await node.tryLock('in log', options), null);
+      const lock = await node.tryLock('released', options);
+      assert(written.every(([, , token]) => token < lock.token));
+      await lock.release();
+    });
+  }
 }
 
 /** Lists each declared name with those that enclose it, as in `Node.Options.timer`. */

@@ -3,10 +3,17 @@
 mod certs;
 mod etcd;
 mod etcd_log;
+mod etcd_users;
+mod feed;
+mod host;
 mod interface;
 mod ledger;
+mod node_locks;
 mod plan;
 mod scenario;
+mod sim_plan;
+mod sqlite;
+mod stubs;
 mod timers;
 mod write;
 
@@ -141,7 +148,13 @@ fn releases() -> impl Iterator<Item = &'static str> {
 
 /// The releases that have the etcd API, timers, certificates and the special values of plans.
 fn later_releases() -> impl Iterator<Item = &'static str> {
-    releases().skip(1)
+    releases_since("4383d9b")
+}
+
+/// The release `first` and all that follow it.
+fn releases_since(first: &'static str) -> impl Iterator<Item = &'static str> {
+    assert!(releases().any(|release| release == first), "{first} is not in compat/RELEASES");
+    releases().skip_while(move |release| *release != first)
 }
 
 fn fixture(release: &str, name: &str) -> PathBuf {

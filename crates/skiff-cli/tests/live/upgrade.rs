@@ -55,9 +55,11 @@ fn rolling_upgrade_from_the_release_fails_no_request() {
 #[ignore = "needs the released program: `just upgrade-test`"]
 fn a_rolling_upgrade_of_an_etcd_cluster_keeps_its_nodes_equal() {
     let released = env::var_os("SKIFF_RELEASED").expect("the path of the released program");
-    if !said(&Command::new(&released).args(["serve", "-h"]).output().unwrap()).contains("--etcd") {
+    let help = said(&Command::new(&released).args(["serve", "--help"]).output().unwrap());
+    if !help.contains("--etcd") {
         return say("this release has no etcd API");
     }
+    let has_users = help.contains("--etcd-token-ttl");
     let mut cluster = Etcd {
         root: TempDir::new().unwrap(),
         peers: [(); 3].map(|()| free_address()),
@@ -91,9 +93,10 @@ fn a_rolling_upgrade_of_an_etcd_cluster_keeps_its_nodes_equal() {
             cluster.call(node, "maintenance/hashkv", json!({}))["hash"].as_u64().unwrap()
         });
         assert_eq!(others, [first; 2]);
-        let added = cluster.call(0, "auth/role/add", json!({ "name": "new" }));
-        let is_upgraded = programs == [current; 3];
-        assert_eq!(added["code"].as_u64(), (!is_upgraded).then_some(9), "{added}");
+        let role = format!("role-{}", cluster.revision);
+        let added = cluster.call(0, "auth/role/add", json!({ "name": role }));
+        let all_have_users = has_users || programs == [current; 3];
+        assert_eq!(added["code"].as_u64(), (!all_have_users).then_some(9), "{added}");
     }
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path, time::Instant};
 
 use serde_json::{Value, json};
 
-use super::{later_releases, restore, run, scenario::http, unpack, write::output};
+use super::{later_releases, restore, run, scenario::http_as, unpack, write::output};
 use crate::common::{PATIENCE, Server, free_address, path};
 
 /// Each change: its revision, key, value (`None` for a deletion) and lease.
@@ -75,18 +75,27 @@ fn write_fixture() {
     node.server.kill();
 }
 
-struct Etcd {
-    server: Server,
+pub(super) struct Etcd {
+    pub(super) server: Server,
     address: String,
+    /// The token of the user who makes the calls.
+    pub(super) token: Option<String>,
 }
 
 impl Etcd {
-    fn start(dir: &Path, listen: &str, options: &[&str]) -> Self {
-        let (address, end) = (free_address(), Instant::now() + PATIENCE);
+    /// Starts a node, and waits until its port is open.
+    pub(super) fn spawn(dir: &Path, listen: &str, options: &[&str]) -> Self {
+        let address = free_address();
         let args = ["--data-dir", path(dir), "--listen", listen, "--etcd", &address];
         let mut server = Server::start(&[&args, options].concat());
         server.hear("serving etcd clients");
-        let node = Self { server, address };
+        Self { server, address, token: None }
+    }
+
+    /// Starts a node without authentication, and waits until it serves.
+    pub(super) fn start(dir: &Path, listen: &str, options: &[&str]) -> Self {
+        let node = Self::spawn(dir, listen, options);
+        let end = Instant::now() + PATIENCE;
         // Each attempt waits for the node to catch up.
         while node.call("kv/range", json!({ "key": ZERO })).get("header").is_none() {
             assert!(Instant::now() < end, "the node does not serve");
@@ -156,18 +165,19 @@ impl Etcd {
         }
     }
 
-    fn ok(&self, method: &str, request: Value) -> Value {
+    pub(super) fn ok(&self, method: &str, request: Value) -> Value {
         let response = self.call(method, request);
         assert!(response.get("header").is_some(), "{method}: {response}");
         response
     }
 
-    fn call(&self, method: &str, request: Value) -> Value {
+    pub(super) fn call(&self, method: &str, request: Value) -> Value {
         self.stream(method, request).next().unwrap()
     }
 
     fn stream(&self, method: &str, request: Value) -> impl Iterator<Item = Value> + use<> {
-        let body = http(&self.address, &format!("POST /v3/{method}"), &request.to_string());
+        let head = format!("POST /v3/{method}");
+        let body = http_as(self.token.as_deref(), &self.address, &head, &request.to_string());
         serde_json::Deserializer::from_reader(body.unwrap()).into_iter().map(Result::unwrap)
     }
 }

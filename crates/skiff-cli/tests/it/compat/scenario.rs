@@ -124,9 +124,23 @@ pub(super) fn client<M>(address: &str) -> Client<M> {
 
 /// Sends a request and returns the body of the response. HTTP/1.0 has no chunked encoding.
 pub(super) fn http(address: &str, request: &str, body: &str) -> io::Result<BufReader<TcpStream>> {
+    http_as(None, address, request, body)
+}
+
+/// Like [`http`], with the token of an etcd user.
+pub(super) fn http_as(
+    token: Option<&str>,
+    address: &str,
+    request: &str,
+    body: &str,
+) -> io::Result<BufReader<TcpStream>> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(PATIENCE))?;
-    let head = format!("{request} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}", body.len());
+    let mut head =
+        format!("{request} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}", body.len());
+    if let Some(token) = token {
+        head = format!("{head}\r\nAuthorization: {token}");
+    }
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
     let mut response = BufReader::new(stream);
     while response.read_line(&mut String::new())? > "\r\n".len() {}
