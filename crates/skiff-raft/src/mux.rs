@@ -1,5 +1,39 @@
-//! Shares one transport among groups. Each group's connection is a *channel* on a *trunk*, the one
-//! real connection to that address, and goes up and down like a connection of its own.
+//! Shares one transport among the groups of a host, or of a client.
+//!
+//! # The problem
+//!
+//! A node expects connections of its own: it dials its peers, and learns from `Up` and `Down`
+//! signals whether they are there. With thousands of groups, that would take thousands of sockets
+//! and TLS handshakes between each pair of hosts.
+//!
+//! # The design
+//!
+//! The [`Mux`] dials one real connection to each address, the *trunk*. A group's connection is a
+//! *channel* on a trunk. Each group gets a [`GroupTransport`], which is an ordinary [`Transport`],
+//! so neither the driver nor the replica knows about channels.
+//!
+//! ```text
+//!  host a (dials)                                       host b (accepts)
+//!  group 7 -- channel 1 --+                          +-- channel 1 -- group 7
+//!  group 9 -- channel 2 --+--- trunk: a connection --+-- channel 2    (absent)
+//!                                                    +-- number 0  -- the host itself
+//! ```
+//!
+//! On a trunk, an envelope's `group` field holds the number of its channel, not of its group. Number
+//! 0 belongs to no channel, and leads to the host's [`Front`].
+//!
+//! - `channels` has the protocol, as a state machine without I/O that queues effects.
+//! - `trunk` feeds that state machine from the real connection, and runs its effects in order.
+//!
+//! # An example
+//!
+//! Group 9 of host `a` dials host `b` before its replica there has started:
+//!
+//! 1. `a` sends `Open(9)` on channel 2. `b` records the channel, and replies `Absent`.
+//! 2. Group 9 starts on `b`, which sends `Opened`. The node on `a` gets `Up`, and sends its hello.
+//! 3. That first envelope makes `b` pass the channel to its node, as an accepted connection.
+//! 4. Group 9 stops on `b`, which sends `Close`. The node on `a` gets `Down`, and `a` opens the
+//!    channel again under a new number. The other channels notice none of this.
 
 mod channels;
 #[cfg(test)]
@@ -25,18 +59,28 @@ use self::{
 };
 use crate::threads::lock;
 
+/// The trunks of one transport. Dropping it shuts that transport down.
 pub(crate) struct Mux {
     pub(crate) transport: Arc<dyn Transport>,
+    /// The advertised address, once the transport listens.
     address: OnceLock<String>,
+    /// The groups that accept channels.
     listeners: Arc<Listeners>,
+    /// The dialled trunks by address. Their channels own them, so a trunk ends with its last one.
     dialled: Mutex<BTreeMap<String, Weak<Trunk>>>,
+    /// The accepted trunks. They are owned here, because they may have no channel.
     accepted: Mutex<Vec<Arc<Trunk>>>,
 }
 
 impl Mux {
     pub(crate) fn new(transport: Arc<dyn Transport>) -> Arc<Self> {
-        let (address, listeners, dialled, accepted) = Default::default();
-        Arc::new(Self { transport, address, listeners, dialled, accepted })
+        Arc::new(Self {
+            transport,
+            address: OnceLock::new(),
+            listeners: Arc::default(),
+            dialled: Mutex::default(),
+            accepted: Mutex::default(),
+        })
     }
 
     /// Starts listening. `front` receives the envelopes that belong to no channel.
@@ -45,21 +89,19 @@ impl Mux {
         local: Local,
         front: Front,
     ) -> Result<(), TransportError> {
+        // The transport owns the callback, so a strong reference would form a cycle.
         let mux = Arc::downgrade(self);
         let accepted = Accepted::new(move |connection| {
-            let Some(mux) = mux.upgrade() else { return };
-            let trunk = Trunk::accepted(connection, Arc::clone(&mux.listeners), Arc::clone(&front));
-            let mut trunks = lock(&mux.accepted);
-            trunks.retain(|trunk| !trunk.has_ended());
-            trunks.push(Arc::clone(&trunk));
-            drop(trunks);
-            trunk.start();
+            if let Some(mux) = mux.upgrade() {
+                mux.accept(connection, Arc::clone(&front));
+            }
         });
         let address = self.transport.open(local, accepted)?;
         self.address.get_or_init(|| address.unwrap_or_default());
         Ok(())
     }
 
+    /// The advertised address. It is empty until the transport listens.
     pub(crate) fn address(&self) -> &str {
         self.address.get().map_or("", String::as_str)
     }
@@ -71,25 +113,47 @@ impl Mux {
             group,
             client_commands,
             dialled: Mutex::default(),
-            is_shut_down: false.into(),
+            is_shut_down: AtomicBool::new(false),
         }
     }
 
     /// Closes the channels that a group has accepted, and reports it as absent from now on.
     pub(crate) fn stop_accepting(&self, group: u64) {
         let Some(_listener) = lock(&self.listeners).remove(&group) else { return };
-        let trunks = lock(&self.accepted).clone();
-        trunks.iter().for_each(|trunk| drop(trunk.update(|channels| channels.stopped(group))));
+        for trunk in self.accepted_trunks() {
+            let inboxes = trunk.update(|channels| channels.stopped(group));
+            // An inbox may own a channel, whose drop takes the trunk's lock.
+            drop(inboxes);
+        }
     }
 
+    fn accept(&self, connection: Arc<dyn Connection>, front: Front) {
+        let trunk = Trunk::accepted(connection, Arc::clone(&self.listeners), front);
+        let mut trunks = lock(&self.accepted);
+        trunks.retain(|trunk| !trunk.has_ended());
+        trunks.push(Arc::clone(&trunk));
+        drop(trunks);
+        // Only a listed trunk may receive. Otherwise a group could start between an `Absent` reply
+        // and the listing, and the channel would never get its `Opened`.
+        trunk.start();
+    }
+
+    /// A copy of the list, because updating a trunk runs the groups' callbacks.
+    fn accepted_trunks(&self) -> Vec<Arc<Trunk>> {
+        lock(&self.accepted).clone()
+    }
+
+    /// The trunk to this address. It is dialled if no channel uses one yet.
     fn dial(&self, address: &str) -> Result<Arc<Trunk>, TransportError> {
         let mut dialled = lock(&self.dialled);
         if let Some(trunk) = dialled.get(address).and_then(Weak::upgrade) {
             return Ok(trunk);
         }
-        let trunk = Trunk::dialled(self.transport.connect(address)?, address);
+        let connection = self.transport.connect(address)?;
+        let trunk = Trunk::dialled(connection, address);
         dialled.retain(|_, trunk| trunk.strong_count() > 0);
         dialled.insert(address.to_owned(), Arc::downgrade(&trunk));
+        // Starting may deliver signals at once, to groups that dial in turn.
         drop(dialled);
         trunk.start();
         Ok(trunk)
@@ -102,10 +166,12 @@ impl Drop for Mux {
     }
 }
 
+/// The transport of one group. Its connections are channels.
 pub(crate) struct GroupTransport {
     mux: Arc<Mux>,
     group: u64,
     client_commands: bool,
+    /// The channels that this group has opened, for `shutdown` and `connection_errors`.
     dialled: Mutex<Vec<Weak<dyn Connection>>>,
     is_shut_down: AtomicBool,
 }
@@ -113,9 +179,12 @@ pub(crate) struct GroupTransport {
 impl Transport for GroupTransport {
     fn open(&self, _: Local, accepted: Accepted) -> Result<Option<String>, TransportError> {
         let listener = Listener { accepted, client_commands: self.client_commands };
+        // The listener comes first. A concurrent `Open` then either finds it, or is already recorded
+        // as absent and gets its `Opened` below.
         lock(&self.mux.listeners).insert(self.group, listener);
-        let trunks = lock(&self.mux.accepted).clone();
-        trunks.iter().for_each(|trunk| trunk.update(|channels| channels.started(self.group)));
+        for trunk in self.mux.accepted_trunks() {
+            trunk.update(|channels| channels.started(self.group));
+        }
         Ok(Some(self.mux.address().to_owned()))
     }
 
@@ -123,18 +192,22 @@ impl Transport for GroupTransport {
         if self.is_shut_down.load(Relaxed) {
             return Err(TransportError::Closed("it has been shut down"));
         }
-        let (channel, mut dialled) =
-            (self.mux.dial(address)?.open(self.group), lock(&self.dialled));
+        let trunk = self.mux.dial(address)?;
+        let channel = trunk.open(self.group);
+        let mut dialled = lock(&self.dialled);
         dialled.retain(|channel| channel.strong_count() > 0);
         dialled.push(Arc::downgrade(&channel));
         Ok(channel)
     }
 
+    /// Closes only this group's channels. The other groups still use the trunks.
     fn shutdown(&self) {
         self.is_shut_down.store(true, Relaxed);
         self.mux.stop_accepting(self.group);
         let dialled = lock(&self.dialled).clone();
-        dialled.iter().filter_map(Weak::upgrade).for_each(|channel| channel.close());
+        for channel in dialled.iter().filter_map(Weak::upgrade) {
+            channel.close();
+        }
     }
 
     fn envelope_max(&self) -> usize {

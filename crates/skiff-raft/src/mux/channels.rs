@@ -1,7 +1,22 @@
-//! The channels of one trunk, without I/O.
+//! The channels of one trunk, without I/O. Each method changes their state and queues [`Effect`]s,
+//! which the trunk then runs without its lock.
 //!
 //! Only the dialler opens channels. It never reuses a number, so a late envelope cannot reach a
-//! restarted replica.
+//! restarted replica. A channel therefore has two names: its [`Key`], which its handle keeps for
+//! life, and its current number on the wire.
+//!
+//! The two ends of a channel pass through these [`Phase`]s:
+//!
+//! | End | From | Event | To |
+//! |---|---|---|---|
+//! | dialling | | `open` | `Down` |
+//! | dialling | `Down` | receives `Absent` | `Absent` |
+//! | dialling | `Down`, `Absent` | receives `Opened` | `Up` |
+//! | dialling | any | receives `Close`, or the trunk fails | `Down`, with a new number |
+//! | accepting | | receives `Open` | `Unused`, or `Absent` if the group does not run |
+//! | accepting | `Absent` | the group starts | `Unused` |
+//! | accepting | `Unused` | receives an envelope | `Up` |
+//! | accepting | `Up` | receives `Close`, or the trunk fails | `Down`, until its handle closes it |
 
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
@@ -9,12 +24,13 @@ use std::{
     sync::Mutex,
 };
 
-use skiff_replica::transport::{Accepted, Ask, Body, Channel, Envelope, Inbox, Signal};
+use skiff_replica::transport::{Accepted, Ask, Body, Channel, Envelope, Inbox, Request, Signal};
 
 use crate::threads::lock;
 
-/// The most channels on one trunk. A moved or restarted group can have several for a moment.
+/// The most channels on one trunk.
 pub(super) const CHANNELS_MAX: usize = 1 << 18;
+/// The most channels to one group. A moved or restarted group can have several for a moment.
 const GROUP_CHANNELS_MAX: usize = 16;
 /// The most bytes of bulk requests that wait for the hello that they overtook.
 const HELD_BYTES_MAX: usize = 64 << 20;
@@ -22,14 +38,21 @@ const HELD_BYTES_MAX: usize = 64 << 20;
 /// A group that runs on this host.
 #[derive(Clone)]
 pub(super) struct Listener {
+    /// Receives each channel that comes up.
     pub(super) accepted: Accepted,
+    /// Whether clients may send commands.
     pub(super) client_commands: bool,
 }
 
+/// The running groups by number, shared by all accepted trunks.
 pub(super) type Listeners = Mutex<HashMap<u64, Listener>>;
 
-/// A group and the first number of its channel. It stays when the channel reopens.
-pub(super) type Key = (u64, u64);
+/// The name of a channel, which stays when it reopens. Keys sort by group first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Key {
+    pub(super) group: u64,
+    pub(super) first_number: u64,
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -42,74 +65,106 @@ pub(super) enum Phase {
     Up,
 }
 
+/// What a channel's handle may know about it.
+#[derive(Clone, Copy)]
+pub(super) struct ChannelStatus {
+    pub(super) number: u64,
+    pub(super) phase: Phase,
+}
+
+/// This side's end of a channel.
 #[derive(Default)]
 struct End {
+    /// The current number on the wire.
     number: u64,
     phase: Phase,
+    /// Whether the group takes commands only from nodes.
     refuses_commands: bool,
     inbox: Option<Inbox>,
     /// The signals from before the inbox was set.
     early: Vec<Signal>,
+    /// The bulk requests that arrived before the hello.
     held: Vec<Envelope>,
+}
+
+/// A message of the channel protocol.
+#[derive(Clone, Copy)]
+pub(super) struct Control {
+    pub(super) number: u64,
+    pub(super) step: Channel,
 }
 
 /// Work that must be done in order, without the trunk's lock.
 pub(super) enum Effect {
+    /// Passes a signal to a channel's inbox.
     Signal(Key, Signal),
+    /// Passes a new channel to its group.
     Accept(Key, Accepted),
-    Send(u64, Channel),
-    /// Like `Send`, after a delay.
-    Reopen(u64, Channel),
-    /// Refuses a client's command: the channel number and the request ID.
-    Deny(u64, u64),
+    Send(Control),
+    /// Like `Send`, after a delay, so that a peer that keeps closing the channel causes no busy loop.
+    Reopen(Control),
+    /// Refuses a client's command.
+    Deny {
+        number: u64,
+        request_id: u64,
+    },
 }
 
 #[derive(Default)]
 pub(super) struct Channels {
+    /// Whether this side has dialled the trunk.
     pub(super) is_dialler: bool,
+    /// Whether the trunk is connected.
     pub(super) is_up: bool,
     pub(super) effects: VecDeque<Effect>,
+    /// The channels that are not closed.
     ends: HashMap<Key, End>,
     /// The keys of `ends`, to find a group's.
     ordered: BTreeSet<Key>,
+    /// The channels by their current numbers. An accepted channel that is down has none.
     keys: HashMap<u64, Key>,
+    /// The highest number that the dialler has used. Numbers start at 1.
     last_number: u64,
+    /// The size of the `held` requests of all channels.
     held_bytes: usize,
 }
 
 impl Channels {
     /// A channel's number and phase, unless it is closed.
-    pub(super) fn get(&self, key: Key) -> Option<(u64, Phase)> {
-        self.ends.get(&key).map(|end| (end.number, end.phase))
+    pub(super) fn status(&self, key: Key) -> Option<ChannelStatus> {
+        let end = self.ends.get(&key)?;
+        Some(ChannelStatus { number: end.number, phase: end.phase })
     }
 
+    /// Whether a channel still has this number.
     pub(super) fn is_current(&self, number: u64) -> bool {
         self.keys.contains_key(&number)
     }
 
+    /// Adds a channel at the dialling end.
     pub(super) fn open(&mut self, group: u64) -> Key {
         self.last_number += 1;
-        self.effects
-            .extend(self.is_up.then_some(Effect::Send(self.last_number, Channel::Open(group))));
-        self.insert((group, self.last_number), Phase::Down)
-    }
-
-    fn insert(&mut self, key @ (_, number): Key, phase: Phase) -> Key {
-        self.ends.insert(key, End { number, phase, ..End::default() });
-        self.ordered.insert(key);
-        self.keys.insert(number, key);
+        let key = Key { group, first_number: self.last_number };
+        // Otherwise `trunk_up` sends it.
+        if self.is_up {
+            self.send(key.first_number, Channel::Open(group));
+        }
+        self.insert(key, Phase::Down);
         key
     }
 
+    /// Sets a channel's inbox, and delivers the signals that were waiting for it.
     pub(super) fn listen(&mut self, key: Key, inbox: Inbox) {
         let Some(end) = self.ends.get_mut(&key) else { return };
         end.inbox = Some(inbox);
+        // These are older than any signal that is still queued, so they go to the front.
         for signal in mem::take(&mut end.early).into_iter().rev() {
             self.effects.push_front(Effect::Signal(key, signal));
         }
     }
 
-    /// The inbox for a signal. Without one, the signal is kept or dropped.
+    /// The inbox for a signal. Without an inbox the signal is kept, and for a closed channel it is
+    /// dropped.
     pub(super) fn route(&mut self, key: Key, signal: Signal) -> Option<(Inbox, Signal)> {
         let end = self.ends.get_mut(&key)?;
         if let Some(inbox) = &end.inbox {
@@ -119,138 +174,226 @@ impl Channels {
         None
     }
 
-    /// Returns the channel's inbox, which must be dropped without the lock.
+    /// Removes a channel for good. Returns its inbox, which must be dropped without the lock.
     pub(super) fn close(&mut self, key: Key) -> Option<Inbox> {
         let end = self.ends.remove(&key)?;
         self.ordered.remove(&key);
-        self.held_bytes -= end.held.iter().map(Envelope::content_len).sum::<usize>();
-        if self.keys.remove(&end.number).is_some() && self.is_up {
-            self.effects.push_back(Effect::Send(end.number, Channel::Close));
+        self.held_bytes -= content_len(&end.held);
+        // If the number is gone, the peer has closed the channel already.
+        let was_current = self.keys.remove(&end.number).is_some();
+        if was_current && self.is_up {
+            self.send(end.number, Channel::Close);
         }
         end.inbox
     }
 
-    fn of_group(&self, group: u64) -> Vec<Key> {
-        self.ordered.range((group, 0)..=(group, u64::MAX)).copied().collect()
-    }
-
+    /// A group has started on this host. Notifies the diallers that wait for it.
     pub(super) fn started(&mut self, group: u64) {
         for key in self.of_group(group) {
-            if let Some(end) = self.ends.get_mut(&key).filter(|end| end.phase == Phase::Absent) {
+            let Some(end) = self.ends.get_mut(&key) else { continue };
+            if end.phase == Phase::Absent {
                 end.phase = Phase::Unused;
-                self.effects.push_back(Effect::Send(end.number, Channel::Opened));
+                let number = end.number;
+                self.send(number, Channel::Opened);
             }
         }
     }
 
+    /// A group has stopped on this host. Returns the inboxes of its channels, as `close` does.
     pub(super) fn stopped(&mut self, group: u64) -> Vec<Inbox> {
-        self.of_group(group).into_iter().filter_map(|key| self.close(key)).collect()
+        let mut inboxes = Vec::new();
+        for key in self.of_group(group) {
+            if let Some(inbox) = self.close(key) {
+                inboxes.push(inbox);
+            }
+        }
+        inboxes
     }
 
+    /// The trunk has connected. The peer knows no channel yet, so the dialler opens each.
     pub(super) fn trunk_up(&mut self) {
         self.is_up = true;
-        let open = |key: &Key| Some(Effect::Send(self.ends.get(key)?.number, Channel::Open(key.0)));
-        let opens = self.ordered.iter().filter_map(open);
-        self.effects.extend(opens);
+        for key in &self.ordered {
+            if let Some(end) = self.ends.get(key) {
+                let open = Control { number: end.number, step: Channel::Open(key.group) };
+                self.effects.push_back(Effect::Send(open));
+            }
+        }
     }
 
+    /// The trunk has failed, and with it every channel.
     pub(super) fn trunk_down(&mut self, reason: &str) {
         self.is_up = false;
-        // All hosts then wake their groups in the same order.
-        self.ordered.clone().into_iter().for_each(|key| self.down(key, reason));
+        // In the order of the keys, so that all hosts wake their groups in the same order.
+        for key in self.ordered.clone() {
+            self.down(key, reason);
+        }
     }
 
     /// Takes a channel down at both ends. The dialler opens it again.
     pub(super) fn reset(&mut self, number: u64, reason: &str) {
         if let Some(&key) = self.keys.get(&number) {
-            self.effects.push_back(Effect::Send(number, Channel::Close));
+            self.send(number, Channel::Close);
             self.down(key, reason);
         }
     }
 
-    fn down(&mut self, key: Key, reason: &str) {
-        let Some(end) = self.ends.get_mut(&key) else { return };
-        let Some(_current) = self.keys.remove(&end.number) else { return };
-        let was_up = mem::take(&mut end.phase) == Phase::Up;
-        self.effects.extend(was_up.then(|| Effect::Signal(key, Signal::Down(reason.to_owned()))));
-        if self.is_dialler {
-            self.last_number += 1;
-            end.number = self.last_number;
-            self.keys.insert(end.number, key);
-            self.effects
-                .extend(self.is_up.then_some(Effect::Reopen(end.number, Channel::Open(key.0))));
-        } else if !was_up {
-            self.close(key);
-        }
-    }
-
+    /// Handles an envelope whose `group` field is a channel number.
     pub(super) fn receive(&mut self, mut envelope: Envelope, listeners: &Listeners) {
+        // A replica accepts only group 0, as on a connection of its own.
         let number = mem::take(&mut envelope.group);
-        let Some((key, end)) =
-            self.keys.get(&number).and_then(|key| Some((*key, self.ends.get_mut(key)?)))
-        else {
-            if let (Body::Channel(Channel::Open(group)), false) = (envelope.body, self.is_dialler) {
-                self.requested((group, number), listeners);
+        let Some(&key) = self.keys.get(&number) else {
+            // An unknown number opens a channel. Anything else is late, and is dropped.
+            if let Body::Channel(Channel::Open(group)) = envelope.body
+                && !self.is_dialler
+            {
+                self.receive_open(Key { group, first_number: number }, listeners);
             }
             return;
         };
-        match (&envelope.body, end.phase) {
-            (Body::Channel(Channel::Close), _) => self.down(key, "the peer closed the channel"),
-            (Body::Channel(Channel::Absent), Phase::Down) => end.phase = Phase::Absent,
-            (Body::Channel(Channel::Opened), Phase::Down | Phase::Absent) if self.is_dialler => {
-                end.phase = Phase::Up;
-                self.effects.push_back(Effect::Signal(key, Signal::Up));
+        if let Body::Channel(step) = envelope.body {
+            return self.receive_control(key, step);
+        }
+        let Some(end) = self.ends.get(&key) else { return };
+        match end.phase {
+            // No node is listening. Senders repeat what they need after `Up`.
+            Phase::Down | Phase::Absent => {}
+            // Bulk data has its own lane, so a large request can overtake its client's hello. The
+            // node would reject it, so it waits.
+            Phase::Unused if matches!(envelope.body, Body::Request(_)) && envelope.is_bulk() => {
+                self.hold(key, envelope);
             }
-            (Body::Channel(_), _) | (_, Phase::Down | Phase::Absent) => {}
-            (Body::Request(_), Phase::Unused) if envelope.is_bulk() => {
-                self.held_bytes += envelope.content_len();
-                end.held.push(envelope);
-                if self.held_bytes > HELD_BYTES_MAX {
-                    self.close(key);
-                }
-            }
-            (_, Phase::Unused) => {
-                let Some(listener) = lock(listeners).get(&key.0).cloned() else { return };
-                (end.phase, end.refuses_commands) = (Phase::Up, !listener.client_commands);
-                let held = mem::take(&mut end.held);
-                self.held_bytes -= held.iter().map(Envelope::content_len).sum::<usize>();
-                self.effects.extend([
-                    Effect::Signal(key, Signal::Up),
-                    Effect::Accept(key, listener.accepted),
-                ]);
-                for envelope in [envelope].into_iter().chain(held) {
-                    self.receive(Envelope { group: number, ..envelope }, listeners);
-                }
-            }
-            // TLS lets no client send a node ID.
-            (Body::Request(request), _)
-                if end.refuses_commands
-                    && envelope.from.0 == 0
-                    && matches!(
-                        request.ask,
-                        Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_)
-                    ) =>
-            {
-                self.effects.push_back(Effect::Deny(number, request.id));
-            }
-            (_, Phase::Up) => {
-                self.effects.push_back(Effect::Signal(key, Signal::Received(envelope)))
-            }
+            Phase::Unused => self.accept(key, envelope, listeners),
+            Phase::Up => self.deliver(key, envelope),
         }
     }
 
-    fn requested(&mut self, key @ (group, number): Key, listeners: &Listeners) {
+    /// Answers the dialler's request for a new channel.
+    fn receive_open(&mut self, key: Key, listeners: &Listeners) {
         let is_full =
-            self.ends.len() >= CHANNELS_MAX || self.of_group(group).len() >= GROUP_CHANNELS_MAX;
+            self.ends.len() >= CHANNELS_MAX || self.of_group(key.group).len() >= GROUP_CHANNELS_MAX;
+        // A faulty dialler may reuse the number of a channel that is down, but still has a handle.
         let reply = if is_full || self.ends.contains_key(&key) {
             Channel::Close
-        } else if lock(listeners).contains_key(&group) {
+        } else if lock(listeners).contains_key(&key.group) {
             self.insert(key, Phase::Unused);
             Channel::Opened
         } else {
             self.insert(key, Phase::Absent);
             Channel::Absent
         };
-        self.effects.push_back(Effect::Send(number, reply));
+        self.send(key.first_number, reply);
     }
+
+    /// Handles a step for an existing channel. A step that does not fit its phase is ignored.
+    fn receive_control(&mut self, key: Key, step: Channel) {
+        let Some(end) = self.ends.get_mut(&key) else { return };
+        match (step, end.phase) {
+            (Channel::Close, _) => self.down(key, "the peer closed the channel"),
+            (Channel::Absent, Phase::Down) => end.phase = Phase::Absent,
+            (Channel::Opened, Phase::Down | Phase::Absent) if self.is_dialler => {
+                end.phase = Phase::Up;
+                self.effects.push_back(Effect::Signal(key, Signal::Up));
+            }
+            _ => {}
+        }
+    }
+
+    /// Keeps a request until the channel's first other envelope arrives.
+    fn hold(&mut self, key: Key, request: Envelope) {
+        let Some(end) = self.ends.get_mut(&key) else { return };
+        self.held_bytes += request.content_len();
+        end.held.push(request);
+        // A peer that never sends a hello must not fill the memory.
+        if self.held_bytes > HELD_BYTES_MAX {
+            self.close(key);
+        }
+    }
+
+    /// Passes an unused channel to its group, with its first envelope and the held requests.
+    fn accept(&mut self, key: Key, first: Envelope, listeners: &Listeners) {
+        let Some(end) = self.ends.get_mut(&key) else { return };
+        // Without a listener the group is stopping, and `stopped` will close the channel.
+        let Some(listener) = lock(listeners).get(&key.group).cloned() else { return };
+        end.phase = Phase::Up;
+        end.refuses_commands = !listener.client_commands;
+        let held = mem::take(&mut end.held);
+        self.held_bytes -= content_len(&held);
+
+        // The signal waits in `early` until the group has set an inbox.
+        self.effects.push_back(Effect::Signal(key, Signal::Up));
+        self.effects.push_back(Effect::Accept(key, listener.accepted));
+        self.deliver(key, first);
+        for request in held {
+            self.deliver(key, request);
+        }
+    }
+
+    /// Passes an envelope to the group, unless it is a command that the group refuses.
+    fn deliver(&mut self, key: Key, envelope: Envelope) {
+        let Some(end) = self.ends.get(&key) else { return };
+        // TLS lets no client send a node ID.
+        let is_from_client = envelope.from.0 == 0;
+        if let Body::Request(request) = &envelope.body
+            && end.refuses_commands
+            && is_from_client
+            && is_command(request)
+        {
+            self.effects.push_back(Effect::Deny { number: end.number, request_id: request.id });
+            return;
+        }
+        self.effects.push_back(Effect::Signal(key, Signal::Received(envelope)));
+    }
+
+    /// Retires a channel's number, so that envelopes that are still in flight are dropped.
+    fn down(&mut self, key: Key, reason: &str) {
+        let Some(end) = self.ends.get_mut(&key) else { return };
+        if self.keys.remove(&end.number).is_none() {
+            return; // An accepted channel that is down already.
+        }
+        let was_up = end.phase == Phase::Up;
+        end.phase = Phase::Down;
+        // A `Down` must follow an `Up`.
+        if was_up {
+            self.effects.push_back(Effect::Signal(key, Signal::Down(reason.to_owned())));
+        }
+        if self.is_dialler {
+            // A dialled connection keeps reconnecting until its owner closes it.
+            self.last_number += 1;
+            end.number = self.last_number;
+            self.keys.insert(end.number, key);
+            if self.is_up {
+                let open = Control { number: end.number, step: Channel::Open(key.group) };
+                self.effects.push_back(Effect::Reopen(open));
+            }
+        } else if !was_up {
+            // No group has accepted the channel, so no handle would ever close it.
+            self.close(key);
+        }
+    }
+
+    fn insert(&mut self, key: Key, phase: Phase) {
+        let number = key.first_number;
+        self.ends.insert(key, End { number, phase, ..End::default() });
+        self.ordered.insert(key);
+        self.keys.insert(number, key);
+    }
+
+    fn of_group(&self, group: u64) -> Vec<Key> {
+        let first = Key { group, first_number: 0 };
+        let last = Key { group, first_number: u64::MAX };
+        self.ordered.range(first..=last).copied().collect()
+    }
+
+    fn send(&mut self, number: u64, step: Channel) {
+        self.effects.push_back(Effect::Send(Control { number, step }));
+    }
+}
+
+fn content_len(envelopes: &[Envelope]) -> usize {
+    envelopes.iter().map(Envelope::content_len).sum()
+}
+
+const fn is_command(request: &Request) -> bool {
+    matches!(request.ask, Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_))
 }

@@ -1,4 +1,10 @@
 //! A connection that carries channels, and the handle of each channel.
+//!
+//! The transport's thread and the groups' threads all change the channels, through
+//! [`Trunk::update`]. The resulting effects call the groups' inboxes, which may send or close in
+//! turn, so they cannot run under the lock. They must also run in order: a group may not see `Down`
+//! before `Up`. One call at a time therefore drains the queue of effects, and releases the lock for
+//! each. All other calls only add to the queue.
 
 use std::{
     mem,
@@ -19,12 +25,20 @@ use skiff_replica::{
 };
 use tokio::{runtime::Handle, time::sleep};
 
-use super::channels::{CHANNELS_MAX, Channels, Effect, Key, Listeners, Phase};
+use super::channels::{
+    CHANNELS_MAX, ChannelStatus, Channels, Control, Effect, Key, Listeners, Phase,
+};
 use crate::threads::lock;
 
 /// The delay before a closed channel reopens, or a control message that found the queue full is
 /// sent again. Control messages must not be lost.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The number of the envelopes that belong to no channel.
+const NO_CHANNEL: u64 = 0;
+
+/// The capacity that the queue of effects keeps after a burst, such as the failure of a trunk.
+const EFFECTS_KEPT: usize = 16;
 
 const STANDALONE: &str = "it is a standalone node, not a host of groups; check the address";
 
@@ -35,14 +49,26 @@ pub(super) struct Trunk {
     connection: Arc<dyn Connection>,
     /// Empty for an accepted connection.
     address: String,
+    /// Empty for a dialled connection, on which the peer opens no channels.
     listeners: Arc<Listeners>,
+    /// `None` for a dialled connection.
     front: Option<Front>,
+    /// Runs the delayed work. The callers of a channel need not be on a runtime.
     runtime: Handle,
-    /// The channels, and whether a thread is executing their effects.
-    state: Mutex<(Channels, bool)>,
-    delayed: Mutex<Vec<(u64, Channel)>>,
+    state: Mutex<State>,
+    /// The control messages that wait for [`RETRY_DELAY`].
+    delayed: Mutex<Vec<Control>>,
+    /// Whether the peer's latest envelope came from a standalone node.
     is_standalone: AtomicBool,
+    /// Whether the connection has gone down. An accepted one never comes up again.
     has_ended: AtomicBool,
+}
+
+#[derive(Default)]
+struct State {
+    channels: Channels,
+    /// Whether a call of [`Trunk::update`] is draining the effects of `channels`.
+    is_running_effects: bool,
 }
 
 impl Trunk {
@@ -56,28 +82,27 @@ impl Trunk {
 
     pub(super) fn dialled(connection: Arc<dyn Connection>, address: &str) -> Arc<Self> {
         let trunk = Self { address: address.to_owned(), ..Self::new(connection) };
-        lock(&trunk.state).0.is_dialler = true;
+        lock(&trunk.state).channels.is_dialler = true;
         Arc::new(trunk)
     }
 
     fn new(connection: Arc<dyn Connection>) -> Self {
-        let (address, listeners, front, state, delayed, is_standalone, has_ended) =
-            Default::default();
-        let runtime = Handle::current();
         Self {
             connection,
-            address,
-            listeners,
-            front,
-            runtime,
-            state,
-            delayed,
-            is_standalone,
-            has_ended,
+            address: String::new(),
+            listeners: Arc::default(),
+            front: None,
+            runtime: Handle::current(),
+            state: Mutex::default(),
+            delayed: Mutex::default(),
+            is_standalone: AtomicBool::new(false),
+            has_ended: AtomicBool::new(false),
         }
     }
 
+    /// Starts to receive the connection's signals.
     pub(super) fn start(self: &Arc<Self>) {
+        // The connection owns the inbox, so a strong reference would form a cycle.
         let trunk = Arc::downgrade(self);
         self.connection.listen(Inbox::new(move |signal| {
             if let Some(trunk) = trunk.upgrade() {
@@ -90,51 +115,37 @@ impl Trunk {
         self.has_ended.load(Relaxed)
     }
 
+    /// Opens a channel to a group of the peer.
     pub(super) fn open(self: Arc<Self>, group: u64) -> Arc<dyn Connection> {
         let key = self.update(|channels| channels.open(group));
-        Arc::new(ChannelHandle(self, key))
+        Arc::new(ChannelHandle { trunk: self, key })
     }
 
-    fn signal(self: &Arc<Self>, signal: Signal) {
-        match (signal, &self.front) {
-            (Signal::Up, _) => self.update(Channels::trunk_up),
-            (Signal::Down(reason), _) => {
-                self.update(|channels| channels.trunk_down(&reason));
-                self.has_ended.store(true, Relaxed);
-            }
-            (Signal::Received(Envelope { group: 0, body, .. }), Some(front)) => {
-                let trunk = Arc::clone(self);
-                front(body, Box::new(move |reply| _ = trunk.send(0, reply)));
-            }
-            (Signal::Received(Envelope { group: 0, .. }), None) => {
-                if !self.is_standalone.swap(true, Relaxed) {
-                    tracing::warn!(peer = self.address, "cannot connect: {STANDALONE}");
-                }
-            }
-            (Signal::Received(envelope), _) => {
-                self.is_standalone.store(false, Relaxed);
-                self.update(|channels| channels.receive(envelope, &self.listeners));
-            }
-        }
-    }
-
-    /// Changes the channels and executes the effects, unless another call is doing that. An inbox
-    /// may therefore send and close.
+    /// Changes the channels and runs the effects, unless another call is doing that. An inbox may
+    /// therefore send and close.
     pub(super) fn update<T>(self: &Arc<Self>, change: impl FnOnce(&mut Channels) -> T) -> T {
         let mut state = lock(&self.state);
-        let result = change(&mut state.0);
-        if mem::replace(&mut state.1, true) {
+        let result = change(&mut state.channels);
+        // An inbox or another thread may call `update` meanwhile. Only the first call runs effects,
+        // which keeps them in order.
+        if state.is_running_effects {
             return result;
         }
-        while let Some(effect) = state.0.effects.pop_front() {
+        state.is_running_effects = true;
+        while let Some(effect) = state.channels.effects.pop_front() {
             match effect {
                 Effect::Signal(key, signal) => {
-                    let Some((inbox, signal)) = state.0.route(key, signal) else { continue };
+                    let Some((inbox, signal)) = state.channels.route(key, signal) else { continue };
                     drop(state);
                     inbox.tell(signal);
                 }
-                // The channel was closed or renumbered meanwhile.
-                Effect::Send(number, Channel::Open(_)) if !state.0.is_current(number) => continue,
+                // The channel was closed or renumbered meanwhile. The peer would keep an end that
+                // nothing closes.
+                Effect::Send(Control { number, step: Channel::Open(_) })
+                    if !state.channels.is_current(number) =>
+                {
+                    continue;
+                }
                 effect => {
                     drop(state);
                     self.execute(effect);
@@ -142,116 +153,176 @@ impl Trunk {
             }
             state = lock(&self.state);
         }
-        state.1 = false;
-        state.0.effects.shrink_to(16);
+        state.is_running_effects = false;
+        state.channels.effects.shrink_to(EFFECTS_KEPT);
         result
     }
 
+    fn signal(self: &Arc<Self>, signal: Signal) {
+        match signal {
+            Signal::Up => self.update(Channels::trunk_up),
+            Signal::Down(reason) => {
+                self.update(|channels| channels.trunk_down(&reason));
+                self.has_ended.store(true, Relaxed);
+            }
+            Signal::Received(Envelope { group: NO_CHANNEL, body, .. }) => {
+                self.receive_outside_channels(body);
+            }
+            Signal::Received(envelope) => {
+                // A host may have replaced the standalone node at this address.
+                self.is_standalone.store(false, Relaxed);
+                self.update(|channels| channels.receive(envelope, &self.listeners));
+            }
+        }
+    }
+
+    fn receive_outside_channels(self: &Arc<Self>, body: Body) {
+        if let Some(front) = &self.front {
+            let trunk = Arc::clone(self);
+            // If the reply cannot be sent, the request times out.
+            let reply = move |body| _ = trunk.send(NO_CHANNEL, body);
+            front(body, Box::new(reply));
+            return;
+        }
+        // A host answers a dialler of channels only on those, so the peer is a standalone node. The
+        // trunk keeps redialling it, and should warn only once.
+        let was_known = self.is_standalone.swap(true, Relaxed);
+        if !was_known {
+            tracing::warn!(peer = self.address, "cannot connect: {STANDALONE}");
+        }
+    }
+
+    /// Runs an effect. The lock must not be held.
     fn execute(self: &Arc<Self>, effect: Effect) {
         match effect {
-            Effect::Accept(key, to) => to.accept(Arc::new(ChannelHandle(Arc::clone(self), key))),
-            Effect::Send(number, step)
-                if self.send(number, Body::Channel(step)) != Err(NotSent::Full) => {}
-            Effect::Send(number, step) | Effect::Reopen(number, step) => self.delay(number, step),
-            Effect::Deny(number, id) => {
-                let message = "permission denied: this group takes commands only from its nodes";
-                _ = self.send(number, answer(id, Err(("EDENIED", message.to_owned()))));
+            Effect::Accept(key, group) => {
+                group.accept(Arc::new(ChannelHandle { trunk: Arc::clone(self), key }));
             }
+            Effect::Send(control) => {
+                let sent = self.send(control.number, Body::Channel(control.step));
+                // A trunk that is down needs no retry, because that resets all its channels.
+                if sent == Err(NotSent::Full) {
+                    self.delay(control);
+                }
+            }
+            Effect::Reopen(control) => self.delay(control),
+            Effect::Deny { number, request_id } => {
+                let message = "permission denied: this group takes commands only from its nodes";
+                _ = self.send(number, answer(request_id, Err(("EDENIED", message.to_owned()))));
+            }
+            // `update` delivers signals itself, since it needs the lock to find the inbox.
             Effect::Signal(..) => {}
         }
     }
 
-    fn delay(self: &Arc<Self>, number: u64, step: Channel) {
+    /// Sends a control message after at most [`RETRY_DELAY`].
+    fn delay(self: &Arc<Self>, control: Control) {
         let mut delayed = lock(&self.delayed);
-        if delayed.len() >= CHANNELS_MAX && self.front.is_some() {
+        // A dialler that keeps opening channels without reading the replies must not fill the memory.
+        let is_accepted = self.front.is_some();
+        if is_accepted && delayed.len() >= CHANNELS_MAX {
             drop(delayed);
             self.connection.close();
-            return self.signal(Signal::Down("the peer does not read".to_owned()));
+            // A connection does not report its own closing.
+            self.signal(Signal::Down("the peer does not read".to_owned()));
+            return;
         }
-        delayed.push((number, step));
+        delayed.push(control);
+        // The task that the first message started sends all of them.
         if delayed.len() > 1 {
             return;
         }
         let trunk = Arc::downgrade(self);
         self.runtime.spawn(async move {
             sleep(RETRY_DELAY).await;
-            let Some(trunk) = trunk.upgrade() else { return };
-            let due = mem::take(&mut *lock(&trunk.delayed)).into_iter();
-            trunk.update(|it| {
-                it.effects.extend(due.map(|(number, step)| Effect::Send(number, step)))
-            });
+            if let Some(trunk) = trunk.upgrade() {
+                trunk.send_delayed();
+            }
         });
     }
 
-    fn send(&self, group: u64, body: Body) -> Result<(), NotSent> {
-        self.connection.send(Envelope { group, from: NodeId(0), to: NodeId(0), boot: 0, body })
+    fn send_delayed(self: &Arc<Self>) {
+        let due = mem::take(&mut *lock(&self.delayed));
+        // Through the queue, where `update` skips the `Open` of a channel that is gone.
+        self.update(|channels| channels.effects.extend(due.into_iter().map(Effect::Send)));
+    }
+
+    /// Sends a message of the trunk itself, which has no node ID.
+    fn send(&self, number: u64, body: Body) -> Result<(), NotSent> {
+        let envelope = Envelope { group: number, from: NodeId(0), to: NodeId(0), boot: 0, body };
+        self.connection.send(envelope)
     }
 }
 
-/// The response to a request, or the code and message of its refusal.
-pub(crate) fn answer(id: u64, result: Result<Bytes, (&str, String)>) -> Body {
-    let refusal = |(code, message): (&str, _)| Refusal {
-        code: code.to_owned(),
-        message,
-        ..Refusal::default()
-    };
-    Body::Answer(Box::new(Answer { id, result: result.map_err(refusal) }))
+/// One group's connection. Dropping it closes the channel.
+struct ChannelHandle {
+    trunk: Arc<Trunk>,
+    key: Key,
 }
 
-struct ChannelHandle(Arc<Trunk>, Key);
-
 impl ChannelHandle {
-    fn get(&self) -> Option<(u64, Phase)> {
-        lock(&self.0.state).0.get(self.1)
+    fn status(&self) -> Option<ChannelStatus> {
+        lock(&self.trunk.state).channels.status(self.key)
     }
 }
 
 impl Connection for ChannelHandle {
     fn send(&self, envelope: Envelope) -> Result<(), NotSent> {
-        let Some((group, Phase::Up)) = self.get() else { return Err(NotSent::Down) };
-        // Only a node repeats its hello.
-        let is_vital = matches!(&envelope.body, Body::Hello(it) if it.standing == Standing::Client);
-        let sent = self.0.connection.send(Envelope { group, ..envelope });
-        if is_vital && sent == Err(NotSent::Full) {
-            let trunk = Arc::clone(&self.0);
-            // The sender may hold a lock that its inbox takes.
-            self.0
-                .runtime
-                .spawn(async move { trunk.update(|it| it.reset(group, "the send queue is full")) });
+        let Some(ChannelStatus { number, phase: Phase::Up }) = self.status() else {
+            return Err(NotSent::Down);
+        };
+        let is_client_hello =
+            matches!(&envelope.body, Body::Hello(hello) if hello.standing == Standing::Client);
+        let sent = self.trunk.connection.send(Envelope { group: number, ..envelope });
+        // Other groups may have filled the queue. A node repeats its hello, but a client sends one
+        // only after `Up`, so its channel must go down and come up again.
+        if is_client_hello && sent == Err(NotSent::Full) {
+            let trunk = Arc::clone(&self.trunk);
+            // In a task, because the sender may hold a lock that its inbox takes.
+            self.trunk.runtime.spawn(async move {
+                trunk.update(|channels| channels.reset(number, "the send queue is full"));
+            });
         }
         sent
     }
 
     fn listen(&self, to: Inbox) {
-        self.0.update(|channels| channels.listen(self.1, to.clone()));
+        // A clone, so that a closed channel does not drop the inbox under the lock.
+        self.trunk.update(|channels| channels.listen(self.key, to.clone()));
     }
 
     fn close(&self) {
-        self.0.update(|channels| channels.close(self.1));
+        let inbox = self.trunk.update(|channels| channels.close(self.key));
+        drop(inbox);
     }
 
     /// The whole trunk's, so that all groups hold back while a client reads slowly.
     fn queued_bytes(&self) -> usize {
-        self.0.connection.queued_bytes()
+        self.trunk.connection.queued_bytes()
     }
 
+    /// Whether the channel's first `Open` is unanswered, on a trunk that has not failed to connect.
     fn is_first_attempt(&self) -> bool {
-        let is_up = lock(&self.0.state).0.is_up;
-        self.get() == Some((self.1.1, Phase::Down))
-            && (is_up || self.0.connection.is_first_attempt())
+        let is_trunk_up = lock(&self.trunk.state).channels.is_up;
+        let Some(ChannelStatus { number, phase }) = self.status() else { return false };
+        let is_unanswered = number == self.key.first_number && phase == Phase::Down;
+        is_unanswered && (is_trunk_up || self.trunk.connection.is_first_attempt())
     }
 
     fn last_error(&self) -> Option<ConnectionError> {
-        let Self(trunk, (group, _)) = self;
-        let reason = match self.get()?.1 {
-            Phase::Absent => {
-                format!("group {group} does not run on this host; check its number, or start it")
-            }
-            _ if trunk.is_standalone.load(Relaxed) => STANDALONE.to_owned(),
-            _ => return trunk.connection.last_error(),
+        let phase = self.status()?.phase;
+        let reason = if phase == Phase::Absent {
+            let group = self.key.group;
+            format!("group {group} does not run on this host; check its number, or start it")
+        } else if self.trunk.is_standalone.load(Relaxed) {
+            STANDALONE.to_owned()
+        } else {
+            return self.trunk.connection.last_error();
         };
         let mut error = ConnectionError::default();
-        (error.address, error.reason, error.no_group) = (trunk.address.clone(), reason, true);
+        error.address = self.trunk.address.clone();
+        error.reason = reason;
+        error.no_group = true;
         Some(error)
     }
 }
@@ -260,4 +331,14 @@ impl Drop for ChannelHandle {
     fn drop(&mut self) {
         self.close();
     }
+}
+
+/// The response to a request, or the code and message of its refusal.
+pub(crate) fn answer(id: u64, result: Result<Bytes, (&str, String)>) -> Body {
+    let result = result.map_err(|(code, message)| Refusal {
+        code: code.to_owned(),
+        message,
+        ..Refusal::default()
+    });
+    Body::Answer(Box::new(Answer { id, result }))
 }
