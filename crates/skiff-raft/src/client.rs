@@ -39,9 +39,12 @@ use crate::{clock::FOREVER, error::StartError, response::decode_response};
 ///
 /// A client keeps to the instance of the cluster that it meets first. While one of its addresses
 /// leads to another instance, calls fail with the code `EOTHERINSTANCE`, except those that name a
-/// node.
+/// node. The instance of a [group](Self::group) can be replaced.
 pub struct Client<M> {
+    /// Requests use [`target`](Self::target) instead, which may choose the successor of this.
     cluster: Arc<Cluster>,
+    /// Set for a group's handle that was made while the group's instance was not connected.
+    choice: Option<Arc<groups::Choice>>,
     groups: Arc<groups::Groups>,
     timeout: Duration,
     /// The session pool, if commands use sessions.
@@ -51,8 +54,13 @@ pub struct Client<M> {
 
 impl<M> Clone for Client<M> {
     fn clone(&self) -> Self {
-        let (cluster, sessions) = (Arc::clone(&self.cluster), self.sessions.clone());
-        Self { cluster, sessions, groups: Arc::clone(&self.groups), ..*self }
+        Self {
+            cluster: Arc::clone(&self.cluster),
+            choice: self.choice.clone(),
+            groups: Arc::clone(&self.groups),
+            sessions: self.sessions.clone(),
+            ..*self
+        }
     }
 }
 
@@ -110,7 +118,8 @@ impl<M> Client<M> {
     /// Why the latest attempt to connect to each unreachable node failed. It explains a timeout.
     #[must_use]
     pub fn connection_errors(&self) -> Vec<ConnectionError> {
-        self.cluster.transport.connection_errors()
+        let chosen = self.choice.as_ref().and_then(|choice| choice.cluster.get());
+        chosen.unwrap_or(&self.cluster).transport.connection_errors()
     }
 
     /// Like [`new`](Self::new), with another transport.
@@ -128,7 +137,7 @@ impl<M> Client<M> {
         let timeout = Duration::from_secs(3);
         let (groups, cluster) =
             (groups::Groups::new(Arc::clone(&cluster.transport)), Arc::new(cluster));
-        Ok(Self { cluster, groups, sessions: None, timeout, machine: PhantomData })
+        Ok(Self { cluster, choice: None, groups, sessions: None, timeout, machine: PhantomData })
     }
 
     /// Sends commands in sessions that expire after this idle time. Each command has exclusive use
@@ -143,7 +152,8 @@ impl<M> Client<M> {
     /// Closes the idle sessions. The others are left to expire.
     pub async fn end_sessions(&self) {
         if let Some(sessions) = &self.sessions {
-            sessions.end(&self.cluster, Instant::now() + self.timeout).await;
+            let deadline = Instant::now() + self.timeout;
+            sessions.end(self.target(deadline).await, deadline).await;
         }
     }
 
@@ -170,12 +180,13 @@ impl<M: StateMachine> Client<M> {
     ) -> Result<M::Response, CommandError> {
         let command = Command::of::<M>(&command.into())?;
         let deadline = Instant::now() + self.timeout;
+        let cluster = self.target(deadline).await;
         let response = match &self.sessions {
             Some(sessions) => {
-                let result = sessions.command(&self.cluster, &command, deadline).await;
-                self.cluster.or_without_session(result, &command, deadline).await
+                let result = sessions.command(cluster, &command, deadline).await;
+                cluster.or_without_session(result, &command, deadline).await
             }
-            None => self.cluster.command(&command, deadline).await,
+            None => cluster.command(&command, deadline).await,
         };
         decode_response::<M>(&response?)
     }
@@ -196,8 +207,9 @@ impl<M: StateMachine> Client<M> {
     ) -> Result<M::Response, CommandError> {
         let command = Command::of::<M>(&command.into())?;
         let deadline = Instant::now() + self.timeout;
-        let result = self.cluster.single(&command, deadline).await;
-        decode_response::<M>(&self.cluster.or_without_session(result, &command, deadline).await?)
+        let cluster = self.target(deadline).await;
+        let result = cluster.single(&command, deadline).await;
+        decode_response::<M>(&cluster.or_without_session(result, &command, deadline).await?)
     }
 
     /// Sends a query to the leader's state machine.
@@ -237,7 +249,8 @@ impl<M: StateMachine> Client<M> {
         let ask = Ask::Query { query, consistency };
         let route = address.map_or(Route::Hedged, Route::Node);
         let policy = Policy::Idempotent { maybe_applied: &mut false };
-        match self.cluster.retry(&ask, route, policy, deadline).await.1 {
+        let cluster = self.target(deadline).await;
+        match cluster.retry(&ask, route, policy, deadline).await.1 {
             Attempt::Answered(Err(
                 Refused::Stopped { .. } | Refused::NotLeader { leader: None },
             ))

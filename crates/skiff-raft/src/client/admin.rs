@@ -40,7 +40,9 @@ impl<M> Client<M> {
         address: &str,
         ask: &Ask,
     ) -> Result<T, ReadError> {
-        match self.cluster.retry_at(address, ask, Instant::now() + self.timeout).await {
+        let deadline = Instant::now() + self.timeout;
+        let cluster = self.target(deadline).await;
+        match cluster.retry_at(address, ask, deadline).await {
             Attempt::Answered(answer) => serde_json::from_slice(&answer?)
                 .map_err(|error| ReadError::Undecodable { reason: error.to_string() }),
             Attempt::NotSent | Attempt::Lost => Err(ReadError::Disconnected),
@@ -98,7 +100,8 @@ impl<M> Client<M> {
             _ => with_leader(attempt).is_none() && Instant::now() + RETRY_DELAY < deadline,
         };
         let policy = Policy::IdempotentWhile(&mut again);
-        let attempt = self.cluster.retry(&Ask::Status, Route::LEADER, policy, deadline).await.1;
+        let cluster = self.target(deadline).await;
+        let attempt = cluster.retry(&Ask::Status, Route::LEADER, policy, deadline).await.1;
         let status = match (with_leader(&attempt), attempt) {
             (Some(status), _) => status,
             (None, Attempt::Answered(Err(refused))) if is_final(&refused) => {
@@ -109,7 +112,7 @@ impl<M> Client<M> {
         let leader = status.leader_address.as_ref().filter(|_| status.role() != Role::Leader);
         let Some(leader) = leader else { return Ok(status) };
         let deadline = Instant::now() + LEADER_STATUS_TIMEOUT.min(timeout / 4);
-        let attempt = self.cluster.retry_at(leader, &Ask::Status, deadline).await;
+        let attempt = cluster.retry_at(leader, &Ask::Status, deadline).await;
         Ok(with_leader(&attempt).unwrap_or(status))
     }
 
@@ -118,7 +121,8 @@ impl<M> Client<M> {
         let is_removal = matches!(change, Ask::Change(MemberChange::Remove { .. }));
         let mut begun = false;
         let policy = Policy::Idempotent { maybe_applied: &mut begun };
-        match self.cluster.retry(&change, Route::LEADER, policy, deadline).await.1 {
+        let cluster = self.target(deadline).await;
+        match cluster.retry(&change, Route::LEADER, policy, deadline).await.1 {
             Attempt::Answered(Ok(_)) => Ok(()),
             // An earlier attempt removed the member, and its response was lost.
             Attempt::Answered(Err(Refused::Change {
@@ -175,7 +179,8 @@ impl<M> Client<M> {
             try_next && Instant::now() + RETRY_DELAY < deadline
         };
         let policy = Policy::IdempotentWhile(&mut again);
-        match self.cluster.retry(&ask, Route::LEADER, policy, deadline).await.1 {
+        let cluster = self.target(deadline).await;
+        match cluster.retry(&ask, Route::LEADER, policy, deadline).await.1 {
             Attempt::Answered(Ok(word)) => decode_commit_status(&word),
             Attempt::Answered(Err(
                 Refused::Timeout { .. } | Refused::Stopped { .. } | Refused::NotLeader { .. },
@@ -203,7 +208,9 @@ impl<M> Client<M> {
     ///
     /// If the snapshot fails or the timeout expires. The snapshot continues after a timeout.
     pub async fn snapshot(&self, address: &str) -> Result<TakenSnapshot, SnapshotError> {
-        match self.cluster.retry_at(address, &Ask::Snapshot, Instant::now() + self.timeout).await {
+        let deadline = Instant::now() + self.timeout;
+        let cluster = self.target(deadline).await;
+        match cluster.retry_at(address, &Ask::Snapshot, deadline).await {
             Attempt::Answered(answer) => decode_taken(&answer?),
             Attempt::NotSent | Attempt::Lost => Err(SnapshotError::Disconnected),
             Attempt::TimedOut => Err(SnapshotError::Timeout),
@@ -213,7 +220,8 @@ impl<M> Client<M> {
     /// Has the leader execute a request at most once.
     async fn on_leader(&self, ask: &Ask) -> Result<Bytes, Refused> {
         let deadline = Instant::now() + self.timeout;
-        self.cluster.retry(ask, Route::LEADER, Policy::IfNotApplied, deadline).await.1.into_result()
+        let cluster = self.target(deadline).await;
+        cluster.retry(ask, Route::LEADER, Policy::IfNotApplied, deadline).await.1.into_result()
     }
 }
 

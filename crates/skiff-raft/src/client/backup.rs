@@ -105,10 +105,9 @@ impl<M> Client<M> {
         target: &mut Target<'_>,
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<BackedUp, BackupError> {
-        self.cluster
-            .check_instances(Instant::now() + self.timeout)
-            .await
-            .map_err(SnapshotError::from)?;
+        let deadline = Instant::now() + self.timeout;
+        let cluster = self.target(deadline).await;
+        cluster.check_instances(deadline).await.map_err(SnapshotError::from)?;
         let mut failed = BackupError::Snapshot(SnapshotError::Disconnected);
         for _ in 0..ROUNDS_MAX {
             let mut addresses = self.cluster.addresses.clone();
@@ -180,14 +179,16 @@ impl<M> Client<M> {
         is_local: bool,
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<BackedUp, BackupError> {
-        let provider = RemoteNode { cluster: &self.cluster, address, timeout: self.timeout };
+        let deadline = Instant::now() + self.timeout;
+        let cluster = self.target(deadline).await;
+        let provider = RemoteNode { cluster, address, timeout: self.timeout };
         // The handshake reveals the cluster instance.
-        let link = self.cluster.link(address).map_err(SnapshotError::from)?;
-        if !link.wait_up(Instant::now() + self.timeout).await {
+        let link = cluster.link(address).map_err(SnapshotError::from)?;
+        if !link.wait_up(deadline).await {
             return Err(link.refused().map_or(SnapshotError::Disconnected, Into::into).into());
         }
-        let instance = self.cluster.instances.first().unwrap_or_default();
-        let cluster = &*self.cluster.name;
+        let instance = cluster.instances.first().unwrap_or_default();
+        let cluster = &*cluster.name;
         let timeout = self.timeout;
         let capture_timeout = CAPTURE_TIMEOUT.max(timeout);
         let download = Download {

@@ -21,7 +21,7 @@ use tokio::{
 use super::{
     balancer::Redials,
     instances::Instances,
-    link::{Attempt, FAILURE_POLL, Link, OTHER_INSTANCE, TLS_FAILED, refusal},
+    link::{Attempt, FAILURE_POLL, Link, OTHER_INSTANCE, Presence, TLS_FAILED, refusal},
 };
 use crate::{error::StartError, random::random_u64};
 
@@ -47,6 +47,8 @@ pub(super) struct Cluster {
     keys: Arc<AtomicU64>,
     /// Whether every address has been contacted once.
     surveyed: AtomicBool,
+    /// Whether all further requests fail. It changes only while `links` is locked.
+    is_retired: AtomicBool,
 }
 
 impl Cluster {
@@ -59,15 +61,17 @@ impl Cluster {
             address: String::new(),
             reason: "a client needs the address of at least one node".to_owned(),
         })?;
-        Ok(Self::with_keys(transport, name, addresses, Arc::new(random_u64()?.into())))
+        let keys = Arc::new(random_u64()?.into());
+        Ok(Self::with_keys(transport, name, addresses, Instances::default(), keys))
     }
 
     /// Another group at the same addresses.
-    pub(super) fn sibling(&self, transport: Arc<dyn Transport>) -> Self {
+    pub(super) fn sibling(&self, group: u64, transport: Arc<dyn Transport>) -> Self {
         Self::with_keys(
             transport,
             self.name.clone(),
             self.addresses.clone(),
+            Instances::of_group(group),
             Arc::clone(&self.keys),
         )
     }
@@ -76,6 +80,7 @@ impl Cluster {
         transport: Arc<dyn Transport>,
         name: String,
         addresses: Vec<String>,
+        instances: Instances,
         keys: Arc<AtomicU64>,
     ) -> Self {
         let first = addresses.first().cloned().unwrap_or_default();
@@ -84,10 +89,11 @@ impl Cluster {
             transport,
             addresses,
             links: Mutex::default(),
-            instances: Arc::default(),
+            instances: Arc::new(instances),
             up: watch::channel(()).0,
             first: Mutex::new(first),
             surveyed: AtomicBool::new(false),
+            is_retired: AtomicBool::new(false),
             keys,
         }
     }
@@ -117,6 +123,42 @@ impl Cluster {
         // A link to a former leader may lead to any node by now; the given addresses count.
         let mut given = self.addresses.iter().filter_map(|address| links.get(address));
         given.find_map(|link| link.conflict()).map_or(Ok(()), Err)
+    }
+
+    /// Whether this client has met an instance, and is now connected to none of its nodes.
+    pub(super) fn has_lost_its_instance(&self) -> bool {
+        if self.instances.first().is_none() {
+            return false;
+        }
+        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        !links.values().any(|link| link.presence() == Presence::SameInstance)
+    }
+
+    /// What runs at each of the given addresses, and at those of leaders that are connected.
+    pub(super) fn presence(&self) -> Vec<Presence> {
+        let mut found = Vec::new();
+        for address in &self.addresses {
+            found.push(self.open(address).map_or(Presence::Unreachable, |link| link.presence()));
+        }
+        if !self.has_lost_its_instance() {
+            found.push(Presence::SameInstance);
+        }
+        found
+    }
+
+    /// Fails all further requests. Each link closes when its last request ends, because a host
+    /// allows a client only a few channels to one group.
+    pub(super) fn retire(&self) {
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_retired.store(true, Ordering::Relaxed);
+        let retired = std::mem::take(&mut *links);
+        // Closing a channel may deliver the signals of other groups.
+        drop(links);
+        drop(retired);
+    }
+
+    pub(super) fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Relaxed)
     }
 
     fn first(&self) -> String {
@@ -249,6 +291,9 @@ impl Cluster {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(link) = links.get(address) {
             return Ok(Arc::clone(link));
+        }
+        if self.is_retired() {
+            return Err(refusal(OTHER_INSTANCE, self.instances.describe_retirement()));
         }
         // Close unused links to former addresses of members, which would be redialled forever.
         let first = self.first();

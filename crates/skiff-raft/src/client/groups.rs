@@ -1,23 +1,43 @@
 //! Clients of the groups on a set of hosts.
+//!
+//! `Client::group` returns a *handle*. All handles of a group share one cached [`Cluster`], which
+//! keeps to the instance that it meets first. But a group's number can be used again: the group may
+//! be deleted and created again, recovered or imported, and each of those makes a new instance.
+//!
+//! The cache then *retires* the old `Cluster`, and makes another. The old handles keep the retired
+//! one, so their requests fail instead of reaching data that their owner does not expect. The cache
+//! does that by itself only if every address shows that the old instance does not run there. An
+//! unreachable host may still run it, so in that case the program must call `forget_group`.
+//!
+//! `Client::group` cannot wait for the hosts' answers. A handle that is made while the instance is
+//! not connected therefore chooses its `Cluster` at its first request.
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
+    time::Duration,
 };
 
 use skiff_replica::{
     ReadError,
     transport::{Ask, Transport},
 };
+use tokio::time::{Instant, sleep_until};
 
-use super::{Client, cluster::Cluster, pool::Pool};
+use super::{
+    Client,
+    cluster::{Cluster, RETRY_DELAY},
+    link::Presence,
+    pool::Pool,
+};
 use crate::{mux::Mux, status::HostStatus, threads::lock};
 
 /// Beyond this many groups, a client forgets those that are not in use.
 const CACHED_MAX: usize = 1 << 16;
 
-/// A group's channels and leader, and its sessions.
-type Cached = (Arc<Cluster>, Option<Arc<Pool>>);
+/// The longest that a new handle waits for the hosts to show which instance they run. It exceeds
+/// the delay after which a closed channel reopens.
+const CHOICE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Shuts the transport down when the last client that shares it is dropped.
 pub(super) struct Groups {
@@ -25,9 +45,52 @@ pub(super) struct Groups {
     cached: Mutex<HashMap<u64, Cached>>,
 }
 
+/// What the handles of a group share.
+#[derive(Clone)]
+struct Cached {
+    cluster: Arc<Cluster>,
+    sessions: Option<Arc<Pool>>,
+}
+
+/// The `Cluster` of a handle that chooses it at its first request. The handle's clones share it.
+pub(super) struct Choice {
+    group: u64,
+    pub(super) cluster: OnceLock<Arc<Cluster>>,
+}
+
 impl Groups {
     pub(super) fn new(transport: Arc<dyn Transport>) -> Arc<Self> {
         Arc::new(Self { mux: Mux::new(transport), cached: Mutex::default() })
+    }
+
+    /// The group's entry. A new one gets the addresses of `sibling`. With a timeout, the entry has
+    /// sessions that expire after that time.
+    fn get(&self, group: u64, sibling: &Cluster, session_timeout: Option<Duration>) -> Cached {
+        let mut cached = lock(&self.cached);
+        if cached.len() > CACHED_MAX && cached.len() == cached.capacity() {
+            cached.retain(|_, entry| Arc::strong_count(&entry.cluster) > 1);
+        }
+        let entry = cached.entry(group).or_insert_with(|| {
+            let transport = Arc::new(self.mux.group(group, true));
+            Cached { cluster: Arc::new(sibling.sibling(group, transport)), sessions: None }
+        });
+        let sessions = session_timeout.map(|timeout| {
+            entry.sessions.take_if(|pool| pool.timeout != timeout);
+            Arc::clone(entry.sessions.get_or_insert_with(|| Pool::new(timeout)))
+        });
+        Cached { cluster: Arc::clone(&entry.cluster), sessions }
+    }
+
+    /// Retires `old`, and returns the group's next `Cluster`.
+    fn replace(&self, group: u64, old: &Arc<Cluster>) -> Arc<Cluster> {
+        let mut cached = lock(&self.cached);
+        // Another handle may have replaced it already.
+        if cached.get(&group).is_some_and(|entry| Arc::ptr_eq(&entry.cluster, old)) {
+            cached.remove(&group);
+        }
+        drop(cached);
+        old.retire();
+        self.get(group, old, None).cluster
     }
 }
 
@@ -37,20 +100,33 @@ impl<M> Client<M> {
     /// remembered, so this can be called for every request.
     ///
     /// If no address leads to a host that runs the group, requests fail with the code `EGROUP`.
+    ///
+    /// The returned handle keeps to one instance of the group. After the group is created again,
+    /// recovered or imported, its requests fail with the code `EOTHERINSTANCE`. A new handle reaches
+    /// the new instance once every address shows that it does not run the old one, or after
+    /// [`forget_group`](Self::forget_group).
     #[must_use]
     pub fn group(&self, group: u64) -> Self {
-        let mut cached = lock(&self.groups.cached);
-        if cached.len() > CACHED_MAX && cached.len() == cached.capacity() {
-            cached.retain(|_, (cluster, _)| Arc::strong_count(cluster) > 1);
+        let session_timeout = self.sessions.as_ref().map(|pool| pool.timeout);
+        let Cached { cluster, sessions } = self.groups.get(group, &self.cluster, session_timeout);
+        let mut choice = None;
+        if cluster.has_lost_its_instance() {
+            choice = Some(Arc::new(Choice { group, cluster: OnceLock::new() }));
         }
-        let (cluster, pool) = cached.entry(group).or_insert_with(|| {
-            (Arc::new(self.cluster.sibling(Arc::new(self.groups.mux.group(group, true)))), None)
-        });
-        let sessions = self.sessions.as_ref().map(|own| {
-            pool.take_if(|pool| pool.timeout != own.timeout);
-            Arc::clone(pool.get_or_insert_with(|| Pool::new(own.timeout)))
-        });
-        Self { cluster: Arc::clone(cluster), sessions, groups: Arc::clone(&self.groups), ..*self }
+        Self { cluster, choice, sessions, groups: Arc::clone(&self.groups), ..*self }
+    }
+
+    /// Forgets which instance of a group this client and its clones have met, so that new
+    /// [handles](Self::group) accept the one that runs now. Call it after the group was created
+    /// again, recovered or imported, if one of the client's addresses is unreachable.
+    ///
+    /// The handles that have used the group fail with the code `EOTHERINSTANCE` from now on, and
+    /// their sessions are left to expire. Other groups are not affected.
+    pub fn forget_group(&self, group: u64) {
+        let forgotten = lock(&self.groups.cached).remove(&group);
+        if let Some(forgotten) = forgotten {
+            forgotten.cluster.retire();
+        }
     }
 
     /// The status of the host at `address`. The client must not be one of a [group](Self::group).
@@ -60,5 +136,48 @@ impl<M> Client<M> {
     /// If the address does not respond in time, or belongs to a standalone node.
     pub async fn host_status(&self, address: &str) -> Result<HostStatus, ReadError> {
         self.ask_json(address, &Ask::HostStatus).await
+    }
+
+    /// The `Cluster` for a request with this deadline. All requests of a handle get the same one.
+    pub(super) async fn target(&self, deadline: Instant) -> &Cluster {
+        let Some(choice) = &self.choice else { return &self.cluster };
+        if let Some(chosen) = choice.cluster.get() {
+            return chosen;
+        }
+        let chosen = if is_replaced(&self.cluster, deadline).await {
+            self.groups.replace(choice.group, &self.cluster)
+        } else {
+            Arc::clone(&self.cluster)
+        };
+        choice.cluster.get_or_init(|| chosen)
+    }
+}
+
+/// Whether another instance has taken the place of this one. Waits for the hosts to show that, and
+/// leaves at least half of the time until `deadline` to the request.
+async fn is_replaced(cluster: &Cluster, deadline: Instant) -> bool {
+    let began = Instant::now();
+    let available = deadline.saturating_duration_since(began) / 2;
+    loop {
+        if cluster.is_retired() {
+            return true;
+        }
+        let found = cluster.presence();
+        if found.contains(&Presence::SameInstance) {
+            return false;
+        }
+        // Without another instance, the group may merely be stopped.
+        if found.contains(&Presence::OtherInstance) && !found.contains(&Presence::Unreachable) {
+            return true;
+        }
+        // A replica without an instance is about to get one, which may take longer.
+        let is_forming =
+            found.contains(&Presence::NoInstanceYet) && !found.contains(&Presence::OtherInstance);
+        let end = began + if is_forming { available } else { available.min(CHOICE_TIMEOUT) };
+        let now = Instant::now();
+        if now >= end {
+            return false;
+        }
+        sleep_until(end.min(now + RETRY_DELAY)).await;
     }
 }

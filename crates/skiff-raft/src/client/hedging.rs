@@ -37,6 +37,7 @@ impl Cluster {
         sleep(delay).await;
         for address in self.addresses.iter().filter(|address| *address != slow) {
             if let Some(link) = self.link(address).ok().filter(|link| link.is_up())
+                && !link.may_join_another_instance()
                 && let Attempt::Answered(Ok(answer)) =
                     link.ask(ask.clone(), Instant::now() + delay).await
             {

@@ -9,12 +9,18 @@ use skiff_replica::InstanceId;
 
 #[derive(Default)]
 pub(super) struct Instances {
+    /// The group's number, if the cluster is a group on hosts.
+    group: Option<u64>,
     /// The first instance met, and the address of its node.
     first: OnceLock<(InstanceId, String)>,
     met_other: AtomicBool,
 }
 
 impl Instances {
+    pub(super) fn of_group(group: u64) -> Self {
+        Self { group: Some(group), ..Self::default() }
+    }
+
     pub(super) fn first(&self) -> Option<InstanceId> {
         self.first.get().map(|(instance, _)| *instance)
     }
@@ -32,10 +38,27 @@ impl Instances {
 
     pub(super) fn describe_conflict(&self, other: InstanceId, address: &str) -> String {
         let (first, at) = self.first.get().cloned().unwrap_or_default();
+        if let Some(group) = self.group {
+            return format!(
+                "this client met two instances of group {group}, with separate data: instance \
+                 {first} at {at} and instance {other} at {address}; if both still run, stop the \
+                 wrong one; if the second has replaced the first, call the client's \
+                 `forget_group({group})` and take a new handle with `group({group})`"
+            );
+        }
         format!(
             "this client met two instances of the cluster, with separate data: instance {first} at \
              {at} and instance {other} at {address}; stop the wrong one, keeping its data \
              directories, or create a client with the addresses of one instance"
+        )
+    }
+
+    /// Why the handles of a retired instance fail. Only a group's instance can be retired.
+    pub(super) fn describe_retirement(&self) -> String {
+        let group = self.group.unwrap_or_default();
+        format!(
+            "this handle belongs to an instance of group {group} that another has replaced, or that \
+             the client has forgotten; take a new handle with the client's `group({group})`"
         )
     }
 }

@@ -54,6 +54,19 @@ pub(super) enum Attempt {
     TimedOut,
 }
 
+/// What a link shows about the instance that the client met first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Presence {
+    SameInstance,
+    OtherInstance,
+    /// The node waits to bootstrap or to join, so it may become part of any instance.
+    NoInstanceYet,
+    /// The host runs no replica of the group.
+    Absent,
+    /// The address gives no information.
+    Unreachable,
+}
+
 pub(super) struct Link {
     connection: Arc<dyn Connection>,
     /// The longest request that can be sent, in bytes.
@@ -70,6 +83,8 @@ struct State {
     version: AtomicU32,
     feature_level: AtomicU32,
     connected: AtomicBool,
+    /// Whether the node's latest hello named an instance.
+    has_instance: AtomicBool,
     /// When the current series of such failures was first noticed.
     fails_since: Mutex<Option<Instant>>,
     node: watch::Sender<Node>,
@@ -116,6 +131,7 @@ impl Link {
             version: AtomicU32::new(0),
             feature_level: AtomicU32::new(0),
             connected: AtomicBool::new(false),
+            has_instance: AtomicBool::new(false),
             fails_since: Mutex::default(),
             node: watch::channel(Node::Unknown).0,
             on_hello,
@@ -170,6 +186,29 @@ impl Link {
     /// Whether the node is connected and accepts requests.
     pub(super) fn is_up(&self) -> bool {
         matches!(*self.state.node.borrow(), Node::Up(_))
+    }
+
+    pub(super) fn presence(&self) -> Presence {
+        let node = self.state.node.borrow();
+        match *node {
+            Node::Up(_) | Node::Leaving if self.state.has_instance.load(Ordering::Relaxed) => {
+                Presence::SameInstance
+            }
+            Node::Up(_) | Node::Leaving => Presence::NoInstanceYet,
+            Node::OtherInstance(_) => Presence::OtherInstance,
+            Node::OtherCluster(_) => Presence::Absent,
+            Node::Unknown => {
+                drop(node);
+                let is_absent = self.connection.last_error().is_some_and(|error| error.no_group);
+                if is_absent { Presence::Absent } else { Presence::Unreachable }
+            }
+        }
+    }
+
+    /// Whether a request could reach another instance than the client's. A node without an instance
+    /// may keep the request until it has bootstrapped a new one.
+    pub(super) fn may_join_another_instance(&self) -> bool {
+        self.state.instances.first().is_some() && !self.state.has_instance.load(Ordering::Relaxed)
     }
 
     /// Whether the node accepts requests and advertises this address.
@@ -287,11 +326,12 @@ impl InFlight {
 }
 
 impl State {
-    /// Assigns a request ID, unless the node is shutting down and this is not a status request.
+    /// Assigns a request ID, unless the node accepts only status requests and this is none. The
+    /// node may have begun to shut down, or have been replaced, since the caller chose it.
     fn register(&self, reply: oneshot::Sender<Answer>, ask: &Ask) -> Option<u64> {
         let mut waiting = self.waiting();
-        let leaves = matches!(*self.node.borrow(), Node::Leaving);
-        (!leaves || matches!(ask, Ask::Status)).then(|| waiting.register(reply))
+        let is_up = matches!(*self.node.borrow(), Node::Up(_));
+        (is_up || matches!(ask, Ask::Status)).then(|| waiting.register(reply))
     }
 
     fn waiting(&self) -> MutexGuard<'_, InFlight> {
@@ -303,8 +343,7 @@ impl State {
         if hello.cluster != self.cluster {
             return Node::OtherCluster(hello.cluster);
         }
-        // A node that has lost its data may not know its instance.
-        match hello.instance.map(InstanceId).filter(|one| *one != InstanceId::UNKNOWN) {
+        match instance_of(&hello) {
             Some(theirs) if self.instances.is_other(theirs, &self.address) => {
                 Node::OtherInstance(theirs)
             }
@@ -344,7 +383,13 @@ impl State {
             Signal::Received(Envelope { body: Body::Hello(hello), .. }) => {
                 self.version.store(hello.machine_version, Ordering::Relaxed);
                 self.feature_level.store(hello.feature_level, Ordering::Relaxed);
-                self.node.send_replace(self.classify(*hello));
+                let has_instance = instance_of(&hello).is_some();
+                let node = self.classify(*hello);
+                // In one step, or a node of another instance could briefly pass for one of ours.
+                self.node.send_modify(|known| {
+                    *known = node;
+                    self.has_instance.store(has_instance, Ordering::Relaxed);
+                });
                 self.on_hello.send_replace(());
                 self.send_farewell(connection);
             }
@@ -377,6 +422,11 @@ impl State {
             }
         }
     }
+}
+
+/// A node that is new or has lost its data may not know its instance.
+fn instance_of(hello: &Hello) -> Option<InstanceId> {
+    hello.instance.map(InstanceId).filter(|instance| *instance != InstanceId::UNKNOWN)
 }
 
 /// A final rejection of a request that was never sent.

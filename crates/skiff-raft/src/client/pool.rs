@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use skiff_replica::{CommandError, Outcome, SessionAsk, SessionId, transport::Ask};
+use skiff_replica::{CommandError, InstanceId, Outcome, SessionAsk, SessionId, transport::Ask};
 use tokio::time::Instant;
 
 use super::{
@@ -35,6 +35,8 @@ pub(super) struct Pool {
 #[derive(Debug)]
 struct PooledSession {
     id: SessionId,
+    /// The instance that opened it. In another, the same ID may be another client's session.
+    instance: Option<InstanceId>,
     /// The sequence number of its latest command.
     number: u64,
     /// When it was last used.
@@ -46,8 +48,13 @@ impl Pool {
         Arc::new(Self { free: Mutex::default(), timeout })
     }
 
-    fn take(&self) -> Option<PooledSession> {
-        self.free.lock().unwrap_or_else(PoisonError::into_inner).pop()
+    /// The most recently released session of this cluster's instance. Handles of a group's old and
+    /// new instance can share a pool.
+    fn take(&self, cluster: &Cluster) -> Option<PooledSession> {
+        let instance = cluster.instances.first();
+        let mut free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = free.iter().rposition(|pooled| pooled.instance == instance)?;
+        Some(free.remove(at))
     }
 
     fn release(&self, pooled: PooledSession) {
@@ -62,7 +69,7 @@ impl Pool {
         deadline: Instant,
     ) -> Result<Bytes, CommandError> {
         loop {
-            let mut pooled = match self.take() {
+            let mut pooled = match self.take(cluster) {
                 Some(pooled) => pooled,
                 None => self.begin(cluster, deadline).await?,
             };
@@ -102,12 +109,17 @@ impl Pool {
         // If a response is lost, the session that it opened expires unused.
         let begin = Ask::Session(SessionAsk::Begin { timeout_ms });
         let begun = cluster.prepare(begin, deadline).await?;
-        Ok(PooledSession { id: SessionId(decode_u64(&begun)?), number: 0, used: Instant::now() })
+        Ok(PooledSession {
+            id: SessionId(decode_u64(&begun)?),
+            instance: cluster.instances.first(),
+            number: 0,
+            used: Instant::now(),
+        })
     }
 
     /// Closes all idle sessions.
     pub(super) async fn end(&self, cluster: &Cluster, deadline: Instant) {
-        while let Some(pooled) = self.take() {
+        while let Some(pooled) = self.take(cluster) {
             let ask = SessionAsk::End { session: pooled.id.0 };
             let (address, attempt) =
                 cluster.attempt(Ask::Session(ask), Route::LEADER, deadline).await;

@@ -110,10 +110,16 @@ impl Cluster {
             Ok(match route {
                 Route::Leader { version } => {
                     let (address, link) = self.pick(deadline).await?;
+                    if link.may_join_another_instance() {
+                        return Ok((address, Attempt::NotSent));
+                    }
                     (address, link.submit(ask, version, deadline).await)
                 }
                 Route::Hedged => {
                     let (address, link) = self.pick(deadline).await?;
+                    if link.may_join_another_instance() {
+                        return Ok((address, Attempt::NotSent));
+                    }
                     let attempt = self.hedged(&address, &link, ask, deadline).await;
                     (address, attempt)
                 }

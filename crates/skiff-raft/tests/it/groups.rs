@@ -1,5 +1,6 @@
 //! Many groups on hosts in one process.
 
+mod clients;
 #[cfg(unix)]
 mod sharded;
 
