@@ -1,7 +1,33 @@
 //! One log for the many Raft groups of a host, with one sync for the writes of all.
 //!
-//! The journal is an ordinary [`Log`], whose entries are the groups' writes. Snapshots and the files
-//! of state machines are in a directory for each group.
+//! With a log for each group, a thousand busy groups would need a thousand syncs to commit one
+//! command each. The journal is instead one ordinary [`Log`], whose entries are *records*. A record
+//! holds one write of one group, and the group's whole state after it: identity, term, vote and
+//! the range of its log. Snapshots and the files of state machines are in a directory for each
+//! group.
+//!
+//! For example, groups 3 and 7 each append an entry while a sync is in flight. Both writes wait in
+//! the queue. The journal's thread then appends them as one *round* and syncs once:
+//!
+//! ```text
+//! ... | summary of the previous round | group 3: state, entry 12 | group 7: state, entry 5 |
+//! ```
+//!
+//! The *table* in memory now locates entry 12 of group 3 in that record. When group 3 compacts its
+//! log, it only writes a new state, and the record becomes garbage. *Reclaiming* later frees the
+//! oldest segment, after it has copied the records that are still needed to the end.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `store` | Presents one group as a `LogStore` |
+//! | `queue` | Collects the changes of all groups, and runs the journal's thread |
+//! | `writer`, `record` | Appends rounds; their encoding |
+//! | `table`, `runs` | The state of each group, and the location of its entries |
+//! | `reading` | Reads a group's entries |
+//! | `replay` | Rebuilds the table at the start, and finds the groups that corruption affects |
+//! | `reclaim` | Frees segments |
+//! | `layout` | The directories of the host and of its groups |
+//! | `extract` | Converts between a group and a standalone node's directory |
 
 mod extract;
 mod layout;
@@ -42,7 +68,7 @@ use self::{
 use crate::{
     allocator::Preallocator,
     directory::Directory,
-    disk::files::FileDisk,
+    disk::{Disk, files::FileDisk},
     files, identity,
     log::{Log, Options},
     open::{self, Opened, Setup},
@@ -73,10 +99,23 @@ struct Shared {
     layout: Layout,
     logs: Arc<Logs<FileDisk>>,
     queue: Queue,
-    /// Whether each group is open now, if it has been since the journal was opened.
-    claims: Mutex<BTreeMap<u64, bool>>,
-    /// The results of the last check: the space, and missing files.
-    health: Mutex<(Option<Room>, Option<StoreError>)>,
+    /// The groups that have been used since the journal was opened.
+    claims: Mutex<BTreeMap<u64, Usage>>,
+    health: Mutex<Health>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    Claimed,
+    Released,
+}
+
+/// The results of the last [check](Journal::check).
+#[derive(Default)]
+struct Health {
+    room: Option<Room>,
+    /// Set while files of the journal are missing.
+    missing: Option<StoreError>,
 }
 
 impl Shared {
@@ -102,48 +141,43 @@ impl Journal {
     /// lost its end. With [`rejoin`](Opening::rejoin), such a journal is quarantined instead, and
     /// all its groups are lost.
     pub fn open(dir: &Path, opening: &Opening) -> Result<Self, StoreError> {
-        let layout =
-            Layout(path::absolute(dir).map_err(|error| StoreError::io("open", dir, error))?);
+        let absolute = path::absolute(dir).map_err(|error| StoreError::io("open", dir, error))?;
+        let layout = Layout::new(absolute);
         let root = Directory::lock(FileDisk::new(dir))?;
         let is_new = !identity::is_host(root.disk())?;
-        let is_foreign =
-            |name: &String| files::holds_node_data(name) && !files::is_unfinished(name);
-        // Beside a journal, IDENTITY is a corrupt mark.
-        if is_new && !dir.join("journal").exists() && layout::list(dir)?.iter().any(is_foreign) {
-            return Err(StoreError::Other(format!(
-                "{} holds the data of a standalone node; a host needs a directory of its own",
-                dir.display()
-            )));
+        if is_new {
+            refuse_standalone(dir)?;
         }
         let Opened { identity: host, recovered, log, .. } = open_log(&layout, opening, is_new)?;
+        // The mark comes after the journal, so that a marked directory without one has lost it.
         if is_new {
             identity::mark_host(root.disk())?;
         }
-        recovered.remarks.iter().for_each(|remark| tracing::warn!(host = host.name, "{remark}"));
-        layout::create(&layout.0.join("groups"))?;
-        let mut writer = Writer::open(log, &recovered)?;
-        let table = lock(&writer.logs.table);
-        let mut deleted = table.groups.iter().filter(|(_, it)| it.state.phase == Phase::Deleted);
-        deleted.try_for_each(|(group, _)| layout.remove(*group))?;
-        let orphans: Vec<_> = layout.orphans(&table)?.into_iter().map(Record::of).collect();
-        drop(table);
-        if !orphans.is_empty() {
-            writer.round(orphans, None).error.map_or(Ok(()), Err)?;
+        for remark in &recovered.remarks {
+            tracing::warn!(host = host.name, "{remark}");
         }
-        let (logs, (queue, claims, health)) = (Arc::clone(&writer.logs), Default::default());
-        let shared = Arc::new(Shared { host, layout, logs, queue, claims, health });
-        let (thread, its) =
-            (thread::Builder::new().name("skiff-journal".to_owned()), shared.clone());
-        let thread = thread.spawn(move || its.queue.run(writer));
-        let thread = thread.map_err(|error| StoreError::io("start a thread for", dir, error))?;
-        let thread = Thread { handle: Some(thread), shared: Arc::clone(&shared), _root: root };
+        layout::create(&layout.groups())?;
+        let mut writer = Writer::open(log, &recovered)?;
+        reconcile_directories(&layout, &mut writer)?;
+
+        let shared = Arc::new(Shared {
+            host,
+            layout,
+            logs: Arc::clone(&writer.logs),
+            queue: Queue::default(),
+            claims: Mutex::default(),
+            health: Mutex::default(),
+        });
+        let thread = Thread::spawn(&shared, writer, root)?;
         let journal = Self { shared, _thread: Arc::new(thread) };
         for name in layout::list(&journal.shared.layout.imports())? {
+            // One group's failed import must not keep the others from starting.
             if let Err(error) = journal.finish_import(&name) {
                 tracing::error!(group = name, %error, "cannot finish an import");
             }
         }
-        journal.check().map(|_| journal)
+        journal.check()?;
+        Ok(journal)
     }
 
     /// The host's name.
@@ -155,7 +189,7 @@ impl Journal {
     /// The storage of one group. Its first use creates the group.
     #[must_use]
     pub fn group(&self, group: u64) -> impl Persistence + use<> {
-        GroupPersistence(self.clone(), group)
+        GroupPersistence { journal: self.clone(), group }
     }
 
     /// The directory for a group's snapshots and for the `machine-` files of its state machine.
@@ -173,7 +207,8 @@ impl Journal {
     /// The membership status of a group's replica; `None` if the group is unknown.
     #[must_use]
     pub fn standing(&self, group: u64) -> Option<Standing> {
-        Some(self.shared.state(group)).filter(|it| it.phase != Phase::Deleted).map(|it| it.standing)
+        let state = self.shared.state(group);
+        (state.phase != Phase::Deleted).then_some(state.standing)
     }
 
     /// The sum of [`StoredGroup::log_bytes`]. The journal's files take up to twice as much.
@@ -190,11 +225,7 @@ impl Journal {
     pub fn delete(&self, group: u64) -> Result<(), StoreError> {
         let _claim = Claim::new(self, group)?;
         self.shared.layout.require_no_import(group)?;
-        self.shared.edit(group, move |_| State {
-            group,
-            phase: Phase::Deleted,
-            ..State::default()
-        })?;
+        self.shared.edit(group, move |_| State::tombstone(group))?;
         self.shared.layout.remove(group)
     }
 
@@ -206,9 +237,11 @@ impl Journal {
     /// If the journal has failed, and so accepts no more writes.
     pub fn check(&self) -> Result<Option<Room>, StoreError> {
         let reader = &self.shared.logs.journal;
-        let (room, missing) = (reader.room(), reader.check_present().err());
-        *lock(&self.shared.health) = (room.clone(), missing);
-        lock(&self.shared.queue.waiting).failure.clone().map_or(Ok(room), Err)
+        let room = reader.room();
+        let missing = reader.check_present().err();
+        *lock(&self.shared.health) = Health { room: room.clone(), missing };
+        self.shared.queue.lock().check()?;
+        Ok(room)
     }
 }
 
@@ -218,24 +251,58 @@ impl fmt::Debug for Journal {
     }
 }
 
+/// Refuses to create a journal in the directory of a standalone node.
+fn refuse_standalone(dir: &Path) -> Result<(), StoreError> {
+    // Beside a journal, IDENTITY is a host's corrupt mark, and not a node's file.
+    if dir.join("journal").exists() {
+        return Ok(());
+    }
+    let is_node_data = |name: &String| files::holds_node_data(name) && !files::is_unfinished(name);
+    if layout::list(dir)?.iter().any(is_node_data) {
+        return Err(StoreError::Other(format!(
+            "{} holds the data of a standalone node; a host needs a directory of its own",
+            dir.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Finishes interrupted deletions, and records the groups that only have a directory as lost.
+fn reconcile_directories(layout: &Layout, writer: &mut Writer<FileDisk>) -> Result<(), StoreError> {
+    let table = lock(&writer.logs.table);
+    for (number, group) in &table.groups {
+        if group.state.phase == Phase::Deleted {
+            layout.remove(*number)?;
+        }
+    }
+    let orphans: Vec<_> = layout.orphans(&table)?.into_iter().map(Record::of).collect();
+    drop(table);
+    if orphans.is_empty() {
+        return Ok(());
+    }
+    writer.commit(orphans, None)
+}
+
 fn open_log(
     layout: &Layout,
     opening: &Opening,
     is_new: bool,
 ) -> Result<Opened<FileDisk>, StoreError> {
-    let (disk, options) = (layout.journal(), options(Options::SEGMENT_SIZE)?);
+    let disk = layout.journal();
+    let options = options(Options::SEGMENT_SIZE)?;
     let allocator = || Preallocator::new(disk.clone()).map(Box::new);
     // Each group has its own policy for gaps.
     let lenient = Opening { on_lost_data: OnLostData::Mend, ..opening.clone() };
     let stored = identity::read(&disk);
     let opened = match stored {
-        Ok(None) if !is_new => Err(missing(&layout.0)),
+        Ok(None) if !is_new => Err(missing(layout.root())),
         _ => Log::open_with(disk.clone(), &lenient, options, allocator()?),
     };
     match opened {
         Err(error) if error.is_damage() && opening.rejoin => {
             tracing::warn!(%error, "quarantining the journal; every group must rejoin");
-            let stored = stored.ok().flatten().map(|it| opening.reopen(&it.identity));
+            // The host keeps its name if that is still readable.
+            let stored = stored.ok().flatten().map(|file| opening.reopen(&file.identity));
             let directory = Arc::new(Directory::lock(disk.clone())?);
             let setup = Setup { directory, options, allocator: allocator()? };
             open::rejoin(setup, stored.unwrap_or_else(|| Ok(opening.fresh()))?)
@@ -249,14 +316,14 @@ fn missing(dir: &Path) -> StoreError {
 }
 
 fn stored_groups(table: &Table) -> Vec<StoredGroup> {
-    let groups = table.groups.iter().filter(|(_, it)| it.state.phase != Phase::Deleted);
-    groups
-        .map(|(&group, it)| StoredGroup {
-            group,
-            standing: it.state.standing,
-            log_bytes: it.runs.bytes(),
-        })
-        .collect()
+    let mut stored = Vec::new();
+    for (&number, group) in &table.groups {
+        if group.state.phase != Phase::Deleted {
+            let standing = group.state.standing;
+            stored.push(StoredGroup { group: number, standing, log_bytes: group.runs.bytes() });
+        }
+    }
+    stored
 }
 
 /// Ends the journal's thread when dropped, and then unlocks the directory.
@@ -266,39 +333,62 @@ struct Thread {
     _root: Directory<FileDisk>,
 }
 
+impl Thread {
+    fn spawn(
+        shared: &Arc<Shared>,
+        writer: Writer<FileDisk>,
+        root: Directory<FileDisk>,
+    ) -> Result<Self, StoreError> {
+        let for_thread = Arc::clone(shared);
+        let handle = thread::Builder::new()
+            .name("skiff-journal".to_owned())
+            .spawn(move || for_thread.queue.run(writer))
+            .map_err(|error| StoreError::io("start a thread for", root.disk().path(""), error))?;
+        Ok(Self { handle: Some(handle), shared: Arc::clone(shared), _root: root })
+    }
+}
+
 impl Drop for Thread {
     fn drop(&mut self) {
         self.shared.queue.close();
-        // A callback may drop the journal on its own thread.
-        let handle = self.handle.take().filter(|it| it.thread().id() != thread::current().id());
-        let _caught = handle.map(JoinHandle::join);
+        let Some(handle) = self.handle.take() else { return };
+        // A callback may drop the journal on its own thread, which cannot wait for itself.
+        if handle.thread().id() != thread::current().id() {
+            let _caught = handle.join();
+        }
     }
 }
 
 /// The exclusive use of a group.
-struct Claim(Journal, u64);
+struct Claim {
+    journal: Journal,
+    group: u64,
+    /// Whether the boot counter that the group got when the journal was opened is still unused.
+    is_first: bool,
+}
 
 impl Claim {
-    /// Also returns whether the group's boot counter is still unused.
-    fn new(journal: &Journal, group: u64) -> Result<(Self, bool), StoreError> {
-        match lock(&journal.shared.claims).insert(group, true) {
-            Some(true) => Err(StoreError::Locked {
+    fn new(journal: &Journal, group: u64) -> Result<Self, StoreError> {
+        let earlier = lock(&journal.shared.claims).insert(group, Usage::Claimed);
+        if earlier == Some(Usage::Claimed) {
+            return Err(StoreError::Locked {
                 path: journal.group_dir(group),
                 holder: "this process already".to_owned(),
-            }),
-            earlier => Ok((Self(journal.clone(), group), earlier.is_none())),
+            });
         }
+        Ok(Self { journal: journal.clone(), group, is_first: earlier.is_none() })
     }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let (exists, mut claims) = (self.0.standing(self.1).is_some(), lock(&self.0.shared.claims));
+        let exists = self.journal.standing(self.group).is_some();
+        let mut claims = lock(&self.journal.shared.claims);
         if exists {
-            claims.insert(self.1, false)
+            claims.insert(self.group, Usage::Released);
         } else {
-            claims.remove(&self.1)
-        };
+            claims.remove(&self.group);
+        }
     }
 }
 

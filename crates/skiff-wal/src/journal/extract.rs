@@ -1,7 +1,14 @@
 //! Converts between a group in a journal and an ordinary data directory.
+//!
+//! The tools for standalone nodes, such as recovery and backups, thereby also serve groups: a group
+//! is extracted, changed as a node, and imported again.
+//!
+//! An import must survive a crash, although it takes many writes. Its source is first copied to
+//! `import/N.tmp`. Renaming that to `import/N` commits the import, which every start then repeats
+//! until the directory is renamed to `import/N.done`.
 
 use std::{
-    fmt, fs, mem,
+    fmt, fs,
     path::Path,
     sync::{Arc, Mutex},
 };
@@ -13,7 +20,7 @@ use skiff_storage::{
 
 use super::{
     Claim, Journal, StoredGroup,
-    layout::{self, Layout},
+    layout::{self, Layout, Transfer},
     lock,
     reading::Logs,
     record::Phase,
@@ -37,7 +44,8 @@ use crate::{
 
 const COPY_BYTES: usize = 1 << 20;
 /// Thousands of small groups may be quarantined, so their segments are small.
-const SEGMENT_BYTES: (u64, u64) = (32 << 10, 16 << 20);
+const SEGMENT_BYTES_MIN: u64 = 32 << 10;
+const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 /// A read-only view of a stopped host's directory.
 pub struct Inspection {
@@ -63,20 +71,24 @@ impl Inspection {
         if !identity::is_host(&FileDisk::new(dir))? {
             return Ok(None);
         }
-        let layout = Layout(dir.to_owned());
+        let layout = Layout::new(dir.to_owned());
         let disk = layout.journal();
         let (stored, format) =
             identity::read_with_format(&disk)?.ok_or_else(|| super::missing(dir))?;
         let copy = tail_copy::read(&disk)?.filter(|copy| copy.log == stored.log);
         let disk = ReadOnlyDisk::new(disk).with_copy(copy);
-        let (watermark, files) = (Watermark::read(&disk, &stored, format)?, Files::find(&disk)?);
-        let (recovery, lost_end) = match recover(&disk, &stored, watermark, &files) {
+        let watermark = Watermark::read(&disk, &stored, format)?;
+        let files = Files::find(&disk)?;
+        let mut lost_end = None;
+        let recovery = match recover(&disk, &stored, watermark, &files) {
+            // Without the watermark, recovery accepts a journal that ends too early.
             Err(error) if error.is_damage() => {
-                (recover_to(&disk, &stored, None, &files), Some(error))
+                lost_end = Some(error);
+                recover_to(&disk, &stored, None, &files)?
             }
-            recovery => (recovery, None),
+            recovery => recovery?,
         };
-        let Recovery { mut recovered, tail, extents, segments, .. } = recovery?;
+        let Recovery { mut recovered, tail, extents, segments, .. } = recovery;
         let visible = Visible { span: tail.span(), extents, segments, ..Visible::default() };
         let journal = Reader::new(disk, stored.log, Arc::new(Shared::new(visible)));
         let mut table = replay(&journal, &recovered)?;
@@ -87,7 +99,9 @@ impl Inspection {
                  logs: first save each group that has no other replica with `Inspection::extract`"
             ));
         }
-        layout.orphans(&table)?.into_iter().for_each(|state| table.set(state, Index::ZERO));
+        for orphan in layout.orphans(&table)? {
+            table.set(orphan, Index::ZERO);
+        }
         let logs = Logs { table: Mutex::new(table), journal };
         Ok(Some(Self { layout, host: stored.identity, journal: recovered, logs }))
     }
@@ -127,13 +141,14 @@ impl Inspection {
     ///
     /// If the group is unknown, `to` is not empty, or a disk fails.
     pub fn extract(&self, group: u64, to: &Path) -> Result<Option<Hole>, StoreError> {
-        let dir = self.layout.0.display();
+        let dir = self.layout.root().display();
         if lock(&self.logs.table).state(group).phase == Phase::Deleted {
             return Err(StoreError::Other(format!("{dir} holds no group {group}")));
         }
         self.layout.require_no_import(group)?;
         let gap = write_log(&self.logs, &self.layout, &self.host, group, to)?;
-        layout::transfer(&self.layout.group(group), to, false).map(|()| gap)
+        layout::transfer(&self.layout.group(group), to, Transfer::Copy)?;
+        Ok(gap)
     }
 }
 
@@ -146,7 +161,9 @@ impl Journal {
     /// If the directory is corrupt or has other names than the host, the group is open, or a disk
     /// fails. An import that has begun is finished when the journal is next opened.
     pub fn import(&self, group: u64, from: &Path) -> Result<(), StoreError> {
-        let locks = (self.open_source(from)?, Claim::new(self, group)?);
+        // Opening the source verifies it, and keeps its node from starting during the copy.
+        let source = self.open_source(from)?;
+        let claim = Claim::new(self, group)?;
         self.shared.layout.require_no_import(group)?;
         let imports = self.shared.layout.imports();
         let staged = imports.join(format!("{group}.tmp"));
@@ -155,7 +172,8 @@ impl Journal {
             .and_then(|()| FileDisk::new(&imports).sync_dir())
             .inspect_err(|_| drop(fs::remove_dir_all(&staged)))
             .map_err(|error| disk::failed("write", staged, error))?;
-        drop(locks);
+        drop(source);
+        drop(claim);
         self.finish_import(&group.to_string())
     }
 
@@ -166,8 +184,9 @@ impl Journal {
         if let Ok(group) = name.parse() {
             self.replace(group, &dir)?;
             // A partly removed directory must not be imported again.
-            let staged = mem::replace(&mut dir, imports.join(format!("{name}.done")));
-            fs::rename(&staged, &dir).map_err(|error| disk::failed("rename", staged, error))?;
+            let done = imports.join(format!("{name}.done"));
+            fs::rename(&dir, &done).map_err(|error| disk::failed("rename", dir, error))?;
+            dir = done;
         }
         FileDisk::new(&imports)
             .sync_dir()
@@ -185,7 +204,7 @@ impl Journal {
             )));
         }
         let strict = Opening { on_lost_data: OnLostData::Refuse, ..opening(&self.shared.host) };
-        Log::open(disk, &strict, options(SEGMENT_BYTES.0)?).map_err(|error| match error {
+        Log::open(disk, &strict, options(SEGMENT_BYTES_MIN)?).map_err(|error| match error {
             StoreError::Foreign { what, found, wanted } => StoreError::Other(format!(
                 "{} has the {what} name {found:?}, but the host has {wanted:?}; if its cluster is \
                  stopped for good, `skiff recover DIR --id NAME --cluster NAME` makes it a new \
@@ -197,11 +216,12 @@ impl Journal {
     }
 
     fn replace(&self, group: u64, from: &Path) -> Result<(), StoreError> {
-        let (source, opening) = (self.open_source(from)?, opening(&self.shared.host));
-        let (mut store, reader) =
-            (store::open(Claim::new(self, group)?, &opening)?, source.log.reader());
+        let source = self.open_source(from)?;
+        let reader = source.log.reader();
+        let mut store = store::open(Claim::new(self, group)?, &opening(&self.shared.host))?;
+        // The replica counts as lost until its log is complete, so a partial one never votes.
         store.log.begin_anew(&Identity { standing: Standing::Lost, ..source.identity.clone() })?;
-        layout::transfer(from, &self.group_dir(group), false)?;
+        layout::transfer(from, &self.group_dir(group), Transfer::Copy)?;
         let write = |write| self.shared.queue.commit(group, Change::Write(write));
         copy_log(&source.recovered, |from, to| reader.read(from, to, COPY_BYTES), write)?;
         store.log.identify(&source.identity)
@@ -220,6 +240,7 @@ pub(super) fn write_log<D: Disk>(
         return Err(StoreError::Other(format!("{} is not empty; move it away", to.display())));
     }
     let mut found = logs.load(group)?;
+    // A snapshot makes the gaps before it harmless.
     if let Some(gap) = found.holes.first()
         && let Some(snapshot) = layout.snapshot(group)?.filter(|it| it.index >= gap.first)
     {
@@ -232,13 +253,21 @@ pub(super) fn write_log<D: Disk>(
     if !found.holes.is_empty() {
         identity.standing = Standing::Lost;
     }
-    let options = options(bytes.clamp(SEGMENT_BYTES.0, SEGMENT_BYTES.1))?;
+    let options = options(bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX))?;
     let written = Log::open(FileDisk::new(to), &opening(host), options).and_then(|mut opened| {
-        let write = |write| opened.log.append(&[write]).error.map_or(Ok(()), Err);
+        let write = |write| match opened.log.append(&[write]).error {
+            Some(error) => Err(error),
+            None => Ok(()),
+        };
         copy_log(&found, |from, to| logs.read(group, from, to, COPY_BYTES), write)?;
         opened.log.identify(&identity)
     });
-    written.inspect_err(|_| drop(fs::remove_dir_all(to))).map(|()| found.holes.first().cloned())
+    if let Err(error) = written {
+        // A retry needs an empty directory.
+        let _best_effort = fs::remove_dir_all(to);
+        return Err(error);
+    }
+    Ok(found.holes.first().cloned())
 }
 
 /// Copies a log up to its first gap.
@@ -247,9 +276,10 @@ fn copy_log(
     read: impl Fn(Index, Index) -> Result<Vec<Entry>, StoreError>,
     mut write: impl FnMut(Write) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    let (hard_state, mut next) = (log.hard_state, log.base.index.next());
+    let hard_state = log.hard_state;
     write(Write { hard_state, begin_after: Some(log.base), ..Write::default() })?;
     let end = log.holes.first().map_or_else(|| log.last.index.next(), |gap| gap.first);
+    let mut next = log.base.index.next();
     while next < end {
         let entries = read(next, end)?;
         next = Index(next.0 + entries.len() as u64);

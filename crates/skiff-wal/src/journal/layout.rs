@@ -22,20 +22,34 @@ use crate::{
 const REPLICA: &str = "REPLICA";
 
 #[derive(Clone, Debug)]
-pub(super) struct Layout(pub(super) PathBuf);
+pub(super) struct Layout {
+    root: PathBuf,
+}
 
 impl Layout {
+    pub(super) const fn new(root: PathBuf) -> Self {
+        Self { root }
+    }
+
+    pub(super) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    pub(super) fn groups(&self) -> PathBuf {
+        self.root.join("groups")
+    }
+
     pub(super) fn journal(&self) -> FileDisk {
-        FileDisk::new(self.0.join("journal"))
+        FileDisk::new(self.root.join("journal"))
     }
 
     pub(super) fn group(&self, group: u64) -> PathBuf {
-        self.0.join("groups").join(group.to_string())
+        self.groups().join(group.to_string())
     }
 
     /// The data directories that are being imported, by group.
     pub(super) fn imports(&self) -> PathBuf {
-        self.0.join("import")
+        self.root.join("import")
     }
 
     /// The import would later discard the group's votes and writes.
@@ -60,14 +74,19 @@ impl Layout {
 
     /// Where the data goes that the replica `next` replaces.
     pub(super) fn quarantine(&self, next: &State) -> PathBuf {
-        self.0.join("aside").join(format!("{}-{:032x}-{}", next.group, next.node.0, next.boot))
+        self.root.join("aside").join(format!("{}-{:032x}-{}", next.group, next.node.0, next.boot))
     }
 
     /// The former members that have a directory, but that the journal does not know.
     pub(super) fn orphans(&self, table: &Table) -> Result<Vec<State>, StoreError> {
-        let groups = list(&self.0.join("groups"))?.into_iter().filter_map(|name| name.parse().ok());
-        let unknown = groups.filter(|group| !table.groups.contains_key(group));
-        unknown.filter_map(|group| self.orphan(group).transpose()).collect()
+        let mut orphans = Vec::new();
+        for name in list(&self.groups())? {
+            let Ok(group) = name.parse() else { continue };
+            if !table.groups.contains_key(&group) {
+                orphans.extend(self.orphan(group)?);
+            }
+        }
+        Ok(orphans)
     }
 
     /// Creates a group's directory, or removes the files of interrupted writes from it.
@@ -88,17 +107,25 @@ impl Layout {
         let _optional = file.and_then(|file| file.write_at(&bytes, 0));
     }
 
+    /// The state of a lost replica, if the directory shows that the group has run here.
     fn orphan(&self, group: u64) -> Result<Option<State>, StoreError> {
-        let dir = self.group(group);
         let is_used = |name: &String| name == REPLICA || snapshot::Name::parse(name).is_some();
-        let copy = fs::read(dir.join(REPLICA)).ok().and_then(|bytes| {
-            let (state, checksum) = bytes.split_last_chunk()?;
-            State::decode(&mut state.to_vec().into())
-                .filter(|_| crc32c(state).to_le_bytes() == *checksum)
-        });
-        let (node, instance) = copy.map(|it| (it.node, it.instance)).unwrap_or_default();
-        let state = State { group, standing: Standing::Lost, node, instance, ..State::default() };
-        Ok(list(&dir)?.iter().any(is_used).then_some(state))
+        if !list(&self.group(group))?.iter().any(is_used) {
+            return Ok(None);
+        }
+        // Only the IDs are taken from the copy. Its term and vote may be outdated.
+        let State { node, instance, .. } = self.read_identity(group).unwrap_or_default();
+        Ok(Some(State { group, standing: Standing::Lost, node, instance, ..State::default() }))
+    }
+
+    /// The copy of a replica's identity, if it is intact.
+    fn read_identity(&self, group: u64) -> Option<State> {
+        let bytes = fs::read(self.group(group).join(REPLICA)).ok()?;
+        let (state, checksum) = bytes.split_last_chunk()?;
+        if crc32c(state).to_le_bytes() != *checksum {
+            return None;
+        }
+        State::decode(&mut state.to_vec().into())
     }
 
     pub(super) fn remove(&self, group: u64) -> Result<(), StoreError> {
@@ -106,7 +133,7 @@ impl Layout {
         match fs::remove_dir_all(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result
-                .and_then(|()| FileDisk::new(self.0.join("groups")).sync_dir())
+                .and_then(|()| FileDisk::new(self.groups()).sync_dir())
                 .map_err(|error| disk::failed("remove", dir, error)),
         }
     }
@@ -120,17 +147,30 @@ pub(super) fn create(dir: &Path) -> Result<(), StoreError> {
     create_dir(dir).map_err(|error| disk::failed("create", dir.to_owned(), error))
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transfer {
+    Move,
+    Copy,
+}
+
 /// Durably moves or copies a replica's files other than its log and identity.
-pub(super) fn transfer(from: &Path, to: &Path, is_move: bool) -> Result<(), StoreError> {
+pub(super) fn transfer(from: &Path, to: &Path, how: Transfer) -> Result<(), StoreError> {
     create(to)?;
     let mut names = list(from)?;
     names.retain(|name| files::is_outside_log(name));
     let done = || {
-        for (from, to) in names.iter().map(|name| (from.join(name), to.join(name))) {
-            if is_move { fs::rename(from, to) } else { copy(&from, &to, |_| true) }?;
+        for name in &names {
+            match how {
+                Transfer::Move => fs::rename(from.join(name), to.join(name))?,
+                Transfer::Copy => copy(&from.join(name), &to.join(name), |_| true)?,
+            }
         }
+        // The target first, so that a crash leaves each file in at least one directory.
         FileDisk::new(to).sync_dir()?;
-        if is_move { FileDisk::new(from).sync_dir() } else { Ok(()) }
+        if how == Transfer::Move {
+            FileDisk::new(from).sync_dir()?;
+        }
+        Ok(())
     };
     done().map_err(|error| disk::failed("write", to.to_owned(), error))
 }
@@ -142,10 +182,10 @@ pub(super) fn copy(from: &Path, to: &Path, is_wanted: fn(&str) -> bool) -> io::R
         return fs::File::options().write(true).open(to)?.sync_data();
     }
     create_dir(to)?;
-    FileDisk::new(from)
-        .list()?
-        .iter()
-        .filter(|name| is_wanted(name))
-        .try_for_each(|name| copy(&from.join(name), &to.join(name), |_| true))?;
+    for name in FileDisk::new(from).list()? {
+        if is_wanted(&name) {
+            copy(&from.join(&name), &to.join(&name), |_| true)?;
+        }
+    }
     FileDisk::new(to).sync_dir()
 }

@@ -1,4 +1,7 @@
 //! The changes that wait for the journal's thread, and that thread's loop.
+//!
+//! The thread takes a round of changes, makes it durable, and calls the groups back. Between two
+//! rounds it does one bounded step of upkeep, so that upkeep delays no write for long.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -30,33 +33,63 @@ const RECLAIM_RETRY: Duration = Duration::from_secs(5);
 const SEAL_DELAY: Duration = Duration::from_millis(50);
 const WATERMARK_INTERVAL: Duration = Duration::from_millis(250);
 
-type Item = (u64, Change, Done);
+/// A change of one group, and the callback for its result.
+pub(super) struct Queued {
+    pub(super) group: u64,
+    pub(super) change: Change,
+    pub(super) done: Done,
+}
+
+/// The changes that share a sync.
+struct Round {
+    changes: Vec<Queued>,
+    bytes: usize,
+}
 
 #[derive(Default)]
 pub(super) struct Queue {
-    pub(super) waiting: Mutex<Waiting>,
+    waiting: Mutex<Waiting>,
     wake: Condvar,
 }
 
 #[derive(Default)]
 pub(super) struct Waiting {
-    changes: VecDeque<Item>,
-    /// How often the queued changes were revoked, because they may depend on a failed one.
-    pub(super) revocations: u64,
+    changes: VecDeque<Queued>,
+    revocations: u64,
     /// The failure that has ended the journal.
-    pub(super) failure: Option<StoreError>,
+    failure: Option<StoreError>,
     is_closing: bool,
+    /// Whether the thread waits for a change. Only then does a new one need to wake it.
     is_idle: bool,
 }
 
+impl Waiting {
+    /// How often the queued changes were revoked, because they may depend on a failed one.
+    pub(super) const fn revocations(&self) -> u64 {
+        self.revocations
+    }
+
+    /// Fails if the journal has ended.
+    pub(super) fn check(&self) -> Result<(), StoreError> {
+        match &self.failure {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
+    }
+}
+
 impl Queue {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Waiting> {
+        lock(&self.waiting)
+    }
+
     pub(super) fn push(
         &self,
         mut waiting: MutexGuard<'_, Waiting>,
-        item: Item,
+        queued: Queued,
     ) -> Result<(), StoreError> {
-        waiting.failure.clone().map_or(Ok(()), Err)?;
-        waiting.changes.push_back(item);
+        waiting.check()?;
+        waiting.changes.push_back(queued);
         if mem::take(&mut waiting.is_idle) {
             drop(waiting);
             self.wake.notify_one();
@@ -68,79 +101,101 @@ impl Queue {
     pub(super) fn commit(&self, group: u64, change: Change) -> Result<(), StoreError> {
         let (sender, result) = mpsc::sync_channel(1);
         let done = Done::new(move |result| drop(sender.send(result)));
-        self.push(lock(&self.waiting), (group, change, done))?;
+        self.push(self.lock(), Queued { group, change, done })?;
         result.recv().unwrap_or_else(|_| Err(panicked()))
     }
 
     /// Makes the thread finish the queued changes and end.
     pub(super) fn close(&self) {
-        lock(&self.waiting).is_closing = true;
+        self.lock().is_closing = true;
         self.wake.notify_one();
     }
 
+    /// The body of the journal's thread. After a failure or a panic, every change is refused.
     pub(super) fn run(&self, mut writer: Writer<FileDisk>) {
-        let result = catch_unwind(AssertUnwindSafe(|| self.serve(&mut writer)));
-        if let Err(error) = result.unwrap_or_else(|_| Err(panicked())) {
-            lock(&self.waiting).failure = Some(error.clone());
+        let caught = catch_unwind(AssertUnwindSafe(|| self.serve(&mut writer)));
+        if let Err(error) = caught.unwrap_or_else(|_| Err(panicked())) {
+            self.lock().failure = Some(error.clone());
             self.revoke(Vec::new(), &error);
         }
     }
 
     fn serve(&self, writer: &mut Writer<FileDisk>) -> Result<(), StoreError> {
-        let (mut reclaimer, mut delay) = (Reclaimer::default(), Duration::ZERO);
-        let (mut reclaim_at, mut watermark_at) = (Instant::now(), Instant::now());
-        while let Some((changes, bytes)) = self.take(delay) {
-            // A failure either poisons the directory or is retried.
-            if !changes.is_empty() {
-                let (began, count) = (Instant::now(), changes.len());
-                self.write(writer, changes);
-                if count >= BUSY_GROUPS && bytes < ROUND_BYTES {
-                    thread::sleep(BUSY_ROUND.saturating_sub(began.elapsed()));
-                }
+        let mut reclaimer = Reclaimer::default();
+        let mut reclaim_at = Instant::now();
+        let mut watermark_at = Instant::now();
+        // How long the thread may wait for a change before upkeep is due.
+        let mut delay = Duration::ZERO;
+        while let Some(round) = self.take(delay) {
+            let round_bytes = round.bytes;
+            // The errors that are ignored below either poison the directory, which ends the loop,
+            // or are retried by a later iteration.
+            if !round.changes.is_empty() {
+                self.write_paced(writer, round);
             } else if !delay.is_zero() {
                 let _retried = writer.seal();
             }
+
             let now = Instant::now();
             if now >= watermark_at {
                 watermark_at = now + WATERMARK_INTERVAL;
                 let _retried = writer.record_watermark();
             }
+
             delay = if writer.is_sealed() { RECLAIM_RETRY } else { SEAL_DELAY };
-            match (now >= reclaim_at).then(|| reclaimer.step(writer, bytes.max(RECLAIM_BYTES))) {
-                Some(Ok(true)) => delay = Duration::ZERO,
-                Some(Err(error)) => {
-                    tracing::warn!(%error, "cannot reclaim space in the journal; retrying");
-                    reclaim_at = now + RECLAIM_RETRY;
+            if now >= reclaim_at {
+                match reclaimer.step(writer, round_bytes.max(RECLAIM_BYTES)) {
+                    Ok(true) => delay = Duration::ZERO,
+                    Ok(false) => {}
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot reclaim space in the journal; retrying");
+                        reclaim_at = now + RECLAIM_RETRY;
+                    }
                 }
-                Some(Ok(false)) | None => {}
             }
             writer.log.directory.check()?;
         }
         writer.seal()
     }
 
-    /// Waits up to `delay` for a round's changes, at most one of each group. A node has one write in
-    /// flight, so groups take turns. `None` once the queue is closed and empty.
-    fn take(&self, delay: Duration) -> Option<(Vec<Item>, usize)> {
-        let waited = self.wake.wait_timeout_while(lock(&self.waiting), delay, |waiting| {
+    /// Waits up to `delay` for a round's changes. `None` once the queue is closed and empty.
+    fn take(&self, delay: Duration) -> Option<Round> {
+        let waited = self.wake.wait_timeout_while(self.lock(), delay, |waiting| {
             waiting.is_idle = waiting.changes.is_empty() && !waiting.is_closing;
             waiting.is_idle
         });
         let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        let (mut groups, mut bytes) = (BTreeSet::new(), 0);
-        for (group, change, _) in &waiting.changes {
-            if bytes >= ROUND_BYTES || !groups.insert(*group) {
+        if waiting.changes.is_empty() && waiting.is_closing {
+            return None;
+        }
+        // A record is built from the group's durable state, so a round ends before a group's second
+        // change. A node has one write in flight, so that rarely shortens it.
+        let mut groups = BTreeSet::new();
+        let mut bytes = 0;
+        for queued in &waiting.changes {
+            if bytes >= ROUND_BYTES || !groups.insert(queued.group) {
                 break;
             }
-            bytes += change.size();
+            bytes += queued.change.size();
         }
-        (bytes > 0 || !waiting.is_closing)
-            .then(|| (waiting.changes.drain(..groups.len()).collect(), bytes))
+        let changes = waiting.changes.drain(..groups.len()).collect();
+        Some(Round { changes, bytes })
     }
 
-    fn write(&self, writer: &mut Writer<FileDisk>, changes: Vec<Item>) {
-        let (mut records, mut callbacks) = (Vec::new(), Vec::new());
-        for (group, change, done) in changes {
+    fn write_paced(&self, writer: &mut Writer<FileDisk>, round: Round) {
+        let began = Instant::now();
+        let is_busy = round.changes.len() >= BUSY_GROUPS && round.bytes < ROUND_BYTES;
+        self.write(writer, round.changes);
+        if is_busy {
+            thread::sleep(BUSY_ROUND.saturating_sub(began.elapsed()));
+        }
+    }
+
+    fn write(&self, writer: &mut Writer<FileDisk>, changes: Vec<Queued>) {
+        let mut records = Vec::new();
+        let mut callbacks = Vec::new();
+        for Queued { group, change, done } in changes {
+            // A statement of its own, so that the table is unlocked before a callback runs.
             let record = change.into_record(group, &lock(&writer.logs.table));
             match record {
                 Ok(record) => {
@@ -151,18 +206,24 @@ impl Queue {
             }
         }
         let appended = writer.round(records, None);
-        callbacks.drain(..appended.durable).for_each(|done| done.call(Ok(())));
+        for done in callbacks.drain(..appended.durable) {
+            done.call(Ok(()));
+        }
         if let Some(error) = appended.error {
             self.revoke(callbacks, &error);
         }
     }
 
+    /// Fails these changes and all queued ones, which may follow them in their groups' logs.
     fn revoke(&self, mut failed: Vec<Done>, error: &StoreError) {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.lock();
         waiting.revocations += 1;
-        failed.extend(waiting.changes.drain(..).map(|(.., done)| done));
+        failed.extend(waiting.changes.drain(..).map(|queued| queued.done));
+        // A callback may queue its next write.
         drop(waiting);
-        failed.into_iter().for_each(|done| done.call(Err(error.clone())));
+        for done in failed {
+            done.call(Err(error.clone()));
+        }
     }
 }
 

@@ -1,8 +1,12 @@
 //! Reads the logs of groups, concurrently with writes and relocations.
+//!
+//! A reader looks a run up in the table, unlocks the table, and then reads the disk. Meanwhile
+//! reclaiming may move the run and reuse its segment. A failed read therefore counts only if the
+//! table still has the run at that place; otherwise the reader looks it up again.
 
 use std::sync::Mutex;
 
-use skiff_core::{Entry, Index, Payload};
+use skiff_core::{Entry, Index, Payload, Position};
 use skiff_storage::{Hole, Recovered, StoreError};
 
 use super::{
@@ -39,24 +43,33 @@ impl<D: Disk> Logs<D> {
         let state = table.state(group);
         let parts = table.groups.get(&group).map(|it| it.runs.chain(state.base, state.last));
         drop(table);
-        let (mut log, mut file) = (Recovered::default(), None);
+        let mut file = None;
+        let mut log = Recovered::default();
         log.begin_after(state.base);
         for part in parts.into_iter().flatten() {
             let first = log.last.index.next();
             let run = match part {
                 Part::Run(run) => run,
                 Part::Gap(last) => {
-                    let (path, reason) = (self.journal.path(), LOST.to_owned());
-                    log.open_hole(Hole { first, last, path, offset: 0, reason });
+                    let path = self.journal.path();
+                    log.open_hole(Hole { first, last, path, offset: 0, reason: LOST.to_owned() });
                     continue;
                 }
             };
             if run.has_membership || run.last == state.last {
                 let Some(entries) = self.read_run(group, run, &mut file)? else { return Ok(None) };
-                entries.iter().for_each(|entry| log.append(entry));
+                for entry in &entries {
+                    log.append(entry);
+                }
             } else {
-                let (term, time) = (run.last.term, log.last_time);
-                log.append(&Entry { term, index: first, time, payload: Payload::Noop });
+                // The summary needs only the run's term and range, so a placeholder saves the read.
+                let term = run.last.term;
+                log.append(&Entry {
+                    term,
+                    index: first,
+                    time: log.last_time,
+                    payload: Payload::Noop,
+                });
                 log.last = run.last;
             }
         }
@@ -72,20 +85,19 @@ impl<D: Disk> Logs<D> {
         to: Index,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StoreError> {
-        let (mut entries, mut bytes, mut file) = (Vec::<Entry>::new(), 0, None);
+        let mut entries = Vec::<Entry>::new();
+        let mut bytes = 0;
+        let mut file = None;
         loop {
-            let (table, last) = (lock(&self.table), entries.last().map(Entry::position));
-            table.state(group).span().check(from)?;
-            let after = last.map_or_else(|| from.prev(), |last| last.index);
-            let run = table.groups.get(&group).and_then(|it| it.runs.after(after).next());
-            drop(table);
-            // The log may have been truncated since the previous run.
-            let follows =
-                |run: &Run| run.prev.index == after && last.is_none_or(|it| it == run.prev);
-            let Some(run) = run.filter(|run| follows(run) && !run.is_corrupt) else {
-                let (path, reason) = (self.journal.path(), LOST.to_owned());
-                let error = StoreError::Corrupt { path, offset: 0, index: Some(from), reason };
-                return last.map(|_| entries).ok_or(error);
+            let last = entries.last().map(Entry::position);
+            let Some(run) = self.next_run(group, from, last)? else {
+                // The caller gets the entries before a gap, and the error with its next read.
+                if !entries.is_empty() {
+                    return Ok(entries);
+                }
+                let path = self.journal.path();
+                let reason = LOST.to_owned();
+                return Err(StoreError::Corrupt { path, offset: 0, index: Some(from), reason });
             };
             for entry in self.read_run(group, run, &mut file)?.into_iter().flatten() {
                 let is_last = entry.index.next() >= to;
@@ -98,6 +110,22 @@ impl<D: Disk> Logs<D> {
                 }
             }
         }
+    }
+
+    /// The intact run that continues a read from `from`, whose last entry so far is `last`.
+    fn next_run(
+        &self,
+        group: u64,
+        from: Index,
+        last: Option<Position>,
+    ) -> Result<Option<Run>, StoreError> {
+        let table = lock(&self.table);
+        table.state(group).span().check(from)?;
+        let after = last.map_or_else(|| from.prev(), |last| last.index);
+        let run = table.groups.get(&group).and_then(|found| found.runs.after(after).next());
+        // The log may have been truncated since the previous run, so the term must match too.
+        let follows = |run: &Run| run.prev.index == after && last.is_none_or(|it| it == run.prev);
+        Ok(run.filter(|run| follows(run) && !run.is_corrupt))
     }
 
     /// Returns `None` if the run has moved, or is corrupt and now marked as such.
@@ -122,19 +150,22 @@ impl<D: Disk> Logs<D> {
             self.discard(group, run, &error);
             return Ok(None);
         }
+        if self.has_moved(group, run) { Ok(None) } else { Err(error) }
+    }
+
+    fn has_moved(&self, group: u64, run: Run) -> bool {
         let table = lock(&self.table);
-        let mut runs =
-            table.groups.get(&group).into_iter().flat_map(|it| it.runs.after(run.prev.index));
-        if runs.any(|now| now.at == run.at) { Err(error) } else { Ok(None) }
+        let Some(found) = table.groups.get(&group) else { return true };
+        found.runs.after(run.prev.index).all(|now| now.at != run.at)
     }
 
     /// Makes a run's record a gap in the group's log, unless its entries have moved.
     pub(super) fn discard(&self, group: u64, run: Run, error: &StoreError) {
-        if lock(&self.table)
-            .groups
-            .get_mut(&group)
-            .is_some_and(|it| it.runs.mark_corrupt(run.at.record))
-        {
+        let mut table = lock(&self.table);
+        let Some(found) = table.groups.get_mut(&group) else { return };
+        let was_used = found.runs.mark_corrupt(run.at.record);
+        drop(table);
+        if was_used {
             tracing::error!(group, %error, "log entries are corrupt; restart the group to repair them");
         }
     }

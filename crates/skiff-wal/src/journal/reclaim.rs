@@ -1,6 +1,16 @@
 //! Frees the oldest segment by copying what is still needed from it to the end of the journal.
+//!
+//! One idle group with an old entry would otherwise keep its segment, and so all later ones. A
+//! segment is freed in three stages, each of one or more steps:
+//!
+//! 1. The entries that a log still has are copied, in the order of the groups.
+//! 2. The states that no later record has replaced are copied. Tombstones are dropped, because no
+//!    older record of their groups remains.
+//! 3. The journal is compacted through the segment's last record.
+//!
+//! A crash between two steps loses nothing: a copy only duplicates its original.
 
-use std::{collections::BTreeMap, mem};
+use std::collections::BTreeMap;
 
 use skiff_core::{Entry, Index};
 use skiff_storage::StoreError;
@@ -8,6 +18,7 @@ use skiff_storage::StoreError;
 use super::{
     lock,
     record::{Phase, Record, State},
+    runs::Run,
     table::Table,
     writer::Writer,
 };
@@ -31,6 +42,18 @@ pub(super) struct Reclaimer {
     unreadable: BTreeMap<Index, u32>,
 }
 
+/// Entries in the oldest segment that their group still needs.
+#[derive(Clone, Copy)]
+struct LiveRun {
+    state: State,
+    run: Run,
+}
+
+struct Unreadable {
+    live: LiveRun,
+    error: StoreError,
+}
+
 impl Reclaimer {
     /// Copies about `budget` bytes, or compacts. Returns whether there was anything to do.
     pub(super) fn step<D: Disk>(
@@ -40,83 +63,145 @@ impl Reclaimer {
     ) -> Result<bool, StoreError> {
         let table = lock(&writer.logs.table);
         let Some(end) = due(&table, writer.log.options.segment_size()) else { return Ok(false) };
-        let groups = table.groups.range(self.next_group..).map(|(_, group)| group);
-        let runs = groups.flat_map(|it| it.runs.after(Index::ZERO).map(|run| (&it.state, run)));
-        let mut bytes = 0;
-        let runs: Vec<_> = runs
-            .filter(|(_, run)| run.at.record <= end && !run.is_corrupt)
-            .take_while(|(_, run)| {
-                let sum = bytes + run.at.length;
-                mem::replace(&mut bytes, sum) < budget
-            })
-            .map(|(state, run)| (*state, run))
-            .collect();
-        let mut records = Vec::new();
-        if runs.is_empty() {
-            let states =
-                table.states(Index::ZERO, end.next()).filter(|it| it.phase != Phase::Deleted);
-            records.extend(states.take(budget.div_ceil(State::BYTES)).map(Record::of));
-        }
+        let runs = self.live_runs(&table, end, budget);
+        let states = if runs.is_empty() { live_states(&table, end, budget) } else { Vec::new() };
         drop(table);
 
-        let (mut file, mut merged, mut unreadable) = (None, 0, Vec::new());
-        for &(state, run) in &runs {
-            let mut read = match writer.logs.read_run(state.group, run, &mut file) {
-                Ok(Some(read)) => read,
-                Ok(None) => continue,
-                Err(error @ StoreError::Io { action: "read", .. }) => {
-                    unreadable.push((state.group, run, error));
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            merged += run.at.length;
-            match records.last_mut() {
-                Some(Record::Group { state: same, entries, .. })
-                    if *same == state
-                        && merged <= MERGED_BYTES
-                        && entries.last().map(Entry::position) == Some(run.prev) =>
-                {
-                    entries.append(&mut read)
-                }
-                _ => {
-                    merged = run.at.length;
-                    records.push(Record::Group {
-                        state,
-                        prev: run.prev,
-                        entries: read,
-                        is_copy: true,
-                    });
-                }
-            }
-        }
-        // The compaction has its own round, whose summary covers the last copies.
-        let is_done = runs.is_empty() && records.is_empty();
-        writer.round(records, is_done.then_some(end)).error.map_or(Ok(()), Err)?;
-        let count = |record| (record, self.unreadable.get(&record).unwrap_or(&0) + 1);
-        self.unreadable = unreadable.iter().map(|(_, run, _)| count(run.at.record)).collect();
-        let is_lost = |record| self.unreadable[&record] >= READ_ATTEMPTS;
-        for (group, run, error) in unreadable.extract_if(.., |it| is_lost(it.1.at.record)) {
-            writer.logs.discard(group, run, &error);
-        }
-        unreadable.pop().map_or(Ok(()), |(.., error)| Err(error))?;
-        self.next_group = runs.last().map_or(self.next_group, |(state, _)| state.group);
-        if is_done {
-            let mut table = lock(&writer.logs.table);
-            table.segments.pop_front();
-            table.forget_deleted(end.next());
-            drop(table);
-            self.next_group = 0;
-            // The segment is gone, so the compaction must not pass for a torn write.
-            writer.seal()?;
+        if !runs.is_empty() {
+            self.copy_runs(writer, &runs)?;
+        } else if !states.is_empty() {
+            writer.commit(states, None)?;
+            self.unreadable.clear();
+        } else {
+            self.free_segment(writer, end)?;
         }
         Ok(true)
     }
+
+    /// The next runs in the records up to `end`, until they have `budget` bytes.
+    fn live_runs(&self, table: &Table, end: Index, budget: usize) -> Vec<LiveRun> {
+        let mut runs = Vec::new();
+        let mut bytes = 0;
+        for (_, group) in table.groups.range(self.next_group..) {
+            for run in group.runs.after(Index::ZERO) {
+                if run.at.record > end || run.is_corrupt {
+                    continue;
+                }
+                if bytes >= budget {
+                    return runs;
+                }
+                bytes += run.at.length;
+                runs.push(LiveRun { state: group.state, run });
+            }
+        }
+        runs
+    }
+
+    fn copy_runs<D: Disk>(
+        &mut self,
+        writer: &mut Writer<D>,
+        runs: &[LiveRun],
+    ) -> Result<(), StoreError> {
+        let mut copies = Copies::default();
+        let mut unreadable = Vec::new();
+        let mut file = None;
+        for &live in runs {
+            match writer.logs.read_run(live.state.group, live.run, &mut file) {
+                Ok(Some(entries)) => copies.add(live, entries),
+                // The record is corrupt, and now a gap in the group's log.
+                Ok(None) => {}
+                Err(error @ StoreError::Io { action: "read", .. }) => {
+                    unreadable.push(Unreadable { live, error });
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        // Written even without copies: a read error counts only while the disk accepts writes.
+        writer.commit(copies.records, None)?;
+        self.count_failed_reads(writer, unreadable)?;
+        if let Some(last) = runs.last() {
+            self.next_group = last.state.group;
+        }
+        Ok(())
+    }
+
+    /// Discards the records that have used up their attempts. Fails if others remain.
+    fn count_failed_reads<D: Disk>(
+        &mut self,
+        writer: &Writer<D>,
+        unreadable: Vec<Unreadable>,
+    ) -> Result<(), StoreError> {
+        let earlier = std::mem::take(&mut self.unreadable);
+        let mut result = Ok(());
+        for Unreadable { live, error } in unreadable {
+            let record = live.run.at.record;
+            let attempts = earlier.get(&record).unwrap_or(&0) + 1;
+            self.unreadable.insert(record, attempts);
+            if attempts >= READ_ATTEMPTS {
+                writer.logs.discard(live.state.group, live.run, &error);
+            } else {
+                result = Err(error);
+            }
+        }
+        result
+    }
+
+    fn free_segment<D: Disk>(
+        &mut self,
+        writer: &mut Writer<D>,
+        end: Index,
+    ) -> Result<(), StoreError> {
+        // The compaction has its own round, whose summary covers the last copies.
+        writer.commit(Vec::new(), Some(end))?;
+        let mut table = lock(&writer.logs.table);
+        table.segments.pop_front();
+        table.forget_deleted(end.next());
+        drop(table);
+        self.next_group = 0;
+        self.unreadable.clear();
+        // The segment is gone, so the compaction must not pass for a torn write.
+        writer.seal()
+    }
+}
+
+/// The records of one step. Merging small runs saves a state for each, and memory in the table.
+#[derive(Default)]
+struct Copies {
+    records: Vec<Record>,
+    /// The size of the originals of the last record.
+    merged_bytes: usize,
+}
+
+impl Copies {
+    fn add(&mut self, LiveRun { state, run }: LiveRun, mut entries: Vec<Entry>) {
+        self.merged_bytes += run.at.length;
+        if let Some(Record::Group { state: last_state, entries: last, .. }) =
+            self.records.last_mut()
+            && *last_state == state
+            && self.merged_bytes <= MERGED_BYTES
+            && last.last().map(Entry::position) == Some(run.prev)
+        {
+            last.append(&mut entries);
+            return;
+        }
+        self.merged_bytes = run.at.length;
+        self.records.push(Record::Group { state, prev: run.prev, entries, is_copy: true });
+    }
+}
+
+/// Copies of the states that are taken from the records up to `end`, of about `budget` bytes.
+fn live_states(table: &Table, end: Index, budget: usize) -> Vec<Record> {
+    let states = table.states(Index::ZERO, end.next());
+    let live = states.filter(|state| state.phase != Phase::Deleted);
+    live.take(budget.div_ceil(State::BYTES)).map(Record::of).collect()
 }
 
 /// The last record of the oldest segment, if the journal is too large.
 fn due(table: &Table, segment_size: u64) -> Option<Index> {
     let live = table.live_bytes + (table.groups.len() * State::BYTES * STATE_COPIES) as u64;
-    let is_due = table.segments.len() as u64 > 2 * live / segment_size + SLACK_SEGMENTS;
-    table.segments.front().filter(|_| is_due).map(|(_, last)| *last)
+    let allowed_segments = 2 * live / segment_size + SLACK_SEGMENTS;
+    if table.segments.len() as u64 <= allowed_segments {
+        return None;
+    }
+    table.segments.front().map(|segment| segment.last)
 }

@@ -46,6 +46,12 @@ impl State {
         Self { group, ..Self::default() }.owned_by(identity)
     }
 
+    /// The state of a deleted group.
+    pub(super) fn tombstone(group: u64) -> Self {
+        Self { group, phase: Phase::Deleted, ..Self::default() }
+    }
+
+    /// Takes over an identity. The boot counter never decreases.
     pub(super) fn owned_by(self, identity: &Identity) -> Self {
         let Identity { standing, node, instance, boot, .. } = *identity;
         Self { standing, node, instance, boot: boot.max(self.boot), ..self }
@@ -65,10 +71,8 @@ impl State {
         out.put_u64_le(self.group);
         out.put_slice(&[self.phase as u8, self.standing as u8]);
         out.put_u128_le(self.node.0);
-        for id in [self.instance.map(|it| it.0), self.hard_state.vote.map(|it| it.0)] {
-            out.put_u8(id.is_some().into());
-            out.put_u128_le(id.unwrap_or(0));
-        }
+        put_optional_id(out, self.instance.map(|instance| instance.0));
+        put_optional_id(out, self.hard_state.vote.map(|vote| vote.0));
         out.put_u64_le(self.boot);
         out.put_u64_le(self.hard_state.term.0);
         put_position(out, self.base);
@@ -76,16 +80,19 @@ impl State {
     }
 
     pub(super) fn decode(from: &mut Bytes) -> Option<Self> {
+        // The length is checked once, so the reads below cannot panic.
         let bytes = take(from, Self::BYTES)?;
         let from = &mut &bytes[..];
         let group = from.get_u64_le();
         let phase = *PHASES.get(usize::from(from.get_u8()))?;
         let standing = *STANDINGS.get(usize::from(from.get_u8()))?;
         let node = NodeId(from.get_u128_le());
-        let [instance, vote] = [(); 2].map(|()| (from.get_u8() != 0).then_some(from.get_u128_le()));
-        let (instance, boot) = (instance.map(InstanceId), from.get_u64_le());
-        let hard_state = HardState { term: Term(from.get_u64_le()), vote: vote.map(NodeId) };
-        let (base, last) = (position(from)?, position(from)?);
+        let instance = optional_id(from).map(InstanceId);
+        let vote = optional_id(from).map(NodeId);
+        let boot = from.get_u64_le();
+        let hard_state = HardState { term: Term(from.get_u64_le()), vote };
+        let base = position(from)?;
+        let last = position(from)?;
         let state = Self { group, phase, standing, node, instance, boot, hard_state, base, last };
         (base.index <= last.index).then_some(state)
     }
@@ -101,6 +108,7 @@ pub(super) enum Record {
 }
 
 impl Record {
+    /// A record that changes only the state.
     pub(super) const fn of(state: State) -> Self {
         Self::Group { state, prev: state.last, entries: Vec::new(), is_copy: false }
     }
@@ -112,7 +120,9 @@ impl Record {
                 out.reserve((states.len() + 1) * State::BYTES);
                 out.put_u8(SUMMARY);
                 out.put_u64_le(since.0);
-                states.iter().for_each(|state| state.encode(&mut out));
+                for state in states {
+                    state.encode(&mut out);
+                }
             }
             Self::Group { state, prev, entries, is_copy } => {
                 out.reserve(2 * State::BYTES + entries.iter().map(Entry::size).sum::<usize>());
@@ -136,17 +146,22 @@ impl Record {
     pub(super) fn decode(mut from: Bytes) -> Option<Self> {
         let kind = from.try_get_u8().ok().filter(|kind| (SUMMARY..=COPY).contains(kind))?;
         if kind == SUMMARY {
-            let (since, mut states) = (Index(from.try_get_u64_le().ok()?), Vec::new());
+            let since = Index(from.try_get_u64_le().ok()?);
+            let mut states = Vec::new();
             while !from.is_empty() {
                 states.push(State::decode(&mut from)?);
             }
             return Some(Self::Summary { since, states });
         }
-        let (state, prev) = (State::decode(&mut from)?, position(&mut from)?);
-        let (mut entries, mut index) = (Vec::new(), prev.index);
+        let state = State::decode(&mut from)?;
+        let prev = position(&mut from)?;
+        let mut entries = Vec::new();
+        let mut index = prev.index;
         while !from.is_empty() {
-            let (term, time) = (from.try_get_u64_le().ok()?, from.try_get_u64_le().ok()?);
-            let (kind, length) = (from.try_get_u32_le().ok()?, from.try_get_u32_le().ok()?);
+            let term = from.try_get_u64_le().ok()?;
+            let time = from.try_get_u64_le().ok()?;
+            let kind = from.try_get_u32_le().ok()?;
+            let length = from.try_get_u32_le().ok()?;
             let payload = Payload::from_parts(kind, take(&mut from, length as usize)?).ok()?;
             index = Index(index.0.checked_add(1)?);
             entries.push(Entry { term: Term(term), index, time: LogTime(time), payload });
@@ -157,6 +172,17 @@ impl Record {
 
 fn take(from: &mut Bytes, length: usize) -> Option<Bytes> {
     (length <= from.len()).then(|| from.split_to(length))
+}
+
+fn put_optional_id(out: &mut Vec<u8>, id: Option<u128>) {
+    out.put_u8(id.is_some().into());
+    out.put_u128_le(id.unwrap_or(0));
+}
+
+fn optional_id(from: &mut impl Buf) -> Option<u128> {
+    let is_present = from.get_u8() != 0;
+    let id = from.get_u128_le();
+    is_present.then_some(id)
 }
 
 fn put_position(out: &mut Vec<u8>, position: Position) {

@@ -1,4 +1,8 @@
 //! Where the entries of one group are in the journal.
+//!
+//! The index has one *run* for each write and term, and not one item for each entry. A run also
+//! holds the position before its first entry. After corruption, those positions show which runs
+//! still form the log: a run may look intact although a lost write has replaced its entries.
 
 use std::collections::VecDeque;
 
@@ -21,6 +25,7 @@ pub(super) struct Run {
     pub(super) prev: Position,
     pub(super) last: Position,
     pub(super) at: Location,
+    /// Only such runs, and the last one, must be read when the group starts.
     pub(super) has_membership: bool,
     /// The record has failed its checksum since the journal was opened.
     pub(super) is_corrupt: bool,
@@ -59,6 +64,7 @@ impl Runs {
 
     /// The position of the first run with an entry after `index`.
     fn find(&self, index: Index) -> usize {
+        // Appends and compactions touch the ends, and need no search.
         match (self.runs.front(), self.runs.back()) {
             (_, Some(back)) if back.last.index <= index => self.runs.len(),
             (Some(front), _) if index < front.last.index => 0,
@@ -66,6 +72,7 @@ impl Runs {
         }
     }
 
+    /// The runs of the entries after `index`.
     pub(super) fn after(&self, index: Index) -> impl Iterator<Item = Run> {
         self.runs.range(self.find(index)..).filter_map(move |run| run.within(index, run.last.index))
     }
@@ -77,13 +84,17 @@ impl Runs {
         if from == to {
             return;
         }
-        let ends = [
-            self.runs[from].within(Index::ZERO, after),
-            self.runs[to - 1].within(last, Index(u64::MAX)),
-        ];
-        self.bytes -= self.runs.drain(from..to).map(|run| run.at.length as u64).sum::<u64>();
+        // The first and the last run may reach beyond the range.
+        let head = self.runs[from].within(Index::ZERO, after);
+        let tail = self.runs[to - 1].within(last, Index(u64::MAX));
+        for run in self.runs.drain(from..to) {
+            self.bytes -= run.at.length as u64;
+        }
+        // A group that was busy once must not keep that memory while it is idle.
         self.runs.shrink_to(4 * self.runs.len());
-        ends.into_iter().flatten().for_each(|run| self.insert(run));
+        for run in [head, tail].into_iter().flatten() {
+            self.insert(run);
+        }
     }
 
     /// Adds a run in place of any entries at its indexes.
@@ -95,45 +106,57 @@ impl Runs {
 
     /// Returns whether the record was still in use.
     pub(super) fn mark_corrupt(&mut self, record: Index) -> bool {
-        let runs = self.runs.iter_mut().filter(|run| run.at.record == record);
-        runs.fold(false, |_, run| {
+        let mut is_used = false;
+        for run in self.runs.iter_mut().filter(|run| run.at.record == record) {
             run.is_corrupt = true;
-            true
-        })
+            is_used = true;
+        }
+        is_used
     }
 
     /// The log from `base` to `last`, found backwards by log matching. Where a run does not end with
     /// the entry that its successor follows, a lost write has added or replaced entries.
     pub(super) fn chain(&self, base: Position, last: Position) -> Vec<Part> {
-        let (mut parts, mut wanted) = (Vec::new(), last);
+        // The parts, newest first, and the entry with which the next one must end.
+        let mut parts = Vec::new();
+        let mut wanted = last;
         for run in self.runs.iter().rev().filter(|run| !run.is_corrupt) {
             if run.last == wanted {
                 parts.push(Part::Run(*run));
                 wanted = run.prev;
-            } else if let Some(run) = run.within(base.index, wanted.index.prev())
+                continue;
+            }
+            // The wanted entry is missing. Terms never decrease in a log, so a run of a later term
+            // was replaced. Any other run is kept for now: the repair of the gap verifies it.
+            if let Some(run) = run.within(base.index, wanted.index.prev())
                 && run.last.term <= wanted.term
             {
-                parts.extend([Part::Gap(wanted), Part::Run(run)]);
+                parts.push(Part::Gap(wanted));
+                parts.push(Part::Run(run));
                 wanted = run.prev;
             }
         }
-        let mut is_linked = wanted == base;
-        // Runs that cannot follow the base were replaced too.
-        while !is_linked {
-            if wanted.index > base.index && wanted.term >= base.term {
-                parts.push(Part::Gap(wanted));
-                break;
-            }
-            let gap = parts.iter().rposition(|part| matches!(part, Part::Gap(_)));
-            match parts.drain(gap.unwrap_or(0)..).next() {
-                Some(Part::Gap(end)) => wanted = end,
-                _ => is_linked = true,
-            }
-        }
+        link_to_base(&mut parts, wanted, base);
         if parts.is_empty() && last != base {
             parts.push(Part::Gap(last));
         }
         parts.reverse();
         parts
     }
+}
+
+/// Completes `parts`, which are newest first and follow the entry `wanted`, down to `base`.
+fn link_to_base(parts: &mut Vec<Part>, mut wanted: Position, base: Position) {
+    if wanted == base {
+        return;
+    }
+    // Runs that cannot follow the base were replaced too. They are dropped up to the next gap.
+    while wanted.index <= base.index || wanted.term < base.term {
+        let oldest_gap = parts.iter().rposition(|part| matches!(part, Part::Gap(_)));
+        match parts.drain(oldest_gap.unwrap_or(0)..).next() {
+            Some(Part::Gap(end)) => wanted = end,
+            _ => return,
+        }
+    }
+    parts.push(Part::Gap(wanted));
 }

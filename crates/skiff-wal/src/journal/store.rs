@@ -15,7 +15,10 @@ use skiff_storage::{
 };
 
 use super::{
-    Claim, Journal, Shared, extract, layout, lock,
+    Claim, Journal, Shared, extract,
+    layout::{self, Transfer},
+    lock,
+    queue::Queued,
     record::{Phase, State},
     writer::Change,
 };
@@ -26,32 +29,39 @@ use crate::{
 
 const LOST: &str = "the replica is stale, or a corrupt part of the journal may have held its vote";
 
-pub(super) struct GroupPersistence(pub(super) Journal, pub(super) u64);
+pub(super) struct GroupPersistence {
+    pub(super) journal: Journal,
+    pub(super) group: u64,
+}
 
 impl Persistence for GroupPersistence {
     fn open(&self, opening: &Opening) -> Result<Store, StoreError> {
-        let claim = Claim::new(&self.0, self.1)?;
-        self.0.shared.layout.require_no_import(self.1)?;
+        let claim = Claim::new(&self.journal, self.group)?;
+        self.journal.shared.layout.require_no_import(self.group)?;
         open(claim, opening)
     }
 }
 
-pub(super) fn open(
-    (claim, is_first): (Claim, bool),
-    opening: &Opening,
-) -> Result<Store, StoreError> {
-    let (group, shared) = (claim.1, Arc::clone(&claim.0.shared));
+/// Opens the claimed group, and creates it if it is unknown.
+pub(super) fn open(claim: Claim, opening: &Opening) -> Result<Store, StoreError> {
+    let group = claim.group;
+    let shared = Arc::clone(&claim.journal.shared);
+    // Only checks that the names are the host's.
     opening.reopen(&shared.host)?;
-    let (fresh, dir) = (State::new(group, &opening.fresh()), shared.layout.group(group));
     if shared.state(group).phase == Phase::Deleted {
         if lock(&shared.logs.table).groups.contains_key(&group) {
             shared.layout.remove(group)?;
         }
+        let fresh = State::new(group, &opening.fresh());
         shared.edit(group, move |_| fresh)?;
-    } else if !is_first {
+    } else if !claim.is_first {
+        // Peers tell the runs of a replica apart by its boot counter.
         shared.edit(group, |state| State { boot: state.boot.saturating_add(1), ..state })?;
     }
     shared.layout.prepare(group)?;
+
+    let dir = shared.layout.group(group);
+    // The directory holds the claim, so the group stays claimed while a snapshot is being written.
     let directory = Directory::within(FileDisk::new(&dir), Arc::new(AssertUnwindSafe(claim)));
     let reader = Arc::new(GroupReader { shared, group, is_missing: false.into() });
     let mut log = GroupLog { reader, directory: Arc::new(directory), accepted: None };
@@ -64,7 +74,9 @@ pub(super) fn open(
         if identity.standing == Standing::Lost {
             return Err(StoreError::Lost { path: dir, reason: LOST.to_owned() });
         }
-        log.load()?.holes.first().map_or(Ok(()), |gap| Err(gap.to_error()))?;
+        if let Some(gap) = log.load()?.holes.first() {
+            return Err(gap.to_error());
+        }
     }
     let snapshots = Arc::new(Snapshots::new(Arc::clone(&log.directory)));
     Ok(Store { identity, log: Box::new(log), snapshots })
@@ -73,8 +85,15 @@ pub(super) fn open(
 struct GroupLog {
     reader: Arc<GroupReader>,
     directory: Arc<Directory<FileDisk>>,
-    /// The range once the queued writes are durable, and the queue's revocations so far.
-    accepted: Option<(Span, u64)>,
+    accepted: Option<Accepted>,
+}
+
+/// The range of a log once its queued writes are durable. A further write must follow it.
+#[derive(Clone, Copy)]
+struct Accepted {
+    span: Span,
+    /// The queue's revocations at that time. After another one, the range is void.
+    revocations: u64,
 }
 
 impl GroupLog {
@@ -90,12 +109,14 @@ impl GroupLog {
         self.reader.shared.edit(self.reader.group, change)
     }
 
+    /// Moves the previous replica's files away. The phase makes a start repeat this after a crash.
     fn finish_quarantine(&mut self) -> Result<(), StoreError> {
-        let (state, layout) = (self.state(), &self.reader.shared.layout);
+        let state = self.state();
+        let layout = &self.reader.shared.layout;
         if state.phase != Phase::Quarantining {
             return Ok(());
         }
-        layout::transfer(&layout.group(state.group), &layout.quarantine(&state), true)?;
+        layout::transfer(&layout.group(state.group), &layout.quarantine(&state), Transfer::Move)?;
         layout.copy_identity(&state);
         self.edit(|state| State { phase: Phase::Active, ..state })
     }
@@ -115,13 +136,18 @@ impl LogStore for GroupLog {
             self.reader.check_present()?;
         }
         let queue = &self.reader.shared.queue;
-        let waiting = lock(&queue.waiting);
-        let accepted = self.accepted.filter(|(_, seen)| *seen == waiting.revocations);
-        let span = accepted.map_or_else(|| self.state().span(), |(span, _)| span);
-        self.accepted = Some((log::check(span, &write)?, waiting.revocations));
-        queue
-            .push(waiting, (self.reader.group, Change::Write(write), done))
-            .map(|()| Written::Later)
+        // Held until the write is queued, so that no revocation comes between.
+        let waiting = queue.lock();
+        let revocations = waiting.revocations();
+        let before = match self.accepted {
+            Some(accepted) if accepted.revocations == revocations => accepted.span,
+            _ => self.state().span(),
+        };
+        let span = log::check(before, &write)?;
+        self.accepted = Some(Accepted { span, revocations });
+        let group = self.reader.group;
+        queue.push(waiting, Queued { group, change: Change::Write(write), done })?;
+        Ok(Written::Later)
     }
 
     fn reader(&self) -> Arc<dyn LogReader> {
@@ -133,6 +159,7 @@ impl LogStore for GroupLog {
     }
 
     fn mend(&mut self, prev: Position, entries: &[Entry]) -> Result<(), StoreError> {
+        // Validates the entries as if they were a log of their own.
         let write =
             Write { begin_after: Some(prev), entries: entries.to_vec(), ..Write::default() };
         log::check(Span::default(), &write)?;
@@ -187,7 +214,7 @@ impl LogReader for GroupReader {
 
     /// The journal's next segments are not available to a group, which has none of its own.
     fn room(&self) -> Option<Room> {
-        let room = lock(&self.shared.health).0.clone()?;
+        let room = lock(&self.shared.health).room.clone()?;
         let free = room.free.saturating_sub(2 * room.step);
         let log = lock(&self.shared.logs.table).groups.get(&self.group)?.runs.bytes();
         Some(Room { free, own: 0, step: 0, log, ..room })
@@ -200,6 +227,9 @@ impl LogReader for GroupReader {
         if is_missing {
             return Err(StoreError::Detached { path, reason: "it does not exist".to_owned() });
         }
-        lock(&self.shared.health).1.clone().map_or(Ok(()), Err)
+        match &lock(&self.shared.health).missing {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 }

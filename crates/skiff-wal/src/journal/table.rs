@@ -18,36 +18,52 @@ pub(super) struct Group {
     record: Index,
 }
 
+/// A segment that holds records.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Segment {
+    pub(super) number: u64,
+    /// The journal index of its last record.
+    pub(super) last: Index,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Table {
     pub(super) groups: BTreeMap<u64, Group>,
-    by_record: BTreeSet<(Index, u64)>,
-    /// The number and the last record of each segment, oldest first.
-    pub(super) segments: VecDeque<(u64, Index)>,
+    /// The groups in the order of their last change, so that a summary need not visit all.
+    by_record: BTreeSet<Changed>,
+    /// Oldest first.
+    pub(super) segments: VecDeque<Segment>,
     /// The size of the records with entries that a log still has.
     pub(super) live_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Changed {
+    record: Index,
+    group: u64,
 }
 
 impl Table {
     /// A group's state, which is a tombstone if the group is unknown.
     pub(super) fn state(&self, group: u64) -> State {
-        let absent = || State { group, phase: Phase::Deleted, ..State::default() };
-        self.groups.get(&group).map_or_else(absent, |found| found.state)
+        self.groups.get(&group).map_or_else(|| State::tombstone(group), |found| found.state)
     }
 
     /// The states that are taken from the records in `from..to`.
     pub(super) fn states(&self, from: Index, to: Index) -> impl Iterator<Item = State> {
-        self.by_record.range((from, 0)..(to, 0)).map(|(_, group)| self.state(*group))
+        let range = Changed { record: from, group: 0 }..Changed { record: to, group: 0 };
+        self.by_record.range(range).map(|changed| self.state(changed.group))
     }
 
     /// Applies a record, except for the states in a summary.
     pub(super) fn apply(&mut self, record: &Record, at: Location) {
         match self.segments.back_mut() {
-            Some((segment, last)) if *segment == at.place.segment => *last = at.record,
-            _ => self.segments.push_back((at.place.segment, at.record)),
+            Some(segment) if segment.number == at.place.segment => segment.last = at.record,
+            _ => self.segments.push_back(Segment { number: at.place.segment, last: at.record }),
         }
         let &Record::Group { state, mut prev, ref entries, is_copy } = record else { return };
         self.update(state, at.record, |runs| {
+            // A write replaces the rest of the log.
             if !is_copy {
                 runs.remove(prev.index, Index(u64::MAX));
             }
@@ -61,6 +77,7 @@ impl Table {
         });
     }
 
+    /// Replaces a group's state by the one in `record`.
     pub(super) fn set(&mut self, state: State, record: Index) {
         self.update(state, record, |_| {});
     }
@@ -68,31 +85,40 @@ impl Table {
     fn update(&mut self, state: State, record: Index, change: impl FnOnce(&mut Runs)) {
         let group = self.groups.entry(state.group).or_default();
         self.live_bytes -= group.runs.bytes();
+        // The record that deleted or reset the previous replica may be lost, so the ID decides.
         if group.state.node != state.node {
             group.runs = Runs::default();
         }
         change(&mut group.runs);
+        // The state also reflects the compactions and truncations of lost records.
         group.runs.remove(Index::ZERO, state.base.index);
         group.runs.remove(state.last.index, Index(u64::MAX));
         self.live_bytes += group.runs.bytes();
-        self.by_record.remove(&(group.record, state.group));
-        self.by_record.insert((record, state.group));
-        (group.state, group.record) = (state, record);
+        self.by_record.remove(&Changed { record: group.record, group: state.group });
+        self.by_record.insert(Changed { record, group: state.group });
+        group.state = state;
+        group.record = record;
     }
 
     /// Marks the groups as lost whose state is from before `record`.
     pub(super) fn lose_before(&mut self, record: Index) {
         // A deleted group may have been created again, so its directory must not be removed.
         self.forget_deleted(record);
-        let stale = self.groups.values_mut().filter(|group| group.record < record);
-        stale.for_each(|group| group.state.standing = Standing::Lost);
+        for group in self.groups.values_mut() {
+            if group.record < record {
+                group.state.standing = Standing::Lost;
+            }
+        }
     }
 
     /// Drops the tombstones from before `record`.
     pub(super) fn forget_deleted(&mut self, record: Index) {
-        self.groups.retain(|id, group| {
+        self.groups.retain(|number, group| {
             let is_obsolete = group.state.phase == Phase::Deleted && group.record < record;
-            !(is_obsolete && self.by_record.remove(&(group.record, *id)))
+            if is_obsolete {
+                self.by_record.remove(&Changed { record: group.record, group: *number });
+            }
+            !is_obsolete
         });
     }
 }

@@ -1,7 +1,11 @@
 //! Appends records in rounds. It blocks only on disk I/O, and reads no clock.
 //!
 //! Each round starts with a summary of the states that earlier rounds changed. So if a batch is
-//! corrupt, a later one shows which groups it concerned, and their votes.
+//! corrupt, a later one shows which groups it concerned, and their votes. Without the summary, any
+//! group might have voted in that batch, and all would have to rejoin as new nodes.
+//!
+//! No later round covers the last one. So an idle journal is *sealed* by a round that holds only a
+//! summary, and whose loss is therefore harmless.
 
 use std::sync::{Arc, Mutex};
 
@@ -35,6 +39,7 @@ pub(super) enum Change {
 }
 
 impl Change {
+    /// An estimate of its bytes in the journal, where summaries repeat the state.
     pub(super) fn size(&self) -> usize {
         let entries = match self {
             Self::Write(Write { entries, .. }) | Self::Repair(_, entries) => &entries[..],
@@ -55,26 +60,44 @@ impl Change {
         };
         state.span().after(&write)?;
         state.base = write.compact_to.or(write.begin_after).unwrap_or(state.base);
-        let end = write.begin_after.unwrap_or(state.last).index;
-        let index = write.truncate_from.map_or(end, |from| end.min(from.prev()));
-        let prev =
-            [state.base, state.last].into_iter().find(|it| it.index == index).or_else(|| {
-                let run = table.groups.get(&group)?.runs.after(index.prev()).next()?;
-                Some(run.within(index.prev(), index)?.last)
-            });
-        let prev = prev.ok_or_else(|| StoreError::Misuse("cannot truncate in a gap".to_owned()))?;
+        // The last entry that the write keeps. Replay links records by its position.
+        let mut kept = write.begin_after.unwrap_or(state.last).index;
+        if let Some(from) = write.truncate_from {
+            kept = kept.min(from.prev());
+        }
+        let prev = position_at(kept, &state, table)
+            .ok_or_else(|| StoreError::Misuse("cannot truncate in a gap".to_owned()))?;
         state.last = write.entries.last().map_or(prev, Entry::position);
         state.hard_state = write.hard_state;
         Ok(Record::Group { state, prev, entries: write.entries, is_copy: false })
     }
 }
 
+/// The position of a group's entry; `None` if it is in a gap.
+fn position_at(index: Index, state: &State, table: &Table) -> Option<Position> {
+    for end in [state.base, state.last] {
+        if end.index == index {
+            return Some(end);
+        }
+    }
+    let runs = &table.groups.get(&state.group)?.runs;
+    let run = runs.after(index.prev()).next()?;
+    Some(run.within(index.prev(), index)?.last)
+}
+
+/// The journal indexes of the last two summaries of one level.
+#[derive(Clone, Copy, Default)]
+struct Summaries {
+    last: Index,
+    before_last: Index,
+}
+
 pub(super) struct Writer<D: Disk> {
     pub(super) log: Log<D>,
     pub(super) logs: Arc<Logs<D>>,
+    /// The number of rounds since the journal was opened.
     rounds: u64,
-    /// For each level, its last two summaries.
-    summaries: [[Index; 2]; LEVELS],
+    summaries: [Summaries; LEVELS],
     /// Whether the last round holds only a summary, so that its loss is harmless.
     is_sealed: bool,
     /// The last batch before the last round.
@@ -86,70 +109,97 @@ impl<D: Disk> Writer<D> {
     /// are lost.
     pub(super) fn open(mut log: Log<D>, found: &Recovered) -> Result<Self, StoreError> {
         let mut table = replay(&log.reader(), found)?;
-        for gap in &found.holes {
-            let indexes = gap.first.0..=gap.last.index.0;
-            let placeholders: Vec<_> = indexes.map(|it| entry(Index(it), Payload::Noop)).collect();
-            let prev = Position { term: TERM, index: gap.first.prev() };
-            log.mend(
-                if prev.index == found.base.index { found.base } else { prev },
-                &placeholders,
-            )?;
-        }
-        if !found.holes.is_empty() {
-            log.reload()?;
-        }
-        let next = found.last.index.next();
-        for state in table.states(Index::ZERO, Index(u64::MAX)).collect::<Vec<_>>() {
-            table.set(State { boot: state.boot.saturating_add(1), ..state }, next);
+        fill_gaps(&mut log, found)?;
+        // The first summary covers every group, so it makes these states durable.
+        let summary = found.last.index.next();
+        let states: Vec<_> = table.states(Index::ZERO, Index(u64::MAX)).collect();
+        for state in states {
+            table.set(State { boot: state.boot.saturating_add(1), ..state }, summary);
         }
         log.places = Some(Vec::new());
         let logs = Arc::new(Logs { table: Mutex::new(table), journal: log.reader() });
-        let summaries = [[Index::ZERO; 2]; LEVELS];
+        let summaries = [Summaries::default(); LEVELS];
         let mut writer = Self { log, logs, rounds: 0, summaries, is_sealed: false, watermark: 0 };
-        writer.round(Vec::new(), None).error.map_or(Ok(()), Err)?;
+        writer.commit(Vec::new(), None)?;
         writer.seal()?;
         Ok(writer)
     }
 
-    /// Makes records durable, normally with one sync. They must be based on the current table.
-    pub(super) fn round(&mut self, records: Vec<Record>, compact_to: Option<Index>) -> Appended {
-        let level = (LEVELS - 1).min(self.rounds.trailing_zeros() as usize / 3);
-        let since = match level.max(records.is_empty().into()) {
-            0 => self.summaries[0][1],
-            level => self.summaries[level][0],
-        };
-        let states = lock(&self.logs.table).states(since, Index(u64::MAX)).collect();
-        let summary = Record::Summary { since, states };
-        let first = self.log.tail.last.index.next();
-        let records = || (first.0..).map(Index).zip([&summary].into_iter().chain(&records));
-        let empty = Write { hard_state: HardState { term: TERM, vote: None }, ..Write::default() };
-        let writes = records().map(|(index, record)| Write {
-            entries: vec![entry(index, Payload::Command(record.encode()))],
-            ..empty.clone()
-        });
-        let compact_to = compact_to.map(|index| Position { term: TERM, index });
-        let compaction = compact_to.map(|_| Write { compact_to, ..empty.clone() });
-        let writes: Vec<_> = writes.chain(compaction).collect();
-
-        let batch = self.log.link.number;
-        let Appended { durable, error } = self.log.append(&writes);
-        let (mut table, places) = (lock(&self.logs.table), self.log.places.replace(Vec::new()));
-        for (((index, record), write), place) in
-            records().zip(&writes).zip(places.into_iter().flatten())
-        {
-            table.apply(
-                record,
-                Location { record: index, place, length: write.entries[0].payload.size() },
-            );
+    /// Like [`round`](Self::round), for a caller that repeats all records after an error.
+    pub(super) fn commit(
+        &mut self,
+        records: Vec<Record>,
+        compact_to: Option<Index>,
+    ) -> Result<(), StoreError> {
+        match self.round(records, compact_to).error {
+            Some(error) => Err(error),
+            None => Ok(()),
         }
+    }
+
+    /// Makes records durable, normally with one sync, and then compacts the journal. The records
+    /// must be based on the current table. The result counts the durable ones.
+    pub(super) fn round(
+        &mut self,
+        mut records: Vec<Record>,
+        compact_to: Option<Index>,
+    ) -> Appended {
+        // Every 8th round has level 1, every 64th level 2, and so on.
+        let level = (LEVELS - 1).min(self.rounds.trailing_zeros() as usize / 3);
+        records.insert(0, self.summary(level, records.is_empty()));
+
+        // One write for each record, so that the log reports which ones are durable.
+        let first = self.log.tail.last.index.next();
+        let mut writes = Vec::with_capacity(records.len() + 1);
+        for (index, record) in (first.0..).zip(&records) {
+            let entries = vec![entry(Index(index), Payload::Command(record.encode()))];
+            writes.push(Write { entries, ..empty_write() });
+        }
+        if let Some(index) = compact_to {
+            let compact_to = Some(Position { term: TERM, index });
+            writes.push(Write { compact_to, ..empty_write() });
+        }
+
+        let previous_batch = self.log.link.number;
+        let Appended { durable, error } = self.log.append(&writes);
+        self.update_table(&records, &writes);
         if durable > 0 {
-            self.summaries[..=level].iter_mut().for_each(|last| *last = [last[1], first]);
-            (self.rounds, self.is_sealed) = (self.rounds + 1, false);
+            for summaries in &mut self.summaries[..=level] {
+                *summaries = Summaries { last: first, before_last: summaries.last };
+            }
+            self.rounds += 1;
+            self.is_sealed = false;
         }
         if !self.is_sealed {
-            self.watermark = batch;
+            self.watermark = previous_batch;
         }
+        // The caller does not know of the summary.
         Appended { durable: durable.saturating_sub(1), error }
+    }
+
+    /// The summary that starts a round of this level.
+    fn summary(&self, level: usize, is_alone: bool) -> Record {
+        let since = if level > 0 {
+            self.summaries[level].before_last
+        } else if is_alone {
+            // No round may follow for a long time, so this summary covers at least eight.
+            self.summaries[1].before_last
+        } else {
+            self.summaries[0].last
+        };
+        let states = lock(&self.logs.table).states(since, Index(u64::MAX)).collect();
+        Record::Summary { since, states }
+    }
+
+    /// Applies the records that the last append has made durable. Only those have a place.
+    fn update_table(&mut self, records: &[Record], writes: &[Write]) {
+        let places = self.log.places.replace(Vec::new()).unwrap_or_default();
+        let entries = writes.iter().flat_map(|write| &write.entries);
+        let mut table = lock(&self.logs.table);
+        for ((record, entry), place) in records.iter().zip(entries).zip(places) {
+            let at = Location { record: entry.index, place, length: entry.payload.size() };
+            table.apply(record, at);
+        }
     }
 
     pub(super) const fn is_sealed(&self) -> bool {
@@ -158,18 +208,40 @@ impl<D: Disk> Writer<D> {
 
     /// Follows the last round with a summary, and records both copies of the watermark.
     pub(super) fn seal(&mut self) -> Result<(), StoreError> {
-        let error = if self.is_sealed { None } else { self.round(Vec::new(), None).error };
-        self.is_sealed = error.is_none();
+        let summarised = if self.is_sealed { Ok(()) } else { self.commit(Vec::new(), None) };
+        self.is_sealed = summarised.is_ok();
+        // The watermark needs no free space, so it advances even if the summary found none.
         while self.record_watermark()? {}
-        error.map_or(Ok(()), Err)
+        summarised
     }
 
     /// The watermark excludes the last round. Otherwise one corrupt page there would cost every
-    /// group its data.
+    /// group its data. Returns whether one of its copies was outdated.
     pub(super) fn record_watermark(&self) -> Result<bool, StoreError> {
         self.log.directory.set_synced(self.watermark);
         self.log.record_synced()
     }
+}
+
+/// Fills the journal's own gaps with no-ops, because a log with gaps accepts no append. Replay
+/// takes a no-op for a gap, so the corruption stays known.
+fn fill_gaps<D: Disk>(log: &mut Log<D>, found: &Recovered) -> Result<(), StoreError> {
+    for gap in &found.holes {
+        let indexes = gap.first.0..=gap.last.index.0;
+        let placeholders: Vec<_> = indexes.map(|at| entry(Index(at), Payload::Noop)).collect();
+        let index = gap.first.prev();
+        // The base of a journal that was never compacted has term 0.
+        let term = if index == found.base.index { found.base.term } else { TERM };
+        log.mend(Position { term, index }, &placeholders)?;
+    }
+    if !found.holes.is_empty() {
+        log.reload()?;
+    }
+    Ok(())
+}
+
+fn empty_write() -> Write {
+    Write { hard_state: HardState { term: TERM, vote: None }, ..Write::default() }
 }
 
 const fn entry(index: Index, payload: Payload) -> Entry {
