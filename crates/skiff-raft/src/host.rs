@@ -1,4 +1,18 @@
 //! Runs many Raft groups in one process.
+//!
+//! A standalone node has its own port, log and threads, which is too much for thousands of groups.
+//! A host has these once, and runs the ordinary driver of each group as a task on them:
+//!
+//! | A node's own | A group's | Module |
+//! |---|---|---|
+//! | TCP connections | Channels on the host's connections | `mux` |
+//! | Log | Its part of the journal | `skiff_wal::journal` |
+//! | Threads | Turns on shared threads, and a pool for the state machines | `driver` |
+//! | Checks of the disk | The host's checks | `monitor` |
+//!
+//! For example, `host.group(7).start()` reserves the number 7 in the host's register (`hosting`),
+//! opens that group in the journal, and starts a driver. The reservation ends with the driver.
+//! Deleting and importing take the same reservation, so they never overlap with a running group.
 
 mod builder;
 mod front;
@@ -127,13 +141,15 @@ impl Host {
         group: u64,
         is_allowed: fn(Standing) -> bool,
     ) -> Result<(), HostError> {
+        // The blocking task owns the reservation, so it lasts even if the caller gives up.
         let seat = self.0.seat(group, usize::MAX)?;
         let deleted = spawn_blocking(move || {
-            let stored = seat.host.journal().and_then(|it| Some((it.standing(group)?, it)));
-            match stored.ok_or(HostError::UnknownGroup { group })? {
-                (standing, journal) if is_allowed(standing) => Ok(journal.delete(group)?),
-                _ => Err(HostError::Member { group }),
+            let journal = seat.host.journal().ok_or(HostError::UnknownGroup { group })?;
+            let standing = journal.standing(group).ok_or(HostError::UnknownGroup { group })?;
+            if !is_allowed(standing) {
+                return Err(HostError::Member { group });
             }
+            Ok(journal.delete(group)?)
         });
         deleted.await.unwrap_or(Err(HostError::Stopped))
     }
@@ -147,7 +163,8 @@ impl Host {
     /// If the host has no data directory, its replica runs or may still be a member, or the
     /// directory is in use, is corrupt or has other names.
     pub async fn import(&self, group: u64, dir: impl Into<PathBuf>) -> Result<(), HostError> {
-        let (seat, dir) = (self.0.seat(group, usize::MAX)?, dir.into());
+        let seat = self.0.seat(group, usize::MAX)?;
+        let dir = dir.into();
         let imported = spawn_blocking(move || {
             let journal = seat.host.journal().filter(|_| group != 0);
             let journal = journal.ok_or(HostError::CannotStore { group })?;
@@ -166,17 +183,20 @@ impl Host {
     ///
     /// The first error of a group. After a [timeout](NodeError::StopTimeout), call it again.
     pub async fn stop(&self) -> Result<(), NodeError> {
-        let (host, mut result) = (&self.0, Ok(()));
+        let host = &self.0;
+        let mut result = Ok(());
         lock(&host.register).is_stopping = true;
+        // A group that is still starting cannot be stopped yet, so it needs a further iteration.
         while !lock(&host.register).groups.is_empty() {
             let running: Vec<_> = lock(&host.register)
                 .groups
                 .values()
                 .flatten()
-                .map(|it| it.stopper.clone())
+                .map(|running| running.stopper.clone())
                 .collect();
             let mut stops = JoinSet::new();
             for stopper in running {
+                // Each stop starts an election, and thousands at once would time out.
                 host.budgets.pace().await;
                 stops.spawn(stopper.stop());
             }
@@ -188,6 +208,7 @@ impl Host {
             }
             sleep(START_POLL).await;
         }
+        // A snapshot that is still being written keeps the directory in use.
         let released = timeout(SNAPSHOT_TIMEOUT, host.working.closed()).await;
         released.map_err(|_| NodeError::StopTimeout(SNAPSHOT_TIMEOUT))?;
         host.mux.transport.shutdown();
@@ -195,6 +216,7 @@ impl Host {
         host.has_stopped.send_replace(true);
         // The monitor may be using the journal.
         host.has_stopped.closed().await;
+        // Closing waits for the journal's last sync.
         let _closed = spawn_blocking(move || drop(journal)).await;
         result
     }

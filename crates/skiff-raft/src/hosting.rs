@@ -90,7 +90,12 @@ impl Hosting {
             ("isolated", options.isolated.is_some()),
             ("transport", has_transport),
         ];
-        given.into_iter().find(|it| it.1).map_or(Ok(()), |it| Err(OptionsError::HostOption(it.0)))
+        for (option, is_given) in given {
+            if is_given {
+                return Err(OptionsError::HostOption(option));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn status(&self) -> HostStatus {
@@ -98,9 +103,9 @@ impl Hosting {
         let mut groups: BTreeMap<_, _> =
             stored.iter().map(|it| (it.group, GroupStatus::stored(it))).collect();
         for (group, running) in &lock(&self.register).groups {
-            groups.extend(
-                running.as_ref().map(|it| (*group, GroupStatus::of(*group, &it.status.borrow()))),
-            );
+            if let Some(running) = running {
+                groups.insert(*group, GroupStatus::of(*group, &running.status.borrow()));
+            }
         }
         HostStatus {
             id: self.name.clone(),
@@ -121,6 +126,7 @@ pub(crate) struct Seat {
 
 impl Seat {
     pub(crate) fn thread(&self) -> &Turns {
+        // Hashed, so that numbers with a common stride also spread over the threads.
         let hash = xxhash_rust::xxh3::xxh3_64(&self.group.to_le_bytes()).to_le_bytes()[0];
         &self.host.threads[usize::from(hash) % self.host.threads.len()]
     }

@@ -18,8 +18,9 @@ use tokio::{
 use super::{machine::Pool, turns::Turns};
 
 /// This many groups may start, campaign, or wake for a change of their connections in each interval.
+const PACE_GROUPS: usize = 16;
 /// Its timer waits behind the running groups, so the interval stretches under load.
-const PACE: (usize, Duration) = (16, Duration::from_millis(3));
+const PACE_INTERVAL: Duration = Duration::from_millis(3);
 /// Time beyond this counts twice.
 const BUSY: Duration = Duration::from_millis(20);
 /// The end of a sleep waits for this long a pause in those turns, but at most `DEFERRAL_MAX`.
@@ -51,21 +52,17 @@ impl Budgets {
     pub(crate) const WARNINGS_MAX: usize = 20;
 
     pub(crate) fn new(pool: Arc<Pool>, thread: Turns, memory: usize) -> Arc<Self> {
-        let [snapshots, turns] =
-            [SNAPSHOTS_MAX, PACE.0].map(|count| Arc::new(Semaphore::new(count)));
-        let (has_changed, (warnings, has_paced, deferred, writers)) =
-            (AtomicBool::new(true), Default::default());
         Arc::new(Self {
             pool,
-            snapshots,
-            has_changed,
-            warnings,
+            snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
+            has_changed: AtomicBool::new(true),
+            warnings: AtomicUsize::new(0),
             thread,
-            turns,
-            has_paced,
-            deferred,
+            turns: Arc::new(Semaphore::new(PACE_GROUPS)),
+            has_paced: AtomicBool::new(false),
+            deferred: Mutex::new(()),
             memory,
-            writers,
+            writers: AtomicUsize::new(0),
         })
     }
 
@@ -78,7 +75,9 @@ impl Budgets {
     /// Like `pace`, for the end of a group's sleep. It also waits for other groups to stop starting
     /// and reconnecting, so that transfers by priority do not prolong a host's restart.
     pub(super) async fn pace_last(&self) {
-        let (latest, _first_in_line) = (Instant::now() + DEFERRAL_MAX, self.deferred.lock().await);
+        let latest = Instant::now() + DEFERRAL_MAX;
+        // Only one group at a time watches the flag, since looking clears it.
+        let _first_in_line = self.deferred.lock().await;
         while Instant::now() < latest && self.has_paced.swap(false, Relaxed) {
             sleep(QUIET).await;
         }
@@ -87,9 +86,10 @@ impl Budgets {
 
     async fn turn(&self) {
         let turn = Arc::clone(&self.turns).acquire_owned().await;
-        let (thread, began) = (self.thread.clone(), Instant::now());
+        let thread = self.thread.clone();
+        let began = Instant::now();
         self.thread.runtime.spawn(async move {
-            thread.run(pin!(sleep(PACE.1))).await;
+            thread.run(pin!(sleep(PACE_INTERVAL))).await;
             if let Some(excess) = began.elapsed().checked_sub(BUSY) {
                 sleep(excess.min(20 * BUSY)).await;
             }

@@ -134,30 +134,29 @@ impl HostBuilder {
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let count = self.threads.unwrap_or_else(|| (cores / 2).clamp(1, 4));
-        let (options, own) = (self.node.build()?.options().clone(), self.own);
-        for (option, value, limit) in
-            [("threads", count, THREADS_MAX), ("max_groups", own.max_groups, GROUPS_MAX)]
-        {
-            if !(1..=limit).contains(&value) {
-                return Err(OptionsError::OutOfRange { option, value, limit }.into());
-            }
-        }
+        let options = self.node.build()?.options().clone();
+        let own = self.own;
+        check_range("threads", count, THREADS_MAX)?;
+        check_range("max_groups", own.max_groups, GROUPS_MAX)?;
         options.listen.as_ref().ok_or(OptionsError::HostWithoutListen)?;
         options.check_new_names()?;
         let name = options.id.clone().unwrap_or_else(|| options.id_generator.make());
         let journal = open_journal(&options, &name).await?;
+        // A stored name takes precedence over a generated one.
         let name = journal.as_ref().map_or(name, |journal| journal.name().to_owned());
 
-        let threads: Result<Vec<_>, _> = (0..count).map(|_| NodeThread::spawn_shared()).collect();
-        let threads = threads.map_err(|error| StartError::Thread { reason: error.to_string() })?;
-        let runtimes: Vec<_> = threads.iter().map(|thread| thread.runtime().clone()).collect();
-        let (first, has_stopped) = (runtimes[0].clone(), watch::Sender::new(false));
-        for (mut stopped, thread) in threads.into_iter().map(|it| (has_stopped.subscribe(), it)) {
-            thread.run_until(async move { _ = stopped.changed().await });
-        }
+        let has_stopped = watch::Sender::new(false);
+        let runtimes = spawn_runtimes(count, &has_stopped)?;
+        let first = runtimes[0].clone();
+        // The sockets and the monitor run on the host's first thread, so that a busy application
+        // cannot delay them.
         let _entered = first.enter();
-        let (cluster, listen) = (options.cluster.clone(), options.listen.clone());
-        let local = Local { cluster, name: name.clone(), node: NodeId::default(), listen };
+        let local = Local {
+            cluster: options.cluster.clone(),
+            name: name.clone(),
+            node: NodeId::default(),
+            listen: options.listen.clone(),
+        };
         let threads: Vec<_> = runtimes.iter().map(Turns::spawn).collect();
         let pool = Pool::new(application, first.clone(), cores);
         let host = Arc::new(Hosting {
@@ -177,11 +176,38 @@ impl HostBuilder {
     }
 }
 
+fn check_range(option: &'static str, value: usize, limit: usize) -> Result<(), OptionsError> {
+    if !(1..=limit).contains(&value) {
+        return Err(OptionsError::OutOfRange { option, value, limit });
+    }
+    Ok(())
+}
+
+/// Starts threads that run until `has_stopped` is set or dropped.
+fn spawn_runtimes(
+    count: usize,
+    has_stopped: &watch::Sender<bool>,
+) -> Result<Vec<Handle>, StartError> {
+    let mut runtimes = Vec::new();
+    for _ in 0..count {
+        let thread = NodeThread::spawn_shared()
+            .map_err(|error| StartError::Thread { reason: error.to_string() })?;
+        runtimes.push(thread.runtime().clone());
+        let mut stopped = has_stopped.subscribe();
+        thread.run_until(async move { _ = stopped.changed().await });
+    }
+    Ok(runtimes)
+}
+
 async fn open_journal(options: &Options, name: &str) -> Result<Option<Journal>, StartError> {
     let Some(dir) = options.data_dir.clone() else { return Ok(None) };
-    let (cluster, fresh_name, rejoin) = (options.cluster.clone(), name.to_owned(), options.rejoin);
-    let opening =
-        Opening { cluster, name: options.id.clone(), fresh_name, rejoin, ..Opening::default() };
+    let opening = Opening {
+        cluster: options.cluster.clone(),
+        name: options.id.clone(),
+        fresh_name: name.to_owned(),
+        rejoin: options.rejoin,
+        ..Opening::default()
+    };
     match spawn_blocking(move || Journal::open(&dir, &opening)).await {
         Ok(Err(error)) if error.is_damage() => Err(HostError::Journal(error).into()),
         Ok(opened) => Ok(Some(opened?)),

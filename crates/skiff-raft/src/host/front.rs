@@ -17,17 +17,23 @@ use crate::{
 const STATUSES_MAX: usize = 8;
 
 pub(super) fn of(host: &Arc<Hosting>) -> Front {
-    let (host, statuses) = (Arc::downgrade(host), Arc::new(Semaphore::new(STATUSES_MAX)));
+    // Weak, because the host owns its connections and so this function.
+    let host = Arc::downgrade(host);
+    let statuses = Arc::new(Semaphore::new(STATUSES_MAX));
     Arc::new(move |body, reply| {
         let Some(host) = host.upgrade() else { return };
         let address = host.mux.address().to_owned();
         match body {
             Body::Hello(hello) if hello.standing == Standing::Client => {
-                let (cluster, name) = (host.options.cluster.clone(), host.name.clone());
-                let hello = Hello { cluster, name, address, ..Hello::default() };
-                // The host runs no state machine, so it must not look too old for a command.
-                let (feature_level, machine_version) = (FEATURE_LEVEL, u32::MAX);
-                reply(Body::Hello(Box::new(Hello { feature_level, machine_version, ..hello })));
+                reply(Body::Hello(Box::new(Hello {
+                    cluster: host.options.cluster.clone(),
+                    name: host.name.clone(),
+                    address,
+                    feature_level: FEATURE_LEVEL,
+                    // The host runs no state machine, so it must not look too old for a command.
+                    machine_version: u32::MAX,
+                    ..Hello::default()
+                })));
             }
             // A standalone node reports this, and disconnects.
             Body::Hello(_) => reply(Body::Channel(Channel::Absent)),
@@ -39,8 +45,9 @@ pub(super) fn of(host: &Arc<Hosting>) -> Front {
                     ));
                 };
                 spawn_blocking(move || {
-                    let (_permit, json) = (permit, serde_json::to_vec(&host.status()));
-                    reply(answer(request.id, Ok(json.unwrap_or_default().into())));
+                    let json = serde_json::to_vec(&host.status()).unwrap_or_default();
+                    reply(answer(request.id, Ok(json.into())));
+                    drop(permit);
                 });
             }
             Body::Request(request) => {

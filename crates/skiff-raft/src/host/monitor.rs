@@ -28,8 +28,7 @@ const CHECKED_PER_INTERVAL: usize = 250;
 
 struct Monitor {
     metrics: HostMetrics,
-    /// The running, ready and leading groups, as last logged.
-    counts: [usize; 3],
+    logged: Counts,
     /// The intervals until the groups are counted again.
     count_in: usize,
     log_bytes: u64,
@@ -39,10 +38,17 @@ struct Monitor {
     unchecked: Vec<u64>,
 }
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Counts {
+    running: usize,
+    ready: usize,
+    leading: usize,
+}
+
 pub(super) fn spawn(host: &Arc<Hosting>) {
     let mut monitor = Monitor {
         metrics: HostMetrics::new(&host.name),
-        counts: [0; 3],
+        logged: Counts::default(),
         count_in: 0,
         log_bytes: 0,
         free_bytes: None,
@@ -69,8 +75,8 @@ impl Monitor {
         if let Some(journal) = host.journal() {
             match journal.check() {
                 Ok(Some(room)) => {
-                    (status.disk_free_bytes, status.disk_total_bytes) =
-                        (Some(room.free), Some(room.total));
+                    status.disk_free_bytes = Some(room.free);
+                    status.disk_total_bytes = Some(room.total);
                     status.log_bytes = Some(room.log);
                     self.announce_space(host, room.free);
                 }
@@ -92,7 +98,9 @@ impl Monitor {
         if self.count_in == 0 && host.budgets.has_changed.swap(false, Relaxed) {
             let [running, ready, leading, ..] = self.metrics.count(&host.status());
             self.count_in = running / COUNTED_PER_INTERVAL;
-            if std::mem::replace(&mut self.counts, [running, ready, leading]) != self.counts {
+            let counts = Counts { running, ready, leading };
+            if counts != self.logged {
+                self.logged = counts;
                 tracing::info!(host = host.name, running, ready, leading, "groups changed");
             }
         }
@@ -108,8 +116,12 @@ impl Monitor {
             self.unchecked
                 .extend(lock(&host.register).groups.keys().filter(|it| !waiting.contains(it)));
         }
-        let groups = self.unchecked.drain(..self.unchecked.len().min(CHECKED_PER_INTERVAL));
-        groups.filter_map(|group| host.mailbox(group)).for_each(|it| it.put(Message::CheckSpace));
+        let count = self.unchecked.len().min(CHECKED_PER_INTERVAL);
+        for group in self.unchecked.drain(..count) {
+            if let Some(mailbox) = host.mailbox(group) {
+                mailbox.put(Message::CheckSpace);
+            }
+        }
     }
 
     fn trim_logs(&mut self, host: &Hosting, journal: &Journal) {
@@ -135,7 +147,8 @@ impl Monitor {
 /// Stops all groups, since a sleeping one would not notice that the journal has failed.
 fn fail(host: &Hosting, error: &StoreError) {
     for running in lock(&host.register).groups.values().flatten() {
-        let (write, reason) = (WriteId::default(), error.to_string());
+        let write = WriteId::default();
+        let reason = error.to_string();
         running.stopper.mailbox.input(Input::WriteFailed { write, recoverable: false, reason });
     }
 }
