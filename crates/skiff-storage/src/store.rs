@@ -224,6 +224,17 @@ pub trait LogReader: Send + Sync {
     fn check_present(&self) -> Result<(), StoreError> {
         Ok(())
     }
+
+    /// Internal to Skiff; not a stable API.
+    ///
+    /// Returns the last entry still in the log that the store has found unreadable by itself, for
+    /// example while it copied the entry. A restart would lose that entry, so the node takes a
+    /// snapshot that covers it, and compacts the log past it. May block. Called about once a
+    /// second, concurrently with all other methods.
+    #[doc(hidden)]
+    fn corrupt_through(&self) -> Option<Index> {
+        None
+    }
 }
 
 /// The disk space used by a log and available to it.
