@@ -224,9 +224,15 @@ impl Journal {
     /// If the group's store is open, or the disk fails.
     pub fn delete(&self, group: u64) -> Result<(), StoreError> {
         let _claim = Claim::new(self, group)?;
-        self.shared.layout.require_no_import(group)?;
-        self.shared.edit(group, move |_| State::tombstone(group))?;
-        self.shared.layout.remove(group)
+        let layout = &self.shared.layout;
+        layout.require_no_import(group)?;
+        layout.end_deletion(&self.shared.state(group))?;
+        layout.begin_deletion(group)?;
+        let recorded = self.shared.edit(group, move |_| State::tombstone(group));
+        // If the tombstone has failed, this returns the files. Should it prove durable after all, the
+        // next start finds a lost replica, which can be deleted again.
+        let ended = layout.end_deletion(&self.shared.state(group));
+        recorded.and(ended)
     }
 
     /// Measures the space and looks for missing files. Call it about once a second: the groups'
@@ -267,12 +273,13 @@ fn refuse_standalone(dir: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Finishes interrupted deletions, and records the groups that only have a directory as lost.
+/// Ends interrupted deletions, and records the groups that only have a directory as lost.
 fn reconcile_directories(layout: &Layout, writer: &mut Writer<FileDisk>) -> Result<(), StoreError> {
     let table = lock(&writer.logs.table);
-    for (number, group) in &table.groups {
-        if group.state.phase == Phase::Deleted {
-            layout.remove(*number)?;
+    for group in layout.deletions()? {
+        // One group's files must not keep the others from starting. Its own start tries again.
+        if let Err(error) = layout.end_deletion(&table.state(group)) {
+            tracing::error!(group, %error, "cannot end an interrupted deletion");
         }
     }
     let orphans: Vec<_> = layout.orphans(&table)?.into_iter().map(Record::of).collect();

@@ -9,7 +9,10 @@ use crc32c::crc32c;
 use skiff_core::Position;
 use skiff_storage::{Standing, StoreError};
 
-use super::{record::State, table::Table};
+use super::{
+    record::{Phase, State},
+    table::Table,
+};
 use crate::{
     disk::{
         self, Disk, DiskFile,
@@ -20,6 +23,8 @@ use crate::{
 
 /// A copy of a replica's identity. It lets the replica rejoin if the journal loses it.
 const REPLICA: &str = "REPLICA";
+/// The suffix of a group's directory while the group is being deleted.
+const DELETING: &str = ".deleting";
 
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
@@ -77,12 +82,12 @@ impl Layout {
         self.root.join("aside").join(format!("{}-{:032x}-{}", next.group, next.node.0, next.boot))
     }
 
-    /// The former members that have a directory, but that the journal does not know.
+    /// The former members that have a directory, but that the journal does not know or has deleted.
     pub(super) fn orphans(&self, table: &Table) -> Result<Vec<State>, StoreError> {
         let mut orphans = Vec::new();
         for name in list(&self.groups())? {
             let Ok(group) = name.parse() else { continue };
-            if !table.groups.contains_key(&group) {
+            if table.state(group).phase == Phase::Deleted {
                 orphans.extend(self.orphan(group)?);
             }
         }
@@ -128,13 +133,43 @@ impl Layout {
         State::decode(&mut state.to_vec().into())
     }
 
-    pub(super) fn remove(&self, group: u64) -> Result<(), StoreError> {
+    fn deleting(&self, group: u64) -> PathBuf {
+        self.groups().join(format!("{group}{DELETING}"))
+    }
+
+    /// Durably marks a group's present files as those to delete. This precedes the tombstone, so
+    /// that a tombstone never needs to touch files: they may be those of a later group.
+    pub(super) fn begin_deletion(&self, group: u64) -> Result<(), StoreError> {
         let dir = self.group(group);
-        match fs::remove_dir_all(&dir) {
+        let renamed = fs::rename(&dir, self.deleting(group));
+        self.sync_groups(renamed).map_err(|error| disk::failed("rename", dir, error))
+    }
+
+    /// Ends a deletion, if one has begun: removes the marked files if `state` is a tombstone, and
+    /// otherwise returns them to their group.
+    pub(super) fn end_deletion(&self, state: &State) -> Result<(), StoreError> {
+        let marked = self.deleting(state.group);
+        if state.phase == Phase::Deleted {
+            let removed = fs::remove_dir_all(&marked);
+            self.sync_groups(removed).map_err(|error| disk::failed("remove", marked, error))
+        } else {
+            let renamed = fs::rename(&marked, self.group(state.group));
+            self.sync_groups(renamed).map_err(|error| disk::failed("rename", marked, error))
+        }
+    }
+
+    /// The groups whose deletion has begun and not ended.
+    pub(super) fn deletions(&self) -> Result<Vec<u64>, StoreError> {
+        let names = list(&self.groups())?;
+        Ok(names.iter().filter_map(|name| name.strip_suffix(DELETING)?.parse().ok()).collect())
+    }
+
+    /// Makes the change of a group's directory durable. A missing directory needed no change.
+    fn sync_groups(&self, change: io::Result<()>) -> io::Result<()> {
+        match change {
+            Ok(()) => FileDisk::new(self.groups()).sync_dir(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result
-                .and_then(|()| FileDisk::new(self.groups()).sync_dir())
-                .map_err(|error| disk::failed("remove", dir, error)),
+            Err(error) => Err(error),
         }
     }
 }

@@ -48,10 +48,10 @@ pub(super) fn open(claim: Claim, opening: &Opening) -> Result<Store, StoreError>
     let shared = Arc::clone(&claim.journal.shared);
     // Only checks that the names are the host's.
     opening.reopen(&shared.host)?;
-    if shared.state(group).phase == Phase::Deleted {
-        if lock(&shared.logs.table).groups.contains_key(&group) {
-            shared.layout.remove(group)?;
-        }
+    let state = shared.state(group);
+    // The files of a failed deletion must be gone before a new replica could be taken for their owner.
+    shared.layout.end_deletion(&state)?;
+    if state.phase == Phase::Deleted {
         let fresh = State::new(group, &opening.fresh());
         shared.edit(group, move |_| fresh)?;
     } else if !claim.is_first {

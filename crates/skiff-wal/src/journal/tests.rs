@@ -1,5 +1,7 @@
 //! Checks the journal against a model of each group, at every crash point and corrupt page.
 
+mod directories;
+
 use std::collections::BTreeMap;
 
 use skiff_core::{Entry, HardState, Index, LogTime, NodeId, Payload, Position, Term, Write};

@@ -1,0 +1,90 @@
+//! Deletion of a group's directory, on real files.
+
+use std::{fs, path::Path};
+
+use skiff_storage::{Opening, Persistence, Standing};
+use tempfile::TempDir;
+
+use crate::journal::Journal;
+
+fn open(dir: &Path) -> Journal {
+    Journal::open(dir, &Opening::default()).unwrap()
+}
+
+/// Creates group 7 with a file of its state machine.
+fn create(journal: &Journal, content: &str) {
+    drop(journal.group(7).open(&Opening::default()).unwrap());
+    fs::write(journal.group_dir(7).join("machine-db"), content).unwrap();
+}
+
+fn content(journal: &Journal) -> Option<String> {
+    fs::read_to_string(journal.group_dir(7).join("machine-db")).ok()
+}
+
+#[test]
+fn a_finished_deletion_removes_no_later_file() {
+    for restarts in [false, true] {
+        let dir = TempDir::new().unwrap();
+        let mut journal = open(dir.path());
+        create(&journal, "old");
+        journal.delete(7).unwrap();
+        assert_eq!(fs::read_dir(dir.path().join("groups")).unwrap().count(), 0);
+
+        fs::create_dir(journal.group_dir(7)).unwrap();
+        fs::write(journal.group_dir(7).join("machine-db"), "new").unwrap();
+        if restarts {
+            drop(journal);
+            journal = open(dir.path());
+        }
+        assert_eq!(journal.standing(7), None);
+        drop(journal.group(7).open(&Opening::default()).unwrap());
+        assert_eq!(content(&journal).as_deref(), Some("new"), "restarts: {restarts}");
+    }
+}
+
+#[test]
+fn a_crash_before_the_tombstone_keeps_the_whole_group() {
+    let dir = TempDir::new().unwrap();
+    let journal = open(dir.path());
+    create(&journal, "old");
+    fs::rename(journal.group_dir(7), dir.path().join("groups/7.deleting")).unwrap();
+    drop(journal);
+
+    let journal = open(dir.path());
+    assert_eq!(journal.standing(7), Some(Standing::Fresh));
+    assert_eq!(content(&journal).as_deref(), Some("old"));
+}
+
+#[test]
+fn a_crash_after_the_tombstone_leaves_no_file_of_the_group() {
+    for restarts in [false, true] {
+        let dir = TempDir::new().unwrap();
+        let mut journal = open(dir.path());
+        create(&journal, "old");
+        journal.delete(7).unwrap();
+        let leftover = dir.path().join("groups/7.deleting");
+        fs::create_dir(&leftover).unwrap();
+        fs::write(leftover.join("machine-db"), "old").unwrap();
+        if restarts {
+            drop(journal);
+            journal = open(dir.path());
+        } else {
+            drop(journal.group(7).open(&Opening::default()).unwrap());
+        }
+        assert!(!leftover.exists(), "restarts: {restarts}");
+        assert_eq!(content(&journal), None);
+    }
+}
+
+/// Version 0.1.1 wrote the tombstone first, and could crash before it removed the directory.
+#[test]
+fn the_files_of_a_replica_beside_its_tombstone_make_the_group_lost() {
+    let dir = TempDir::new().unwrap();
+    let journal = open(dir.path());
+    create(&journal, "old");
+    journal.delete(7).unwrap();
+    fs::create_dir(journal.group_dir(7)).unwrap();
+    fs::write(journal.group_dir(7).join("REPLICA"), "").unwrap();
+    drop(journal);
+    assert_eq!(open(dir.path()).standing(7), Some(Standing::Lost));
+}
