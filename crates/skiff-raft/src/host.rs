@@ -8,7 +8,7 @@
 //! | TCP connections | Channels on the host's connections | `mux` |
 //! | Log | Its part of the journal | `skiff_wal::journal` |
 //! | Threads | Turns on shared threads, and a pool for the state machines | `driver` |
-//! | Checks of the disk | The host's checks | `monitor` |
+//! | Checks of the disk | The host's checks | `space`, `trim` |
 //!
 //! For example, `host.group(7).start()` reserves the number 7 in the host's register (`hosting`),
 //! opens that group in the journal, and starts a driver. The reservation ends with the driver.
@@ -17,6 +17,9 @@
 mod builder;
 mod front;
 mod monitor;
+mod periodic;
+mod space;
+mod trim;
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 

@@ -147,9 +147,9 @@ impl LogIo {
         local: &mut Local,
         update: impl FnOnce(&mut Space) -> Option<Event>,
     ) -> bool {
-        let was_full = self.space.why_full().is_some();
+        let was_full = self.space.is_full();
         update(&mut self.space).into_iter().for_each(|event| local.emit(event));
-        was_full != self.space.why_full().is_some()
+        was_full != self.space.is_full()
     }
 }
 

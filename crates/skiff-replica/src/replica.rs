@@ -466,7 +466,12 @@ impl Replica {
         match (&mut self.phase, input) {
             (Phase::Member(member), Input::Persisted { write }) => {
                 member.raft.step(now, core::Input::Persisted { write });
+                let was_unwritable = cx.space().is_unwritable();
                 cx.log.write_done(&mut cx.local);
+                // Until the next hello, a leader that needs this member would refuse commands.
+                if was_unwritable && !cx.space().is_unwritable() {
+                    self.broadcast_hello();
+                }
             }
             (Phase::Member(member), Input::WriteFailed { write, recoverable, reason }) => {
                 cx.log.write_failed(reason);

@@ -65,7 +65,9 @@ impl Snapshots {
     }
 
     pub(crate) fn trim_log(&mut self, member: &mut Member, cx: &mut Context) {
-        self.schedule.want_trim();
+        // An idle group takes no further snapshot, so it would keep these entries for good.
+        member.raft.drop_trailing_window();
+        self.schedule.want_trim(&cx.local);
         self.take_if_due(member, cx);
     }
 

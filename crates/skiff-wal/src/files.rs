@@ -7,6 +7,7 @@ use skiff_storage::StoreError;
 use crate::{
     disk::{self, Disk, DiskFile},
     feed, identity,
+    journal::is_reserve,
     location::{Alignment, Place, whole_pages},
     quarantine::QUARANTINE,
     segment::{self, BadHeader, FORMAT, RESERVE, SegmentHeader},
@@ -75,7 +76,7 @@ impl Files {
                 found.snapshots.push(name);
             } else if is_unfinished(&name) {
                 found.unfinished.push(name);
-            } else if !holds_node_data(&name) && name != LOCK && !name.starts_with(QUARANTINE) {
+            } else if !holds_node_data(&name) && !is_auxiliary(&name) {
                 found.foreign.push(name);
             }
         }
@@ -111,6 +112,11 @@ const LOCK: &str = "LOCK";
 /// The file name prefix of the state machine's own files.
 const MACHINE_PREFIX: &str = "machine-";
 const FIXED_NAMES: [&str; 4] = [identity::NAME, successor::NAME, synced::NAME, tail_copy::NAME];
+
+/// Whether the file is Skiff's, but holds no data of the current node.
+fn is_auxiliary(name: &str) -> bool {
+    name == LOCK || name.starts_with(QUARANTINE) || is_reserve(name)
+}
 
 /// Whether the file belongs to the current node: to Skiff or to the state machine. The lock file
 /// and quarantined files do not.

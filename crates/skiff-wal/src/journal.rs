@@ -26,6 +26,7 @@
 //! | `reading` | Reads a group's entries |
 //! | `replay` | Rebuilds the table at the start, and finds the groups that corruption affects |
 //! | `reclaim` | Frees segments |
+//! | `space`, `reserve` | Keep the space that freeing space needs |
 //! | `layout` | The directories of the host and of its groups |
 //! | `extract` | Converts between a group and a standalone node's directory |
 
@@ -36,7 +37,9 @@ mod reading;
 mod reclaim;
 mod record;
 mod replay;
+mod reserve;
 mod runs;
+mod space;
 mod store;
 mod table;
 #[cfg(test)]
@@ -56,6 +59,7 @@ use skiff_storage::{
 };
 
 pub use self::extract::Inspection;
+pub(crate) use self::reserve::is_reserve;
 use self::{
     layout::Layout,
     queue::Queue,
@@ -148,7 +152,14 @@ impl Journal {
         if is_new {
             refuse_standalone(dir)?;
         }
-        let Opened { identity: host, recovered, log, .. } = open_log(&layout, opening, is_new)?;
+        let options = options(space::segment_size(root.disk().space().ok().flatten()))?;
+        let Opened { identity: host, recovered, log, .. } = loop {
+            match open_log(&layout, opening, options, is_new) {
+                // Opening writes a few small files, and may need a new segment.
+                Err(StoreError::Full { .. }) if reserve::release_one(&layout.journal()) => {}
+                opened => break opened?,
+            }
+        };
         // The mark comes after the journal, so that a marked directory without one has lost it.
         if is_new {
             identity::mark_host(root.disk())?;
@@ -217,7 +228,22 @@ impl Journal {
         lock(&self.shared.logs.table).live_bytes
     }
 
-    /// Deletes a group's log and directory. Blocks.
+    /// Internal. The size to which the journal could grow on its volume, as of the last
+    /// [check](Self::check).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn capacity(&self) -> Option<u64> {
+        self.room().as_ref().map(space::capacity)
+    }
+
+    /// Internal. The result of the last [check](Self::check). Does not block.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn room(&self) -> Option<Room> {
+        lock(&self.shared.health).room.clone()
+    }
+
+    /// Deletes a group's log and directory, also on a full volume. Blocks.
     ///
     /// # Errors
     ///
@@ -293,10 +319,10 @@ fn reconcile_directories(layout: &Layout, writer: &mut Writer<FileDisk>) -> Resu
 fn open_log(
     layout: &Layout,
     opening: &Opening,
+    options: Options,
     is_new: bool,
 ) -> Result<Opened<FileDisk>, StoreError> {
     let disk = layout.journal();
-    let options = options(Options::SEGMENT_SIZE)?;
     let allocator = || Preallocator::new(disk.clone()).map(Box::new);
     // Each group has its own policy for gaps.
     let lenient = Opening { on_lost_data: OnLostData::Mend, ..opening.clone() };

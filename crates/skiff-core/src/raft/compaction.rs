@@ -65,6 +65,16 @@ impl Raft {
         self.local.config.keep_entries = entries;
     }
 
+    /// Internal. Compacts the log up to the latest snapshot, without a trailing window.
+    #[doc(hidden)]
+    pub fn drop_trailing_window(&mut self) {
+        if self.stopped.is_none() {
+            let kept = core::mem::take(&mut self.local.config.keep_entries);
+            self.compact();
+            self.local.config.keep_entries = kept;
+        }
+    }
+
     /// Keeps the entries after this index in every role, from the next compaction on.
     pub const fn hold_log(&mut self, after: Option<Index>) {
         self.local.hold = after;

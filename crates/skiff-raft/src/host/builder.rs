@@ -15,7 +15,7 @@ use skiff_replica::{
 use skiff_wal::journal::Journal;
 use tokio::{runtime::Handle, sync::watch, task::spawn_blocking};
 
-use super::{Host, front, monitor};
+use super::{Host, front, monitor, space};
 use crate::{
     driver::{machine::Pool, share::Budgets, turns::Turns},
     error::{HostError, StartError},
@@ -100,7 +100,8 @@ impl HostBuilder {
     }
 
     /// When the logs of all groups exceed this size, those above the mean take snapshots. A log may
-    /// still grow to the size of its snapshot. Default: 512 MiB.
+    /// still grow to the size of its snapshot. The host lowers the limit to a quarter of the space
+    /// that its volume has for the logs. Default: 512 MiB.
     pub const fn max_log_bytes(mut self, bytes: u64) -> Self {
         self.own.max_log_bytes = bytes;
         self
@@ -172,6 +173,7 @@ impl HostBuilder {
         });
         host.mux.listen(local, front::of(&host))?;
         monitor::spawn(&host);
+        space::spawn(&host);
         Ok(Host(host))
     }
 }

@@ -73,6 +73,11 @@ impl Space {
         self.detached.as_deref().or(self.refused.as_deref()).or(self.low.as_deref())
     }
 
+    /// Whether even the smallest command is refused. Hellos report this to the peers.
+    pub(crate) fn is_full(&self) -> bool {
+        self.refuses(0).is_some()
+    }
+
     /// Why a command of this size is refused. Counts the log written since the last measurement,
     /// because a second of writes can exceed the reserve. A command may reach into the first half
     /// of the reserve, so that the next measurement reports the disk as full.

@@ -69,8 +69,11 @@ impl Schedule {
         self.padding += bytes;
     }
 
-    pub(super) const fn want_trim(&mut self) {
+    pub(super) fn want_trim(&mut self, local: &Local) {
         self.is_trim_wanted = true;
+        // After the many failures on a full volume, the delay would let the logs fill it again.
+        let latest = local.now.after(local.timeouts.election);
+        self.retry_at = self.retry_at.map(|at| at.min(latest));
     }
 
     pub(super) const fn restored(&mut self) {

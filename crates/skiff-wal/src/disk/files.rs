@@ -102,7 +102,9 @@ impl Disk for FileDisk {
             return Err(LockError::Held(holder(&dir.directory)));
         };
         lock.file.set_len(0)?;
-        platform::write_all_at(&lock.file, format!("{}\n", process::id()).as_bytes(), 0)?;
+        // The process ID only improves an error message, so a full volume must not fail the lock.
+        let holder = format!("{}\n", process::id());
+        let _optional = platform::write_all_at(&lock.file, holder.as_bytes(), 0);
         Ok(FileLock { _lock: lock })
     }
 

@@ -4,7 +4,7 @@
 //! rounds it does one bounded step of upkeep, so that upkeep delays no write for long.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Condvar, Mutex, MutexGuard, PoisonError, mpsc},
@@ -28,7 +28,11 @@ const BUSY_GROUPS: usize = 4;
 const BUSY_ROUND: Duration = Duration::from_millis(2);
 /// The least that one step of reclaiming copies. It keeps pace with larger rounds.
 const RECLAIM_BYTES: usize = 256 << 10;
+/// The most, so that a step takes little of the reserve and delays writes only briefly.
+const RECLAIM_BYTES_MAX: usize = 2 << 20;
 const RECLAIM_RETRY: Duration = Duration::from_secs(5);
+/// An idle journal looks this often whether another program has taken the free space.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The journal is sealed after this long without a change.
 const SEAL_DELAY: Duration = Duration::from_millis(50);
 const WATERMARK_INTERVAL: Duration = Duration::from_millis(250);
@@ -55,7 +59,9 @@ pub(super) struct Queue {
 #[derive(Default)]
 pub(super) struct Waiting {
     changes: VecDeque<Queued>,
+    /// How often the changes of all groups were revoked, and how often those of a single group.
     revocations: u64,
+    group_revocations: BTreeMap<u64, u64>,
     /// The failure that has ended the journal.
     failure: Option<StoreError>,
     is_closing: bool,
@@ -64,9 +70,9 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// How often the queued changes were revoked, because they may depend on a failed one.
-    pub(super) const fn revocations(&self) -> u64 {
-        self.revocations
+    /// How often a group's queued changes were revoked, because they may depend on a failed one.
+    pub(super) fn revocations(&self, group: u64) -> u64 {
+        self.revocations + self.group_revocations.get(&group).unwrap_or(&0)
     }
 
     /// Fails if the journal has ended.
@@ -127,7 +133,10 @@ impl Queue {
         // How long the thread may wait for a change before upkeep is due.
         let mut delay = Duration::ZERO;
         while let Some(round) = self.take(delay) {
-            let round_bytes = round.bytes;
+            // Twice the round, so that reclaiming gains on the writes even if half of what it frees
+            // must be copied.
+            let reclaim_bytes = (2 * round.bytes).clamp(RECLAIM_BYTES, RECLAIM_BYTES_MAX);
+            writer.update_space();
             // The errors that are ignored below either poison the directory, which ends the loop,
             // or are retried by a later iteration.
             if !round.changes.is_empty() {
@@ -142,9 +151,9 @@ impl Queue {
                 let _retried = writer.record_watermark();
             }
 
-            delay = if writer.is_sealed() { RECLAIM_RETRY } else { SEAL_DELAY };
+            delay = if writer.is_sealed() { IDLE_INTERVAL } else { SEAL_DELAY };
             if now >= reclaim_at {
-                match reclaimer.step(writer, round_bytes.max(RECLAIM_BYTES)) {
+                match reclaimer.step(writer, reclaim_bytes) {
                     Ok(true) => delay = Duration::ZERO,
                     Ok(false) => {}
                     Err(error) => {
@@ -195,14 +204,12 @@ impl Queue {
         let mut records = Vec::new();
         let mut callbacks = Vec::new();
         for Queued { group, change, done } in changes {
-            // A statement of its own, so that the table is unlocked before a callback runs.
-            let record = change.into_record(group, &lock(&writer.logs.table));
-            match record {
+            match writer.prepare(group, change) {
                 Ok(record) => {
                     records.push(record);
                     callbacks.push(done);
                 }
-                Err(error) => done.call(Err(error)),
+                Err(error) => self.revoke_group(group, done, &error),
             }
         }
         let appended = writer.round(records, None);
@@ -211,6 +218,27 @@ impl Queue {
         }
         if let Some(error) = appended.error {
             self.revoke(callbacks, &error);
+        }
+    }
+
+    /// Fails a change, and the queued changes of its group that follow it.
+    fn revoke_group(&self, group: u64, done: Done, error: &StoreError) {
+        let mut failed = vec![done];
+        let mut waiting = self.lock();
+        *waiting.group_revocations.entry(group).or_default() += 1;
+        // Rarely true, and rebuilding the queue for each of many refusals would be slow.
+        if waiting.changes.iter().any(|queued| queued.group == group) {
+            for queued in mem::take(&mut waiting.changes) {
+                if queued.group == group {
+                    failed.push(queued.done);
+                } else {
+                    waiting.changes.push_back(queued);
+                }
+            }
+        }
+        drop(waiting);
+        for done in failed {
+            done.call(Err(error.clone()));
         }
     }
 

@@ -9,6 +9,10 @@
 //! 3. The journal is compacted through the segment's last record.
 //!
 //! A crash between two steps loses nothing: a copy only duplicates its original.
+//!
+//! With ample space, a segment is due once the journal exceeds twice its live data, which bounds the
+//! copying. On a filling volume that is too late, so a *pass* then frees every segment in turn. Each
+//! pass needs new garbage: copies have padding too, and no fixed size is certain to be reached.
 
 use std::collections::BTreeMap;
 
@@ -40,6 +44,13 @@ pub(super) struct Reclaimer {
     next_group: u64,
     /// The records that the last step could not read, with the number of such steps in a row.
     unreadable: BTreeMap<Index, u32>,
+    /// The number of the last segment of the pass in progress.
+    pass_end: Option<u64>,
+    /// The part of the journal's waste that arose since the last pass began, not counting the waste
+    /// of reclaiming itself.
+    garbage: u64,
+    /// The journal's waste after the last step.
+    waste: u64,
 }
 
 /// Entries in the oldest segment that their group still needs.
@@ -61,21 +72,54 @@ impl Reclaimer {
         writer: &mut Writer<D>,
         budget: usize,
     ) -> Result<bool, StoreError> {
+        let Some(end) = self.due(writer) else { return Ok(false) };
+        let result = self.advance(writer, end, budget);
+        self.waste = writer.waste();
+        // A segment that is freed outside a pass takes garbage with it.
+        self.garbage = self.garbage.min(self.waste);
+        result.map(|()| true)
+    }
+
+    /// The last record of the oldest segment, if that segment should be freed.
+    fn due<D: Disk>(&mut self, writer: &Writer<D>) -> Option<Index> {
+        let waste = writer.waste();
+        self.garbage = (self.garbage + waste).saturating_sub(self.waste);
+        self.waste = waste;
+
+        let segment_size = writer.log.options.segment_size();
         let table = lock(&writer.logs.table);
-        let Some(end) = due(&table, writer.log.options.segment_size()) else { return Ok(false) };
+        let oldest = table.segments.front()?;
+        let newest = table.segments.back()?;
+        // The newest segment is still being written, so it cannot be freed.
+        self.pass_end.take_if(|end| oldest.number > *end || oldest.number == newest.number);
+        let is_worth_a_pass = self.garbage >= writer.space().headroom().max(segment_size / 2);
+        if self.pass_end.is_none() && is_worth_a_pass && oldest.number < newest.number {
+            self.pass_end = Some(newest.number);
+            self.garbage = 0;
+        }
+        (self.pass_end.is_some() || is_too_large(&table, segment_size)).then_some(oldest.last)
+    }
+
+    /// Does the next stage for the segment that ends with the record `end`.
+    fn advance<D: Disk>(
+        &mut self,
+        writer: &mut Writer<D>,
+        end: Index,
+        budget: usize,
+    ) -> Result<(), StoreError> {
+        let table = lock(&writer.logs.table);
         let runs = self.live_runs(&table, end, budget);
         let states = if runs.is_empty() { live_states(&table, end, budget) } else { Vec::new() };
         drop(table);
 
         if !runs.is_empty() {
-            self.copy_runs(writer, &runs)?;
-        } else if !states.is_empty() {
-            writer.commit(states, None)?;
-            self.unreadable.clear();
-        } else {
-            self.free_segment(writer, end)?;
+            return self.copy_runs(writer, &runs);
         }
-        Ok(true)
+        self.unreadable.clear();
+        if !states.is_empty() {
+            return writer.commit(states, None);
+        }
+        self.free_segment(writer, end)
     }
 
     /// The next runs in the records up to `end`, until they have `budget` bytes.
@@ -158,7 +202,6 @@ impl Reclaimer {
         table.forget_deleted(end.next());
         drop(table);
         self.next_group = 0;
-        self.unreadable.clear();
         // The segment is gone, so the compaction must not pass for a torn write.
         writer.seal()
     }
@@ -196,12 +239,7 @@ fn live_states(table: &Table, end: Index, budget: usize) -> Vec<Record> {
     live.take(budget.div_ceil(State::BYTES)).map(Record::of).collect()
 }
 
-/// The last record of the oldest segment, if the journal is too large.
-fn due(table: &Table, segment_size: u64) -> Option<Index> {
+fn is_too_large(table: &Table, segment_size: u64) -> bool {
     let live = table.live_bytes + (table.groups.len() * State::BYTES * STATE_COPIES) as u64;
-    let allowed_segments = 2 * live / segment_size + SLACK_SEGMENTS;
-    if table.segments.len() as u64 <= allowed_segments {
-        return None;
-    }
-    table.segments.front().map(|segment| segment.last)
+    table.segments.len() as u64 > 2 * live / segment_size + SLACK_SEGMENTS
 }

@@ -136,16 +136,16 @@ impl LogStore for GroupLog {
             self.reader.check_present()?;
         }
         let queue = &self.reader.shared.queue;
+        let group = self.reader.group;
         // Held until the write is queued, so that no revocation comes between.
         let waiting = queue.lock();
-        let revocations = waiting.revocations();
+        let revocations = waiting.revocations(group);
         let before = match self.accepted {
             Some(accepted) if accepted.revocations == revocations => accepted.span,
             _ => self.state().span(),
         };
         let span = log::check(before, &write)?;
         self.accepted = Some(Accepted { span, revocations });
-        let group = self.reader.group;
         queue.push(waiting, Queued { group, change: Change::Write(write), done })?;
         Ok(Written::Later)
     }
@@ -212,10 +212,10 @@ impl LogReader for GroupReader {
         self.shared.logs.read(self.group, from, to, bytes_max)
     }
 
-    /// The journal's next segments are not available to a group, which has none of its own.
+    /// The space in the journal's files is not available to a group, which has none of its own.
     fn room(&self) -> Option<Room> {
         let room = lock(&self.shared.health).room.clone()?;
-        let free = room.free.saturating_sub(2 * room.step);
+        let free = room.free.saturating_sub(room.own);
         let log = lock(&self.shared.logs.table).groups.get(&self.group)?.runs.bytes();
         Some(Room { free, own: 0, step: 0, log, ..room })
     }

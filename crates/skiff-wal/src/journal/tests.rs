@@ -1,6 +1,7 @@
 //! Checks the journal against a model of each group, at every crash point and corrupt page.
 
 mod directories;
+mod full_volume;
 
 use std::collections::BTreeMap;
 
@@ -110,9 +111,14 @@ impl Run {
 
     fn commit(&mut self, changes: Vec<(u64, Change)>) -> Result<(), StoreError> {
         let groups: Vec<_> = changes.iter().map(|it| it.0).collect();
-        let record =
-            |(group, it): (_, Change)| it.into_record(group, &lock(&self.writer.logs.table));
-        let records = changes.into_iter().map(record).collect::<Result<_, _>>().unwrap();
+        self.writer.update_space();
+        let mut records = Vec::new();
+        for (group, change) in changes {
+            match self.writer.prepare(group, change) {
+                Err(error @ StoreError::Full { .. }) => return Err(error),
+                record => records.push(record.unwrap()),
+            }
+        }
         let appended = self.writer.round(records, None);
         for group in &groups[..appended.durable] {
             self.acknowledged.remove(group);

@@ -18,6 +18,7 @@ use super::{
     record::{Record, State},
     replay::replay,
     runs::Location,
+    space::Space,
     table::Table,
 };
 use crate::{
@@ -39,17 +40,20 @@ pub(super) enum Change {
 }
 
 impl Change {
+    pub(super) fn entries(&self) -> &[Entry] {
+        match self {
+            Self::Write(Write { entries, .. }) | Self::Repair(_, entries) => entries,
+            Self::State(_) => &[],
+        }
+    }
+
     /// An estimate of its bytes in the journal, where summaries repeat the state.
     pub(super) fn size(&self) -> usize {
-        let entries = match self {
-            Self::Write(Write { entries, .. }) | Self::Repair(_, entries) => &entries[..],
-            Self::State(_) => &[],
-        };
-        3 * State::BYTES + entries.iter().map(Entry::size).sum::<usize>()
+        3 * State::BYTES + self.entries().iter().map(Entry::size).sum::<usize>()
     }
 
     /// The record for this change of the group's durable state.
-    pub(super) fn into_record(self, group: u64, table: &Table) -> Result<Record, StoreError> {
+    fn into_record(self, group: u64, table: &Table) -> Result<Record, StoreError> {
         let mut state = table.state(group);
         let write = match self {
             Self::Write(write) => write,
@@ -95,6 +99,7 @@ struct Summaries {
 pub(super) struct Writer<D: Disk> {
     pub(super) log: Log<D>,
     pub(super) logs: Arc<Logs<D>>,
+    space: Space<D>,
     /// The number of rounds since the journal was opened.
     rounds: u64,
     summaries: [Summaries; LEVELS],
@@ -109,6 +114,7 @@ impl<D: Disk> Writer<D> {
     /// are lost.
     pub(super) fn open(mut log: Log<D>, found: &Recovered) -> Result<Self, StoreError> {
         let mut table = replay(&log.reader(), found)?;
+        let space = Space::open(&mut log);
         fill_gaps(&mut log, found)?;
         // The first summary covers every group, so it makes these states durable.
         let summary = found.last.index.next();
@@ -119,10 +125,38 @@ impl<D: Disk> Writer<D> {
         log.places = Some(Vec::new());
         let logs = Arc::new(Logs { table: Mutex::new(table), journal: log.reader() });
         let summaries = [Summaries::default(); LEVELS];
-        let mut writer = Self { log, logs, rounds: 0, summaries, is_sealed: false, watermark: 0 };
+        let mut writer =
+            Self { log, logs, space, rounds: 0, summaries, is_sealed: false, watermark: 0 };
         writer.commit(Vec::new(), None)?;
         writer.seal()?;
         Ok(writer)
+    }
+
+    /// The record for a group's change.
+    ///
+    /// Fails if the change does not follow the group's log, or the journal is short of space.
+    pub(super) fn prepare(&self, group: u64, change: Change) -> Result<Record, StoreError> {
+        if !self.space.admits(&change) {
+            return Err(StoreError::Full { path: self.log.directory.disk().path("") });
+        }
+        change.into_record(group, &lock(&self.logs.table))
+    }
+
+    /// Measures the free space, by which [`prepare`](Self::prepare) and reclaiming decide.
+    pub(super) fn update_space(&mut self) {
+        self.space.update(&mut self.log);
+    }
+
+    pub(super) const fn space(&self) -> &Space<D> {
+        &self.space
+    }
+
+    /// The bytes of the journal that hold no entry of a group's log.
+    pub(super) fn waste(&self) -> u64 {
+        let visible = self.log.shared.read();
+        let written = visible.segments.values().sum::<u64>() - visible.free_bytes;
+        drop(visible);
+        written.saturating_sub(lock(&self.logs.table).live_bytes)
     }
 
     /// Like [`round`](Self::round), for a caller that repeats all records after an error.
@@ -163,6 +197,11 @@ impl<D: Disk> Writer<D> {
         let previous_batch = self.log.link.number;
         let Appended { durable, error } = self.log.append(&writes);
         self.update_table(&records, &writes);
+        if let Some(StoreError::Full { .. }) = error {
+            self.space.write_refused(&mut self.log);
+        }
+        // The round may have used the log's next segment, or freed one.
+        self.update_space();
         if durable > 0 {
             for summaries in &mut self.summaries[..=level] {
                 *summaries = Summaries { last: first, before_last: summaries.last };

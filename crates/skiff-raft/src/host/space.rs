@@ -1,0 +1,111 @@
+//! Checks the journal and its volume, and passes the results on to the groups.
+//!
+//! A standalone node checks its own disk every second. A sleeping group does not run at all, so it
+//! would notice neither a full volume, nor its recovery, nor the failure of the journal.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use skiff_replica::{
+    Input,
+    core::WriteId,
+    storage::{Room, StoreError},
+};
+
+use super::{periodic, trim::Trimmer};
+use crate::{driver::mailbox::Message, hosting::Hosting, threads::lock};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while the logs change or the volume is nearly full. One second of writes can fill a
+/// small volume.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+/// A group keeps a twentieth of the volume free, and resumes at a sixteenth. Below this fraction, a
+/// change of the free space may therefore change what a group accepts.
+const NEARLY_FULL_DIVISOR: u64 = 12;
+/// The groups check the free space again when it has changed by this fraction.
+const CHANGE_DIVISOR: u64 = 64;
+/// A check ends a group's wait for its turn, so only this many are requested at once.
+const CHECKS_MAX: usize = 250;
+
+struct SpaceMonitor {
+    trimmer: Trimmer,
+    log_bytes: u64,
+    /// The free space when the groups were last asked to check it.
+    announced: Option<u64>,
+    /// The groups that have yet to be asked, in order.
+    unchecked: Vec<u64>,
+    /// Whether the groups in `unchecked` may have, or have had, too little space.
+    is_urgent: bool,
+    asked_at: Instant,
+}
+
+pub(super) fn spawn(host: &Arc<Hosting>) {
+    let mut monitor = SpaceMonitor {
+        trimmer: Trimmer::default(),
+        log_bytes: 0,
+        announced: None,
+        unchecked: Vec::new(),
+        is_urgent: false,
+        asked_at: Instant::now(),
+    };
+    periodic::spawn(host, move |host| monitor.check(host));
+}
+
+impl SpaceMonitor {
+    /// Returns the pause until the next check.
+    fn check(&mut self, host: &Hosting) -> Duration {
+        let Some(journal) = host.journal() else { return INTERVAL };
+        match journal.check() {
+            Ok(Some(room)) => self.announce(host, &room),
+            Ok(None) => {}
+            Err(error) => fail(host, &error),
+        }
+        self.trimmer.check(host, &journal);
+
+        let log_bytes = journal.log_bytes();
+        let is_busy = log_bytes != self.log_bytes || self.is_urgent;
+        self.log_bytes = log_bytes;
+        if is_busy { BUSY_INTERVAL } else { INTERVAL }
+    }
+
+    fn announce(&mut self, host: &Hosting, room: &Room) {
+        let free = room.free.saturating_sub(room.own);
+        let is_nearly_full = free < room.total / NEARLY_FULL_DIVISOR;
+        self.is_urgent |= is_nearly_full;
+        if !self.is_urgent && self.asked_at.elapsed() < INTERVAL {
+            return;
+        }
+        self.asked_at = Instant::now();
+
+        let announced = *self.announced.get_or_insert(free);
+        if announced.abs_diff(free) > announced / CHANGE_DIVISOR {
+            self.announced = Some(free);
+            // A group that was already asked is asked again after the others.
+            let waiting: BTreeSet<_> = self.unchecked.iter().copied().collect();
+            let register = lock(&host.register);
+            self.unchecked.extend(register.groups.keys().filter(|it| !waiting.contains(it)));
+        }
+        let count = self.unchecked.len().min(CHECKS_MAX);
+        for group in self.unchecked.drain(..count) {
+            if let Some(mailbox) = host.mailbox(group) {
+                mailbox.put(Message::CheckSpace);
+            }
+        }
+        // The recovery is as urgent as the shortage, until every group knows of it.
+        if self.unchecked.is_empty() {
+            self.is_urgent = is_nearly_full;
+        }
+    }
+}
+
+/// Stops all groups.
+fn fail(host: &Hosting, error: &StoreError) {
+    for running in lock(&host.register).groups.values().flatten() {
+        let write = WriteId::default();
+        let reason = error.to_string();
+        running.stopper.mailbox.input(Input::WriteFailed { write, recoverable: false, reason });
+    }
+}
