@@ -104,6 +104,10 @@ pub(crate) fn derive(status: &Status) -> Vec<Condition> {
                  --clear-superseded-mark in `skiff recover --help`",
             ),
             true => ("two-instances", "stop the nodes of the wrong instance, and keep their data"),
+            false if status.disk_hung => (
+                "disk-hung",
+                "check the device and whether the volume is frozen; the group recovers with the disk",
+            ),
             false => ("data-missing", "take a backup before you restart or replace the node"),
         };
         conditions.push(Condition::new(code, Impact::Unready, reason, remedy));

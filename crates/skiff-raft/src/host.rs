@@ -8,7 +8,7 @@
 //! | TCP connections | Channels on the host's connections | `mux` |
 //! | Log | Its part of the journal | `skiff_wal::journal` |
 //! | Threads | Turns on shared threads, and a pool for the state machines | `driver` |
-//! | Checks of the disk | The host's checks | `space`, `trim` |
+//! | Checks of the disk | The host's checks | `space`, `trim`, `watchdog` |
 //!
 //! For example, `host.group(7).start()` reserves the number 7 in the host's register (`hosting`),
 //! opens that group in the journal, and starts a driver. The reservation ends with the driver.
@@ -20,6 +20,7 @@ mod monitor;
 mod periodic;
 mod space;
 mod trim;
+mod watchdog;
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 

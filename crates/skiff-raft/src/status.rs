@@ -119,6 +119,9 @@ pub struct Status {
     /// Whether the node's own disk is too full for writes. [`writes_refused`](Self::writes_refused)
     /// has the details.
     pub disk_full: bool,
+    /// Whether the disk of the group's host has stopped completing writes. The group is then
+    /// [unready](Self::unready).
+    pub disk_hung: bool,
     /// The median, by duration, of the last three log writes; `None` after 15 seconds without one.
     #[doc(alias = "fsync latency")]
     pub recent_write: Option<LogWrite>,
@@ -319,6 +322,7 @@ impl Status {
             feature_level: Some(health.feature_level),
             election_timeout_ms: Some(health.election_timeout / MILLISECOND),
             disk_full: health.disk_full,
+            disk_hung: health.disk_hung,
             quota_bytes: health.quota_bytes,
             feed_holds: health.feed_holds.into_iter().map(FeedHoldStatus::of).collect(),
             priority: health.priority,
@@ -328,7 +332,10 @@ impl Status {
             replaying: health.replaying,
             stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
             writes_refused: health.writes_refused,
-            unready: health.detached.or_else(|| conflict.map(|one| one.description.clone())),
+            unready: health
+                .detached
+                .or_else(|| conflict.map(|one| one.description.clone()))
+                .or_else(|| health.disk_hung.then(|| DISK_HUNG.to_owned())),
             conflicts: health.conflicts.into_iter().map(|one| one.description).collect(),
             superseded_by: health.superseded_by.map(|instance| format!("{:032x}", instance.0)),
             admission: health.admission.as_str().to_owned(),
@@ -363,6 +370,8 @@ impl Status {
         self.standing() == NodeStanding::Member && self.leader.is_some() && self.unready.is_none()
     }
 }
+
+const DISK_HUNG: &str = "the host's disk does not complete writes";
 
 impl From<replica::Status> for Status {
     fn from(from: replica::Status) -> Self {

@@ -21,6 +21,8 @@ pub(crate) struct LogIo {
     space: Space,
     growth: Growth,
     latency: Latency,
+    /// The host has reported that the disk does not complete writes.
+    is_hung: bool,
     /// The store's reason for the last failed write.
     write_error: Option<String>,
 }
@@ -33,6 +35,7 @@ impl LogIo {
             space: Space::default(),
             growth: Growth::new(last),
             latency: Latency::default(),
+            is_hung: false,
             write_error: None,
         }
     }
@@ -52,6 +55,19 @@ impl LogIo {
 
     pub(crate) const fn latency(&self) -> &Latency {
         &self.latency
+    }
+
+    pub(crate) const fn is_hung(&self) -> bool {
+        self.is_hung
+    }
+
+    pub(crate) const fn set_hung(&mut self, is_hung: bool) {
+        self.is_hung = is_hung;
+    }
+
+    /// Whether the disk is full or hangs, so that this node should not lead.
+    pub(crate) fn cannot_append(&self) -> bool {
+        self.is_hung || self.space.is_full()
     }
 
     /// The leader appended a command of this size.

@@ -115,6 +115,8 @@ pub struct Health {
     pub last_resort: bool,
     /// Whether the application [cannot serve](crate::Replica::set_available).
     pub unavailable: bool,
+    /// Whether the disk of the replica's host has stopped completing writes.
+    pub disk_hung: bool,
     /// The nanoseconds left of this leader's lease; `None` without a valid one.
     pub lease: Option<u64>,
     /// Why the node refuses writes while it leads.

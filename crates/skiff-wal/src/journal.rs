@@ -52,6 +52,7 @@ use std::{
     path::{self, Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread::{self, JoinHandle},
+    time::Duration,
 };
 
 use skiff_storage::{
@@ -241,6 +242,13 @@ impl Journal {
     #[must_use]
     pub fn room(&self) -> Option<Room> {
         lock(&self.shared.health).room.clone()
+    }
+
+    /// Internal. For how long the journal has been waiting for its disk. Does not block.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn blocked_for(&self) -> Duration {
+        self.shared.queue.lock().busy_for()
     }
 
     /// Deletes a group's log and directory, also on a full volume. Blocks.

@@ -41,6 +41,10 @@ pub(super) fn check(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
 
 fn space(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
     let name = &status.id;
+    // The node's own condition describes that.
+    if status.disk_hung {
+        return None;
+    }
     if let Some(reason) = &status.unready {
         return Some(Finding::critical(
             "data-missing",

@@ -47,6 +47,10 @@ impl Driver {
             Message::LeaderTaskFailed => self.replica.leader_task_failed(self.now),
             Message::TrimLog => self.replica.trim_log(self.now),
             Message::CheckSpace => self.storage.check_space(self.now),
+            Message::DiskHung(is_hung) => {
+                self.replica.set_disk_hung(self.now, is_hung);
+                self.publish_status();
+            }
             Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
             Message::Barrier(reply) => drop(reply),
             Message::Detached(reason) => self.replica.set_detached(reason),

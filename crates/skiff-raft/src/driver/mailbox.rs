@@ -139,6 +139,8 @@ pub(crate) enum Message {
     TrimLog,
     /// The free space of the host's disk has changed.
     CheckSpace,
+    /// Whether the host's disk has stopped completing writes.
+    DiskHung(bool),
     FeedHolds(Vec<FeedHold>),
     /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),

@@ -48,8 +48,7 @@ impl Application {
 
 /// The fitness of a member that is not shutting down.
 pub(crate) fn of(member: &Member, application: &Application, cx: &Context) -> Fitness {
-    let is_full = cx.space().refuses(0).is_some();
-    if application.is_unavailable || is_full || member.overdue(&cx.local).is_some() {
+    if application.is_unavailable || cx.log.cannot_append() || member.overdue(&cx.local).is_some() {
         return Fitness::Unable;
     }
     let (now, silence) = (cx.local.now, cx.local.timeouts.peer_silence);

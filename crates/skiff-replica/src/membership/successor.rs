@@ -21,7 +21,8 @@ pub(super) enum Reason {
     Shutdown,
     /// The core ends the leadership: the node was removed or demoted, or its disk is failing.
     Retirement,
-    DiskFull,
+    /// The disk is full, or hangs.
+    Disk,
     /// The state machine is overdue. A voter that has not applied this entry is no better.
     Stuck {
         on: Index,
@@ -75,7 +76,7 @@ impl Candidate {
             Reason::Shutdown | Reason::Retirement => true,
             _ if !self.is_able() => false,
             Reason::Request => true,
-            Reason::DiskFull => self.applied.is_some() || self.is_current,
+            Reason::Disk => self.applied.is_some() || self.is_current,
             Reason::Stuck { on } => self.applied >= Some(on),
             Reason::Unavailable => self.is_current && !self.must_wait(),
             Reason::LastResort => self.is_current && !self.is_last_resort && !self.must_wait(),

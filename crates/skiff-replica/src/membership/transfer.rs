@@ -107,7 +107,7 @@ impl Transfers {
         let mut search = Search::resume(previous, reason, &member.raft, now);
         let mut candidates = successor::candidates(&member.raft, cx);
         // Hosts often fill up together, and searches would keep all their groups awake.
-        let is_futile = reason == Reason::DiskFull && !candidates.iter().any(Candidate::is_able);
+        let is_futile = reason == Reason::Disk && !candidates.iter().any(Candidate::is_able);
         if is_futile && cx.local.policy.sleep {
             return;
         }
@@ -132,7 +132,7 @@ impl Transfers {
                 }
             }
             Choice::Pending => {
-                self.holds_commands = is_first && reason == Reason::DiskFull && !is_futile;
+                self.holds_commands = is_first && reason == Reason::Disk && !is_futile;
             }
         }
         search.poll(&candidates, member, cx);
@@ -155,8 +155,8 @@ impl Transfers {
             successor::is_electable(raft, cx).then_some(Reason::Shutdown)
         } else if raft.needs_nominee() {
             Some(Reason::Retirement)
-        } else if cx.space().refuses(0).is_some() {
-            Some(Reason::DiskFull)
+        } else if cx.log.cannot_append() {
+            Some(Reason::Disk)
         } else if let Some(on) = member.overdue(&cx.local) {
             Some(Reason::Stuck { on })
         } else if application.is_unavailable() {

@@ -22,6 +22,13 @@ impl Replica {
         self.change_profile(now, |replica| replica.application.set_available(available));
     }
 
+    /// Internal. Reports whether the disk that this replica shares with others has stopped completing
+    /// writes. While it has, the replica avoids leadership, even if it has no write of its own.
+    #[doc(hidden)]
+    pub fn set_disk_hung(&mut self, now: Instant, is_hung: bool) {
+        self.change_profile(now, |replica| replica.cx.log.set_hung(is_hung));
+    }
+
     /// Reports that the application failed at its work as the leader. The node withdraws its
     /// priority for 100 times `max_election_timeout`, and longer after repeated failures.
     pub fn leader_task_failed(&mut self, now: Instant) {

@@ -195,7 +195,7 @@ impl Replica {
             }
             (read, Phase::Member(member)) if member.raft.leader().is_some() => {
                 // A follower that cannot store entries would never reach the read index.
-                if !member.raft.is_leader() && cx.space().is_unwritable() {
+                if !member.raft.is_leader() && (cx.space().is_unwritable() || cx.log.is_hung()) {
                     return cx
                         .refuse(token, Refused::NotLeader { leader: self.phase.view().leader() });
                 }

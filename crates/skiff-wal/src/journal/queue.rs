@@ -67,12 +67,19 @@ pub(super) struct Waiting {
     is_closing: bool,
     /// Whether the thread waits for a change. Only then does a new one need to wake it.
     is_idle: bool,
+    /// When the thread began its present work; `None` while it waits for a change.
+    busy_since: Option<Instant>,
 }
 
 impl Waiting {
     /// How often a group's queued changes were revoked, because they may depend on a failed one.
     pub(super) fn revocations(&self, group: u64) -> u64 {
         self.revocations + self.group_revocations.get(&group).unwrap_or(&0)
+    }
+
+    /// For how long the thread has been in one round and its upkeep.
+    pub(super) fn busy_for(&self) -> Duration {
+        self.busy_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Fails if the journal has ended.
@@ -169,7 +176,9 @@ impl Queue {
 
     /// Waits up to `delay` for a round's changes. `None` once the queue is closed and empty.
     fn take(&self, delay: Duration) -> Option<Round> {
-        let waited = self.wake.wait_timeout_while(self.lock(), delay, |waiting| {
+        let mut waiting = self.lock();
+        waiting.busy_since = None;
+        let waited = self.wake.wait_timeout_while(waiting, delay, |waiting| {
             waiting.is_idle = waiting.changes.is_empty() && !waiting.is_closing;
             waiting.is_idle
         });
@@ -177,6 +186,7 @@ impl Queue {
         if waiting.changes.is_empty() && waiting.is_closing {
             return None;
         }
+        waiting.busy_since = Some(Instant::now());
         // A record is built from the group's durable state, so a round ends before a group's second
         // change. A node has one write in flight, so that rarely shortens it.
         let mut groups = BTreeSet::new();
