@@ -1,10 +1,11 @@
 //! Issues log store writes, one at a time, and tracks which term and vote are durable.
 
 use crate::{
+    error::Reject,
     local::Local,
     output::{Event, Write},
     run::Run,
-    types::{HardState, Instant, WriteId},
+    types::{HardState, Instant, NodeId, WriteId},
 };
 
 /// Upper bound of the retry delay on a full disk, in nanoseconds.
@@ -92,6 +93,33 @@ impl Local {
         let is_slow =
             |write: Outstanding| self.now.since(write.since) > self.config.max_election_timeout;
         self.disk.retry_at.is_some() || self.disk.outstanding.is_some_and(is_slow)
+    }
+
+    /// Like [`is_disk_stuck`](Self::is_disk_stuck), but only once the timeout has been handled.
+    pub(crate) fn is_disk_reported_stuck(&self) -> bool {
+        self.disk.refusals > 0 || self.disk.outstanding.is_some_and(|write| write.reported)
+    }
+
+    /// Rejects the commands and reads that wait for entries which this node has not stored. It
+    /// applies only stored entries, so they would wait for as long as the disk is stuck, although
+    /// the leader can answer a retry.
+    #[cold]
+    pub(crate) fn release_unstored(&mut self, leader: Option<NodeId>) {
+        let stored = self.log.durable;
+        for (index, token) in self.apply.take_proposals(stored, self.log.last.index) {
+            let position = self.log.position_at(index).unwrap_or_default();
+            self.reject(token, Reject::LeadershipLost { position, leader });
+        }
+        // The reads of an ordinary follower keep waiting: its callers expect no error from a disk that
+        // is only slow. A write with the node's own vote dates from its leadership.
+        let was_leading = |write: Outstanding| write.hard_state.vote == Some(self.id());
+        if self.disk.refusals == 0 && !self.disk.outstanding.is_some_and(was_leading) {
+            return;
+        }
+        while let Some((_, token)) = self.apply.reads.back().copied().filter(|it| it.0 > stored) {
+            self.apply.reads.pop_back();
+            self.reject(token, Reject::NotLeader { leader });
+        }
     }
 
     pub(crate) fn disk_deadline(&self) -> Option<Instant> {

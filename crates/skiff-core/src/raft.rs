@@ -162,6 +162,9 @@ impl Raft {
         step(self);
         self.settle_transfer();
         self.check_removal();
+        if self.local.is_disk_reported_stuck() && !self.is_leader() {
+            self.local.release_unstored(self.leader());
+        }
         if let Some(before) = before
             && let Err(broken) = before.check(self)
         {
