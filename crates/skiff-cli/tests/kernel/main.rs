@@ -23,6 +23,7 @@ mod doctor;
 mod failed_sync;
 mod failed_write;
 mod full_disk;
+mod hosts;
 mod killed_at_a_sync;
 mod kills;
 mod locked;
