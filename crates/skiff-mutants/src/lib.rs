@@ -56,6 +56,12 @@ impl Record {
         calls.filter_map(|rest| rest.split(')').next())
     }
 
+    /// The names of the journal's mutants whose switches the replacement contains.
+    pub fn journal_switches(&self) -> impl Iterator<Item = &str> {
+        let calls = self.replacement.split("is_planted(\"").skip(1);
+        calls.filter_map(|rest| rest.split('"').next())
+    }
+
     fn error(&self, problem: &str) -> anyhow::Error {
         let Self { location, mutants, file, original, .. } = self;
         anyhow!(

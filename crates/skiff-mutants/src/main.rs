@@ -5,22 +5,25 @@ use std::{
     process::{Command, ExitCode},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 const USAGE: &str = "\
 Usage: cargo run -p skiff-mutants -- COMMAND [ARGS]
 
 Commands:
-  run     Run the copy's simulator with ARGS, such as `sim --mutants`
-  test    Run the tests that need mutants; ARGS go to `cargo test`
-  clippy  Lint the code that only the copy compiles; ARGS go to `cargo clippy`";
+  run      Run the copy's simulator with ARGS, such as `sim --mutants`
+  test     Run the tests that need mutants; ARGS go to `cargo test`
+  journal  Check that the journal's tests detect each of its mutants
+  clippy   Lint the code that only the copy compiles; ARGS go to `cargo clippy`";
 
-const RUN: &str = "run --package skiff-console";
+const RUN: &str = "run --release --package skiff-console";
 /// Selecting skiff-console too gives the dependencies the same features as in [`RUN`], so that both
 /// commands use one build.
-const TEST: &str = "test --package skiff-console --package skiff-sim --no-fail-fast \
+const TEST: &str = "test --release --package skiff-console --package skiff-sim --no-fail-fast \
                     --test explore_mutants --test crash_points_mutants --test leases";
-const CLIPPY: &str = "clippy --package skiff-console --package skiff-sim --no-deps --all-targets";
+const CLIPPY: &str =
+    "clippy --release --package skiff-console --package skiff-sim --no-deps --all-targets";
+const JOURNAL: &str = "test --package skiff-wal --lib journal::";
 
 fn main() -> ExitCode {
     run().unwrap_or_else(|error| {
@@ -35,11 +38,36 @@ fn run() -> Result<ExitCode> {
         Some(command) if command == "run" => (RUN, Some("--")),
         Some(command) if command == "test" => (TEST, None),
         Some(command) if command == "clippy" => (CLIPPY, None),
+        Some(command) if command == "journal" => return check_journal(),
         _ => {
             eprintln!("{USAGE}");
             return Ok(ExitCode::from(2));
         }
     };
+    exec(cargo(action)?.args(separator).args(args)).context("cannot run Cargo")
+}
+
+/// Runs the journal's tests without a mutant, where they must pass, and then with each.
+fn check_journal() -> Result<ExitCode> {
+    let status = cargo(JOURNAL)?.status().context("cannot run Cargo")?;
+    ensure!(status.success(), "the journal's tests fail without a mutant");
+    let records = skiff_mutants::records(skiff_mutants::root())?;
+    let mut survivors = Vec::new();
+    for name in records.iter().flat_map(skiff_mutants::Record::journal_switches) {
+        let output = cargo(JOURNAL)?.env("SKIFF_JOURNAL_MUTANT", name).output();
+        if output.context("cannot run Cargo")?.status.success() {
+            println!("{name}: NOT DETECTED");
+            survivors.push(name);
+        } else {
+            println!("{name}: detected");
+        }
+    }
+    ensure!(survivors.is_empty(), "no test of the journal detects {}", survivors.join(", "));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Updates the copy, and returns a Cargo command that runs `action` in it.
+fn cargo(action: &str) -> Result<Command> {
     let root = skiff_mutants::root();
     let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), Into::into);
     let target = std::path::absolute(target)?;
@@ -47,7 +75,7 @@ fn run() -> Result<ExitCode> {
     skiff_mutants::sync(root, &copy)?;
 
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(action.split_whitespace()).arg("--release");
+    cargo.args(action.split_whitespace());
     cargo.arg("--manifest-path").arg(copy.join("Cargo.toml"));
     // The copy's executable must not replace the normal one. Only intermediate artifacts are shared,
     // which saves compiling third-party crates again (with Cargo 1.91 or later).
@@ -55,7 +83,7 @@ fn run() -> Result<ExitCode> {
     if env::var_os("CARGO_BUILD_BUILD_DIR").is_none() {
         cargo.env("CARGO_BUILD_BUILD_DIR", &target);
     }
-    exec(cargo.args(separator).args(args)).context("cannot run Cargo")
+    Ok(cargo)
 }
 
 /// Replaces this process, so that signals and the exit code pass through.
