@@ -75,6 +75,8 @@ pub(crate) struct Driver {
     ticked_at: Instant,
     published_at: Instant,
     interval: u64,
+    /// The store has refused a write, and the free space has not been checked since one succeeded.
+    was_refused: bool,
     was_dormant: bool,
     /// A dormant group has had its last tick, and only traffic that did not wake it since.
     is_resting: bool,
@@ -111,6 +113,7 @@ impl Driver {
             share,
             memory: Memory::default(),
             interval: nanos(TICK_INTERVAL),
+            was_refused: false,
             was_dormant: false,
             is_resting: false,
             mailbox,
@@ -251,12 +254,20 @@ impl Driver {
                 self.replica.set_quota_usage(self.publisher.quota_usage());
             }
             // The replica retries a recoverable failure, and reports it only once.
-            Input::WriteFailed { recoverable: true, .. } => self.storage.check_space(self.now),
+            Input::WriteFailed { recoverable: true, .. } => {
+                self.was_refused = true;
+                self.storage.check_space(self.now);
+            }
             Input::WriteFailed { reason, .. } => {
                 tracing::error!(parent: &node_span(&self.replica), reason, "log write failed");
             }
             Input::Persisted { .. } if self.storage.is_checking_space() => {
                 self.replica.measuring_space();
+            }
+            // Until the next measurement, the node would count as full although it stores entries.
+            Input::Persisted { .. } if self.was_refused => {
+                self.was_refused = false;
+                self.storage.check_space(self.now);
             }
             Input::Room { .. } => self.storage.space_checked(),
             Input::Cancel { token } => drop(self.callers.remove(*token)),

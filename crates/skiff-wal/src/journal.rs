@@ -128,6 +128,13 @@ impl Shared {
         lock(&self.logs.table).state(group)
     }
 
+    fn measure(&self) {
+        let reader = &self.logs.journal;
+        let room = reader.room();
+        let missing = reader.check_present().err();
+        *lock(&self.health) = Health { room, missing };
+    }
+
     fn edit(
         &self,
         group: u64,
@@ -276,12 +283,9 @@ impl Journal {
     ///
     /// If the journal has failed, and so accepts no more writes.
     pub fn check(&self) -> Result<Option<Room>, StoreError> {
-        let reader = &self.shared.logs.journal;
-        let room = reader.room();
-        let missing = reader.check_present().err();
-        *lock(&self.shared.health) = Health { room: room.clone(), missing };
+        self.shared.measure();
         self.shared.queue.lock().check()?;
-        Ok(room)
+        Ok(self.room())
     }
 }
 
@@ -383,7 +387,7 @@ impl Thread {
         let for_thread = Arc::clone(shared);
         let handle = thread::Builder::new()
             .name("skiff-journal".to_owned())
-            .spawn(move || for_thread.queue.run(writer))
+            .spawn(move || for_thread.queue.run(writer, &|| for_thread.measure()))
             .map_err(|error| StoreError::io("start a thread for", root.disk().path(""), error))?;
         Ok(Self { handle: Some(handle), shared: Arc::clone(shared), _root: root })
     }

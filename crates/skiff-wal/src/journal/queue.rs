@@ -125,25 +125,35 @@ impl Queue {
     }
 
     /// The body of the journal's thread. After a failure or a panic, every change is refused.
-    pub(super) fn run(&self, mut writer: Writer<FileDisk>) {
-        let caught = catch_unwind(AssertUnwindSafe(|| self.serve(&mut writer)));
+    /// `on_recovery` is called when a shortage of space ends, before a write benefits from that.
+    pub(super) fn run(&self, mut writer: Writer<FileDisk>, on_recovery: &dyn Fn()) {
+        let caught = catch_unwind(AssertUnwindSafe(|| self.serve(&mut writer, on_recovery)));
         if let Err(error) = caught.unwrap_or_else(|_| Err(panicked())) {
             self.lock().failure = Some(error.clone());
             self.revoke(Vec::new(), &error);
         }
     }
 
-    fn serve(&self, writer: &mut Writer<FileDisk>) -> Result<(), StoreError> {
+    fn serve(
+        &self,
+        writer: &mut Writer<FileDisk>,
+        on_recovery: &dyn Fn(),
+    ) -> Result<(), StoreError> {
         let mut reclaimer = Reclaimer::default();
         let mut reclaim_at = Instant::now();
         let mut watermark_at = Instant::now();
         // How long the thread may wait for a change before upkeep is due.
         let mut delay = Duration::ZERO;
+        let mut was_short = false;
         while let Some(round) = self.take(delay) {
             // Twice the round, so that reclaiming gains on the writes even if half of what it frees
             // must be copied.
             let reclaim_bytes = (2 * round.bytes).clamp(RECLAIM_BYTES, RECLAIM_BYTES_MAX);
             writer.update_space();
+            if was_short && !writer.space().is_short() {
+                on_recovery();
+            }
+            was_short = writer.space().is_short();
             // The errors that are ignored below either poison the directory, which ends the loop,
             // or are retried by a later iteration.
             if !round.changes.is_empty() {

@@ -107,8 +107,10 @@ impl Reclaimer {
         end: Index,
         budget: usize,
     ) -> Result<(), StoreError> {
+        let segment_rest = writer.segment_rest();
         let table = lock(&writer.logs.table);
-        let runs = self.live_runs(&table, end, budget);
+        let mut runs = self.live_runs(&table, end, budget);
+        fit_into(&mut runs, segment_rest);
         let states = if runs.is_empty() { live_states(&table, end, budget) } else { Vec::new() };
         drop(table);
 
@@ -229,6 +231,22 @@ impl Copies {
         }
         self.merged_bytes = run.at.length;
         self.records.push(Record::Group { state, prev: run.prev, entries, is_copy: true });
+    }
+}
+
+/// Keeps the runs that fit into the rest of the current segment, if there are any. A round that did
+/// not fit would leave that rest empty, and the copies would need more segments than they free.
+fn fit_into(runs: &mut Vec<LiveRun>, mut rest: u64) {
+    let mut fitting = 0;
+    for live in runs.iter() {
+        // A copy has a record's header, and summaries repeat its state.
+        let bytes = (live.run.at.length + 2 * State::BYTES) as u64;
+        let Some(left) = rest.checked_sub(bytes) else { break };
+        rest = left;
+        fitting += 1;
+    }
+    if fitting > 0 {
+        runs.truncate(fitting);
     }
 }
 

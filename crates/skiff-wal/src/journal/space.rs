@@ -37,9 +37,11 @@ const FLOOR_DIVISOR: u64 = 40;
 const FLOOR_MAX: u64 = 32 << 20;
 /// With this many floors free, the groups accept commands again.
 const HEALTHY_FLOORS: u64 = 3;
-/// Besides the copy of one segment, the reserve holds a segment of small writes, and a segment of the
+/// Besides the copies of a pass, the reserve holds a segment of small writes, and a segment of the
 /// garbage and padding that accrue before reclaiming has freed one.
 const EXTRA_SEGMENTS: usize = 2;
+/// Copies may be packed less tightly than their originals. The reserve covers a loss of this fraction.
+const PACKING_DIVISOR: u64 = 16;
 /// A command that deletes data must pass on a full volume. Such commands are below this size.
 const SMALL_WRITE: usize = 16 << 10;
 
@@ -69,11 +71,15 @@ pub(super) struct Space<D> {
 }
 
 impl<D: Disk> Space<D> {
-    pub(super) fn open(log: &mut Log<D>) -> Self {
+    pub(super) fn open(log: &mut Log<D>, live_bytes: u64) -> Self {
         let reserve = Reserve::open(log.directory.disk().clone(), log.options.segment_size());
         let mut space = Self { reserve, is_short: false, admits_small_writes: true, headroom: 0 };
-        space.update(log);
+        space.update(log, live_bytes);
         space
+    }
+
+    pub(super) const fn is_short(&self) -> bool {
+        self.is_short
     }
 
     /// The free space beyond what the groups need to accept commands.
@@ -103,12 +109,12 @@ impl<D: Disk> Space<D> {
     }
 
     /// Measures the volume, refills the reserve, and decides whether the journal is short.
-    pub(super) fn update(&mut self, log: &mut Log<D>) {
+    pub(super) fn update(&mut self, log: &mut Log<D>, live_bytes: u64) {
         let unlimited = disk::Space { free: u64::MAX, total: u64::MAX };
         let volume = log.directory.disk().space().ok().flatten().unwrap_or(unlimited);
         let segment = log.options.segment_size();
         let floor = floor(volume.total);
-        let wanted = segments_for_a_copy(log) + EXTRA_SEGMENTS;
+        let wanted = segments_for_a_pass(log, live_bytes) + EXTRA_SEGMENTS;
 
         let is_healthy = !self.is_short && volume.free >= HEALTHY_FLOORS * floor;
         if !is_healthy {
@@ -161,11 +167,13 @@ impl<D: Disk> Space<D> {
     }
 }
 
-/// The new segments that the content of any one segment fits into. A journal may have segments of
-/// the default size from before they followed the volume. A still larger one holds a single record,
-/// which no reserve segment could take.
-fn segments_for_a_copy<D: Disk>(log: &Log<D>) -> usize {
+/// The segments that reclaiming may need before it has reached any garbage.
+fn segments_for_a_pass<D: Disk>(log: &Log<D>, live_bytes: u64) -> usize {
+    let segment = log.options.segment_size();
+    // A journal of version 0.1.1 has segments of the default size on any volume. A still larger
+    // segment holds a single record, which no reserve segment could take.
     let largest = log.shared.read().segments.values().copied().max().unwrap_or(0);
-    let count = largest.min(Options::SEGMENT_SIZE).div_ceil(log.options.segment_size());
-    usize::try_from(count).unwrap_or(1)
+    let first_copy = largest.min(Options::SEGMENT_SIZE).div_ceil(segment);
+    let looser_packing = live_bytes / PACKING_DIVISOR / segment;
+    usize::try_from(first_copy + looser_packing).unwrap_or(1)
 }

@@ -55,7 +55,16 @@ struct Run {
 
 impl Run {
     fn open(disk: &SimDisk, seed: u64, model: &Model) -> Result<Self, StoreError> {
-        let options = Options { segment_size: 32 << 10, fresh_log: LogId(7) };
+        Self::with_segments(32 << 10, disk, seed, model)
+    }
+
+    fn with_segments(
+        segment_size: u64,
+        disk: &SimDisk,
+        seed: u64,
+        model: &Model,
+    ) -> Result<Self, StoreError> {
+        let options = Options { segment_size, fresh_log: LogId(7) };
         let opened = Log::open(disk.clone(), &Opening::default(), options)?;
         let (rng, writer) =
             (fastrand::Rng::with_seed(seed), Writer::open(opened.log, &opened.recovered)?);

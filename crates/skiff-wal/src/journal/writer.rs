@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     disk::Disk,
+    location::PAGE,
     log::{Appended, Log},
 };
 
@@ -114,7 +115,7 @@ impl<D: Disk> Writer<D> {
     /// are lost.
     pub(super) fn open(mut log: Log<D>, found: &Recovered) -> Result<Self, StoreError> {
         let mut table = replay(&log.reader(), found)?;
-        let space = Space::open(&mut log);
+        let space = Space::open(&mut log, table.live_bytes);
         fill_gaps(&mut log, found)?;
         // The first summary covers every group, so it makes these states durable.
         let summary = found.last.index.next();
@@ -144,11 +145,18 @@ impl<D: Disk> Writer<D> {
 
     /// Measures the free space, by which [`prepare`](Self::prepare) and reclaiming decide.
     pub(super) fn update_space(&mut self) {
-        self.space.update(&mut self.log);
+        let live_bytes = lock(&self.logs.table).live_bytes;
+        self.space.update(&mut self.log, live_bytes);
     }
 
     pub(super) const fn space(&self) -> &Space<D> {
         &self.space
+    }
+
+    /// The bytes of records that still fit into the current segment.
+    pub(super) fn segment_rest(&self) -> u64 {
+        // One page is for the link to the next segment, and one for a batch's header and summary.
+        self.log.current.size.saturating_sub(self.log.offset + 2 * PAGE)
     }
 
     /// The bytes of the journal that hold no entry of a group's log.

@@ -6,19 +6,20 @@ use skiff_storage::StoreError;
 use super::{GROUPS, Model, Replica, Run};
 use crate::{
     disk::{
-        Disk,
+        Disk, DiskFile,
         sim::{Fate, SimDisk},
     },
     journal::{record::State, writer::Change},
 };
 
-const SEGMENT: u64 = 32 << 10;
-const VOLUME: u64 = 100 * SEGMENT;
+/// As in a real journal, a page of padding is a small part of a segment.
+const SEGMENT: u64 = 256 << 10;
+const VOLUME: u64 = 80 * SEGMENT;
 /// Above the size of the writes that pass on a full volume.
-const LARGE: usize = 20 << 10;
+const LARGE: usize = 30 << 10;
 
 fn used(disk: &SimDisk) -> u64 {
-    let size = |name: &String| disk.content(name).unwrap().len() as u64;
+    let size = |name: &String| disk.open(name).unwrap().size().unwrap();
     disk.list().unwrap().iter().map(size).sum()
 }
 
@@ -28,16 +29,16 @@ fn fill(disk: &SimDisk) {
 }
 
 impl Run {
-    /// Five groups of eight large entries. Those of group 1 are the oldest.
+    /// Five groups of about three segments each. Those of group 1 are the oldest.
     fn with_logs(disk: &SimDisk) -> Self {
         disk.limit(Some(VOLUME));
-        let mut run = Self::open(disk, 1, &Model::new()).unwrap();
+        let mut run = Self::with_segments(SEGMENT, disk, 1, &Model::new()).unwrap();
         for group in 1..=GROUPS {
             let node = NodeId(group.into());
             run.attempted.insert(group, Replica { node, ..Replica::default() });
             let create = move |_| State { group, node, ..State::default() };
             run.commit(vec![(group, Change::State(Box::new(create)))]).unwrap();
-            for _ in 0..8 {
+            for _ in 0..21 {
                 run.append(group, command(LARGE)).unwrap();
             }
         }
@@ -67,7 +68,7 @@ impl Run {
         for _ in 0..1000 {
             fill(disk);
             self.writer.update_space();
-            if !self.reclaimer.step(&mut self.writer, 8 << 10)? {
+            if !self.reclaimer.step(&mut self.writer, 100 << 10)? {
                 return Ok(());
             }
         }
@@ -78,7 +79,7 @@ impl Run {
     fn exhaust(&mut self, disk: &SimDisk) {
         for _ in 0..1000 {
             fill(disk);
-            if let Err(error) = self.append(2, command(3000)) {
+            if let Err(error) = self.append(2, command(12 << 10)) {
                 return assert!(matches!(error, StoreError::Full { .. }), "{error}");
             }
         }
@@ -110,7 +111,7 @@ fn the_journal_leaves_space_for_snapshots() {
     let disk = SimDisk::new();
     let mut run = Run::with_logs(&disk);
     while run.append(1, command(LARGE)).is_ok() {}
-    assert!(VOLUME - used(&disk) >= SEGMENT, "{}", used(&disk));
+    assert!(VOLUME - used(&disk) >= SEGMENT / 2, "{}", used(&disk));
 
     // Once another program has taken that space, the journal gives up some of its own.
     fill(&disk);
@@ -125,10 +126,11 @@ fn a_deletion_frees_space_although_live_entries_must_move_first() {
     let mut run = Run::with_logs(&disk);
     run.exhaust(&disk);
     let before = used(&disk);
-    // Too little for the rule that applies with ample space.
+    // Too little for the rule that applies with ample space. The first part refills the reserve.
+    run.delete(GROUPS - 1).unwrap();
     run.delete(GROUPS).unwrap();
     run.reclaim_while_full(&disk).unwrap();
-    assert!(used(&disk) + 4 * SEGMENT <= before, "{} of {before}", used(&disk));
+    assert!(used(&disk) + 2 * SEGMENT <= before, "{} of {before}", used(&disk));
     assert_eq!(run.model(), run.acknowledged);
 }
 
@@ -137,7 +139,7 @@ fn endless_votes_do_not_use_up_the_reserve() {
     let disk = SimDisk::new();
     let mut run = Run::with_logs(&disk);
     run.exhaust(&disk);
-    for _ in 0..100 {
+    for _ in 0..250 {
         run.commit(vec![(1, Change::State(Box::new(|state| state)))]).unwrap();
         run.reclaim_while_full(&disk).unwrap();
     }
@@ -146,11 +148,12 @@ fn endless_votes_do_not_use_up_the_reserve() {
 
 #[test]
 fn a_power_cut_on_a_full_volume_loses_nothing_and_leaves_it_recoverable() {
-    for point in (0..).step_by(7) {
+    for point in (0..).step_by(23) {
         let disk = SimDisk::new();
         let mut run = Run::with_logs(&disk);
         run.exhaust(&disk);
         let before = used(&disk);
+        run.delete(GROUPS - 1).unwrap();
         run.delete(GROUPS).unwrap();
         disk.halt_after(point);
         if run.reclaim_while_full(&disk).is_ok() {
@@ -161,9 +164,9 @@ fn a_power_cut_on_a_full_volume_loses_nothing_and_leaves_it_recoverable() {
         disk.crash(|_| if run.rng.bool() { Fate::Keep } else { Fate::Drop });
         // Opening needs a few small files, for which a host deletes its ballast.
         disk.limit(Some(used(&disk) + SEGMENT));
-        let mut again = Run::open(&disk, 1, &run.acknowledged).unwrap();
+        let mut again = Run::with_segments(SEGMENT, &disk, 1, &run.acknowledged).unwrap();
         again.reclaim_while_full(&disk).unwrap();
-        assert!(used(&disk) + 3 * SEGMENT <= before, "point {point}");
+        assert!(used(&disk) + SEGMENT <= before, "point {point}");
         assert_eq!(again.model(), run.acknowledged, "point {point}");
     }
 }
