@@ -77,8 +77,8 @@ impl Replica {
             }
             Body::Profile(profile) => {
                 self.cx.peers.set_profile(link, profile);
-                // A full leader does not poll for a successor while it sleeps.
-                if self.is_asleep() && self.cx.space().refuses(0).is_some() {
+                // A leader whose disk is full or hangs does not poll for a successor while it sleeps.
+                if self.is_asleep() && self.cx.log.cannot_append() {
                     self.seek_successor();
                 }
                 if profile.priority > self.cx.local.policy.priority {

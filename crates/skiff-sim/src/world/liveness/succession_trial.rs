@@ -34,6 +34,8 @@ enum Cause {
     Unavailable,
     LastResort,
     HungDisk,
+    /// The host reports the hung disk, so the leader must not wait for a write of its own to time out.
+    ReportedHungDisk,
     /// The leader's state machine makes progress, but too slowly.
     Backlog,
     /// All state machines do. Only a node that gets ahead may take over.
@@ -50,6 +52,7 @@ enum Handicap {
     LowPriority,
     SlowMachine,
     SlowDisk,
+    ReportedHungDisk,
     Unavailable,
     LastResort,
     FailedTask,
@@ -164,6 +167,9 @@ impl SuccessionTrial {
             Handicap::None | Handicap::LowPriority => {}
             Handicap::SlowMachine => subject.cluster.nodes[decoy].slow_machine(HANG),
             Handicap::SlowDisk => subject.cluster.nodes[decoy].disk.slow_down(SLOW_WRITE, u64::MAX),
+            Handicap::ReportedHungDisk => {
+                configure(subject, decoy, |it, now| it.set_disk_hung(now, true))?
+            }
             Handicap::Unavailable => {
                 configure(subject, decoy, |it, now| it.set_available(now, false))?
             }
@@ -191,6 +197,10 @@ impl SuccessionTrial {
                 configure(subject, leader, |it, now| it.set_last_resort(now, true))?
             }
             Cause::HungDisk => cluster.nodes[leader].disk.slow_down(HANG, u64::MAX),
+            Cause::ReportedHungDisk => {
+                cluster.nodes[leader].disk.slow_down(HANG, u64::MAX);
+                configure(subject, leader, |it, now| it.set_disk_hung(now, true))?
+            }
             Cause::Backlog => cluster.nodes[leader].slow_machine(period),
             Cause::BacklogOfAll => {
                 cluster.nodes.iter_mut().for_each(|node| node.slow_machine(period))
@@ -280,6 +290,7 @@ impl Cause {
                 Self::Unavailable,
                 Self::LastResort,
                 Self::HungDisk,
+                Self::ReportedHungDisk,
                 Self::LostSuccessor,
                 Self::ShutdownOfAll,
             ],
@@ -296,11 +307,12 @@ impl Handicap {
             Self::Unavailable,
             Self::LastResort,
             Self::FailedTask,
+            Self::ReportedHungDisk,
         ];
         match cause {
             Cause::BacklogOfAll | Cause::LostSuccessor | Cause::ShutdownOfAll => Self::None,
             // Without the leader's disk or vote, the quorum may need the decoy's disk.
-            Cause::Demotion | Cause::HungDisk => pick(random, &all[1..]),
+            Cause::Demotion | Cause::HungDisk | Cause::ReportedHungDisk => pick(random, &all[1..]),
             _ => pick(random, &all),
         }
     }
