@@ -47,7 +47,7 @@ mod tests;
 mod writer;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     path::{self, Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -249,6 +249,14 @@ impl Journal {
     #[must_use]
     pub fn room(&self) -> Option<Room> {
         lock(&self.shared.health).room.clone()
+    }
+
+    /// Internal. The groups that should ask their readers for corrupt entries: those that have some,
+    /// and those that had some at the last call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_corrupt_groups(&self) -> BTreeSet<u64> {
+        lock(&self.shared.logs.table).take_corrupt()
     }
 
     /// Internal. For how long the journal has been waiting for its disk. Does not block.

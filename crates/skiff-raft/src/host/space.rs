@@ -1,7 +1,8 @@
 //! Checks the journal and its volume, and passes the results on to the groups.
 //!
 //! A standalone node checks its own disk every second. A sleeping group does not run at all, so it
-//! would notice neither a full volume, nor its recovery, nor the failure of the journal.
+//! would notice neither a full volume, nor its recovery, nor corrupt entries, nor the failure of the
+//! journal.
 
 use std::{
     collections::BTreeSet,
@@ -62,6 +63,12 @@ impl SpaceMonitor {
             Ok(Some(room)) => self.announce(host, &room),
             Ok(None) => {}
             Err(error) => fail(host, &error),
+        }
+        // Reclaiming finds corruption in groups that read nothing themselves.
+        for group in journal.take_corrupt_groups() {
+            if let Some(mailbox) = host.mailbox(group) {
+                mailbox.put(Message::CheckSpace);
+            }
         }
         self.trimmer.check(host, &journal);
 

@@ -1,6 +1,7 @@
 //! Many groups on hosts in one process.
 
 mod clients;
+mod corruption;
 #[cfg(unix)]
 mod sharded;
 

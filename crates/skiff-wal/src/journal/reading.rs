@@ -161,12 +161,15 @@ impl<D: Disk> Logs<D> {
 
     /// Makes a run's record a gap in the group's log, unless its entries have moved.
     pub(super) fn discard(&self, group: u64, run: Run, error: &StoreError) {
-        let mut table = lock(&self.table);
-        let Some(found) = table.groups.get_mut(&group) else { return };
-        let was_used = found.runs.mark_corrupt(run.at.record);
-        drop(table);
+        let was_used = lock(&self.table).mark_corrupt(group, run.at.record);
         if was_used {
-            tracing::error!(group, %error, "log entries are corrupt; restart the group to repair them");
+            tracing::error!(
+                group,
+                %error,
+                "log entries are corrupt. A running group saves its state in a snapshot: keep it \
+                 running until its status shows no condition. A stopped group needs another \
+                 replica to fetch them from"
+            );
         }
     }
 }

@@ -114,6 +114,11 @@ impl Runs {
         is_used
     }
 
+    /// The last entry in a corrupt record, if any.
+    pub(super) fn corrupt_through(&self) -> Option<Index> {
+        self.runs.iter().rev().find(|run| run.is_corrupt).map(|run| run.last.index)
+    }
+
     /// The log from `base` to `last`, found backwards by log matching. Where a run does not end with
     /// the entry that its successor follows, a lost write has added or replaced entries.
     pub(super) fn chain(&self, base: Position, last: Position) -> Vec<Part> {

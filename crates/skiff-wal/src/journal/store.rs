@@ -220,6 +220,10 @@ impl LogReader for GroupReader {
         Some(Room { free, own: 0, step: 0, log, ..room })
     }
 
+    fn corrupt_through(&self) -> Option<Index> {
+        lock(&self.shared.logs.table).corrupt_through(self.group)
+    }
+
     fn check_present(&self) -> Result<(), StoreError> {
         let path = self.shared.layout.group(self.group);
         let is_missing = matches!(path.try_exists(), Ok(false));

@@ -35,6 +35,8 @@ pub(super) struct Table {
     pub(super) segments: VecDeque<Segment>,
     /// The size of the records with entries that a log still has.
     pub(super) live_bytes: u64,
+    /// The groups that may have corrupt runs. The others need not be searched.
+    corrupt: BTreeSet<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,6 +100,32 @@ impl Table {
         self.by_record.insert(Changed { record, group: state.group });
         group.state = state;
         group.record = record;
+    }
+
+    /// Marks a group's entries in this record as corrupt. Returns whether the group still needs any.
+    pub(super) fn mark_corrupt(&mut self, group: u64, record: Index) -> bool {
+        let is_used = self.groups.get_mut(&group).is_some_and(|it| it.runs.mark_corrupt(record));
+        if is_used {
+            self.corrupt.insert(group);
+        }
+        is_used
+    }
+
+    /// The last entry of a group's log that is known to be corrupt.
+    pub(super) fn corrupt_through(&self, group: u64) -> Option<Index> {
+        self.corrupt.get(&group)?;
+        self.groups.get(&group)?.runs.corrupt_through()
+    }
+
+    /// The groups with corrupt entries, and once more each group that has got rid of them.
+    pub(super) fn take_corrupt(&mut self) -> BTreeSet<u64> {
+        let groups = self.corrupt.clone();
+        for group in &groups {
+            if self.corrupt_through(*group).is_none() {
+                self.corrupt.remove(group);
+            }
+        }
+        groups
     }
 
     /// Marks the groups as lost whose state is from before `record`.

@@ -1,0 +1,62 @@
+//! Corruption that the journal finds while it reclaims space.
+
+use std::{fs, path::Path};
+
+use serde::{Deserialize, Serialize};
+use skiff::{At, Consistency, StateMachine};
+use skiff_test_support::Wait;
+
+use super::{Site, alone, settled};
+use crate::common::PATIENCE;
+
+/// Counts its commands.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Count(u64);
+
+impl StateMachine for Count {
+    type Command = String;
+    type Response = ();
+
+    fn apply(&mut self, _: String, _: At) {
+        self.0 += 1;
+    }
+}
+
+/// Changes one byte of `text` in the journal's first segment, in place.
+fn corrupt(segment: &Path, text: &str) {
+    use std::io::{Seek, SeekFrom, Write};
+
+    let content = fs::read(segment).unwrap();
+    let at = content.windows(text.len()).position(|window| window == text.as_bytes()).unwrap();
+    let mut file = fs::File::options().write(true).open(segment).unwrap();
+    file.seek(SeekFrom::Start(at as u64)).unwrap();
+    file.write_all(b"#").unwrap();
+}
+
+#[tokio::test]
+async fn a_sleeping_sole_voter_saves_its_state_when_reclaiming_finds_a_corrupt_entry() {
+    let site = Site::new();
+    let host = site.builder(0).start().await.unwrap();
+    let victim = alone(host.group(1).state_machine(Count::default())).await;
+    for number in 0..20 {
+        victim.command(format!("command number {number}")).await.unwrap();
+    }
+    settled(&host).await;
+    let segment = site.dir.path().join(format!("a/journal/log-{:020}", 1));
+    corrupt(&segment, "command number 5");
+
+    let busy = host.group(2).state_machine(Count::default()).snapshot_after(Some(4), None);
+    let busy = alone(busy.log_keep(0, 0)).await;
+    let has_compacted = async || {
+        busy.command("x".repeat(900_000)).await.unwrap();
+        // A status request does not wake the group.
+        victim.status().await.first > 20
+    };
+    Wait::within(3 * PATIENCE).max_pause_ms(1).eventually_async("a snapshot", has_compacted).await;
+    victim.command("after the corruption".to_owned()).await.unwrap();
+    host.stop().await.unwrap();
+
+    let host = site.builder(0).start().await.unwrap();
+    let victim = alone(host.group(1).state_machine(Count::default())).await;
+    assert_eq!(victim.read(Consistency::Linearizable, |count| count.0).await, Ok(21));
+}
