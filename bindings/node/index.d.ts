@@ -320,6 +320,7 @@ declare namespace Node {
     disk_preallocated_bytes: number | null;
     disk_total_bytes: number | null;
     disk_full: boolean;
+    disk_hung: boolean;
     voters: number;
     /** How many more voters can fail without losing quorum. Known only to the leader. */
     tolerates: number | null;

@@ -23,6 +23,7 @@ const CHECKED_ELSEWHERE: &[&str] = &[
 /// The codes of the server's conditions, and their commands.
 const COMMANDS: &[(&str, &str)] = &[
     ("ca-revoked", "skiff cert show TLS_DIR"),
+    ("disk-hung", "dmesg --level=err,warn"),
     ("etcd-alarm-corrupt", "etcdctl alarm disarm"),
     ("etcd-alarm-nospace", "etcdctl alarm disarm"),
     ("etcd-ca-expiring", "cp NEW_FILE TRUSTED_CA_FILE"),

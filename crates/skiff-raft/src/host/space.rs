@@ -26,6 +26,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// A group keeps a twentieth of the volume free, and resumes at a sixteenth. Below this fraction, a
 /// change of the free space may therefore change what a group accepts.
 const NEARLY_FULL_DIVISOR: u64 = 12;
+/// A group's default reserve caps that on a large volume.
+const NEARLY_FULL_MAX: u64 = 128 << 20;
 /// The groups check the free space again when it has changed by this fraction.
 const CHANGE_DIVISOR: u64 = 64;
 /// A check ends a group's wait for its turn, so only this many are requested at once.
@@ -80,7 +82,7 @@ impl SpaceMonitor {
 
     fn announce(&mut self, host: &Hosting, room: &Room) {
         let free = room.free.saturating_sub(room.own);
-        let is_nearly_full = free < room.total / NEARLY_FULL_DIVISOR;
+        let is_nearly_full = free < (room.total / NEARLY_FULL_DIVISOR).min(NEARLY_FULL_MAX);
         self.is_urgent |= is_nearly_full;
         if !self.is_urgent && self.asked_at.elapsed() < INTERVAL {
             return;

@@ -91,7 +91,8 @@ pub(super) fn health(
         // A sole voter's lease has no end.
         lease: lease.filter(|left| *left > 0).map(|left| left.min(cx.local.timeouts.election)),
         disk_full: cx.space().detached().is_none() && cx.space().refuses(0).is_some(),
-        disk_hung: cx.log.is_hung(),
+        // Missing files matter more, since a restart would then lose data.
+        disk_hung: cx.space().detached().is_none() && cx.log.is_hung(),
         feature_level: cx.local.settings.feature_level,
         election_timeout: cx.local.timeouts.election,
         reached: reached.collect(),

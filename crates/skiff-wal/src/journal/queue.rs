@@ -129,7 +129,10 @@ impl Queue {
     pub(super) fn run(&self, mut writer: Writer<FileDisk>, on_recovery: &dyn Fn()) {
         let caught = catch_unwind(AssertUnwindSafe(|| self.serve(&mut writer, on_recovery)));
         if let Err(error) = caught.unwrap_or_else(|_| Err(panicked())) {
-            self.lock().failure = Some(error.clone());
+            let mut waiting = self.lock();
+            waiting.failure = Some(error.clone());
+            waiting.busy_since = None;
+            drop(waiting);
             self.revoke(Vec::new(), &error);
         }
     }
@@ -231,6 +234,10 @@ impl Queue {
                 }
                 Err(error) => self.revoke_group(group, done, &error),
             }
+        }
+        // Followers retry refused writes all the time, and empty rounds would use up the reserve.
+        if records.is_empty() {
+            return;
         }
         let appended = writer.round(records, None);
         for done in callbacks.drain(..appended.durable) {
