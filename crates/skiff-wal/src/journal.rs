@@ -164,7 +164,7 @@ impl Journal {
         let Opened { identity: host, recovered, log, .. } = loop {
             match open_log(&layout, opening, options, is_new) {
                 // Opening writes a few small files, and may need a new segment.
-                Err(StoreError::Full { .. }) if reserve::release_one(&layout.journal()) => {}
+                Err(StoreError::Full { .. }) if reserve::release_for_start(&layout.journal()) => {}
                 opened => break opened?,
             }
         };
@@ -276,7 +276,13 @@ impl Journal {
         let layout = &self.shared.layout;
         layout.require_no_import(group)?;
         layout.end_deletion(&self.shared.state(group))?;
-        layout.begin_deletion(group)?;
+        match layout.begin_deletion(group) {
+            // The new name may need a further block for the directory.
+            Err(StoreError::Full { .. }) if reserve::release_start_files(&layout.journal()) => {
+                layout.begin_deletion(group)?;
+            }
+            begun => begun?,
+        }
         let recorded = self.shared.edit(group, move |_| State::tombstone(group));
         // If the tombstone has failed, this returns the files. Should it prove durable after all, the
         // next start finds a lost replica, which can be deleted again.

@@ -31,7 +31,8 @@ async fn a_host_starts_on_a_full_volume_and_writes_when_space_returns() {
     for node in &site.nodes {
         write(node, 1).await;
     }
-    for _ in 0..2 {
+    // More restarts than the reserve has segments.
+    for _ in 0..6 {
         site.host.stop().await.unwrap();
         volume.fill();
         site = Site::alone(&volume.data_dir(), 10).await;

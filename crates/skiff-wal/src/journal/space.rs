@@ -120,7 +120,9 @@ impl<D: Disk> Space<D> {
         if !is_healthy {
             self.collect_spare(log, wanted);
         }
-        let mut free = volume.free;
+        // One more than wanted, so that logs of a varying size do not create and delete it in turn.
+        self.reserve.shrink_to(wanted + 1);
+        let mut free = self.reserve.create_start_files(volume.free);
         while self.reserve.len() < wanted && free >= floor + segment && self.reserve.grow().is_ok()
         {
             free -= segment;
