@@ -146,6 +146,7 @@ impl Inspection {
             return Err(StoreError::Other(format!("{dir} holds no group {group}")));
         }
         self.layout.require_no_import(group)?;
+        self.layout.require_no_deletion(group)?;
         let gap = write_log(&self.logs, &self.layout, &self.host, group, to)?;
         layout::transfer(&self.layout.group(group), to, Transfer::Copy)?;
         Ok(gap)

@@ -158,6 +158,18 @@ impl Layout {
         }
     }
 
+    /// A copy of the group would lack its snapshots.
+    pub(super) fn require_no_deletion(&self, group: u64) -> Result<(), StoreError> {
+        if !self.deletions()?.contains(&group) {
+            return Ok(());
+        }
+        Err(StoreError::Other(format!(
+            "the deletion of group {group} was interrupted; start the host once, or rename {} to {}",
+            self.deleting(group).display(),
+            self.group(group).display()
+        )))
+    }
+
     /// The groups whose deletion has begun and not ended.
     pub(super) fn deletions(&self) -> Result<Vec<u64>, StoreError> {
         let names = list(&self.groups())?;

@@ -130,7 +130,7 @@ impl Table {
 
     /// Marks the groups as lost whose state is from before `record`.
     pub(super) fn lose_before(&mut self, record: Index) {
-        // A deleted group may have been created again, so its directory must not be removed.
+        // A deleted group may have been created again, so its tombstone no longer counts.
         self.forget_deleted(record);
         for group in self.groups.values_mut() {
             if group.record < record {

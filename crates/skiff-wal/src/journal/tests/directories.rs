@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use skiff_storage::{Opening, Persistence, Standing};
 use tempfile::TempDir;
 
-use crate::journal::Journal;
+use crate::journal::{Inspection, Journal};
 
 fn open(dir: &Path) -> Journal {
     Journal::open(dir, &Opening::default()).unwrap()
@@ -49,6 +49,9 @@ fn a_crash_before_the_tombstone_keeps_the_whole_group() {
     create(&journal, "old");
     fs::rename(journal.group_dir(7), dir.path().join("groups/7.deleting")).unwrap();
     drop(journal);
+    let inspection = Inspection::of(dir.path()).unwrap().unwrap();
+    let error = inspection.extract(7, &dir.path().join("copy")).unwrap_err();
+    assert!(error.to_string().contains("was interrupted"), "{error}");
 
     let journal = open(dir.path());
     assert_eq!(journal.standing(7), Some(Standing::Fresh));
