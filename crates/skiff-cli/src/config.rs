@@ -96,7 +96,7 @@ impl Config {
             let Setting { value, source } = self.settings.get(key(arg))?;
             let value = value.to_string_lossy();
             let value = match Kind::of(arg) {
-                Kind::Switch => value.into_owned(),
+                Kind::Switch | Kind::Boolean => value.into_owned(),
                 _ => toml_string(&value),
             };
             Some(format!("{:<44} # {source}", format!("{} = {value}", key(arg))))

@@ -46,6 +46,11 @@ pub struct Config {
     pub trusted_ca_file: Option<PathBuf>,
     /// Revocation lists for [`trusted_ca_file`](Self::trusted_ca_file), besides the node's.
     pub client_crl_file: Option<PathBuf>,
+    /// Whether the common name of a client's certificate identifies a user. As in etcd, `true` also
+    /// requires a certificate from every client, and `false` does not lift that requirement.
+    /// Default: `false` for a store [imported](crate::Import) from etcd; in any other store,
+    /// common names identify users.
+    pub client_cert_auth: Option<bool>,
     /// The role of a client without a certificate. Default: such a client is refused if there is a
     /// CA, and has the admin role otherwise.
     pub anonymous: Option<Role>,
@@ -168,6 +173,7 @@ impl Config {
             key_file: None,
             trusted_ca_file: None,
             client_crl_file: None,
+            client_cert_auth: None,
             anonymous: None,
             quota: DEFAULT_QUOTA,
             retention: None,
@@ -189,6 +195,11 @@ impl Config {
     /// As [`Server::bind`](crate::Server::bind), except that the address may be in use.
     pub async fn check(&self) -> Result<(), ConfigError> {
         self.resolve().await.map(drop)
+    }
+
+    /// Whether the operator has asked for a certificate from every client.
+    pub(crate) fn demands_certificates(&self) -> bool {
+        self.client_cert_auth == Some(true)
     }
 
     pub(crate) fn addresses(&self) -> impl Iterator<Item = &Address> {
@@ -243,6 +254,16 @@ impl Config {
             Some(Retention::Revisions(0) | Retention::Age(Duration::ZERO))
         ) {
             "the etcd history to keep is 0; give a positive amount, or omit it to keep all"
+                .to_owned()
+        } else if self.demands_certificates()
+            && self.trusted_ca_file.is_none()
+            && self.tls.is_none()
+        {
+            "`--client-cert-auth` needs the CAs of the clients; add `--trusted-ca-file` or `--tls`"
+                .to_owned()
+        } else if self.demands_certificates() && self.anonymous.is_some() {
+            "`--client-cert-auth` requires a certificate from every client, but \
+             `--etcd-anonymous` admits clients without one; remove one of them"
                 .to_owned()
         } else {
             return Ok(());

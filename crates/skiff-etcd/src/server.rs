@@ -135,15 +135,19 @@ impl Server {
         }
         let mut scheme = self.security.scheme();
         let (urls, client_urls) = watch::channel(self.client_urls(&node, scheme)?);
+        let (restriction, is_restricted) = watch::channel(self.security.is_restricted());
         let follow_scheme = async {
             loop {
                 self.security.scheme_changed(scheme).await;
                 scheme = self.security.scheme();
+                restriction.send_replace(self.security.is_restricted());
                 urls.send_replace(self.client_urls(&node, scheme)?);
             }
         };
         let settings = Settings {
             client_urls,
+            is_restricted,
+            client_cert_auth: self.config.client_cert_auth,
             quota: self.config.quota,
             restore_bump: self.config.restore_bump,
             retention: self.config.retention,

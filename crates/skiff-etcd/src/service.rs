@@ -86,7 +86,7 @@ pub(crate) struct Caller {
     pub(crate) role: Role,
     /// Its address and identity, for the log.
     pub(crate) label: String,
-    /// The common name of its certificate, which identifies a user.
+    /// The common name of its certificate, which may identify a user.
     pub(crate) common_name: Option<String>,
     /// Notified if the connection must close because the client does not read.
     pub(crate) evict: Arc<Notify>,
@@ -158,7 +158,7 @@ impl Service {
         let work = async {
             tokio::join!(
                 duties::run(&self.backend, &self.settings),
-                telemetry::run(&self.backend),
+                telemetry::run(&self.backend, &self.settings),
                 self.health.follow(&self.backend),
                 self.hub.follow(&self.backend),
                 self.renewals.run(&self.backend),

@@ -20,7 +20,7 @@ pub(super) fn add_missing(definition: &Command, settings: &mut Settings) -> Resu
         };
         let source = Source::Variable(variable(key(arg)));
         let value = match (Kind::of(arg), value.to_str()) {
-            (Kind::Switch, _) => {
+            (Kind::Switch | Kind::Boolean, _) => {
                 switch(&value.to_string_lossy()).map_err(|problem| source.error(problem))?.into()
             }
             // Clients read SKIFF_CLUSTER as it is, and both sides must agree.

@@ -66,6 +66,11 @@ pub(crate) struct EtcdArgs {
     /// PEM revocation lists for --trusted-ca-file
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     client_crl_file: Option<PathBuf>,
+    /// Require a certificate from every etcd client, and take its common name as a user. With
+    /// =false, a common name is never a user. Default: it is one, unless the store was imported
+    /// from etcd
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    client_cert_auth: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -92,7 +97,6 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("auth-token-ttl", "etcd-token-ttl"),
     ("auto-compaction-mode", "etcd-keep-revisions"),
     ("auto-compaction-retention", "etcd-keep-history"),
-    ("client-cert-auth", "trusted-ca-file"),
     ("election-timeout", "min-election-timeout-ms"),
     ("experimental-watch-progress-notify-interval", "etcd-progress-interval"),
     ("heartbeat-interval", "heartbeat-ms"),
@@ -169,6 +173,7 @@ impl EtcdArgs {
         config.key_file.clone_from(&self.key_file);
         config.trusted_ca_file.clone_from(&self.trusted_ca_file);
         config.client_crl_file.clone_from(&self.client_crl_file);
+        config.client_cert_auth = self.client_cert_auth;
         config.quota = self.etcd_quota.unwrap_or(config.quota);
         config.progress_interval = self.etcd_progress_interval.unwrap_or(config.progress_interval);
         config.restore_bump = self.etcd_restore_bump.unwrap_or(config.restore_bump);
@@ -206,6 +211,7 @@ impl EtcdArgs {
             ("key-file", self.key_file.is_some()),
             ("trusted-ca-file", self.trusted_ca_file.is_some()),
             ("client-crl-file", self.client_crl_file.is_some()),
+            ("client-cert-auth", self.client_cert_auth == Some(true)),
         ];
         options.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))
     }

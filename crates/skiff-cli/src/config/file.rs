@@ -102,7 +102,7 @@ impl ConfigFile {
     fn flag_value(&self, kind: Kind, value: &DeValue<'_>) -> Result<OsString, String> {
         let wrong_type = |found: &DeValue<'_>| {
             let expected = match kind {
-                Kind::Switch => "`true` or `false` without quotation marks",
+                Kind::Switch | Kind::Boolean => "`true` or `false` without quotation marks",
                 Kind::Path | Kind::Text => "a string in quotation marks",
                 Kind::List => "a string or an array of strings",
                 Kind::Size | Kind::Amount | Kind::Parsed => "a string or a whole number",
@@ -111,8 +111,8 @@ impl ConfigFile {
             format!("must be {expected}, but its type is {}", found.type_str())
         };
         let item = |value: &DeValue<'_>| match (kind, value) {
-            (Kind::Switch, DeValue::Boolean(is_on)) => Ok(is_on.to_string()),
-            (Kind::Switch, _) => Err(wrong_type(value)),
+            (Kind::Switch | Kind::Boolean, DeValue::Boolean(is_on)) => Ok(is_on.to_string()),
+            (Kind::Switch | Kind::Boolean, _) => Err(wrong_type(value)),
             (_, DeValue::String(text)) => Ok(text.to_string()),
             (Kind::Fraction, DeValue::Float(number)) => Ok(number.as_str().to_owned()),
             (

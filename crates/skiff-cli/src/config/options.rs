@@ -61,6 +61,8 @@ impl fmt::Display for Source {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Switch,
+    /// A switch for which `false` differs from not being set.
+    Boolean,
     Path,
     /// A name, which is used exactly as given.
     Text,
@@ -81,6 +83,7 @@ impl Kind {
         let parsed = arg.get_value_parser().type_id();
         match arg.get_value_names().and_then(<[_]>::first).map(|name| name.as_str()) {
             _ if !arg.get_action().takes_values() => Self::Switch,
+            _ if parsed == TypeId::of::<bool>() => Self::Boolean,
             _ if arg.get_value_delimiter().is_some() => Self::List,
             _ if parsed == TypeId::of::<PathBuf>() => Self::Path,
             _ if parsed == TypeId::of::<String>() => Self::Text,

@@ -129,7 +129,8 @@ fn a_node_runs_from_a_file_and_keeps_its_data_beside_it() {
 #[test]
 fn every_option_has_a_variable_and_a_key() {
     let help = said(&skiff(&["serve", "--help"]));
-    let flags = help.lines().filter_map(|line| line.strip_prefix("      --")?.split(' ').next());
+    let flags =
+        help.lines().filter_map(|line| line.strip_prefix("      --")?.split([' ', '[']).next());
     let keys: Vec<&str> = flags.filter(|key| *key != "check-config").collect();
     assert!(keys.len() > 30, "{help}");
     for key in keys {

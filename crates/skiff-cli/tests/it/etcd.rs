@@ -1,5 +1,6 @@
 //! `skiff serve --etcd` with the other commands. The tests write and read through curl.
 
+mod access;
 mod migration;
 mod tls;
 

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use crc32c::Crc32cWriter;
 use prost::Message;
 use skiff::{
-    Index, InstanceId, Sessions, Snapshots, StateMachine, Term,
+    Index, InstanceId, Sessions, Snapshots, Term,
     core::Position,
     disk::backup::BackupEncoder,
     storage::{SnapshotInfo, SnapshotMeta},
@@ -32,7 +32,8 @@ const COUNTER_MAX: i64 = 3 << 61;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Import {
-    /// The state. Each lease has its full TTL.
+    /// The state. Each lease has its full TTL. As in etcd, common names identify its users only
+    /// with [`client_cert_auth`](crate::Config::client_cert_auth).
     pub store: Store,
     /// The number of keys whose lease is missing. As in etcd, they do not expire.
     pub keys_without_lease: u64,
@@ -113,7 +114,7 @@ impl Import {
             instance: InstanceId(u128::from_le_bytes(random()?)),
             // Index 1 is a cluster's initial state, which is not sent in chunks.
             position: Position { term: Term(1), index: Index(2) },
-            machine_version: Store::VERSION,
+            machine_version: self.store.snapshot_version(),
             codec: Store::CODEC.to_owned(),
             ..SnapshotMeta::default()
         };
@@ -148,7 +149,7 @@ fn read_meta(database: &mut Reader<impl Read + Seek>) -> Result<i64, ImportError
 }
 
 fn read_auth(database: &mut Reader<impl Read + Seek>) -> Result<StoredAuth, ImportError> {
-    let mut auth = StoredAuth { changes: 1, ..StoredAuth::default() };
+    let mut auth = StoredAuth { changes: 1, is_imported: true, ..StoredAuth::default() };
     database.rows("auth", |key, mut value| {
         match (&key[..], &value[..]) {
             (AUTH_ENABLED, [0]) => {}

@@ -1219,6 +1219,9 @@ pub struct StoredAuth {
     pub users: ::prost::alloc::vec::Vec<User>,
     #[prost(message, repeated, tag = "5")]
     pub roles: ::prost::alloc::vec::Vec<Role>,
+    /// The users come from an etcd snapshot. Needs version 2 of the state machine.
+    #[prost(bool, tag = "6")]
+    pub is_imported: bool,
 }
 /// Except for `generation`, this and `Role` are also the rows of an etcd snapshot.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -72,6 +72,15 @@ impl Security {
             && current.as_ref().is_some_and(|loaded| loaded.verifier.is_none())
     }
 
+    /// Whether a client without a certificate is refused, or has less than the admin role.
+    pub(super) fn is_restricted(&self) -> bool {
+        if let Some(role) = self.config.anonymous {
+            return role < Role::Admin;
+        }
+        let has_ca = self.loaded().is_some_and(|loaded| loaded.verifier.is_some());
+        has_ca && !self.accepts_plaintext()
+    }
+
     pub(crate) fn scheme(&self) -> &'static str {
         if self.accepts_plaintext() { "http" } else { "https" }
     }

@@ -41,7 +41,7 @@ impl Service {
         let identify = |auth: &Auth| match (&token, auth.secrets()) {
             // A token counts if authentication was ever set up, because this node may lag.
             (_, None) if token.is_none() || auth.changes() == 0 => None,
-            (None, _) => auth.principal(caller.common_name.as_ref()?, None),
+            (None, _) => auth.principal(self.certificate_user(caller, auth)?, None),
             (Some(Some(token)), Some(secrets))
                 if self.tokens.accept(secrets, token, tokens::now()) =>
             {
@@ -68,6 +68,13 @@ impl Service {
             check(store.auth(), &user)?;
         }
         Ok(user)
+    }
+
+    /// The user that the caller's certificate names, if common names count as users.
+    fn certificate_user<'a>(&self, caller: &'a Caller, auth: &Auth) -> Option<&'a str> {
+        // The CA of an etcd cluster may issue any name, if that cluster relied on passwords.
+        let is_enabled = self.settings.client_cert_auth.unwrap_or_else(|| !auth.is_imported());
+        caller.common_name.as_deref().filter(|_| is_enabled)
     }
 
     pub(super) async fn authenticate(

@@ -24,6 +24,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) client_urls: watch::Receiver<Vec<String>>,
+    /// Whether a client without a certificate is refused, or has less than the admin role.
+    pub(crate) is_restricted: watch::Receiver<bool>,
+    pub(crate) client_cert_auth: Option<bool>,
     pub(crate) quota: u64,
     pub(crate) restore_bump: u64,
     pub(crate) retention: Option<Retention>,

@@ -8,17 +8,17 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use skiff::{Address, Condition, Impact, Role, Status};
 use tokio::time::sleep;
 
-use super::{Backend, VERSION, call_metrics::described_counter, members::member_id};
+use super::{Backend, Settings, VERSION, call_metrics::described_counter, members::member_id};
 use crate::{Store, proto::AlarmType, store::DEFAULT_QUOTA};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const CORRUPT: &str = "etcd-alarm-corrupt";
 
-pub(super) async fn run(backend: &Backend) {
+pub(super) async fn run(backend: &Backend, settings: &Settings) {
     describe_gauge!("etcd_server_version", "1, with the release whose API is served as a label");
     gauge!("etcd_server_version", "server_version" => VERSION).set(1);
     // A read of the store can wait, for example while a restarted node has no leader.
-    tokio::join!(follow_store(backend), follow_node(backend), count_leaders(backend));
+    tokio::join!(follow_store(backend, settings), follow_node(backend), count_leaders(backend));
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
@@ -63,7 +63,7 @@ async fn follow_node(backend: &Backend) {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
-async fn follow_store(backend: &Backend) {
+async fn follow_store(backend: &Backend, settings: &Settings) {
     let metrics = [
         ("skiff_etcd_used_bytes", Unit::Bytes, "The bytes that count towards the etcd quota"),
         ("skiff_etcd_quota_bytes", Unit::Bytes, "The etcd quota"),
@@ -91,8 +91,8 @@ async fn follow_store(backend: &Backend) {
                 store.compacted(),
             );
             let mut conditions = conditions(&store, quota);
-            if store.auth().secrets().is_some() {
-                conditions.extend(open_peer_port(&backend.node.status().await));
+            if let Some(protection) = protection(&store, settings) {
+                conditions.extend(open_peer_port(&backend.node.status().await, protection));
             }
             backend.node.report("etcd store", conditions);
         }
@@ -100,10 +100,23 @@ async fn follow_store(backend: &Backend) {
     }
 }
 
-fn open_peer_port(status: &Status) -> Option<Condition> {
+/// What the etcd port demands of its clients; `None` if it lets anyone do everything.
+fn protection(store: &Store, settings: &Settings) -> Option<&'static str> {
+    if store.auth().secrets().is_some() {
+        Some("etcd clients must log in")
+    } else if *settings.is_restricted.borrow() {
+        Some("the etcd port restricts clients without a certificate")
+    } else {
+        None
+    }
+}
+
+fn open_peer_port(status: &Status, protection: &str) -> Option<Condition> {
     let is_open = status.tls.as_ref().is_none_or(|tls| tls.mode != "require");
-    let problem = "etcd clients must log in, but the peer port accepts plaintext connections, \
-                   which can take a backup or join the cluster";
+    let problem = format!(
+        "{protection}, but the peer port accepts plaintext connections, which can take a backup \
+         or join the cluster"
+    );
     (is_open && status.address.parse::<Address>().is_ok()).then(|| {
         Condition::new(
             "etcd-peer-port-open",

@@ -37,8 +37,9 @@ impl StateMachine for Store {
     /// A command can raise an alarm or change the revision, whatever its sender's role.
     const CLIENT_COMMANDS: bool = false;
 
-    /// Version 1 adds users, roles and large transactions.
-    const VERSION: u32 = 1;
+    /// Version 1 adds users, roles and large transactions. Version 2 adds no command: its
+    /// snapshots record an import from etcd.
+    const VERSION: u32 = 2;
 
     fn required_version(command: &Command) -> u32 {
         let is_new = matches!(command.kind, Some(Kind::LargeTxn(_) | Kind::Auth(_)));

@@ -34,13 +34,15 @@ pub(crate) struct Auth {
     changes: u64,
     users: OrdMap<String, User>,
     roles: OrdMap<String, Arc<IndexedRole>>,
+    is_imported: bool,
 }
 
 impl Auth {
     pub(super) fn restore(stored: StoredAuth) -> Self {
-        let StoredAuth { secrets, revisions, changes, users, roles } = stored;
+        let StoredAuth { secrets, revisions, changes, users, roles, is_imported } = stored;
         let users = users.into_iter().map(|user| (user.name.clone(), user)).collect();
-        let mut auth = Self { secrets, revisions, changes, users, roles: OrdMap::new() };
+        let mut auth =
+            Self { secrets, revisions, changes, users, roles: OrdMap::new(), is_imported };
         roles.into_iter().for_each(|role| auth.set_role(role));
         auth
     }
@@ -53,12 +55,19 @@ impl Auth {
             changes: self.changes,
             users: self.users().cloned().collect(),
             roles: self.roles().cloned().collect(),
+            is_imported: self.is_imported,
         })
     }
 
     /// `None` while authentication is disabled.
     pub(crate) const fn secrets(&self) -> Option<&Secrets> {
         self.secrets.as_ref()
+    }
+
+    /// Whether the store was imported from etcd, and so follows etcd's rule for common names.
+    /// Releases before version 2 of the state machine did not record their imports.
+    pub(crate) const fn is_imported(&self) -> bool {
+        self.is_imported
     }
 
     pub(crate) const fn revision(&self) -> u64 {

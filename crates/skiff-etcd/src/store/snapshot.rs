@@ -34,6 +34,10 @@ impl Snapshots for Store {
     }
 
     fn snapshot_version(&self) -> u32 {
+        // An older release would drop the mark, and then take common names as users.
+        if self.auth.is_imported() {
+            return 2;
+        }
         u32::from(self.auth.changes() > 0)
     }
 

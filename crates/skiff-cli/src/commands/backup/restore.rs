@@ -120,6 +120,11 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
             etcd::describe(&store.summary()),
             size::format(store.used_bytes()),
         ));
+        if store.summary().auth_enabled {
+            output::line(
+                "if users log in by certificate, start every node with --client-cert-auth",
+            );
+        }
     }
     output::line(NextSteps {
         dir: &args.data_dir,

@@ -69,7 +69,7 @@ fn describe_command(words: &[&str], facts: &mut BTreeSet<String>) {
     });
     for (head, text) in headings.flat_map(|(heading, _)| items(&help, heading)) {
         let note = |label| Some(text.split_once(label)?.1.split_once(']')?.0);
-        for flag in head.split([' ', ',']).filter(|word| word.starts_with('-')) {
+        for flag in head.split([' ', ',', '[']).filter(|word| word.starts_with('-')) {
             let mut add = |fact: &str| facts.insert(format!("{command} {flag} {fact}"));
             add(if head.contains('<') { "takes a value" } else { "switch" });
             if let Some(default) = note("[default: ") {

@@ -14,7 +14,7 @@ const DENIED: i64 = 7;
 
 impl Site {
     /// Issues certificates for the node `a` and for the clients `read`, `write` and `admin`.
-    fn with_certificates() -> Self {
+    pub(super) fn with_certificates() -> Self {
         let site = Self::new();
         site.ok("cert init certs --nodes a");
         site.ok("cert renew certs a --host 127.0.0.1");
@@ -28,7 +28,13 @@ impl Site {
     }
 
     /// The gRPC code of a call with the certificate in `holder`; `None` if the connection fails.
-    fn code(&self, url: &str, holder: Option<&str>, method: &str, body: &str) -> Option<i64> {
+    pub(super) fn code(
+        &self,
+        url: &str,
+        holder: Option<&str>,
+        method: &str,
+        body: &str,
+    ) -> Option<i64> {
         let option =
             |flag: &str, file: String| [flag.to_owned(), path(&self.path(&file)).to_owned()];
         let mut options = option("--cacert", "certs/a/ca.crt".into()).to_vec();

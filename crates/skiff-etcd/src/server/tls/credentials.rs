@@ -115,7 +115,8 @@ impl Sources {
         let node = config.tls.as_ref().map(Tls::der).unwrap_or_default();
         let is_migrating = config.tls.as_ref().is_some_and(|tls| tls.mode() != Mode::Require);
         let has_files = config.cert_file.is_some() || config.trusted_ca_file.is_some();
-        Self { server, trust, node, is_optional: is_migrating && !has_files }
+        let is_optional = is_migrating && !has_files && !config.demands_certificates();
+        Self { server, trust, node, is_optional }
     }
 
     pub(super) fn load(self, config: &Config) -> Result<Arc<Credentials>, ConfigError> {

@@ -1,0 +1,138 @@
+//! When a common name is a user, and when the peer port undermines the etcd port.
+
+use std::fs;
+
+use super::{KEY, PUT, Site, call, curl, until, url_of};
+use crate::{
+    authority::Authority,
+    common::{Server, free_address, said},
+};
+
+const FILES: &str = "--cert-file certs/a/tls.crt --key-file certs/a/tls.key --trusted-ca-file ca";
+/// The code of `user name is empty`.
+const NO_USER: i64 = 3;
+
+impl Site {
+    /// Adds a CA like one of etcd's, and its certificate `holder`, with that common name.
+    fn with_foreign_ca() -> Self {
+        let site = Self::with_certificates();
+        let ca = Authority::new(None, "etcd-ca", -60..3600);
+        ca.issue(&site.path("holder"), None, -60..3600);
+        fs::write(site.path("ca"), ca.pem).unwrap();
+        site
+    }
+
+    /// Writes the backup `own`, in which authentication is enabled and `holder` has the role root.
+    fn back_up_users(&self) {
+        let (_server, url) = self.serve_etcd("--dev");
+        for name in ["root", "holder"] {
+            let user =
+                format!(r#"{{"name":"{name}","password":"p","user":"{name}","role":"root"}}"#);
+            call(&url, "auth/user/add", &user);
+            call(&url, "auth/user/grant", &user);
+        }
+        call(&url, "auth/enable", "{}");
+        self.ok("backup own");
+    }
+
+    fn restore(&self, file: &str, dir: &str) -> String {
+        self.ok(&format!("restore {file} --data-dir {dir} --id a --listen {}", self.address))
+    }
+
+    /// Whether the certificate alone may list the users.
+    #[track_caller]
+    fn holder_is_a_user(&self, url: &str) -> bool {
+        const UNAVAILABLE: i64 = 14;
+        let list = || self.code(url, Some("holder"), "auth/user/list", "{}");
+        match until(|| list().filter(|code| *code != UNAVAILABLE)) {
+            0 => true,
+            NO_USER => false,
+            code => panic!("unexpected code {code}"),
+        }
+    }
+}
+
+#[test]
+fn an_imported_store_takes_common_names_only_with_client_cert_auth() {
+    let site = Site::with_foreign_ca();
+    site.back_up_users();
+    site.ok("snapshot export own db");
+    let advice = site.restore("db", "imported");
+    for (flag, is_user) in [("", false), (" --client-cert-auth", true), ("", false)] {
+        let (_server, url) = site.serve_etcd(&format!("--data-dir imported {FILES}{flag}"));
+        assert_eq!(site.holder_is_a_user(&url), is_user, "{flag}");
+    }
+    assert!(advice.contains("--client-cert-auth"), "{advice}");
+
+    // A backup passes the rule on, and a snapshot takes it to a new member.
+    let (server, _) = site.serve_etcd("--data-dir imported");
+    site.ok("backup later");
+    drop(server);
+    site.restore("later", "restored");
+    let (_server, url) = site.serve_etcd(&format!("--data-dir restored {FILES}"));
+    assert!(!site.holder_is_a_user(&url));
+    let address = free_address();
+    let mut member = Server::spawn(site.command(&format!(
+        "serve --data-dir b --id b --listen {address} --no-bootstrap --etcd 127.0.0.1:0 {FILES}"
+    )));
+    let url = url_of(&mut member);
+    site.ok(&format!("member add {address} --timeout 60s"));
+    assert!(!site.holder_is_a_user(&url));
+
+    // Only the imported store is beyond the releases that do not know the rule.
+    for (file, version) in [("own", 1), ("later", 2)] {
+        let report = site.run(&format!("snapshot inspect {file} --json")).stdout;
+        let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
+        assert_eq!(report["machine_version"], version, "{report}");
+    }
+}
+
+#[test]
+fn any_other_store_takes_common_names_unless_that_is_turned_off() {
+    let site = Site::with_foreign_ca();
+    site.back_up_users();
+    site.restore("own", "d");
+    for (flag, is_user) in [("", true), (" --client-cert-auth=false", false)] {
+        let (_server, url) = site.serve_etcd(&format!("--data-dir d {FILES}{flag}"));
+        assert_eq!(site.holder_is_a_user(&url), is_user, "{flag}");
+        assert_eq!(site.code(&url, None, "kv/range", KEY), None, "a certificate is still needed");
+    }
+}
+
+#[test]
+fn client_cert_auth_comes_from_a_flag_a_variable_or_the_file() {
+    let site = Site::with_foreign_ca();
+    let check = "serve --dev --check-config --etcd 127.0.0.1:0";
+    fs::write(site.path("off.toml"), "client-cert-auth = false").unwrap();
+    for (flag, variable, expected) in
+        [("", "", "false"), ("", "on", "true"), (" --client-cert-auth=false", "on", "false")]
+    {
+        let mut command = site.command(&format!("{check} {FILES} --config off.toml{flag}"));
+        let output = said(&command.env("SKIFF_CLIENT_CERT_AUTH", variable).output().unwrap());
+        assert!(output.contains(&format!("client-cert-auth = {expected} ")), "{output}");
+    }
+    let check = format!("{check} --client-cert-auth");
+    site.fails(&check, 2, "add `--trusted-ca-file` or `--tls`");
+    site.fails(&format!("{check} {FILES} --etcd-anonymous read"), 2, "remove one of them");
+    site.fails(&format!("{check}=maybe {FILES}"), 2, "true, false");
+}
+
+#[test]
+fn client_cert_auth_refuses_plaintext_during_a_migration_to_tls() {
+    let site = Site::with_certificates();
+    fs::write(site.path("certs/a/mode"), "dial").unwrap();
+    let (mut server, url) = site.serve_etcd("--dev --tls certs/a --client-cert-auth");
+    until(|| site.code(&url, Some("certs/write"), "kv/put", PUT).filter(|code| *code == 0));
+    assert_eq!(curl(&url.replace("https", "http"), "kv/range", KEY, &[]), None);
+    server.hear("the peer port accepts plaintext connections");
+}
+
+#[test]
+fn an_open_peer_port_beside_a_restricted_etcd_port_is_a_condition() {
+    let site = Site::with_foreign_ca();
+    for options in [FILES, "--etcd-anonymous read"] {
+        let (mut server, _) = site.serve_etcd(&format!("--dev {options}"));
+        server.hear("the peer port accepts plaintext connections");
+        site.fails("doctor", 1, "the peer port accepts plaintext connections");
+    }
+}
