@@ -53,7 +53,8 @@ counters! {
     unknown_envelopes,
     /// Connections closed because nothing was received within the idle timeout.
     silent,
-    /// Connections closed because the peer read no pending data within the idle timeout.
+    /// Connections closed because the peer read no pending data within the idle timeout, or sent a
+    /// large frame too slowly while others waited for memory.
     stalled,
     /// Sockets refused and connections closed, by either side, because of a certificate, a role or
     /// the TLS mode.

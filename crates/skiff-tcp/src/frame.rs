@@ -11,14 +11,24 @@ use thiserror::Error;
 /// Bytes before each payload: its length, its checksum, and the checksum of these two.
 pub(crate) const HEADER: usize = 12;
 
-/// The initial and the maximum size of a read.
-const READ_SIZE: (usize, usize) = (8 << 10, 256 << 10);
+/// The size of the first read.
+const FIRST_READ: usize = 8 << 10;
 
-/// A frame of this length gets a buffer of its own, instead of one that grows by copying.
-const LARGE: usize = 64 << 10;
+/// The memory that a socket uses without a reservation.
+#[derive(Clone, Copy, Debug)]
+struct Allowance {
+    /// The maximum size of a read.
+    read: usize,
+    /// A longer frame gets a buffer of its own, instead of one that grows by copying.
+    frame: usize,
+    /// The memory of a longer frame is not used again.
+    kept: usize,
+}
 
-/// The memory of a longer frame is not used again.
-const KEPT: usize = 1 << 20;
+/// For most sockets: there can be thousands.
+const SMALL: Allowance = Allowance { read: 16 << 10, frame: 16 << 10, kept: 16 << 10 };
+/// For a few busy ones.
+const LARGE: Allowance = Allowance { read: 256 << 10, frame: 64 << 10, kept: 1 << 20 };
 
 /// An invalid frame. It ends the connection.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -91,7 +101,8 @@ pub(crate) fn header(length: u32, checksum: u32) -> [u8; HEADER] {
     header
 }
 
-/// The frame decoder. Its memory grows with the received bytes, not with a declared length.
+/// The frame decoder. Its memory grows with the received bytes, not with a declared length,
+/// until the reader has reserved that length and calls [`allocate`](Self::allocate).
 #[derive(Debug)]
 pub(crate) struct Frames {
     arrived: BytesMut,
@@ -99,8 +110,9 @@ pub(crate) struct Frames {
     expected: Option<(usize, u32)>,
     limit: usize,
     read_size: usize,
-    /// The length of the longest frame that has arrived whole.
-    longest: usize,
+    allowance: Allowance,
+    /// Whether a read has ever filled most of the allowance.
+    is_busy: bool,
     /// The space after a large frame: the next header, or what a read may add beyond its buffer.
     overrun: usize,
 }
@@ -111,8 +123,9 @@ impl Frames {
             arrived: BytesMut::new(),
             expected: None,
             limit,
-            read_size: READ_SIZE.0,
-            longest: 0,
+            read_size: FIRST_READ,
+            allowance: SMALL,
+            is_busy: false,
             overrun: HEADER,
         }
     }
@@ -122,17 +135,40 @@ impl Frames {
         self.overrun = 48 << 10;
     }
 
+    /// Whether the socket would gain from [large reads](Self::allow_large_reads).
+    pub(crate) const fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    pub(crate) const fn allow_large_reads(&mut self) {
+        self.allowance = LARGE;
+    }
+
+    /// The bytes of the incomplete frame that have arrived.
+    pub(crate) fn received(&self) -> usize {
+        self.arrived.len()
+    }
+
+    /// The length of the incomplete frame, if that needs a buffer of its own and has none yet.
+    pub(crate) fn missing_buffer(&self) -> Option<usize> {
+        self.large_frame().filter(|length| self.arrived.capacity() < *length)
+    }
+
+    /// Gives the incomplete frame a buffer of its whole length.
+    pub(crate) fn allocate(&mut self, length: usize) {
+        let begun = mem::replace(&mut self.arrived, BytesMut::with_capacity(length + self.overrun));
+        self.arrived.extend_from_slice(&begun);
+    }
+
+    fn large_frame(&self) -> Option<usize> {
+        let (length, _) = self.expected?;
+        (length > self.allowance.frame).then_some(length)
+    }
+
     /// The buffer for the next read.
     pub(crate) fn buffer(&mut self) -> &mut BytesMut {
-        if let Some((length, _)) = self.expected
-            && (LARGE..=self.longest.saturating_mul(2)).contains(&length)
-        {
-            if self.arrived.capacity() < length {
-                let begun =
-                    mem::replace(&mut self.arrived, BytesMut::with_capacity(length + self.overrun));
-                self.arrived.extend_from_slice(&begun);
-            }
-        } else if self.arrived.capacity() - self.arrived.len() < self.read_size / 4 {
+        let has_own = self.large_frame().is_some_and(|length| self.arrived.capacity() >= length);
+        if !has_own && self.arrived.capacity() - self.arrived.len() < self.read_size / 4 {
             self.arrived.reserve(self.read_size);
         }
         &mut self.arrived
@@ -141,7 +177,8 @@ impl Frames {
     /// Adapts the read size to a read of this many bytes.
     pub(crate) fn took(&mut self, bytes: usize) {
         if bytes >= self.read_size / 2 {
-            self.read_size = (self.read_size * 2).min(READ_SIZE.1);
+            self.is_busy |= self.read_size == self.allowance.read;
+            self.read_size = (self.read_size * 2).min(self.allowance.read);
         }
     }
 
@@ -156,9 +193,9 @@ impl Frames {
             self.expected = Some((length, checksum));
             return Ok(None);
         }
-        (self.expected, self.longest) = (None, self.longest.max(length));
+        self.expected = None;
         let payload = self.arrived.split_to(length).freeze();
-        if length > KEPT {
+        if length > self.allowance.kept {
             // Copies the short remainder, so that a large buffer is freed with its payload.
             self.arrived = BytesMut::from(&self.arrived[..]);
         }
@@ -271,17 +308,18 @@ mod tests {
     }
 
     #[test]
-    fn a_large_frame_gets_its_whole_buffer_only_after_one_of_half_its_length() {
+    fn a_large_frame_gets_its_whole_buffer_only_when_the_reader_allocates_it() {
         let whole = vec![7; 1 << 19];
-        for (declared, is_reserved) in [(1 << 20, true), ((1 << 20) + 1, false)] {
-            let mut frames = Frames::new(usize::MAX);
-            let first = header(1 << 19, crc32c::crc32c(&whole));
-            frames
-                .buffer()
-                .extend_from_slice(&[&first[..], &whole, &header(declared, 0), &[9]].concat());
-            assert_eq!((frames.next(), frames.next()), (Ok(Some(whole.clone().into())), Ok(None)));
-            assert_eq!(frames.buffer().capacity() >= 1 << 20, is_reserved);
-            assert_eq!(frames.buffer()[..], [9]);
-        }
+        let mut frames = Frames::new(usize::MAX);
+        let first = header(1 << 19, crc32c::crc32c(&whole));
+        arrive(&mut frames, &[&first[..], &whole, &header(1 << 20, 0), &[9]].concat());
+        assert_eq!(payloads(&mut frames), Ok(vec![whole.into()]));
+        assert!(frames.buffer().capacity() < 100_000, "the first frame's buffer was kept");
+        assert_eq!(frames.missing_buffer(), Some(1 << 20));
+
+        frames.allocate(1 << 20);
+        assert_eq!(frames.missing_buffer(), None);
+        assert_eq!(frames.buffer().capacity(), (1 << 20) + HEADER);
+        assert_eq!(frames.buffer()[..], [9]);
     }
 }

@@ -17,6 +17,7 @@ use crate::{
     audit,
     counters::count,
     lock::lock,
+    memory::Pool,
     refusal::Verdict,
     shared::Shared,
     socket::Socket,
@@ -33,6 +34,8 @@ pub(crate) struct Inbound {
     state: Arc<State>,
     inbox: Inbox,
     is_reading_backup: AtomicBool,
+    /// Whether the remote side has introduced itself as a node.
+    is_node: AtomicBool,
     /// On a host: the group of each channel, for the audit log.
     groups: Mutex<BTreeMap<u64, u64>>,
 }
@@ -44,6 +47,7 @@ impl Inbound {
             state,
             inbox,
             is_reading_backup: AtomicBool::new(false),
+            is_node: AtomicBool::new(false),
             groups: Mutex::new(BTreeMap::new()),
         }
     }
@@ -108,6 +112,14 @@ impl Receiver for Inbound {
         if proof.is_client() { self.require_client_place() } else { Ok(()) }
     }
 
+    fn pool(&self) -> &Pool {
+        if self.is_node.load(Ordering::Relaxed) || !self.state.is_incoming {
+            &self.shared.node_frames
+        } else {
+            &self.shared.client_frames
+        }
+    }
+
     fn receive(&self, envelope: Envelope, socket: &Socket) -> Result<(), Ended> {
         match socket.proof().map(|proof| proof.authorize(&envelope)) {
             None | Some(Verdict::Allow) => {}
@@ -124,6 +136,8 @@ impl Receiver for Inbound {
             Body::Hello(hello) => {
                 if hello.standing == Standing::Client {
                     self.require_client_place()?;
+                } else {
+                    self.is_node.store(true, Ordering::Relaxed);
                 }
                 if has_tls && !self.state.set_hello(Hello::clone(hello)) {
                     return Err(Ended::Forbidden("the peer changed its node name".to_owned()));

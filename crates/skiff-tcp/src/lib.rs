@@ -19,6 +19,7 @@ mod inbound;
 mod link;
 mod listener;
 mod lock;
+mod memory;
 mod outbox;
 mod platform;
 mod preamble;

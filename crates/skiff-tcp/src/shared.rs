@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     complaints::Complaints,
     counters::Tally,
+    memory::Pool,
     registry::Registry,
     settings::{Settings, clients_max, sockets_max},
     tls::Endpoint,
@@ -27,6 +28,9 @@ pub(crate) struct Shared {
     pub(crate) stop: CancellationToken,
     /// The client quota.
     pub(crate) clients: Arc<Semaphore>,
+    /// The memory for the frames of nodes, and for those of all other senders.
+    pub(crate) node_frames: Pool,
+    pub(crate) client_frames: Pool,
     /// The node's name, for the log.
     node: OnceLock<String>,
 }
@@ -42,6 +46,8 @@ impl Shared {
             tls: settings.tls.clone().map(|tls| Endpoint::new(tls, sockets_max(&settings))),
             stop: CancellationToken::new(),
             clients: Arc::new(Semaphore::new(clients_max(&settings))),
+            node_frames: Pool::new(settings.idle_timeout),
+            client_frames: Pool::new(settings.idle_timeout),
             node: OnceLock::new(),
             settings: Arc::new(settings),
         }

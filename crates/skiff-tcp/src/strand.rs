@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     frame::{FrameError, Frames, Marker},
     lock::lock,
+    memory::{Pool, Reservation},
     outbox::Outbox,
     socket::Socket,
 };
@@ -39,6 +40,9 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) trait Receiver: Send + Sync + 'static {
     /// A lane begins to read from this socket.
     fn start(&self, socket: &Socket) -> Result<(), Ended>;
+
+    /// The memory for the large frames of this link.
+    fn pool(&self) -> &Pool;
 
     fn receive(&self, envelope: Envelope, socket: &Socket) -> Result<(), Ended>;
 
@@ -59,6 +63,8 @@ pub(crate) enum Ended {
     Silent,
     #[error("the peer read no data within the idle timeout")]
     Stalled,
+    #[error("the peer sends a large frame too slowly, while other connections wait for memory")]
+    TooSlow,
     #[error("a connection task panicked")]
     Broken,
     #[error("too many client connections")]
@@ -123,7 +129,8 @@ impl Strand {
         turn: Turn,
         renewal: &Notify,
     ) -> Ended {
-        let mut reader = Reader { to, renewal, turn: Some(turn), burst: 0, channel: (0, 0) };
+        let mut reader =
+            Reader { to, renewal, turn: Some(turn), burst: 0, channel: (0, 0), reservation: None };
         loop {
             let socket = lock(&self.input).socket.clone();
             if let Err(ended) = reader.until_switch(&socket, limit, &self.reads).await {
@@ -147,6 +154,8 @@ struct Reader<'a, R> {
     burst: usize,
     /// The last message's channel, and how many messages of the burst came before it began.
     channel: (u64, usize),
+    /// The memory of the large frame that is arriving.
+    reservation: Option<Reservation>,
 }
 
 impl<R: Receiver> Reader<'_, R> {
@@ -163,7 +172,19 @@ impl<R: Receiver> Reader<'_, R> {
             frames.expect_records();
         }
         frames.buffer().extend_from_slice(&socket.take_unread());
+        let mut large_reader = None;
         while !self.deliver(&mut frames, socket).await? {
+            if large_reader.is_none() && frames.is_busy() {
+                large_reader = self.to.pool().large_reader();
+                if large_reader.is_some() {
+                    frames.allow_large_reads();
+                }
+            }
+            if let Some(length) = frames.missing_buffer() {
+                // Boxed, because few sockets ever get here.
+                self.reservation = Some(Box::pin(self.to.pool().reserve(length, reads)).await);
+                frames.allocate(length);
+            }
             // One busy connection does not keep a worker from the others.
             tokio::task::coop::consume_budget().await;
             match socket.try_read(frames.buffer()) {
@@ -172,6 +193,11 @@ impl<R: Receiver> Reader<'_, R> {
                     reads.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    // Checked only here, so that a slow reader is not blamed on the sender.
+                    if self.reservation.as_ref().is_some_and(|it| it.is_overdue(frames.received()))
+                    {
+                        return Err(Ended::TooSlow);
+                    }
                     (self.burst, self.channel.1) = (0, 0);
                     socket.stream().readable().await.map_err(Ended::Io)?;
                 }
@@ -184,6 +210,8 @@ impl<R: Receiver> Reader<'_, R> {
     /// Delivers all complete frames. Returns `true` at a `Switch` marker.
     async fn deliver(&mut self, frames: &mut Frames, socket: &Socket) -> Result<bool, Ended> {
         while let Some(payload) = frames.next().map_err(Ended::Frame)? {
+            // The receiver's own limits apply from here on.
+            let _reservation = self.reservation.take();
             self.burst += 1;
             if self.burst > CHANNELS_BURST.min(self.channel.1 + BURST) {
                 (self.burst, self.channel.1) = (1, 0);

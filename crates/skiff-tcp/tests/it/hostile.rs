@@ -8,10 +8,11 @@ use std::{
 };
 
 use skiff_tcp::TcpTransport;
+use skiff_test_support::eventually;
 use skiff_transport::Signal;
 
 use crate::support::{
-    BULK, CONTROL, LANES, Node, RawPeer, frame, framed, header, heartbeat, preamble, raw,
+    BULK, CONTROL, LANES, Node, RawPeer, bulk, frame, framed, header, heartbeat, preamble, raw,
     read_to_end, welcome,
 };
 
@@ -295,4 +296,26 @@ fn closing_any_lane_closes_the_whole_connection() {
         peer.is_closed();
         assert_eq!(node.told().len(), 2, "told once: {:?}", node.told());
     }
+}
+
+#[test]
+fn slow_senders_of_large_frames_lose_their_memory_to_others() {
+    let node = node();
+    // Four frames of the greatest length fill the pool, and the fifth has to wait.
+    let mut slow: Vec<_> = (1..=5).map(|id| RawPeer::dial(&node.address, id)).collect();
+    for peer in &mut slow {
+        peer.control.write_all(&header(32 << 20, 0)).unwrap();
+    }
+    node.check_goes_on();
+
+    let large = bulk(7, 50_000);
+    let mut waiting = RawPeer::dial(&node.address, 6);
+    waiting.control.write_all(&framed(&large)).unwrap();
+    eventually("the large frame, and the end of a slow sender", || {
+        for peer in &mut slow {
+            let _closed = peer.control.write_all(&[0]);
+        }
+        let has_arrived = node.told().contains(&Signal::Received(large.clone()));
+        has_arrived && node.transport.counters().stalled > 0
+    });
 }

@@ -21,6 +21,10 @@ use crate::envelope::{
     Profile, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 
+/// The field number of `Offer.terms`, and the most items in it.
+const OFFER_TERMS: u32 = 5;
+const MAX_TERMS: usize = 1 << 20;
+
 /// Decodes all of `bytes` as one envelope. Entry payloads and large commands are not copied, so
 /// they keep the buffer alive.
 ///
@@ -278,6 +282,17 @@ fn genesis_of(it: pb::Genesis) -> Result<Genesis, WireError> {
 }
 
 fn offer(part: Bytes) -> Result<Offer, WireError> {
+    // A term takes two bytes here and sixteen in a list, so the count is checked first.
+    let mut rest = &part[..];
+    let mut terms = 0;
+    while !rest.is_empty() {
+        let (tag, kind) = decode_key(&mut rest)?;
+        skip_field(kind, tag, &mut rest, DecodeContext::default())?;
+        terms += usize::from(tag == OFFER_TERMS);
+        if terms > MAX_TERMS {
+            return Err(WireError::TooLarge { what: "offer term count", limit: MAX_TERMS });
+        }
+    }
     let it = pb::Offer::decode(part)?;
     let membership = Membership::decode(&it.membership)
         .map_err(|_| WireError::Malformed("snapshot offer: invalid membership"))?;

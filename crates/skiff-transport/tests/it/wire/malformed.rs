@@ -195,6 +195,12 @@ fn entries_and_hellos_are_limited() {
 }
 
 #[test]
+fn the_terms_of_an_offer_are_counted_before_they_are_decoded() {
+    let error = decode(with_body(20, &[0x2a, 0].repeat((1 << 20) + 1))).unwrap_err();
+    assert_eq!(error, WireError::TooLarge { what: "offer term count", limit: 1 << 20 });
+}
+
+#[test]
 fn commands_are_not_copied() {
     let command = Bytes::from(vec![7; 1000]);
     let entry = pb::Entry { kind: 1, body: command, ..entry(1) };
