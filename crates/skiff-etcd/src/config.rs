@@ -100,6 +100,8 @@ pub struct Limits {
     pub request_bytes: usize,
     /// The same for streams of requests.
     pub stream_bytes: usize,
+    /// The memory for HTTP/2 request data that no call has read yet.
+    pub unread_bytes: usize,
 }
 
 /// The history that automatic compaction keeps.
@@ -184,7 +186,12 @@ impl Config {
             max_txn_ops: DEFAULT_OPERATIONS,
             token_ttl: Duration::from_secs(300),
             snapshot_format: SnapshotFormat::Skiff,
-            limits: Limits { calls: 65_536, request_bytes: 256 << 20, stream_bytes: 128 << 20 },
+            limits: Limits {
+                calls: 65_536,
+                request_bytes: 256 << 20,
+                stream_bytes: 128 << 20,
+                unread_bytes: 256 << 20,
+            },
         }
     }
 

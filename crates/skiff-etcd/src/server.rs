@@ -2,15 +2,19 @@
 
 mod accept;
 mod batched;
+mod buffer;
 mod calls;
 mod connection;
 mod frames;
 mod gateway;
 mod grpc;
 mod http2;
+mod operations;
 mod probes;
+mod queue;
 mod route;
 mod tls;
+mod unread;
 mod upload;
 
 use std::{
@@ -161,7 +165,7 @@ impl Server {
         let cluster = node.cluster().to_owned();
         let (service, (close, closing)) =
             (Service::new(node.clone(), settings), watch::channel(false));
-        let (security, uploads) = (Arc::clone(&self.security), Uploads::new(self.config.limits));
+        let (security, uploads) = (Arc::clone(&self.security), Uploads::new(&self.config));
         let shared = Shared::new(
             Arc::clone(&service),
             uploads,

@@ -7,6 +7,7 @@ mod concurrency;
 mod download;
 mod duties;
 mod health;
+mod json;
 mod kv;
 mod lease;
 mod maintenance;
@@ -40,7 +41,7 @@ use self::{
     health::Health,
     lease::Renewals,
     method::{Method, Spec},
-    output::{Output, Resources},
+    output::Output,
     reads::Reads,
     watch::Hub,
 };
@@ -48,7 +49,7 @@ pub(crate) use self::{
     call_metrics::{CallMetrics, Traffic},
     duties::Settings,
     maintenance::VERSION,
-    output::{FRAME_HEADER, Format, blocking},
+    output::{FRAME_HEADER, Format, Resources, blocking},
 };
 use crate::{
     AUDIT_TARGET, Store,
@@ -117,6 +118,19 @@ pub(crate) struct Call {
     pub(crate) requests: Messages,
 }
 
+/// A response that keeps its call's place until it is written. A small response has no reservation,
+/// so only the limit on calls bounds those that a client leaves unread.
+struct Unsent {
+    response: Bytes,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.response
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Service {
     backend: Backend,
@@ -125,7 +139,7 @@ pub(crate) struct Service {
     reads: Reads,
     renewals: Renewals,
     counts: Arc<Counts>,
-    resources: Arc<Resources>,
+    pub(crate) resources: Arc<Resources>,
     calls: Arc<Semaphore>,
     downloads: Arc<Semaphore>,
     tokens: Tokens,
@@ -200,7 +214,8 @@ impl Service {
         if !spec.method.is_stream() {
             // The request stream holds the memory reservation of the request, so it is kept.
             let request = first(&mut requests).await?;
-            return self.unary(spec, &caller, &user, request, &output).await.map(Reply::One);
+            let response = self.unary(spec, &caller, &user, request, &output).await?;
+            return Ok(Reply::One(Bytes::from_owner(Unsent { response, _slot: slot })));
         }
         let ended = self.health.ended(needs_leader);
         let ended = async move {
@@ -252,7 +267,7 @@ impl Service {
             Method::DeleteRange => Box::pin(self.delete(user, decode(request)?, output)).await,
             Method::Txn if request.len() > INLINE_REQUEST_BYTES_MAX => {
                 let limit = self.settings.max_txn_ops;
-                let checked = blocking(move || {
+                let checked = self.resources.convert(move || {
                     let txn = decode(request)?;
                     Ok(validate::txn(&txn, limit).map(|()| txn)?)
                 });
@@ -310,8 +325,12 @@ impl Service {
     ) -> Result<Bytes, Error> {
         let inline = build(&mut Reader::new(store.borrow(), &self.counts, Work(INLINE_KEYS_MAX)));
         if !matches!(inline, Err(Error::Rejected(Rejection::TooManyKeys))) {
-            drop(store);
-            return output.one(inline?).await;
+            let rebuild = move || {
+                // A cached count may be gone by then, so the inline limit could be too low.
+                let work = store.borrow().work_limit();
+                Ok([build(&mut Reader::new(store.borrow(), &self.counts, work))?])
+            };
+            return output.rebuildable([inline?], rebuild).await;
         }
         let counts = Arc::clone(&self.counts);
         let work = store.borrow().work_limit();

@@ -7,7 +7,10 @@ use std::{
     io,
     mem::MaybeUninit,
     pin::Pin,
-    sync::Once,
+    sync::{
+        Arc, Once,
+        atomic::{AtomicUsize, Ordering},
+    },
     task::{Context, Poll, ready},
 };
 
@@ -28,11 +31,19 @@ pub(super) struct Batched<S> {
     ahead: BytesMut,
     written: usize,
     traffic: Traffic,
+    /// Counts the bytes that are read. Its other user may reset it.
+    pub(super) arrived: Arc<AtomicUsize>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Batched<S> {
     pub(super) fn new(socket: S, traffic: Traffic) -> Self {
-        Self { socket: BufWriter::new(socket), ahead: BytesMut::new(), written: 0, traffic }
+        Self {
+            socket: BufWriter::new(socket),
+            ahead: BytesMut::new(),
+            written: 0,
+            traffic,
+            arrived: Arc::default(),
+        }
     }
 
     /// Whether the client's first bytes are `prefix`. They remain unread.
@@ -81,7 +92,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Batched<S> {
                 let _may_be_pending = Pin::new(&mut self.socket).poll_read(cx, buffer)?;
             }
         }
-        self.traffic.received.increment((space - buffer.remaining()) as u64);
+        let count = space - buffer.remaining();
+        self.traffic.received.increment(count as u64);
+        self.arrived.fetch_add(count, Ordering::Relaxed);
         Poll::Ready(Ok(()))
     }
 }

@@ -14,12 +14,12 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
-    sync::{Notify, watch},
+    sync::{Notify, Semaphore, watch},
     time::{Instant, timeout},
 };
 
 use super::{
-    Security, route,
+    Security, queue, route,
     tls::{Credential, Refusal},
     upload::Uploads,
 };
@@ -41,6 +41,8 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Shared {
     pub(super) service: Arc<Service>,
     pub(super) uploads: Uploads,
+    /// The pool for the send queues of HTTP/2 streams.
+    pub(super) send_queues: Arc<Semaphore>,
     pub(super) metrics: Option<fn() -> String>,
     security: Arc<Security>,
     cluster: String,
@@ -68,7 +70,17 @@ impl Shared {
         metrics: Option<fn() -> String>,
     ) -> Arc<Self> {
         let last_refusal = Mutex::default();
-        Arc::new(Self { service, uploads, metrics, security, cluster, closing, last_refusal })
+        let send_queues = Arc::new(Semaphore::new(queue::POOL_BYTES));
+        Arc::new(Self {
+            service,
+            uploads,
+            send_queues,
+            metrics,
+            security,
+            cluster,
+            closing,
+            last_refusal,
+        })
     }
 
     /// Sets `is_used` at the first request.
@@ -116,7 +128,7 @@ impl Shared {
         }));
         let refusal = tokio::select! {
             biased;
-            () = &mut connection => return Ok(()),
+            ended = &mut connection => return ended,
             () = caller.evict.notified() => {
                 return Err(Refusal("it does not read its responses, and others need the memory".into()));
             }
@@ -128,7 +140,7 @@ impl Shared {
         let refusal = match refusal {
             Some(refusal) => refusal,
             None => tokio::select! {
-                () = &mut connection => return Ok(()),
+                ended = &mut connection => return ended,
                 refusal = self.security.revoked(&credential, &self.cluster) => refusal,
             },
         };

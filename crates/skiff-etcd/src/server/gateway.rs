@@ -1,11 +1,13 @@
 //! The JSON gateway: the gRPC methods as POST requests under `/v3`.
 
+mod requests;
+
 use std::{
     convert::Infallible,
     sync::{Arc, LazyLock},
 };
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::{
@@ -13,25 +15,23 @@ use hyper::{
     body::Frame,
     header::{CONTENT_TYPE, HeaderValue, ORIGIN},
 };
-use prost::Message;
-use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor};
-use serde::de::IgnoredAny;
-use serde_json::{Deserializer, json};
+use prost_reflect::{DescriptorPool, MessageDescriptor};
+use serde_json::json;
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
 use super::{
-    Probe, Response,
+    Response,
     connection::Shared,
     grpc::{deadline, token},
     probes,
-    upload::{Meter, Upload},
+    upload::Upload,
 };
 use crate::{
     error::Error,
-    proto::{DESCRIPTORS, Rejection},
+    proto::DESCRIPTORS,
     service::{
-        Call, Caller, Format, INLINE_REQUEST_BYTES_MAX, Messages, Reply, blocking,
+        Call, Caller, Format, Reply, blocking,
         method::{METHODS, Spec, explain_unsupported},
     },
 };
@@ -73,13 +73,7 @@ pub(super) async fn handle(
 
 async fn call(shared: &Shared, caller: Arc<Caller>, request: Request<Upload>) -> Response {
     if let Some(render) = shared.metrics.filter(|_| request.uri().path() == "/metrics") {
-        let content_type = "text/plain; version=0.0.4; charset=utf-8";
-        static RENDERING: Semaphore = Semaphore::const_new(1);
-        let turn = RENDERING.acquire().await;
-        return match blocking(move || Ok((render(), turn))).await {
-            Ok((body, _)) => Probe { is_ok: true, content_type, body }.into_response(),
-            Err(error) => failure(None, error),
-        };
+        return metrics(shared, &caller, render).await.unwrap_or_else(|error| failure(None, error));
     }
     let spec = match find(request.uri().path()) {
         Ok(spec) => spec,
@@ -101,7 +95,7 @@ async fn call(shared: &Shared, caller: Arc<Caller>, request: Request<Upload>) ->
     let format = format(descriptor(spec.response));
     let token =
         request.headers().get("grpc-metadata-token").cloned().or_else(|| token(request.headers()));
-    let requests = requests(shared, spec, request.into_body());
+    let requests = requests::parse(shared, spec, descriptor(spec.request), request.into_body());
     let call = Call { spec, caller, token, format, needs_leader, deadline, requests };
     match Arc::clone(&shared.service).call(call).await {
         Ok(Reply::One(message)) => json_response(StatusCode::OK, message),
@@ -112,6 +106,22 @@ async fn call(shared: &Shared, caller: Arc<Caller>, request: Request<Upload>) ->
         }
         Err(error) => failure(None, error),
     }
+}
+
+async fn metrics(
+    shared: &Shared,
+    caller: &Caller,
+    render: fn() -> String,
+) -> Result<Response, Error> {
+    const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+    static RENDERING: Semaphore = Semaphore::const_new(1);
+    let turn = RENDERING.acquire().await;
+    // The size is known only afterwards, so the turn lasts until the text has its reservation.
+    let (text, _turn) = blocking(move || Ok((render(), turn))).await?;
+    let body = shared.service.resources.hold(text.into_bytes(), &caller.evict).await?;
+    let mut response = Response::new(Full::new(body).boxed_unsync());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(PROMETHEUS));
+    Ok(response)
 }
 
 /// Any web page can make a browser send a POST request, also to a loopback address.
@@ -187,89 +197,6 @@ const fn http_status(code: Code) -> StatusCode {
         Code::Cancelled | Code::DeadlineExceeded => StatusCode::REQUEST_TIMEOUT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
-}
-
-/// The JSON objects of a request body, as protobuf messages. An empty body is one empty message.
-fn requests(shared: &Shared, spec: &Spec, chunks: Upload) -> Messages {
-    let meter = shared.uploads.meter(spec.method);
-    let descriptor = descriptor(spec.request);
-    let limit = spec.method.request_bytes_max(shared.service.settings.max_request_bytes);
-    let is_stream = spec.method.has_request_stream();
-    let parser = Parser { descriptor, limit, meter, buffer: BytesMut::new(), is_first: true };
-    let messages =
-        stream::try_unfold((parser, chunks), move |(mut parser, mut chunks)| async move {
-            let mut may_be_complete = true;
-            loop {
-                if may_be_complete && let Some(message) = parser.next(false)? {
-                    return Ok(Some((message, (parser, chunks))));
-                }
-                let Some(chunk) = chunks.next().await else {
-                    if parser.buffer.len() > INLINE_REQUEST_BYTES_MAX {
-                        let parsed = blocking(move || Ok((parser.next(true)?, parser))).await;
-                        let (message, parser) = parsed?;
-                        return Ok(message.map(|message| (message, (parser, chunks))));
-                    }
-                    return Ok(parser.next(true)?.map(|message| (message, (parser, chunks))));
-                };
-                let chunk = chunk?;
-                parser.meter.add(chunk.len())?;
-                parser.buffer.extend_from_slice(&chunk);
-                may_be_complete = is_stream && (chunk.contains(&b'}') || parser.is_full());
-                if !is_stream && parser.is_full() {
-                    return Err(Rejection::TooLarge.into());
-                }
-            }
-        });
-    messages.boxed()
-}
-
-struct Parser {
-    descriptor: MessageDescriptor,
-    /// The largest message, as protobuf.
-    limit: usize,
-    meter: Meter,
-    buffer: BytesMut,
-    is_first: bool,
-}
-
-impl Parser {
-    fn is_full(&self) -> bool {
-        // JSON has base64 and field names.
-        self.buffer.len() > 2 * self.limit
-    }
-
-    /// Takes the next object from the buffer; `None` if it has no complete one.
-    fn next(&mut self, is_at_end: bool) -> Result<Option<Bytes>, Error> {
-        let mut values = Deserializer::from_slice(&self.buffer).into_iter::<IgnoredAny>();
-        let length = match values.next() {
-            Some(Ok(_)) => values.byte_offset(),
-            Some(Err(error)) if is_at_end || !error.is_eof() => return Err(invalid(&error)),
-            _ if self.is_full() => return Err(Rejection::TooLarge.into()),
-            _ => return Ok((is_at_end && std::mem::take(&mut self.is_first)).then(Bytes::new)),
-        };
-        let options = DeserializeOptions::new().deny_unknown_fields(false);
-        let mut json = Deserializer::from_slice(&self.buffer[..length]);
-        let message =
-            DynamicMessage::deserialize_with_options(self.descriptor.clone(), &mut json, &options);
-        let message = message.map_err(|error| invalid(&error))?.encode_to_vec();
-        if message.len() > self.limit {
-            return Err(Rejection::TooLarge.into());
-        }
-        self.buffer.advance(length);
-        self.meter.consume(length);
-        self.is_first = false;
-        Ok(Some(message.into()))
-    }
-}
-
-fn invalid(error: &serde_json::Error) -> Error {
-    let reason = error.to_string();
-    // Only transactions can nest.
-    if reason.starts_with("recursion limit exceeded") {
-        return Rejection::TooManyOperations.into();
-    }
-    let reason: String = reason.chars().take(200).collect();
-    Error::other(Code::InvalidArgument, format_args!("skiff: invalid JSON request: {reason}"))
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use super::{
     frames,
     gateway::refuse_web_pages,
     http2::{Chunks, Responder, send_all, unless_reset},
+    queue::Queue,
 };
 use crate::{
     error::Error,
@@ -84,8 +85,9 @@ fn respond(
         }
         Ok(Reply::Many(messages)) => {
             let mut stream = responder.send_response(head, false)?;
+            let queue = Queue::new(&shared.send_queues);
             tokio::spawn(async move {
-                let end = send_all(&mut stream, messages).await?;
+                let end = send_all(&mut stream, messages, queue).await?;
                 stream.send_trailers(trailers(end.err())).ok()
             });
         }

@@ -19,7 +19,7 @@ use tokio::{
 };
 use tonic::Code;
 
-use super::{Response, calls::Calls};
+use super::{Response, calls::Calls, queue::Queue, tls::Refusal, unread::Unread};
 use crate::{error::Error, lock};
 
 /// The first bytes from a client.
@@ -40,6 +40,7 @@ pub(super) type Responder = h2::server::SendResponse<Bytes>;
 pub(super) struct Chunks {
     stream: RecvStream,
     last_received: Arc<Mutex<Instant>>,
+    unread: Arc<Unread>,
 }
 
 /// Serves a connection until it ends. After `drain`, it ends with the calls in flight. `begin`
@@ -47,9 +48,10 @@ pub(super) struct Chunks {
 pub(super) async fn serve(
     socket: impl AsyncRead + AsyncWrite + Unpin,
     keepalive: Duration,
+    unread: Arc<Unread>,
     drain: impl Future<Output = ()>,
     begin: impl Fn(Request<Chunks>, Responder) -> Option<BoxFuture<'static, ()>>,
-) {
+) -> Result<(), Refusal> {
     let handshake = Builder::new()
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -59,8 +61,8 @@ pub(super) async fn serve(
         .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .handshake(socket);
-    let Ok(mut connection) = handshake.await else { return };
-    let Some(pings) = connection.ping_pong() else { return };
+    let Ok(mut connection) = handshake.await else { return Ok(()) };
+    let Some(pings) = connection.ping_pong() else { return Ok(()) };
     let last_received = Arc::new(Mutex::new(Instant::now()));
     let mut vanished = pin!(vanished(pings, keepalive, &last_received));
     let (mut drain, mut calls) = (pin!(drain.fuse()), Calls::default());
@@ -68,18 +70,23 @@ pub(super) async fn serve(
         if vanished.poll_unpin(cx).is_ready() {
             connection.abrupt_shutdown(Reason::NO_ERROR);
             let _may_be_blocked = connection.poll_closed(cx);
-            return Poll::Ready(());
+            return Poll::Ready(Ok(()));
         }
         if drain.poll_unpin(cx).is_ready() {
             connection.graceful_shutdown();
         }
         while let Poll::Ready(accepted) = pin!(connection.accept()).poll(cx) {
-            let Some(Ok((request, responder))) = accepted else { return Poll::Ready(()) };
+            let Some(Ok((request, responder))) = accepted else { return Poll::Ready(Ok(())) };
             *lock(&last_received) = Instant::now();
-            let last_received = Arc::clone(&last_received);
-            if let Some(call) =
-                begin(request.map(|stream| Chunks { stream, last_received }), responder)
-            {
+            let request = request.map(|mut stream| {
+                unread.add(&mut stream);
+                Chunks {
+                    stream,
+                    last_received: Arc::clone(&last_received),
+                    unread: Arc::clone(&unread),
+                }
+            });
+            if let Some(call) = begin(request, responder) {
                 calls.push(call);
             }
             // h2 does not count a cancelled call, which stays here until its next poll.
@@ -89,9 +96,15 @@ pub(super) async fn serve(
             }
         }
         calls.turn(cx);
+        if !unread.reserve() {
+            connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
+            let _may_be_blocked = connection.poll_closed(cx);
+            let reason = "it sends more than its calls read, and the memory for that is used up";
+            return Poll::Ready(Err(Refusal(reason.into())));
+        }
         Poll::Pending
     })
-    .await;
+    .await
 }
 
 /// Completes when a client has been idle for `interval`, and then ignores a ping for as long.
@@ -119,13 +132,17 @@ pub(super) async fn unless_reset<T>(
 }
 
 /// Sends a response that has no trailers; `None` if the stream is reset.
-pub(super) async fn respond(mut responder: Responder, response: Response) -> Option<()> {
+pub(super) async fn respond(
+    mut responder: Responder,
+    response: Response,
+    queue: Queue,
+) -> Option<()> {
     let (mut head, body) = response.into_parts();
     if let Some(length) = body.size_hint().exact() {
         head.headers.insert(CONTENT_LENGTH, length.into());
     }
     let mut stream = responder.send_response(hyper::Response::from_parts(head, ()), false).ok()?;
-    let Ok(()) = send_all(&mut stream, BodyDataStream::new(body)).await?;
+    let Ok(()) = send_all(&mut stream, BodyDataStream::new(body), queue).await?;
     stream.send_data(Bytes::new(), true).ok()
 }
 
@@ -133,6 +150,7 @@ pub(super) async fn respond(mut responder: Responder, response: Response) -> Opt
 pub(super) async fn send_all<E>(
     stream: &mut SendStream<Bytes>,
     mut chunks: impl Stream<Item = Result<Bytes, E>> + Unpin,
+    queue: Queue,
 ) -> Option<Result<(), E>> {
     loop {
         let next = poll_fn(|cx| match stream.poll_reset(cx) {
@@ -148,7 +166,8 @@ pub(super) async fn send_all<E>(
         while stream.capacity() == 0 {
             poll_fn(|cx| stream.poll_capacity(cx)).await?.ok()?;
         }
-        stream.send_data(chunk, false).ok()?;
+        // A reset drops the stream's queued responses, which ends this wait.
+        stream.send_data(queue.admit(chunk).await, false).ok()?;
     }
 }
 
@@ -159,9 +178,16 @@ impl Stream for Chunks {
         Poll::Ready(ready!(self.stream.poll_data(cx)).map(|chunk| {
             let chunk = chunk.map_err(|error| Error::other(Code::Cancelled, error))?;
             let _closed = self.stream.flow_control().release_capacity(chunk.len());
+            self.unread.release(chunk.len());
             *lock(&self.last_received) = Instant::now();
             Ok(chunk)
         }))
+    }
+}
+
+impl Drop for Chunks {
+    fn drop(&mut self) {
+        self.unread.remove(&self.stream);
     }
 }
 
@@ -169,7 +195,10 @@ impl Stream for Chunks {
 mod tests {
     use std::future::pending;
 
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt, duplex},
+        sync::Semaphore,
+    };
 
     use super::*;
 
@@ -178,7 +207,9 @@ mod tests {
         const PING: [u8; 9] = [0, 0, 8, 6, 0, 0, 0, 0, 0];
         let ((mut client, server), mut received) = (duplex(1024), Vec::new());
         client.write_all(PREFACE).await.unwrap();
-        serve(server, Duration::from_millis(50), pending(), |_, _| None).await;
+        let unread = Unread::new(Arc::new(Semaphore::new(0)), Arc::default());
+        let ended = serve(server, Duration::from_millis(50), unread, pending(), |_, _| None).await;
+        assert!(ended.is_ok());
         client.read_to_end(&mut received).await.unwrap();
         assert!(received.windows(PING.len()).any(|frame| frame == PING));
     }

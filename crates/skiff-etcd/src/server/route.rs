@@ -21,6 +21,9 @@ use super::{
     connection::{KEEPALIVE_INTERVAL, Shared, Stream},
     gateway, grpc,
     http2::{self, Chunks, Responder},
+    queue::Queue,
+    tls::Refusal,
+    unread::Unread,
 };
 use crate::{error::Error, service::Caller};
 
@@ -34,18 +37,19 @@ pub(super) async fn serve(
     stream: Box<dyn Stream>,
     drain: &Notify,
     admit: impl Fn() -> Option<Arc<Caller>>,
-) {
+) -> Result<(), Refusal> {
     let mut socket = Batched::new(stream, shared.service.metrics.traffic.clone());
     let mut drain = pin!(drain.notified());
     // A TLS client may use HTTP/2 without having negotiated it.
     let is_http2 = tokio::select! {
         biased;
         is_http2 = socket.starts_with(http2::PREFACE) => is_http2,
-        () = &mut drain => return,
+        () = &mut drain => return Ok(()),
     };
     if is_http2 {
         let begin = |request, responder| begin(Arc::clone(shared), admit(), request, responder);
-        return http2::serve(socket, KEEPALIVE_INTERVAL, drain, begin).await;
+        let unread = Unread::new(Arc::clone(&shared.uploads.unread), Arc::clone(&socket.arrived));
+        return http2::serve(socket, KEEPALIVE_INTERVAL, unread, drain, begin).await;
     }
     let handler = service_fn(|request: Request<Incoming>| {
         let (caller, has_length) = (admit(), request.body().size_hint().exact().is_some());
@@ -71,9 +75,10 @@ pub(super) async fn serve(
     tokio::select! {
         biased;
         () = drain => connection.as_mut().graceful_shutdown(),
-        _ = &mut connection => return,
+        _ = &mut connection => return Ok(()),
     }
     let _closed = connection.await;
+    Ok(())
 }
 
 /// Begins an HTTP/2 request. JSON is slow to convert, so such a request gets a task of its own.
@@ -101,7 +106,7 @@ fn begin(
         let mut work = Box::pin(gateway::handle(&shared, caller, request));
         let response = http2::unless_reset(&mut responder, work.as_mut()).await?;
         drop(work);
-        http2::respond(responder, response).await
+        http2::respond(responder, response, Queue::new(&shared.send_queues)).await
     });
     None
 }

@@ -12,19 +12,18 @@ use futures_util::{
     stream::{BoxStream, Fuse},
 };
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::Semaphore,
     time::{Instant, timeout_at},
 };
 
+use super::buffer::{Meter, Pool};
 use crate::{
-    Limits,
+    Config,
     error::Error,
     lock,
     service::{UPLOAD_TIMEOUT, method::Method},
 };
 
-/// A call may buffer this much without a reservation. The limit on calls bounds those.
-const FREE_BYTES: usize = 4 << 10;
 /// The most responses that wait for the end of their request. The limit on calls excludes those.
 const DISCARDS_MAX: usize = 1024;
 
@@ -32,9 +31,12 @@ type Body = BoxStream<'static, Result<Bytes, Error>>;
 
 /// Streams have no deadline, so they have their own memory and cannot starve other requests.
 pub(super) struct Uploads {
-    unary: Arc<Semaphore>,
-    streams: Arc<Semaphore>,
+    unary: Pool,
+    streams: Pool,
+    /// The memory for HTTP/2 request data that no call has read yet.
+    pub(super) unread: Arc<Semaphore>,
     discards: Arc<Semaphore>,
+    max_txn_ops: usize,
 }
 
 /// The body of a request that is not a gRPC call. Clones read from the same body.
@@ -47,19 +49,15 @@ pub(super) struct Upload {
     pub(super) has_length: bool,
 }
 
-/// The memory of one call's requests. A stream's buffer never shrinks, so the reservation stays at
-/// the largest amount that was buffered.
-pub(super) struct Meter {
-    free: Arc<Semaphore>,
-    buffered: usize,
-    reserved: Option<OwnedSemaphorePermit>,
-}
-
 impl Uploads {
-    pub(super) fn new(limits: Limits) -> Self {
-        let [unary, streams] = [limits.request_bytes, limits.stream_bytes]
-            .map(|bytes| Arc::new(Semaphore::new(bytes)));
-        Self { unary, streams, discards: Arc::new(Semaphore::new(DISCARDS_MAX)) }
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            unary: Pool::new(config.limits.request_bytes),
+            streams: Pool::new(config.limits.stream_bytes),
+            unread: Arc::new(Semaphore::new(config.limits.unread_bytes)),
+            discards: Arc::new(Semaphore::new(DISCARDS_MAX)),
+            max_txn_ops: config.max_txn_ops,
+        }
     }
 
     pub(super) fn begin(&self, chunks: Body, has_length: bool) -> Upload {
@@ -72,8 +70,9 @@ impl Uploads {
     }
 
     pub(super) fn meter(&self, method: Method) -> Meter {
-        let free = if method.has_request_stream() { &self.streams } else { &self.unary };
-        Meter { free: Arc::clone(free), buffered: 0, reserved: None }
+        let pool = if method.has_request_stream() { &self.streams } else { &self.unary };
+        let max_txn_ops = (method == Method::Txn).then_some(self.max_txn_ops);
+        Meter::new(pool.clone(), max_txn_ops)
     }
 }
 
@@ -93,31 +92,5 @@ impl Stream for Upload {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         lock(&self.chunks).poll_next_unpin(cx)
-    }
-}
-
-impl Meter {
-    /// Records that a message has left the buffer.
-    pub(super) const fn consume(&mut self, bytes: usize) {
-        self.buffered = self.buffered.saturating_sub(bytes);
-    }
-
-    /// Records that a chunk enters the buffer. Fails if the node's memory for requests is used up.
-    pub(super) fn add(&mut self, bytes: usize) -> Result<(), Error> {
-        self.buffered += bytes;
-        let covered =
-            FREE_BYTES + self.reserved.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        if self.buffered > covered {
-            let needed =
-                u32::try_from(self.buffered - covered).map_err(|_| Error::TooManyRequests)?;
-            let more = Arc::clone(&self.free)
-                .try_acquire_many_owned(needed)
-                .map_err(|_| Error::TooManyRequests)?;
-            match &mut self.reserved {
-                Some(reserved) => reserved.merge(more),
-                None => self.reserved = Some(more),
-            }
-        }
-        Ok(())
     }
 }

@@ -152,13 +152,14 @@ impl Service {
             (Method::UserGet, _) => {
                 let NameRequest { name } = decode(request)?;
                 grants.root_or(|own| own.name == name)?;
-                output.one(RolesResponse { header, roles: auth.user(&name)?.roles.clone() }).await
+                let roles = &auth.user(&name)?.roles;
+                output.built(|| [RolesResponse { header, roles: roles.clone() }]).await
             }
             (Method::RoleGet, _) => {
                 let RoleRequest { role } = decode(request)?;
                 grants.root_or(|own| own.has_role(&role))?;
-                let perm = auth.role(&role)?.permissions.clone();
-                output.one(PermissionsResponse { header, perm }).await
+                let permissions = &auth.role(&role)?.permissions;
+                output.built(|| [PermissionsResponse { header, perm: permissions.clone() }]).await
             }
             (_, Err(denied)) => Err(denied.into()),
             (Method::AuthStatus, _) => {
@@ -166,12 +167,12 @@ impl Service {
                 output.one(AuthStatusResponse { header, enabled, auth_revision }).await
             }
             (Method::UserList, _) => {
-                let users = auth.users().map(|one| one.name.clone()).collect();
-                output.one(UsersResponse { header, users }).await
+                let users = || auth.users().map(|one| one.name.clone()).collect();
+                output.built(|| [UsersResponse { header, users: users() }]).await
             }
             (Method::RoleList, _) => {
-                let roles = auth.roles().map(|one| one.name.clone()).collect();
-                output.one(RolesResponse { header, roles }).await
+                let roles = || auth.roles().map(|one| one.name.clone()).collect();
+                output.built(|| [RolesResponse { header, roles: roles() }]).await
             }
             _ => Err(Error::other(Code::Internal, "skiff: the method is not a unary one")),
         }

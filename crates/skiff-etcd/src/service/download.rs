@@ -7,13 +7,14 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use prost::Message;
 use tokio::{
     io::AsyncReadExt,
     runtime::Handle,
     sync::mpsc,
     task::{spawn_blocking, yield_now},
+    time::timeout,
 };
 use tonic::Code;
 
@@ -22,10 +23,13 @@ use crate::{
     Export, SnapshotFormat, Store,
     error::Error,
     key_range::KeyRange,
-    proto::{RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader, SnapshotResponse},
+    proto::{
+        KeyValue, RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader,
+        SnapshotResponse,
+    },
     read::{Reader, is_streamable},
     snapshot_file::{Trailer, backup_length},
-    store::validate,
+    store::{Record, validate},
 };
 
 /// The most snapshot downloads from one node.
@@ -34,28 +38,52 @@ pub(super) const SNAPSHOTS_MAX: usize = 4;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const CHUNK_BYTES: usize = 128 << 10;
 
-struct Chunks<M>(mpsc::Sender<M>);
+/// The queue of a download. It has space for one chunk, which is encoded and has its reservation.
+struct Chunks {
+    queue: mpsc::Sender<Bytes>,
+    output: Output,
+}
 
-impl<M> Chunks<M> {
-    async fn send(&self, chunk: M) -> Result<(), Error> {
-        self.0.send_timeout(chunk, READ_TIMEOUT).await.map_err(|_| Error::Timeout)
+impl Chunks {
+    /// Waits until the client has taken the previous chunk. The next one is built only then.
+    async fn ready(&self) -> Result<mpsc::Permit<'_, Bytes>, Error> {
+        let place = timeout(READ_TIMEOUT, self.queue.reserve()).await;
+        place.ok().and_then(Result::ok).ok_or(Error::Timeout)
     }
 }
 
 /// Runs `produce` as a task, so that a download ends even if its stream is never polled again.
-fn download<M: Message + 'static, F: Future<Output = Result<(), Error>> + Send + 'static>(
+fn download<F: Future<Output = Result<(), Error>> + Send + 'static>(
     output: Output,
-    produce: impl FnOnce(Chunks<M>) -> F,
+    produce: impl FnOnce(Chunks) -> F,
 ) -> Messages {
-    let (chunks, mut received) = mpsc::channel(1);
-    let task = tokio::spawn(produce(Chunks(chunks)));
-    let responses = stream::poll_fn(move |cx| received.poll_recv(cx)).then(move |response| {
-        let output = output.clone();
-        async move { output.one(response).await }
-    });
+    let (queue, mut received) = mpsc::channel(1);
+    let task = tokio::spawn(produce(Chunks { queue, output }));
+    let responses = stream::poll_fn(move |cx| received.poll_recv(cx)).map(Ok);
     let failure = stream::once(task)
         .filter_map(|result| async move { result.unwrap_or(Err(Error::Stopped)).err().map(Err) });
     responses.chain(failure).boxed()
+}
+
+/// Encodes a chunk of a range. `rest` has its fields other than the keys.
+async fn encode_range(
+    output: &Output,
+    records: Vec<&Record>,
+    keys_only: bool,
+    rest: RangeResponse,
+) -> Result<Bytes, Error> {
+    let message = |record: &&Record| {
+        let mut kv = record.to_message();
+        if keys_only {
+            kv.value.clear();
+        }
+        kv
+    };
+    let build = || {
+        let chunk = RangeResponse { kvs: records.iter().map(message).collect(), ..rest.clone() };
+        [RangeStreamResponse { range_response: Some(chunk) }]
+    };
+    output.built(build).await
 }
 
 impl Service {
@@ -86,34 +114,40 @@ impl Service {
         &self,
         store: &Arc<Store>,
         range: RangeRequest,
-        chunks: &Chunks<RangeStreamResponse>,
+        chunks: &Chunks,
     ) -> Result<(), Error> {
-        let send = |chunk| chunks.send(RangeStreamResponse { range_response: Some(chunk) });
+        let encode = |records, rest| encode_range(&chunks.output, records, range.keys_only, rest);
         let revision = if range.revision > 0 { range.revision } else { store.revision() };
         let position = store.keys().history().position_at(revision);
         let records = store.keys().scan(KeyRange::new(&range.key, &range.range_end), position);
-        let (mut chunk, mut bytes, mut count, mut more) = (RangeResponse::default(), 0, 0, false);
+        let header = self.backend.header(store.revision());
+        let mut last = RangeResponse { header, ..RangeResponse::default() };
+        let mut place = chunks.ready().await?;
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
         for (examined, record) in (1..).zip(records) {
             if examined % INLINE_KEYS_MAX == 0 {
                 yield_now().await;
             }
             let Some(record) = record else { continue };
-            if range.count_only || (range.limit > 0 && count == range.limit) {
-                (count, more) = (self.count(store, &range).await?, !range.count_only);
+            if range.count_only || (range.limit > 0 && last.count == range.limit) {
+                last.count = self.count(store, &range).await?;
+                last.more = !range.count_only;
                 break;
             }
-            let mut kv = record.to_message();
-            kv.value.truncate(if range.keys_only { 0 } else { usize::MAX });
-            let size = size_of_val(&kv) + kv.key.len() + kv.value.len();
+            let value = if range.keys_only { 0 } else { record.value().len() };
+            let size = size_of::<KeyValue>() + record.key().len() + value;
             if bytes > 0 && bytes + size > CHUNK_BYTES {
-                send(mem::take(&mut chunk)).await?;
+                place.send(encode(mem::take(&mut chunk), RangeResponse::default()).await?);
+                place = chunks.ready().await?;
                 bytes = 0;
             }
-            (bytes, count) = (bytes + size, count + 1);
-            chunk.kvs.push(kv);
+            bytes += size;
+            last.count += 1;
+            chunk.push(record);
         }
-        send(RangeResponse { header: self.backend.header(store.revision()), more, count, ..chunk })
-            .await
+        place.send(encode(chunk, last).await?);
+        Ok(())
     }
 
     async fn count(&self, store: &Arc<Store>, range: &RangeRequest) -> Result<i64, Error> {
@@ -153,7 +187,7 @@ impl Service {
 
 /// Sends the parts of a snapshot file.
 struct Blobs {
-    chunks: Chunks<SnapshotResponse>,
+    chunks: Chunks,
     header: Option<ResponseHeader>,
     remaining: u64,
 }
@@ -162,7 +196,10 @@ impl Blobs {
     async fn send(&mut self, blob: Vec<u8>) -> Result<(), Error> {
         self.remaining = self.remaining.saturating_sub(blob.len() as u64);
         let (header, remaining_bytes) = (self.header, self.remaining);
-        self.chunks.send(SnapshotResponse { header, remaining_bytes, blob: blob.into() }).await
+        let response = SnapshotResponse { header, remaining_bytes, blob: blob.into() };
+        let place = self.chunks.ready().await?;
+        place.send(self.chunks.output.one(response).await?);
+        Ok(())
     }
 
     /// Sends a backup, followed by the trailer that etcd's clients expect.

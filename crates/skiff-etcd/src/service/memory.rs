@@ -30,7 +30,7 @@ const RESERVED_MIN: usize = 4 << 10;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// In bytes per second.
 const READ_RATE_MIN: u64 = 4 << 20;
-/// The most responses that wait for memory. Each holds the list of its keys meanwhile.
+/// The most responses that wait for memory.
 const WAITERS_MAX: usize = 2048;
 const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -62,12 +62,21 @@ impl Memory {
         Arc::new(Self { free, waiters, unread: Mutex::default(), next_id: AtomicU64::new(0) })
     }
 
-    pub(crate) async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Error> {
+    /// `None` if the response would have to wait.
+    pub(crate) fn try_reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
         if bytes < RESERVED_MIN {
-            return Ok(Reservation(None));
+            return Some(Reservation(None));
         }
-        // Boxed, because most responses do not get here.
-        Box::pin(self.acquire(bytes)).await
+        let permit = Arc::clone(&self.free).try_acquire_many_owned(share(bytes)).ok()?;
+        Some(Reservation(Some((Arc::clone(self), permit))))
+    }
+
+    pub(crate) async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Error> {
+        match self.try_reserve(bytes) {
+            Some(reservation) => Ok(reservation),
+            // Boxed, because most responses do not get here.
+            None => Box::pin(self.acquire(bytes)).await,
+        }
     }
 
     async fn acquire(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Error> {
@@ -75,9 +84,7 @@ impl Memory {
         let busy =
             |_| Error::other(Code::Unavailable, "skiff: too many unread responses; try again");
         let _waiting = self.waiters.try_acquire().map_err(busy)?;
-        // One huge response must not hold up all others.
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(LIMIT / 2);
-        let mut acquire = pin!(Arc::clone(&self.free).acquire_many_owned(bytes));
+        let mut acquire = pin!(Arc::clone(&self.free).acquire_many_owned(share(bytes)));
         loop {
             match timeout(EVICTION_INTERVAL, &mut acquire).await {
                 Ok(Ok(permit)) => return Ok(Reservation(Some((Arc::clone(self), permit)))),
@@ -96,10 +103,17 @@ impl Memory {
     }
 }
 
+/// The part of the limit that a response takes. A huge one must not hold up all others.
+fn share(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX).min(LIMIT / 2)
+}
+
 impl Reservation {
     /// Ties the reservation to the encoded response. `evict` is notified if the client is too slow.
     pub(crate) fn attach(self, bytes: Vec<u8>, evict: &Arc<Notify>) -> Bytes {
-        let Some((memory, permit)) = self.0 else { return bytes.into() };
+        let Some((memory, mut permit)) = self.0 else { return bytes.into() };
+        // The rest was needed only for the encoding.
+        drop(permit.split(permit.num_permits().saturating_sub(bytes.capacity())));
         let id = memory.next_id.fetch_add(1, Ordering::Relaxed);
         let transfer = Duration::from_secs(bytes.len() as u64 / READ_RATE_MIN);
         let deadline = Instant::now() + READ_TIMEOUT + transfer;

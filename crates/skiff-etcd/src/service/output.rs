@@ -2,19 +2,25 @@
 //!
 //! tonic's encoder is not used: it allocates before memory can be reserved, and keeps its largest
 //! buffer for as long as a stream is open.
+//!
+//! A message lists its keys, at some hundred bytes each. If its response has to wait for memory,
+//! that list is dropped and built again afterwards, so a waiting response holds almost nothing.
 
-use std::sync::Arc;
+use std::{io::Write, sync::Arc, thread::available_parallelism};
 
 use bytes::Bytes;
 use prost::Message;
-use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
+use prost_reflect::MessageDescriptor;
 use tokio::{
     sync::{Notify, Semaphore},
     task::spawn_blocking,
 };
 use tonic::Code;
 
-use super::memory::Memory;
+use super::{
+    json::{self, Bounded},
+    memory::{Memory, Reservation},
+};
 use crate::error::Error;
 
 /// A gRPC message follows a compression flag and a length.
@@ -23,6 +29,10 @@ pub(crate) const FRAME_HEADER: usize = 5;
 const INLINE_BYTES_MAX: usize = 256 << 10;
 /// Large responses that are built at the same time.
 const LARGE_JOBS: usize = 2;
+/// Covers the lists of a message that was built on the runtime, while it waits for a thread.
+const LIST_BYTES: usize = 1 << 20;
+/// The field names in the JSON of a small response take about this much.
+const JSON_MARGIN: usize = 512;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Format {
@@ -54,11 +64,38 @@ impl<M: Message> Encode for M {
 pub(crate) struct Resources {
     memory: Arc<Memory>,
     large_jobs: Arc<Semaphore>,
+    /// The threads that decode large requests and encode large responses.
+    conversions: Arc<Semaphore>,
 }
 
 impl Resources {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { memory: Memory::new(), large_jobs: Arc::new(Semaphore::new(LARGE_JOBS)) })
+        let threads = available_parallelism().map_or(1, usize::from).clamp(4, 16);
+        Arc::new(Self {
+            memory: Memory::new(),
+            large_jobs: Arc::new(Semaphore::new(LARGE_JOBS)),
+            conversions: Arc::new(Semaphore::new(threads)),
+        })
+    }
+
+    /// Runs a job on one of a few blocking threads. The runtime would start hundreds, each with its
+    /// own stack and heap.
+    pub(crate) async fn convert<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let turn = Arc::clone(&self.conversions).acquire_owned().await;
+        // The thread holds the turn, because it outlives a cancelled call.
+        blocking(move || {
+            let _turn = turn;
+            job()
+        })
+        .await
+    }
+
+    /// Counts a body that is complete already among the unread responses.
+    pub(crate) async fn hold(&self, body: Vec<u8>, evict: &Arc<Notify>) -> Result<Bytes, Error> {
+        Ok(self.memory.reserve(body.capacity()).await?.attach(body, evict))
     }
 
     /// Runs a job on a blocking thread. The next one may start when the second result is dropped.
@@ -79,31 +116,37 @@ pub(crate) struct Output {
     pub(crate) evict: Arc<Notify>,
 }
 
+/// The result of encoding messages into a buffer of an estimated size.
+enum Attempt<L> {
+    Done(Bytes),
+    TooSmall { messages: L, needed: usize },
+}
+
+/// The type of a missing function that builds messages again.
+type NoRebuild<L> = fn() -> Result<L, Error>;
+
 impl Output {
+    /// Encodes a message without long lists.
     pub(crate) async fn one(&self, message: impl Message + 'static) -> Result<Bytes, Error> {
-        self.many([message]).await
+        self.send([message], None::<NoRebuild<_>>).await
     }
 
-    pub(crate) async fn many<M: Encode>(
+    /// Encodes the messages from `build`, which must return the same ones each time.
+    pub(crate) async fn built<M: Encode, L: AsRef<[M]> + Send + 'static>(
         &self,
-        messages: impl AsRef<[M]> + Send + 'static,
+        mut build: impl FnMut() -> L + Send,
     ) -> Result<Bytes, Error> {
-        let framed = messages.as_ref().iter().map(|message| FRAME_HEADER + message.size());
-        let size: usize = framed.sum();
-        let estimate = if matches!(self.format, Format::Grpc) { size } else { 2 * size };
-        let reservation = self.resources.memory.reserve(estimate).await?;
-        let bytes = if size <= INLINE_BYTES_MAX {
-            self.format.encode(messages.as_ref(), estimate)?
-        } else {
-            let format = self.format.clone();
-            // The reservation must outlive the thread's work, even if the call is cancelled.
-            let evict = Arc::clone(&self.evict);
-            return blocking(move || {
-                Ok(reservation.attach(format.encode(messages.as_ref(), estimate)?, &evict))
-            })
-            .await;
-        };
-        Ok(reservation.attach(bytes, &self.evict))
+        let messages = build();
+        self.rebuildable(messages, move || Ok(build())).await
+    }
+
+    /// Encodes `messages`, or the same ones from `rebuild` after a wait for memory.
+    pub(crate) async fn rebuildable<M: Encode, L: AsRef<[M]> + Send + 'static>(
+        &self,
+        messages: L,
+        rebuild: impl FnMut() -> Result<L, Error> + Send,
+    ) -> Result<Bytes, Error> {
+        self.send(messages, Some(rebuild)).await
     }
 
     /// Builds messages on a blocking thread, a few calls at a time, and encodes them.
@@ -112,7 +155,65 @@ impl Output {
         build: impl FnOnce() -> Result<Vec<M>, Error> + Send + 'static,
     ) -> Result<Bytes, Error> {
         let (messages, _turn) = self.resources.large_job(build).await?;
-        self.many(messages).await
+        self.send(messages, None::<NoRebuild<_>>).await
+    }
+
+    async fn send<M: Encode, L: AsRef<[M]> + Send + 'static>(
+        &self,
+        mut messages: L,
+        mut rebuild: Option<impl FnMut() -> Result<L, Error> + Send>,
+    ) -> Result<Bytes, Error> {
+        let memory = &self.resources.memory;
+        let size: usize = messages.as_ref().iter().map(|one| FRAME_HEADER + one.size()).sum();
+        let is_inline = size <= INLINE_BYTES_MAX;
+        let mut capacity = size;
+        let mut scratch = if is_inline { 0 } else { LIST_BYTES };
+        if !matches!(self.format, Format::Grpc) {
+            // JSON is converted from protobuf. If its size exceeds this guess, the loop repeats.
+            capacity = 2 * size + JSON_MARGIN;
+            scratch += size;
+        }
+        loop {
+            let reservation = match (memory.try_reserve(capacity + scratch), rebuild.as_mut()) {
+                (Some(reservation), _) => reservation,
+                (None, None) => memory.reserve(capacity + scratch).await?,
+                (None, Some(rebuild)) => {
+                    drop(messages);
+                    let reservation = memory.reserve(capacity + scratch).await?;
+                    messages = rebuild()?;
+                    reservation
+                }
+            };
+            let attempt = if is_inline {
+                self.encode(messages, capacity, reservation)?
+            } else {
+                // The reservation must outlive the thread's work, even if the call is cancelled.
+                let output = self.clone();
+                let encode = move || output.encode(messages, capacity, reservation);
+                Box::pin(self.resources.convert(encode)).await?
+            };
+            match attempt {
+                Attempt::Done(bytes) => return Ok(bytes),
+                Attempt::TooSmall { messages: same, needed } => {
+                    messages = same;
+                    capacity = needed;
+                }
+            }
+        }
+    }
+
+    fn encode<M: Encode, L: AsRef<[M]>>(
+        &self,
+        messages: L,
+        capacity: usize,
+        reservation: Reservation,
+    ) -> Result<Attempt<L>, Error> {
+        let mut bytes = allocate(capacity)?;
+        let needed = self.format.write(messages.as_ref(), &mut bytes)?;
+        if needed > bytes.len() {
+            return Ok(Attempt::TooSmall { messages, needed });
+        }
+        Ok(Attempt::Done(reservation.attach(bytes, &self.evict)))
     }
 }
 
@@ -123,24 +224,34 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 impl Format {
-    fn encode(&self, messages: &[impl Encode], capacity: usize) -> Result<Vec<u8>, Error> {
-        let mut bytes = Vec::new();
-        bytes.try_reserve_exact(capacity).map_err(|_| Error::ResponseTooLarge)?;
-        for message in messages {
-            match self {
-                Self::Grpc => write_frame(message, &mut bytes)?,
-                Self::Json(descriptor) => {
-                    write_json(descriptor, message, &mut bytes)?;
+    /// Returns the length of the whole encoding. JSON ends early if `to` lacks the capacity for it.
+    fn write(&self, messages: &[impl Encode], to: &mut Vec<u8>) -> Result<usize, Error> {
+        let (descriptor, prefix, suffix) = match self {
+            Self::Grpc => {
+                for message in messages {
+                    write_frame(message, to)?;
                 }
-                Self::JsonLines(descriptor) => {
-                    bytes.extend_from_slice(br#"{"result":"#);
-                    write_json(descriptor, message, &mut bytes)?;
-                    bytes.extend_from_slice(b"}\n");
-                }
+                return Ok(to.len());
             }
+            Self::Json(descriptor) => (descriptor, "", ""),
+            Self::JsonLines(descriptor) => (descriptor, r#"{"result":"#, "}\n"),
+        };
+        let mut to = Bounded::new(to);
+        for message in messages {
+            let mut encoded = allocate(message.size())?;
+            message.write(&mut encoded);
+            to.write_all(prefix.as_bytes())?;
+            json::write_message(descriptor, &encoded, &mut to)?;
+            to.write_all(suffix.as_bytes())?;
         }
-        Ok(bytes)
+        Ok(to.needed())
     }
+}
+
+fn allocate(capacity: usize) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    bytes.try_reserve_exact(capacity).map_err(|_| Error::ResponseTooLarge)?;
+    Ok(bytes)
 }
 
 fn write_frame(message: &impl Encode, to: &mut Vec<u8>) -> Result<(), Error> {
@@ -150,19 +261,4 @@ fn write_frame(message: &impl Encode, to: &mut Vec<u8>) -> Result<(), Error> {
     let length = u32::try_from(to.len() - start).map_err(|_| Error::ResponseTooLarge)?;
     to[start - 4..start].copy_from_slice(&length.to_be_bytes());
     Ok(())
-}
-
-fn write_json(
-    descriptor: &MessageDescriptor,
-    message: &impl Encode,
-    to: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let mut encoded = Vec::with_capacity(message.size());
-    message.write(&mut encoded);
-    let message = DynamicMessage::decode(descriptor.clone(), &encoded[..]);
-    drop(encoded);
-    let message = message.map_err(|error| Error::other(Code::Internal, error))?;
-    let options = SerializeOptions::new().use_proto_field_name(true);
-    let written = message.serialize_with_options(&mut serde_json::Serializer::new(to), &options);
-    written.map_err(|error| Error::other(Code::Internal, error))
 }

@@ -11,6 +11,7 @@ mod index;
 use std::{
     collections::{HashMap, VecDeque},
     future::ready,
+    ops::Range,
     sync::Arc,
 };
 
@@ -25,13 +26,15 @@ use tonic::{Code, Status};
 pub(super) use self::hub::{Hub, Subscription};
 use self::{
     cursor::{Budget, Filter, Step},
+    events::Response,
     hub::View,
 };
 use super::{Messages, Output, Service, User, decode};
 use crate::{
     error::{COMPACTED, Error},
     proto::{
-        Rejection, WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
+        Rejection, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
+        watch_create_request::FilterType, watch_request::RequestUnion,
     },
     store::{Action, Auth},
 };
@@ -50,6 +53,12 @@ struct Watch {
     is_quiet: bool,
     /// A compacted watch keeps its ID until the client cancels it.
     is_compacted: bool,
+}
+
+/// Responses that are due. Events are described by their place, so they take no memory yet.
+enum Due {
+    Events { filter: Arc<Filter>, positions: Range<u64> },
+    Notice(WatchResponse),
 }
 
 struct WatchStream {
@@ -101,6 +110,29 @@ pub(super) fn serve(
     })
 }
 
+/// Each filter is kept once. A request can repeat them to take eight times its own size.
+fn decode_request(request: Bytes) -> Result<WatchRequest, Error> {
+    let mut request: WatchRequest = decode(request)?;
+    if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union {
+        let known = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
+        create.filters = known.into_iter().filter(|one| create.filters.contains(one)).collect();
+    }
+    Ok(request)
+}
+
+fn responses(due: &[Due], view: &View, header: ResponseHeader) -> Vec<Response> {
+    let mut responses = Vec::new();
+    for one in due {
+        match one {
+            Due::Events { filter, positions } => {
+                responses.extend(filter.responses(view, positions.clone(), header));
+            }
+            Due::Notice(notice) => responses.push(notice.clone().into()),
+        }
+    }
+    responses
+}
+
 /// The text of the error in Go, which etcd's clients compare.
 fn cancel_reason(rejection: Rejection) -> String {
     let status = Status::from(Error::from(rejection));
@@ -116,7 +148,7 @@ impl WatchStream {
                 biased;
                 Some(request) = request => match request {
                     Some(request) => {
-                        if let Some(response) = Box::pin(self.handle(decode(request?)?)).await? {
+                        if let Some(response) = Box::pin(self.handle(decode_request(request?)?)).await? {
                             return self.output.one(response).await.map(Some);
                         }
                     }
@@ -233,19 +265,26 @@ impl WatchStream {
         let view = self.take_changes();
         let header = self.service.backend.header(view.revision).unwrap_or_default();
         self.check_all(&view.auth)?;
-        let (mut responses, mut budget) = (Vec::new(), Budget::new());
+        let mut due = Vec::new();
+        let mut budget = Budget::new();
         while !budget.is_spent()
             && let Some(id) = self.behind.pop_front()
         {
             let Some(watch) = self.watches.get_mut(&id) else { continue };
             let Some(position) = watch.cursor.take() else { continue };
-            let (filter, sent) = (&watch.filter, responses.len());
+            let filter = &watch.filter;
             let until = match filter.step(&view, position, &mut budget) {
-                Step::Changes(positions) => {
-                    responses.extend(filter.responses(&view, positions.clone(), header));
+                Step::Changes { positions, has_events } => {
+                    if has_events {
+                        watch.is_quiet = false;
+                        due.push(Due::Events {
+                            filter: Arc::clone(filter),
+                            positions: positions.clone(),
+                        });
+                    }
                     positions.end
                 }
-                Step::LargeRevision(positions) if sent == 0 => {
+                Step::LargeRevision(positions) if due.is_empty() => {
                     (watch.cursor, watch.is_quiet) = (Some(positions.end), false);
                     self.behind.push_back(id);
                     let filter = Arc::clone(filter);
@@ -260,21 +299,17 @@ impl WatchStream {
                 }
                 Step::Compacted => {
                     watch.is_compacted = true;
-                    responses.push(
-                        WatchResponse {
-                            // As in etcd. A client must not resume after this header's revision.
-                            header: self.service.backend.header(0),
-                            watch_id: id,
-                            canceled: true,
-                            compact_revision: view.compacted,
-                            ..WatchResponse::default()
-                        }
-                        .into(),
-                    );
+                    due.push(Due::Notice(WatchResponse {
+                        // As in etcd. A client must not resume after this header's revision.
+                        header: self.service.backend.header(0),
+                        watch_id: id,
+                        canceled: true,
+                        compact_revision: view.compacted,
+                        ..WatchResponse::default()
+                    }));
                     continue;
                 }
             };
-            watch.is_quiet &= responses.len() == sent;
             if until < view.history.end() {
                 watch.cursor = Some(until);
                 self.behind.push_back(id);
@@ -282,9 +317,11 @@ impl WatchStream {
         }
         let progress =
             |watch_id| WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() };
-        responses.extend(self.progress(view.revision).into_iter().map(progress).map(Into::into));
-        drop(view);
-        if responses.is_empty() { Ok(None) } else { self.output.many(responses).await.map(Some) }
+        due.extend(self.progress(view.revision).into_iter().map(progress).map(Due::Notice));
+        if due.is_empty() {
+            return Ok(None);
+        }
+        self.output.built(|| responses(&due, &view, header)).await.map(Some)
     }
 
     /// Gives a cursor to each watch that has new changes, and returns a view that contains them.

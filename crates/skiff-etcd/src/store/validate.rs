@@ -16,7 +16,7 @@ use crate::{
 /// leaves of this.
 pub(crate) const DEFAULT_OPERATIONS: usize = 128;
 /// The most levels of transactions. The protobuf and JSON decoders would stop a little later.
-const DEPTH_MAX: usize = 40;
+pub(crate) const DEPTH_MAX: usize = 40;
 /// In seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 

@@ -326,6 +326,63 @@ async fn streams_have_their_own_memory_for_requests() {
 }
 
 #[tokio::test]
+async fn a_transaction_reserves_the_memory_of_its_decoded_form() {
+    let client =
+        Member::start(builder(), |config| config.limits.request_bytes = MEMORY).await.client;
+    let reads = |count| txn(vec![Request::RequestRange(range("k")); count]);
+    client.txn(reads(20)).await.unwrap();
+    // These are within the limit on operations, and take 3 kB in the request.
+    let nested = txn(vec![Request::RequestTxn(reads(20)); 20]);
+    assert_error(client.txn(nested).await, Code::InvalidArgument, "too many operations");
+}
+
+#[tokio::test]
+async fn a_connection_whose_unread_requests_exceed_their_memory_is_closed() {
+    let Member { address, client, .. } =
+        Member::start(builder(), |config| config.limits.unread_bytes = 4 * MEMORY).await;
+    let lock = LockRequest { name: bytes("n"), lease: 0 };
+    client.call::<LockResponse>("v3lockpb.Lock/Lock", lock.clone()).await.unwrap();
+    // A waiting Lock call reads nothing after its message.
+    let flood = async |connection: &Connection, calls| {
+        let mut waiting = Vec::new();
+        for _ in 0..calls {
+            let mut call = connection.grpc("/v3lockpb.Lock/Lock", &lock, 0).await;
+            call.1.send_data(bytes([0; 60_000]), false).unwrap();
+            waiting.push(call);
+        }
+        waiting
+    };
+    let connection = Connection::open(address).await;
+    let mut waiting = flood(&connection, 20).await;
+    (&mut waiting[0].0).await.unwrap_err();
+
+    // The memory is free again, and is returned by calls that read or are cancelled.
+    let connection = Connection::open(address).await;
+    for _ in 0..5 {
+        let waiting = flood(&connection, 3).await;
+        client.put("k", vec![0; 1 << 20]).await;
+        connection.round_trip().await;
+        drop(waiting);
+        connection.round_trip().await;
+    }
+}
+
+#[tokio::test]
+async fn an_unread_response_counts_as_a_call() {
+    let Member { address, client, .. } =
+        Member::start(builder(), |config| config.limits.calls = 1).await;
+    // This exceeds the window of a stream.
+    client.put("k", vec![0; 100_000]).await;
+    let is_full = async || is_refused(client.range(range("other")).await);
+    let connection = Connection::open(address).await;
+    let (response, _body) = connection.grpc("/etcdserverpb.KV/Range", &range("k"), 0).await;
+    let _unread = response.await.unwrap();
+    assert!(is_full().await);
+    drop(connection);
+    until(async || !is_full().await).await;
+}
+
+#[tokio::test]
 async fn snapshot_downloads_are_limited_and_returned() {
     let Member { address, client, .. } = Member::alone().await;
     // A download of this size cannot end before its client reads.

@@ -41,7 +41,10 @@ impl Budget {
 /// The next part of the history for a watch. It consists of whole revisions, because clients resume
 /// after the revision of their last event.
 pub(super) enum Step {
-    Changes(Range<u64>),
+    Changes {
+        positions: Range<u64>,
+        has_events: bool,
+    },
     /// One revision that is too large to encode on the runtime.
     LargeRevision(Range<u64>),
     /// The history no longer has the next changes.
@@ -101,6 +104,7 @@ impl Filter {
         }
         let start = position.max(history.first());
         let (mut end, mut revision) = (start, None);
+        let mut has_events = false;
         for change in history.between(start..history.end()) {
             if revision.replace(change.revision) != Some(change.revision) {
                 let later = history.get(end + STEP_CHANGES);
@@ -113,10 +117,11 @@ impl Filter {
             }
             (end, budget.changes) = (end + 1, budget.changes + 1);
             if self.selects(change) {
+                has_events = true;
                 budget.bytes += change.cost() + self.previous(change).map_or(0, Record::cost);
             }
         }
-        Step::Changes(start..end)
+        Step::Changes { positions: start..end, has_events }
     }
 
     /// The events between two positions: in no response, one, or several fragments.
