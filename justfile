@@ -28,7 +28,7 @@ test *args:
 soak *args:
     cargo test --release --package skiff-cli --test live -- --ignored --skip upgrade:: --nocapture --test-threads 1 "$@"
     cargo test --release --package skiff-cli --test kernel -- --ignored --nocapture --test-threads 1 "$@"
-    cargo test --release --package skiff-cli --test it big_snapshots:: -- --ignored --nocapture "$@"
+    cargo test --release --package skiff-cli --test it -- big_snapshots:: etcd::memory:: --ignored --nocapture "$@"
     SKIFF_OUTCOME_ROUNDS=1000 cargo test --release --package skiff-raft --test it outcomes:: -- --nocapture "$@"
     cargo test --release --package skiff-raft --test it durable:: -- --ignored --nocapture --test-threads 1 "$@"
 

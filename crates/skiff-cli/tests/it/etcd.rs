@@ -1,6 +1,8 @@
 //! `skiff serve --etcd` with the other commands. The tests write and read through curl.
 
 mod access;
+#[cfg(target_os = "linux")]
+mod memory;
 mod migration;
 mod tls;
 
