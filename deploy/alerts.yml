@@ -28,10 +28,17 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }} refuses requests: {{ $labels.code }}"
+      - alert: SkiffDataUnsaved
+        expr: skiff_condition{code="data-unsaved"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }} has corrupt data and could lose writes if it restarts"
       - alert: SkiffLimitApproaching
-        # The TLS rules below cover the excluded codes.
+        # The rule above and the TLS rules below cover the excluded codes.
         expr: >-
-          skiff_condition{impact="warning",code!~"certificate-expiring|ca-expiring|tls-reload-failed"} == 1
+          skiff_condition{impact="warning",code!~"data-unsaved|certificate-expiring|ca-expiring|tls-reload-failed"} == 1
         for: 5m
         labels:
           severity: warning

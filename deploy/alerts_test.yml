@@ -44,6 +44,20 @@ tests:
             exp_annotations:
               summary: "a refuses requests: etcd-quota-reached"
 
+  - name: a node cannot save its state
+    interval: 1m
+    input_series:
+      - series: 'skiff_condition{node="a",code="data-unsaved",impact="warning"}'
+        values: 1x6
+    alert_rule_test:
+      - { eval_time: 6m, alertname: SkiffLimitApproaching, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: SkiffDataUnsaved
+        exp_alerts:
+          - exp_labels: { node: a, code: data-unsaved, impact: warning, severity: critical }
+            exp_annotations:
+              summary: "a has corrupt data and could lose writes if it restarts"
+
   - name: a failover is not an outage, but a lost quorum is
     interval: 1m
     input_series:

@@ -44,6 +44,10 @@ pub(crate) struct Local {
     pub(crate) pending_transfer: Option<Transfer>,
     /// Whether this node's removal is known to be committed.
     pub(crate) removed: bool,
+    /// See [`Raft::pause_compaction`](crate::Raft::pause_compaction).
+    pub(crate) is_compaction_paused: bool,
+    /// See [`Raft::compact_corrupt`](crate::Raft::compact_corrupt); zero if no entry is corrupt.
+    pub(crate) corrupt_through: Index,
     /// The compaction index that retention for other members is blocking; zero if none.
     pub(crate) deferred_compaction: Index,
     /// See [`Raft::hold_log`](crate::Raft::hold_log).
@@ -152,13 +156,18 @@ impl Local {
     /// Compacts the log up to the latest snapshot, except for a trailing window. Never passes
     /// `limit`, the applied index, or the checkpoint of a durable state machine.
     pub(crate) fn compact(&mut self, limit: Index) {
+        if self.is_compaction_paused {
+            return;
+        }
         let window = self.log.window_start(self.config.keep_entries, self.config.keep_bytes);
         let applied = self.apply.applied.min(self.snapshot.index);
         let applied = applied.min(self.apply.checkpoint.unwrap_or(applied));
         let due = applied.min(self.log.durable).min(window);
         self.blocking_hold = self.hold.filter(|hold| *hold < due);
         let due = self.blocking_hold.unwrap_or(due);
-        let to = due.min(limit);
+        // No window, hold or peer has any use for a log that ends at an unreadable entry.
+        let corrupt = self.corrupt_through.min(applied).min(self.log.durable);
+        let to = due.min(limit).max(corrupt);
         self.deferred_compaction = if to < due { due } else { Index::ZERO };
         if to <= self.log.base.index {
             return;

@@ -8,6 +8,7 @@ mod install_snapshot;
 mod invariants;
 mod nomination;
 mod removal;
+mod rescue;
 pub(crate) mod status;
 mod vote;
 
@@ -86,6 +87,8 @@ impl Raft {
             failed_elections: 0,
             pending_transfer: None,
             removed: false,
+            is_compaction_paused: false,
+            corrupt_through: Index::ZERO,
             deferred_compaction: Index::ZERO,
             hold: None,
             blocking_hold: None,

@@ -7,7 +7,10 @@ use std::{
 
 use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
-use skiff_replica::transport::{CertificateStatus, TlsStatus};
+use skiff_replica::{
+    RescueStatus,
+    transport::{CertificateStatus, TlsStatus},
+};
 
 use crate::{FeedHoldStatus, Status};
 
@@ -123,6 +126,21 @@ pub(crate) fn derive(status: &Status) -> Vec<Condition> {
     conditions.extend(status.feed_holds.iter().filter_map(feed_hold));
     status.tls.iter().for_each(|tls| certificates(tls, &mut conditions));
     conditions
+}
+
+/// The condition of a node that has found its stored data corrupt or displaced.
+pub(crate) fn of_rescue(status: RescueStatus<'_>) -> Vec<Condition> {
+    if let Some(cause) = status.unsaved {
+        let problem = format!("a restart could lose data, because {cause}");
+        let remedy = "keep the node running until it has saved its state in a snapshot; if this \
+                      lasts, check its disk and free space, and take a backup";
+        return vec![Condition::new("data-unsaved", Impact::Warning, problem, remedy)];
+    }
+    // A restart is safe only once the state is saved, so this advice must wait until then.
+    let Some(cause) = status.displaced else { return Vec::new() };
+    let problem = format!("{cause}; the state is saved in a full snapshot");
+    let remedy = "restart the node, which rebuilds the file from that snapshot and the log";
+    vec![Condition::new("engine-files-displaced", Impact::Warning, problem, remedy)]
 }
 
 fn feed_hold(hold: &FeedHoldStatus) -> Option<Condition> {

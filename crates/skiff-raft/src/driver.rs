@@ -7,6 +7,7 @@
 
 pub(crate) mod applied;
 pub(crate) mod callers;
+mod final_snapshot;
 pub(crate) mod history;
 mod inputs;
 mod jobs;
@@ -31,6 +32,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::{
     callers::Callers,
+    final_snapshot::FinalSnapshot,
     machine::MachineLane,
     mailbox::{BATCH_MAX, Mailbox, Message, Receiver},
     memory::Memory,
@@ -236,10 +238,14 @@ impl Driver {
         inbox.close();
         self.handle_batch(&mut inbox, usize::MAX);
         self.run_jobs();
-        let machine = self.machine.close(self.now, node_span(&self.replica));
+        let span = node_span(&self.replica);
+        let last = self.replica.take_final_state();
+        let last = last.map(|state| FinalSnapshot::new(*state, &self.storage, span.clone()));
+        let machine = self.machine.close(self.now, span, last);
         self.network.shutdown();
         drop((self.publisher, self.telemetry, self.replica, self.callers));
         let stored = self.storage.close().await;
+        // Only now, so that no other snapshot is written at the same time as the final one.
         let checkpointed = machine.await;
         stored.map_err(NodeError::from).and(ended).and(checkpointed)
     }
@@ -269,7 +275,10 @@ impl Driver {
                 self.was_refused = false;
                 self.storage.check_space(self.now);
             }
-            Input::Room { .. } => self.storage.space_checked(),
+            Input::Room { .. } => {
+                self.storage.space_checked();
+                self.machine.check_files();
+            }
             Input::Cancel { token } => drop(self.callers.remove(*token)),
             Input::Signal { link, signal: Signal::Up | Signal::Down(_) } => {
                 self.network.forget_queues(*link);

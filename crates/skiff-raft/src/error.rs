@@ -176,6 +176,7 @@ impl NodeError {
             Self::Fatal(
                 ReplicaError::OldCopy { .. }
                 | ReplicaError::Unreadable { .. }
+                | ReplicaError::Unsaved { .. }
                 | ReplicaError::Differs { .. },
             ) => true,
             Self::Fatal(ReplicaError::MachineState { reason, .. }) => {

@@ -44,6 +44,8 @@ pub use skiff_replica::{
     Snapshots, Standing, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError,
     Waiting,
 };
+#[doc(hidden)]
+pub use skiff_replica::{StartError as ReplicaStartError, check_machine};
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;
 #[cfg(feature = "tls")]

@@ -75,6 +75,16 @@ impl Telemetry {
         *known = conditions;
     }
 
+    /// Updates the conditions that follow from corrupt data.
+    pub(crate) fn report_rescue(&mut self, replica: &Replica) {
+        const SOURCE: &str = "skiff::rescue";
+        let conditions = condition::of_rescue(replica.rescue_status());
+        // Most nodes never need the entry, and a host has thousands.
+        if !conditions.is_empty() || self.reported.contains_key(SOURCE) {
+            self.report(SOURCE, conditions);
+        }
+    }
+
     pub(crate) fn conditions(&self, status: &Status) -> Vec<Condition> {
         let mut conditions = condition::derive(status);
         conditions.extend(self.reported.values().flatten().cloned());

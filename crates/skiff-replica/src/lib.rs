@@ -8,6 +8,7 @@ mod commit_status;
 mod comparison;
 mod compat;
 mod context;
+mod data_fault;
 mod error;
 mod event;
 mod input;
@@ -34,9 +35,13 @@ mod testing;
 mod types;
 mod view;
 
+#[doc(hidden)]
+pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};
 pub use comparison::Comparison;
 pub use compat::{Fate, KeepsNothing, Mark, Proposal, Taken, Why};
+#[doc(hidden)]
+pub use data_fault::{DataFault, FinalState, RescueStatus};
 pub use error::{
     ChangeError, ChangeRejection, CommandError, EntryPosition, Leader, NoSnapshot, NotKept,
     NotMended, Outcome, ReadError, Refused, ReplicaError, SnapshotError, StartError, TransferError,

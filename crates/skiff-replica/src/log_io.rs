@@ -117,21 +117,16 @@ impl LogIo {
         self.reads.remove(&load)
     }
 
-    /// Fails when a read fails twice in a row while the core runs: a node that cannot read the
-    /// entries it acknowledged must neither lead nor vote. Its next start finds the corruption.
-    pub(crate) fn check_read(
-        &mut self,
-        from: Index,
-        has_failed: bool,
-        has_core: bool,
-    ) -> Result<(), ReplicaError> {
+    /// Records the result of a read. Returns whether it has now failed twice in a row, which counts
+    /// as corruption.
+    pub(crate) fn is_unreadable(&mut self, from: Index, has_failed: bool) -> bool {
         if !has_failed {
             self.failed_reads.remove(&from);
-        // A node whose files are gone stays up: its state machine may be the only copy.
-        } else if !self.failed_reads.insert(from) && has_core && self.space.detached().is_none() {
-            return Err(ReplicaError::Unreadable { from });
+            return false;
         }
-        Ok(())
+        let has_failed_before = !self.failed_reads.insert(from);
+        // Files that are gone may come back, and are reported separately.
+        has_failed_before && self.space.detached().is_none()
     }
 
     /// Returns whether the node's ability to accept commands changed.
@@ -179,12 +174,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_repeated_read_failure_stops_a_running_core() {
-        let (mut log, from) = (LogIo::new(Index(9)), Index(3));
+    fn only_a_repeated_read_failure_counts_as_corruption() {
+        let mut log = LogIo::new(Index(9));
         for has_failed in [true, false, true] {
-            assert_eq!(log.check_read(from, has_failed, true), Ok(()));
+            assert!(!log.is_unreadable(Index(3), has_failed));
         }
-        assert_eq!(log.check_read(from, true, false), Ok(()), "the log is under repair");
-        assert_eq!(log.check_read(from, true, true), Err(ReplicaError::Unreadable { from }));
+        assert!(log.is_unreadable(Index(3), true));
     }
 }

@@ -2,8 +2,10 @@
 //!
 //! The submodules dispatch the rest: `outputs` for the core, `messages` for connections, `runs`,
 //! `routing` and `reads` for requests, `leadership` for the choice of a leader, `sleeping` for
-//! idle groups, and `lifecycle` for changes of phase. They hold no state and only call components.
+//! idle groups, `data_faults` for corrupt data, and `lifecycle` for changes of phase. They hold no state
+//! and only call components.
 
+mod data_faults;
 mod leadership;
 mod lifecycle;
 mod messages;
@@ -24,6 +26,7 @@ use crate::{
     apply::{Retention, Timer},
     bootstrap::{Bootstrap, restart},
     context::Context,
+    data_fault::FinalState,
     error::{Leader, Outcome, Refused, ReplicaError, StartError},
     event::Event,
     input::{Input, LocalRequest},
@@ -72,6 +75,8 @@ pub struct Replica {
     removal: Option<Instant>,
     quota_usage: u64,
     sleep: Sleep,
+    /// Present once a member with a sound state has stopped.
+    final_state: Option<Box<FinalState>>,
 }
 
 impl Replica {
@@ -121,6 +126,7 @@ impl Replica {
             removal: None,
             quota_usage: 0,
             sleep: Sleep::default(),
+            final_state: None,
             cx: Context::new(local, LogIo::new(log.last.index)),
         };
         match standing {
@@ -368,6 +374,7 @@ impl Replica {
     /// Reports that the store's files were deleted or replaced (`Some(reason)`), or are back. The
     /// node refuses writes meanwhile, and serves reads and backups from its state machine.
     pub fn set_detached(&mut self, reason: Option<String>) {
+        self.rescue_if_detached(reason.as_deref());
         if self.cx.log.set_detached(reason, &mut self.cx.local) {
             self.broadcast_hello();
         }
@@ -431,7 +438,9 @@ impl Replica {
                 self.seek_successor();
             }
             Input::Loaded { load, result } if RepairServer::owns(load) => {
-                self.repair_server.loaded(load, result, self.phase.log(), cx)?;
+                if let Some(from) = self.repair_server.loaded(load, result, self.phase.log(), cx) {
+                    self.log_unreadable(from)?;
+                }
             }
             Input::PieceRead { transfer, offset, result } => {
                 self.snapshots.chunk_read((transfer, offset), result, self.phase.member(), cx);
@@ -480,10 +489,13 @@ impl Replica {
                 member.raft.step(now, core::Input::Fault(fault));
             }
             (Phase::Member(member), Input::Loaded { load, result }) => {
-                if let Some(from) = cx.log.read_done(load) {
-                    cx.log.check_read(from, result == Err(core::LoadError::Failed), true)?;
-                }
+                let has_failed = result == Err(core::LoadError::Failed);
+                let from = cx.log.read_done(load);
+                let unreadable = from.filter(|from| cx.log.is_unreadable(*from, has_failed));
                 member.raft.step(now, core::Input::Loaded { load, result });
+                if let Some(from) = unreadable {
+                    self.log_unreadable(from)?;
+                }
             }
             (phase, Input::Applied { index }) => {
                 if let Some(member) = phase.member() {

@@ -7,6 +7,7 @@ mod backups;
 mod demand;
 mod install;
 mod receiver;
+mod rescue;
 mod schedule;
 mod sender;
 mod stubs;
@@ -24,12 +25,14 @@ use self::{
     backups::Backups,
     demand::{Demand, is_alive},
     receiver::Receiver,
+    rescue::Rescue,
     schedule::Schedule,
     sender::{Ended, Sender},
 };
 use crate::{
     apply::Member,
     context::Context,
+    data_fault::DataFault,
     error::{NotKept, Refused, ReplicaError},
     event::Event,
     job::Job,
@@ -47,6 +50,7 @@ pub(crate) struct Snapshots {
     sender: Sender,
     backups: Backups,
     demand: Demand,
+    rescue: Rescue,
     pub(crate) receiver: Receiver,
     /// The snapshots that the state machine is loading, in order.
     restoring: VecDeque<Position>,
@@ -84,7 +88,12 @@ impl Snapshots {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let all = [self.sender.deadline(), self.backups.deadline(), self.demand.held_until()];
+        let all = [
+            self.sender.deadline(),
+            self.backups.deadline(),
+            self.demand.held_until(),
+            self.rescue.deadline(),
+        ];
         all.into_iter().flatten().min()
     }
 
@@ -104,6 +113,7 @@ impl Snapshots {
             self.limit_retained_log(member, cx);
         } else {
             self.demand.release();
+            self.rescue.suspend();
         }
         self.tick_transfers(member.as_deref_mut(), cx);
         self.tick_backups(member.as_deref_mut(), cx);
@@ -131,12 +141,14 @@ impl Snapshots {
     /// Also called on every tick and after every snapshot: a due snapshot may have had to wait, and
     /// an idle node applies no entry that would trigger it.
     fn take_if_due(&mut self, member: &mut Member, cx: &mut Context) {
-        if cx.local.policy.snapshots_on_demand {
+        self.rescue.advance(member, cx);
+        self.schedule.set_stubs_suspended(self.rescue.is_displaced());
+        if self.schedule.uses_stubs(&cx.local) {
             return self.take_on_demand(member, cx);
         }
         // A stub is left from a run with snapshots on demand.
         let is_wanted = self.demand.is_wanted() || self.newest().meta.is_stub();
-        if is_wanted || self.schedule.is_due(member.submitted(), cx) {
+        if is_wanted || self.rescue.is_due() || self.schedule.is_due(member.submitted(), cx) {
             self.take(false, member, cx);
         }
         if self.schedule.should_reclaim_space(member.submitted(), cx) {
@@ -169,6 +181,7 @@ impl Snapshots {
         if streams {
             return cx.local.push(Job::TakeSnapshot { meta });
         }
+        self.rescue.snapshot_started();
         // A checkpoint without space stops the node, so the snapshot must not take it first.
         if !self.schedule.can_store(cx.space()) {
             member.checkpoint_all(&mut cx.local);
@@ -191,6 +204,7 @@ impl Snapshots {
         if !is_stub {
             self.demand.set_wanted(false);
         }
+        self.rescue.snapshot_ended(result.is_ok());
         match result {
             result if self.backups.is_streaming() => {
                 self.backups.stream_ready(result, cx);
@@ -215,23 +229,31 @@ impl Snapshots {
                 self.take_if_due(member, cx);
             }
             Err(NotKept { recoverable: true, reason }) => {
-                self.schedule.failed(&cx.local);
+                // A stub fails if the state machine's files are displaced. That must not delay
+                // the full snapshot that saves the state.
+                if !(is_stub && self.rescue.is_displaced()) {
+                    self.schedule.failed(&cx.local);
+                }
                 // Backups fall back to a stream if the driver can serve one.
                 self.backups.refuse_waiters(&reason, cx.local.policy.stream_backups, cx);
                 self.serve_waiters(false, member, cx);
                 cx.local.emit(Event::SnapshotAborted { position, reason });
+                if self.rescue.is_due() {
+                    self.take_if_due(member, cx);
+                }
             }
             Err(NotKept { reason, .. }) => return Err(store_failed(reason)),
         }
         Ok(())
     }
 
-    /// Retakes the newest snapshot if it is the unreadable one, because members may need it.
+    /// Retakes the newest snapshot if it is the unreadable one: members and a restart need it.
     /// Backups of older snapshots lose their files and must start again.
     fn replace_unreadable(&mut self, position: Position, member: &mut Member, cx: &mut Context) {
         if self.newest().meta.position == position {
             self.backups.release_before(position.index);
-            self.take(false, member, cx);
+            let reason = "a transfer or a backup of it has failed".to_owned();
+            self.fault_found(DataFault::Snapshot { position, reason }, Some(member), cx);
             self.tick_backups(Some(member), cx);
         }
     }
@@ -454,9 +476,15 @@ impl Snapshots {
 
 /// The metadata of a snapshot of the submitted entries, if one can be taken.
 fn next_meta(member: &Member, cx: &Context) -> Option<SnapshotMeta> {
+    meta_at(member.raft.snapshot_point()?, member, cx)
+}
+
+fn meta_at(point: core::SnapshotPoint, member: &Member, cx: &Context) -> Option<SnapshotMeta> {
     let time = member.state_time()?;
     // A snapshot at the genesis position would be read in the genesis format.
-    let point = member.raft.snapshot_point().filter(|point| point.position != GENESIS)?;
+    if point.position == GENESIS {
+        return None;
+    }
     let format = &cx.local.settings.machine;
     Some(SnapshotMeta {
         instance: cx.local.instance(),

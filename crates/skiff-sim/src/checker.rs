@@ -25,6 +25,7 @@ mod one_instance;
 mod one_vote;
 pub(crate) mod reads;
 pub(crate) mod reference;
+pub(crate) mod rescue;
 pub(crate) mod responses;
 pub(crate) mod sessions;
 pub(crate) mod sleep;
@@ -124,6 +125,7 @@ pub(crate) struct Checkers {
 pub(crate) struct ProcessCheckers {
     monotonic: Monotonic,
     election_timer: election_timer::ElectionTimer,
+    pub(crate) rescue: rescue::Rescue,
     pub(crate) sleep: sleep::Sleep,
     pub(crate) stalls: stalls::Stalls,
     pub(crate) transfers: snapshot_transfers::SnapshotTransfers,

@@ -121,7 +121,17 @@ impl<D: Disk> Snapshots<D> {
             is_published: false,
         };
         let created = sink.disk().create(&sink.unfinished());
-        let file = created.map_err(|error| sink.failed("write", error))?;
+        let file = created.map_err(|error| match error.kind() {
+            // This must not stop the node, whose state machine may now be the only copy.
+            std::io::ErrorKind::NotFound => {
+                let path = sink.disk().path("");
+                self.directory.watch().probe().err().unwrap_or_else(|| StoreError::Detached {
+                    path,
+                    reason: "it does not exist".to_owned(),
+                })
+            }
+            _ => sink.failed("write", error),
+        })?;
         let head = header::encode(meta, None, 0, 0).len() as u64;
         sink.content = Some(Content::new(file, head));
         Ok(sink)

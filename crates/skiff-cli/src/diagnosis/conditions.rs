@@ -23,7 +23,9 @@ const CHECKED_ELSEWHERE: &[&str] = &[
 /// The codes of the server's conditions, and their commands.
 const COMMANDS: &[(&str, &str)] = &[
     ("ca-revoked", "skiff cert show TLS_DIR"),
+    ("data-unsaved", "skiff backup FILE"),
     ("disk-hung", "dmesg --level=err,warn"),
+    ("engine-files-displaced", "systemctl restart skiff"),
     ("etcd-alarm-corrupt", "etcdctl alarm disarm"),
     ("etcd-alarm-nospace", "etcdctl alarm disarm"),
     ("etcd-ca-expiring", "cp NEW_FILE TRUSTED_CA_FILE"),
@@ -60,7 +62,9 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         let node = nodes.first().filter(|_| nodes.len() == 1).map(|name| (*name).clone());
         let problem = format!("{} (on {})", condition.problem, names(nodes));
         let finding = Finding::warning(code, problem, &condition.remedy, command);
-        Finding { node, ..finding.critical_if(condition.impact > Impact::Warning) }
+        // A node with unsaved data refuses no request, but one crash could lose writes.
+        let is_critical = condition.impact > Impact::Warning || code == "data-unsaved";
+        Finding { node, ..finding.critical_if(is_critical) }
     };
     reported(survey).into_iter().map(finding).collect()
 }

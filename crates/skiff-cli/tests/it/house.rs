@@ -100,7 +100,7 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["job"],
     &["event"],
     &["status", "settings", "lineage"],
-    &["policy", "comparison", "commit_status", "taken_snapshot"],
+    &["policy", "comparison", "commit_status", "taken_snapshot", "data_fault"],
     &["machine"],
     &["sessions"],
     &["error"],

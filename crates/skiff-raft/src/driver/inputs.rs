@@ -54,6 +54,10 @@ impl Driver {
             Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
             Message::Barrier(reply) => drop(reply),
             Message::Detached(reason) => self.replica.set_detached(reason),
+            Message::DataFault(fault) => {
+                self.replica.report_data_fault(self.now, *fault);
+                self.publish_status();
+            }
             Message::Conditions(source, conditions) => {
                 self.telemetry.report(source, conditions);
                 self.publish_status();

@@ -24,6 +24,7 @@ impl Driver {
             let Some(task) = task else { break };
             self.run_task(task, &mut entries);
         }
+        self.storage.watch_snapshot(self.replica.raft().map(|raft| raft.snapshot()));
         let committed = self.replica.raft().map(|raft| raft.committed());
         self.telemetry.metrics().committed(committed.unwrap_or_default());
     }

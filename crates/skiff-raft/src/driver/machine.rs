@@ -1,6 +1,7 @@
 //! The driver's side of the state machine: its task, and the batches in flight.
 
 mod erased;
+mod file_check;
 mod pool;
 mod queries;
 mod source;
@@ -24,12 +25,17 @@ use tokio::{
 };
 use tracing::{Span, warn};
 
-pub(super) use self::{erased::Committed, queries::Query, task::Work};
 use self::{
     erased::SharedMachine,
+    file_check::FileCheck,
     queries::DeferredQueries,
     source::DeferredOpen,
     task::{MachineHandle, MachineTask, OwnThread},
+};
+pub(super) use self::{
+    erased::{Committed, Machine},
+    queries::Query,
+    task::Work,
 };
 pub(crate) use self::{
     erased::{Hooks, MachineType},
@@ -39,6 +45,7 @@ pub(crate) use self::{
 use super::{
     applied::AppliedLog,
     callers::{BatchWaiters, remove_waiter},
+    final_snapshot::FinalSnapshot,
     mailbox::Mailbox,
     shutdown::CHECKPOINT_TIMEOUT,
     storage::Storage,
@@ -85,6 +92,23 @@ struct Teardown {
     _feed: Option<Arc<dyn FeedStore>>,
 }
 
+impl Teardown {
+    /// Saves the state if the stored data is corrupt, and then releases the state machine.
+    async fn finish(self, last: Option<FinalSnapshot>) -> Result<(), NodeError> {
+        let finish = move || {
+            // Moves all of it, so that the state machine is also closed on this thread.
+            let teardown = self;
+            let Some(last) = last else { return Ok(()) };
+            let machine = teardown.slot.get().map(|(_, machine)| machine);
+            // Only a state machine that is stuck in a job is still locked.
+            let machine = machine.as_ref().and_then(|machine| machine.try_read().ok());
+            last.save_if_needed(machine.as_deref(), &teardown.applied)
+        };
+        // The runtime may be shutting down.
+        spawn_blocking(finish).await.unwrap_or(Ok(())).map_err(NodeError::from)
+    }
+}
+
 impl Drop for Teardown {
     fn drop(&mut self) {
         self.is_abandoned.store(true, Ordering::Relaxed);
@@ -103,6 +127,7 @@ pub(crate) struct MachineLane {
     clock: Clock,
     task: MachineHandle,
     opener: Option<oneshot::Sender<Vec<String>>>,
+    files: Arc<FileCheck>,
     /// The last index and the local callers of each batch in flight.
     batches: VecDeque<(Index, Option<BatchWaiters>)>,
     /// When the current batch began; `None` once it has been reported as slow.
@@ -138,7 +163,9 @@ impl MachineLane {
         if emits {
             applied.history.require();
         }
+        let files = Arc::<FileCheck>::default();
         let spawn = {
+            let files = Arc::clone(&files);
             let (mailbox, wakeups) = (mailbox.clone(), Wakeups::new(relay.flatten()));
             let (is_abandoned, applied) = (Arc::clone(&is_abandoned), Arc::clone(&applied));
             let (done, latency) = (metrics.local.done.clone(), metrics.apply.clone());
@@ -155,6 +182,7 @@ impl MachineLane {
                     runs_timers,
                     emits,
                     queries,
+                    files,
                     wakeups,
                     results: Vec::new(),
                     machine,
@@ -201,6 +229,7 @@ impl MachineLane {
             clock,
             task,
             opener,
+            files,
             batches,
             busy_since: None,
             progressed_at: Instant(0),
@@ -227,6 +256,14 @@ impl MachineLane {
     pub(super) fn submit(&self, work: Work, now: Instant) {
         let hold = self.thread.as_ref().and_then(|_| self.clock.hold(now));
         let _ended = self.work.send((work, hold));
+    }
+
+    /// Has a durable state machine check that its files are in place. Nothing waits for the result,
+    /// so this does not hold a paused clock.
+    pub(super) fn check_files(&self) {
+        if self.teardown.is_durable && self.files.request() {
+            let _ended = self.work.send((Work::CheckFiles, None));
+        }
     }
 
     pub(super) fn apply(&mut self, apply: Committed, callers: Option<BatchWaiters>, now: Instant) {
@@ -268,11 +305,13 @@ impl MachineLane {
     }
 
     /// Ends the task's queue at once. The returned future waits for the task. That includes a
-    /// durable state machine's final checkpoint, which shortens the next start, and its closing.
+    /// durable state machine's final checkpoint, which shortens the next start, the `last`
+    /// check for corruption, and the closing of the state machine.
     pub(super) fn close(
         self,
         now: Instant,
         span: Span,
+        last: Option<FinalSnapshot>,
     ) -> impl Future<Output = Result<(), NodeError>> {
         let Self { task, teardown, thread, clock, .. } = self;
         let hold = thread.as_ref().and_then(|_| clock.hold(now));
@@ -281,10 +320,10 @@ impl MachineLane {
             let _hold = hold;
             if !teardown.is_durable {
                 let _ended_or_stuck = tokio::time::timeout(EXIT_TIMEOUT, task).await;
-                return Ok(());
+                return teardown.finish(last).await;
             }
             let ended = tokio::time::timeout(CHECKPOINT_TIMEOUT, task).await;
-            let _gone = spawn_blocking(move || drop(teardown)).await;
+            teardown.finish(last).await?;
             match ended {
                 Ok(Ok(Err(reason))) => {
                     Err(ReplicaError::MachineState { action: "keep", reason }.into())
@@ -330,6 +369,7 @@ mod tests {
                 _feed: None,
             },
             opener: None,
+            files: Arc::default(),
             batches: VecDeque::from([(Index(3), None), (Index(5), Some(callers))]),
             busy_since: Some(Instant(0)),
             progressed_at: Instant(0),

@@ -16,8 +16,8 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use skiff_replica::{
-    CommandError, CommandMode, FeedHold, HoldChange, Index, Input, LogTime, MachineError, Outcome,
-    ReadError, Refused,
+    CommandError, CommandMode, DataFault, FeedHold, HoldChange, Index, Input, LogTime,
+    MachineError, Outcome, ReadError, Refused,
     core::Entry,
     storage::StoreError,
     transport::{Connection, Consistency, SessionAsk, Signal},
@@ -128,6 +128,8 @@ pub(crate) enum Message {
     Accepted(Arc<dyn Connection>),
     /// Why the store's files are gone; `None` if they are in place.
     Detached(Option<String>),
+    /// A finding about the log, the newest snapshot or the state machine's files.
+    DataFault(Box<DataFault>),
     /// The application's conditions from one source.
     Conditions(&'static str, Vec<crate::Condition>),
     Timer(Box<Timer>),
@@ -199,6 +201,10 @@ impl Mailbox {
             queues.messages.push_back(message);
             Self::notify(queues);
         }
+    }
+
+    pub(crate) fn report_data_fault(&self, fault: DataFault) {
+        self.put(Message::DataFault(Box::new(fault)));
     }
 
     /// Reports an applied batch, and leaves any wake-up to a following [`put_all`](Self::put_all).

@@ -1,6 +1,7 @@
 //! The log store and the snapshot store: writes, reads and free-space checks.
 
 mod backup_streams;
+pub(super) mod checks;
 mod data_size;
 mod disk_lane;
 mod loading;
@@ -76,6 +77,8 @@ pub(crate) struct Storage {
     space_checked_at: Option<Instant>,
     /// Whether a check is in flight. It can take long on a network file system.
     is_checking_space: bool,
+    /// The newest snapshot of a running member, which each check looks for.
+    watched_snapshot: Option<Position>,
     is_initial_removed: bool,
     data_size: DataSize,
     write_times: WriteTimes,
@@ -111,6 +114,7 @@ impl Storage {
             streams: BackupStreams::default(),
             space_checked_at: None,
             is_checking_space: false,
+            watched_snapshot: None,
             is_initial_removed: false,
             data_size: DataSize::default(),
             write_times: WriteTimes::default(),
@@ -143,6 +147,14 @@ impl Storage {
         &self,
     ) -> (Weak<dyn SnapshotStore>, mpsc::UnboundedSender<SnapshotWork>) {
         (Arc::downgrade(&self.snapshots), self.snapshot_task.sender().clone())
+    }
+
+    pub(super) fn snapshot_store(&self) -> Arc<dyn SnapshotStore> {
+        Arc::clone(&self.snapshots)
+    }
+
+    pub(super) const fn watch_snapshot(&mut self, newest: Option<Position>) {
+        self.watched_snapshot = newest;
     }
 
     pub(super) fn data_bytes(&self) -> Option<u64> {
@@ -232,6 +244,9 @@ impl Storage {
             let result = result.map_err(|error| {
                 warn!(target: "skiff::driver", parent: &span, %error, %from,
                     "cannot read log entries");
+                if let Some(fault) = checks::read_error(&error) {
+                    mailbox.report_data_fault(fault);
+                }
                 load_error(&error)
             });
             mailbox.input(Input::Loaded { load, result });
@@ -244,6 +259,9 @@ impl Storage {
         let (reader, mailbox) = (self.reader(), self.mailbox.clone());
         self.workers.spawn(async move {
             let entries = loading::load(reader, range, FEED_BYTES, || !mailbox.is_closed()).await;
+            if let Some(fault) = entries.as_ref().err().and_then(checks::read_error) {
+                mailbox.report_data_fault(fault);
+            }
             let _gone = reply.send(entries);
         });
     }
@@ -299,7 +317,8 @@ impl Storage {
         }
     }
 
-    /// Checks the free space, and that the store's files are still in place.
+    /// Checks the free space, and that the store's files are still in place and not known to be
+    /// corrupt.
     pub(super) fn check_space(&mut self, now: Instant) {
         // A running job may be moving the files, so the check stays due until the lane is idle.
         self.space_checked_at = (!self.is_busy()).then_some(now);
@@ -309,10 +328,24 @@ impl Storage {
         let (reader, mailbox) = (self.reader(), self.mailbox.clone());
         let may_block = self.blocking == Blocking::All;
         let data_size = may_block.then(|| self.data_size.clone());
+        // Weak, so that a check that hangs does not keep the data directory locked.
+        let snapshots = Arc::downgrade(&self.snapshots);
+        let newest = self.watched_snapshot;
         let check = move || {
             let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
-            mailbox
-                .put(Message::Detached(present.ok().and_then(Result::err).map(|e| e.to_string())));
+            let detached = present.ok().and_then(Result::err).map(|error| error.to_string());
+            // A detached store already causes a snapshot.
+            let newest = newest.filter(|_| detached.is_none());
+            mailbox.put(Message::Detached(detached));
+            if let Some(fault) = checks::log(&*reader) {
+                mailbox.report_data_fault(fault);
+            }
+            if let Some(newest) = newest
+                && let Some(snapshots) = snapshots.upgrade()
+                && let Some(fault) = checks::snapshot(&*snapshots, newest)
+            {
+                mailbox.report_data_fault(fault);
+            }
             let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             if let Some((size, room)) = data_size.zip(room.as_ref()) {
                 size.measure(room);

@@ -80,6 +80,7 @@ impl Driver {
 
     /// The facts about the whole process are costly, so a group adds them only on request.
     pub(super) fn status(&mut self, with_process: bool) -> Status {
+        self.telemetry.report_rescue(&self.replica);
         let status = Status {
             uptime_ms: Some(self.now.since(self.started_at) / MILLISECOND),
             data_bytes: self.storage.data_bytes(),

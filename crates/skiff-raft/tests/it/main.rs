@@ -38,6 +38,7 @@ mod paused_clock;
 mod pipelining;
 mod pitfalls;
 mod recovery;
+mod rescue;
 mod retention;
 mod sessions;
 mod slow_clients;

@@ -120,8 +120,12 @@ pub(super) fn meta_of(genesis: &Genesis) -> SnapshotMeta {
 }
 
 pub(super) fn from_meta(meta: SnapshotMeta, content: Bytes, local: &Local) -> Genesis {
+    in_cluster(local.identity.cluster.clone(), meta, content)
+}
+
+pub(super) fn in_cluster(cluster: String, meta: SnapshotMeta, content: Bytes) -> Genesis {
     Genesis {
-        cluster: local.identity.cluster.clone(),
+        cluster,
         instance: meta.instance.0,
         position: meta.position,
         codec: meta.machine_codec().to_owned(),

@@ -90,6 +90,29 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
     Ok(Resumed::Started(Box::new(Started { raft, genesis, newest, machine, is_new: false })))
 }
 
+/// Makes a start's checks of a durable state machine, for a stopped member with this log and this
+/// newest snapshot. Internal to Skiff; not a stable API.
+#[doc(hidden)]
+pub fn check_machine(
+    log: &Recovered,
+    meta: &SnapshotMeta,
+    node: NodeId,
+    machine: Opened,
+) -> Result<(), StartError> {
+    let position = machine_position(&machine, meta.instance, node)?;
+    let snapshot = SnapshotInfo { meta: meta.clone(), ..SnapshotInfo::default() };
+    // The checks do not read it.
+    let genesis = genesis::in_cluster(String::new(), meta.clone(), Bytes::new());
+    let stored = Stored { log: log.clone(), snapshot, genesis, machine };
+    if stored.lacks_state(node) {
+        return Err(StartError::StateLost { index: meta.position.index });
+    }
+    // A log with gaps is compared with the state machine only after its repair.
+    let Some((checkpoint, last)) = position.filter(|_| log.holes.is_empty()) else { return Ok(()) };
+    let follows = stored.log_follows_snapshot();
+    check_in_log(&recovered(stored.log, meta, follows, None), checkpoint, last)
+}
+
 /// The core's initial state. Unless the log `follows` the snapshot, a crash interrupted the
 /// snapshot's installation, and the log is discarded.
 fn recovered(

@@ -155,9 +155,20 @@ pub enum ReplicaError {
         /// Whether the store found corrupt or missing data.
         damaged: bool,
     },
-    /// Reading durable entries failed twice in a row.
+    /// The node stopped with corrupt or displaced data, and could not store a snapshot of its state.
     #[error(
-        "cannot read the log from index {from}: check the disk, then restart the node; it repairs corrupt entries from the other members"
+        "{fault}, and the state could not be saved before the stop ({reason}); keep the data directory as it is, and run `skiff log verify` on it to learn whether this node lacks acknowledged writes"
+    )]
+    #[non_exhaustive]
+    Unsaved {
+        /// What is corrupt or displaced.
+        fault: String,
+        /// Why the snapshot failed.
+        reason: String,
+    },
+    /// Reading durable entries that are not applied yet failed twice in a row.
+    #[error(
+        "cannot read the log from index {from}, which is not applied yet: check the disk, then restart the node; it repairs corrupt entries from the other members, and refuses to start without any"
     )]
     Unreadable {
         /// The first index requested.
@@ -221,6 +232,15 @@ pub enum ReplicaError {
         /// The member of the original cluster that was contacted.
         peer: String,
     },
+}
+
+impl ReplicaError {
+    /// Creates an [`Unsaved`](Self::Unsaved). Internal to Skiff; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn unsaved(fault: String, reason: String) -> Self {
+        Self::Unsaved { fault, reason }
+    }
 }
 
 /// The standard term for the `action` of [`ReplicaError::MachineState`].

@@ -126,6 +126,12 @@ impl<M: Snapshots> Applier<M> {
         Ok(digest.map(|digest| self.sessions.digest(digest)))
     }
 
+    /// Calls [`Snapshots::check_files`]. Shared with `skiff`; not a stable API.
+    #[doc(hidden)]
+    pub fn check_files(&self) -> Result<(), MachineError> {
+        catch(|| self.machine.check_files())
+    }
+
     /// Calls [`Snapshots::on_corruption`].
     pub fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>) {
         self.machine.on_corruption(report);
@@ -389,7 +395,7 @@ impl<M: Snapshots> Applier<M> {
         } else if !meta.is_stub() {
             self.view(index)
         } else if self.checkpointed == Some(index) {
-            catch(|| self.machine.check_files())?;
+            self.check_files()?;
             Ok(Box::new(|_| Ok(())))
         } else {
             Err(MachineError::new(format!(

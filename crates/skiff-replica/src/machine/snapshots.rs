@@ -107,12 +107,14 @@ pub trait Snapshots: StateMachine {
         Ok(())
     }
 
-    /// Checks that the files with the last checkpoint were not deleted. A node with snapshots on
-    /// demand calls it before they become its only copy of the state.
+    /// Checks that a restart would find the files that the state machine has open: that they were
+    /// neither deleted nor replaced. It must be quick, because the node calls it about once a
+    /// second, after each checkpoint and at shutdown.
     ///
     /// # Errors
     ///
-    /// If a file is missing. The node logs the error and keeps its log and its snapshots.
+    /// If a file is displaced. The node then takes a full [`snapshot`](Self::snapshot), which must
+    /// read the open files, and stores no stub until the check succeeds again.
     fn check_files(&self) -> Result<(), MachineError> {
         Ok(())
     }

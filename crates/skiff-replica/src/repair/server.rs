@@ -10,7 +10,7 @@ use skiff_core::{Entry, Index, LoadError, LoadId, Position, Raft, Term};
 use skiff_storage::Recovered;
 use skiff_transport::{Body, Fetch, Fetched, Found};
 
-use crate::{context::Context, error::ReplicaError, job::Job, types::LinkId};
+use crate::{context::Context, job::Job, types::LinkId};
 
 /// This bit tells the server's reads from the core's.
 const REPAIR_READ: u64 = 1 << 63;
@@ -79,29 +79,30 @@ impl RepairServer {
         }
     }
 
+    /// Handles the result of a read. Returns the entry that has proved unreadable, if any.
     pub(crate) fn loaded(
         &mut self,
         load: LoadId,
         result: Result<Vec<Entry>, LoadError>,
         log: Option<Source<'_>>,
         cx: &mut Context,
-    ) -> Result<(), ReplicaError> {
-        let Some(read) = self.reads.remove(&load.0) else { return Ok(()) };
+    ) -> Option<Index> {
+        let read = self.reads.remove(&load.0)?;
         let (Read { link, fetch, from, to, .. }, has_failed) =
             (read, result == Err(LoadError::Failed));
         if has_failed && from < to {
             // The later entries may be intact, so half of the range is tried.
             self.read(Read { from: Index(to.0 - (to.0 - from.0) / 2), ..read }, cx);
-            return Ok(());
+            return None;
         }
-        cx.log.check_read(from, has_failed, matches!(log, Some(Source::Core(_))))?;
+        let is_unreadable = cx.log.is_unreadable(from, has_failed);
         match result {
             Ok(entries) => self.answer(read, entries, log, cx),
             Err(LoadError::Compacted) => refuse(link, fetch, Found::Compacted, cx),
             Err(LoadError::Truncated) => refuse(link, fetch, Found::Differs, cx),
             Err(LoadError::Failed) => refuse(link, fetch, Found::Damaged, cx),
         }
-        Ok(())
+        is_unreadable.then_some(from)
     }
 
     fn answer(

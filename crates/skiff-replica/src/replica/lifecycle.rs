@@ -345,6 +345,7 @@ impl Replica {
             self.exit_removed();
         }
         let result = result.and_then(|()| self.phase.pending_error().cloned().map_or(Ok(()), Err));
+        self.record_final_state(&result);
         match self.transition(Phase::Stopped) {
             Phase::Stopped => return,
             Phase::Member(mut member) if result.is_ok() => {

@@ -35,6 +35,8 @@ pub(super) struct Schedule {
     full_size: u64,
     /// Whether the snapshot in progress is a stub.
     is_stubbing: bool,
+    /// Snapshots are full, and cost as much, even if they are on demand.
+    are_stubs_suspended: bool,
     /// The snapshot in progress, and the value of `bytes` at its start.
     running: Option<(Position, u64)>,
     /// The size of the entries submitted since the newest snapshot, and their padding in the log.
@@ -80,10 +82,24 @@ impl Schedule {
         self.bytes = 0;
     }
 
+    pub(super) const fn set_stubs_suspended(&mut self, are_suspended: bool) {
+        self.are_stubs_suspended = are_suspended;
+    }
+
+    /// Whether a snapshot that is due is a stub.
+    pub(super) const fn uses_stubs(&self, local: &Local) -> bool {
+        local.policy.snapshots_on_demand && !self.are_stubs_suspended
+    }
+
+    /// Ends the delay after a failure.
+    pub(super) const fn retry_now(&mut self) {
+        self.retry_at = None;
+    }
+
     pub(super) fn is_due(&self, submitted: Index, cx: &Context) -> bool {
         let count = self.entries_until(submitted);
         let is_wasteful = is_automatic(&cx.local) && self.is_wasteful(cx);
-        let cost = if cx.local.policy.snapshots_on_demand { 0 } else { self.newest.size };
+        let cost = if self.uses_stubs(&cx.local) { 0 } else { self.newest.size };
         let free = cx.space().room().map_or(0, |room| room.free);
         let cost = log_per_snapshot(cost, (count, self.bytes), free);
         count > 0 && (is_wasteful || cx.local.settings.snapshots.is_due(count, self.bytes, cost))
@@ -187,7 +203,7 @@ impl Schedule {
     }
 
     fn is_wasteful(&self, cx: &Context) -> bool {
-        let limit = match cx.local.policy.snapshots_on_demand {
+        let limit = match self.uses_stubs(&cx.local) {
             true => STUB_PADDING_MAX,
             false => PADDING_MAX.max(self.newest.size),
         };

@@ -7,6 +7,16 @@ use crate::{apply::Member, context::Context, job::Job, machine::Checkpoint};
 impl Snapshots {
     /// Starts a full snapshot if a peer waits for one, or a stub if that frees space.
     pub(super) fn take_on_demand(&mut self, member: &mut Member, cx: &mut Context) {
+        if self.rescue.is_due() {
+            // The state machine's files are in place, so a stub also saves the state. A state that
+            // does not fit on the disk twice would otherwise block compaction for good.
+            if self.schedule.has_failed() && self.being_read().next().is_none() {
+                self.take_stub(member, cx);
+            } else {
+                self.take(false, member, cx);
+            }
+            return;
+        }
         let submitted = member.submitted();
         let frees_space = self.schedule.should_reclaim_space(submitted, cx)
             || self.schedule.is_due(submitted, cx)
@@ -27,6 +37,7 @@ impl Snapshots {
         }
         let Some(meta) = next_meta(member, cx) else { return };
         self.schedule.stub_started(meta.position, cx.local.now);
+        self.rescue.snapshot_started();
         // Always a new checkpoint: one that was restored, or found at start-up, may not be synced.
         let stub = Box::new(meta.to_stub());
         let mark = Checkpoint::new(meta.instance, cx.local.id(), meta.position, meta.membership);

@@ -26,6 +26,7 @@ mod remote_requests;
 mod repair;
 mod replacement;
 mod requests;
+mod rescue;
 mod runs;
 mod sessions;
 mod snapshot_policy;

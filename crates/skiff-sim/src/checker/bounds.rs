@@ -58,7 +58,8 @@ pub(crate) fn check_retention(raft: &Raft, limit: u64) -> Verdict {
     let status = raft.status();
     let done = status.applied.min(status.snapshot.index);
     let retained = done.0.saturating_sub(status.base.index.0);
-    must(raft.is_leader() || raft.blocking_hold().is_some() || retained <= limit, || {
+    let is_held = raft.blocking_hold().is_some() || raft.is_compaction_paused();
+    must(raft.is_leader() || is_held || retained <= limit, || {
         format!("the log retains {retained} entries up to index {done}, the limit is {limit}")
     })
 }

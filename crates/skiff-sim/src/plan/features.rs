@@ -24,4 +24,7 @@ pub enum Feature {
     SomeSnapshotsOnDemand,
     /// The group sleeps while it is idle, as on a host. Connections that are silent for 2 s close.
     Sleep,
+    /// While faults last, every node is told at intervals that an entry is corrupt, or that its
+    /// state machine's files are displaced. It must then save its state, although its data is intact.
+    DataFaults,
 }

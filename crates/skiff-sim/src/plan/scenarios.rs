@@ -6,8 +6,8 @@
 use fastrand::Rng;
 
 use super::{
-    Action, Ailment, ClientCall, ClockKnobs, CommandKind, Cut, Fault, Feature, MS, Request, SECOND,
-    SimPlan, Successor, Who,
+    Action, Ailment, ClientCall, ClockKnobs, CommandKind, Cut, Fault, Feature, MS, MarkKnobs,
+    Request, SECOND, SimPlan, SnapshotKnobs, Successor, Who,
 };
 use crate::random::stream;
 
@@ -52,6 +52,7 @@ impl Scenario {
         Self { name: "lost-hellos", make: lost_hellos },
         Self { name: "disconnected-sleeper", make: disconnected_sleeper },
         Self { name: "idle-slow-disk", make: idle_slow_disk },
+        Self { name: "data-faults", make: data_faults },
     ];
 
     /// Looks up a scenario by name.
@@ -258,6 +259,27 @@ fn isolated_sleeper(mut draft: Draft) -> Draft {
         Cut::Isolate(LEADER),
         2 * LONG,
     )
+}
+
+/// Reports of a data fault arrive while stubs are frequent, and while a follower falls behind. Every
+/// second seed keeps a long trailing window, so that only a corrupt entry causes a compaction.
+fn data_faults(mut draft: Draft) -> Draft {
+    let keep_entries = if draft.random.bool() { 0 } else { 10_000 };
+    draft.plan.knobs.marks = Some(MarkKnobs { entries: 3, bytes: 1 << 20, idle: 50 * MS });
+    draft.plan.knobs.snapshots = Some(SnapshotKnobs {
+        entries: 2,
+        bytes: 1 << 20,
+        keep_entries,
+        keep_bytes: 1 << 20,
+        piece_bytes: 1 << 10,
+        window_bytes: 1 << 16,
+        rate: None,
+    });
+    draft
+        .with(Feature::SnapshotsOnDemand)
+        .with(Feature::DataFaults)
+        .partition(START, Cut::Isolate(Who::Node(2)), 200 * MS)
+        .calls(Request::Command)
 }
 
 /// A plan under construction.

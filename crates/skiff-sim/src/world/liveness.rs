@@ -119,6 +119,12 @@ impl Liveness {
                 let checkers = &cluster.cx.checkers;
                 checkers.strict("holds", checkers.holds.settled(raft, applied))?;
             }
+            for node in &self.conditions.healthy {
+                let Some(raft) = cluster.raft(*node) else { continue };
+                let checkers = &cluster.cx.checkers;
+                let verdict = checkers.processes[*node].rescue.settled(raft.base().index);
+                checkers.strict("rescue", verdict)?;
+            }
             clients.check_demotions(&cluster.cx)?;
             successors::check(cluster, &self.conditions.healthy)?;
         }

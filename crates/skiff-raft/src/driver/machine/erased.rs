@@ -61,6 +61,7 @@ pub(crate) trait Machine: ErasedApplier {
     fn apply(&mut self, apply: &Committed) -> Applied;
     fn scrub(&self) -> Option<Scrub>;
     fn snapshot_version(&self) -> u32;
+    fn check_files(&self) -> Result<(), MachineError>;
 }
 
 impl dyn Machine {
@@ -85,6 +86,10 @@ impl<M: Snapshots> Machine for Applier<M> {
 
     fn snapshot_version(&self) -> u32 {
         self.machine().snapshot_version().min(M::VERSION)
+    }
+
+    fn check_files(&self) -> Result<(), MachineError> {
+        Self::check_files(self)
     }
 }
 

@@ -28,6 +28,7 @@ use tracing::Dispatch;
 
 use super::{
     erased::{Applied, Committed, Hooks, Machine, SharedMachine, Waiting},
+    file_check::FileCheck,
     pool::Pool,
     queries::{DeferredQueries, Query},
     space_guard::guarded,
@@ -68,6 +69,7 @@ pub(crate) enum Work {
     Checkpoint { mark: Box<Checkpoint>, is_final: bool },
     TakeSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>, removes_stubs: bool },
     StreamSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>, streams: BackupStreams },
+    CheckFiles,
     Digest { index: Index },
     Close { index: Index, reason: String },
     Query(Query),
@@ -98,6 +100,7 @@ pub(crate) struct MachineTask {
     /// The feed holds that the driver has been given.
     pub(super) holds: Option<Vec<FeedHold>>,
     pub(super) queries: DeferredQueries,
+    pub(super) files: Arc<FileCheck>,
     /// Set when the node has ended. The remaining jobs are then dropped.
     pub(super) is_abandoned: Arc<AtomicBool>,
     pub(super) wakeups: Wakeups,
@@ -202,6 +205,9 @@ impl MachineTask {
                     let view = || view().map(|view| guarded(view, &log, &self.mailbox, false));
                     let view = || view().map(|view| self.workers.track_view(view));
                     streams.open(view, *meta, self.mailbox.clone());
+                }
+                Work::CheckFiles => {
+                    self.files.run_requested(&*self.machine.read().await, &self.mailbox);
                 }
                 Work::Digest { index } => self.digest(index, &mut scrubbing).await,
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
@@ -468,6 +474,8 @@ impl MachineTask {
             tracing::error!(target: "skiff::machine_task", %reason, %position,
                 "state machine checkpoint failed");
         }
+        // Before the result, which allows a compaction.
+        self.files.run(&*self.machine.read().await, &self.mailbox);
         self.mailbox.input(Input::Checkpointed { position, result: result.clone() });
         result
     }
@@ -485,6 +493,8 @@ impl MachineTask {
             meta.machine_version = machine.snapshot_version();
         }
         let view = machine.view_for(&meta);
+        // A stub fails for displaced files, and an engine may put them back for a full snapshot.
+        self.files.run(&*machine, &self.mailbox);
         match view {
             Ok(view) => {
                 let Some(save_history) = self.history_saver() else { return };

@@ -65,7 +65,7 @@ pub(super) fn execute<M: Snapshots + Queries>(
             Input::Checkpointed { position: mark.position, result: text(applier.checkpoint(*mark)) }
         }
         Job::TakeSnapshot { meta } => {
-            let view = applier.view(meta.position.index).expect("the entry is the last applied");
+            let view = applier.view_for(&meta).expect("the entry is the last applied");
             let result = write_snapshot(snapshots, &meta, view, &|| true);
             Input::SnapshotTaken { position: meta.position, result }
         }

@@ -229,6 +229,14 @@ impl World {
         self.happen(name, 0, Happening::Input(input));
     }
 
+    /// Passes a driver's finding about the node's stored data to it at once.
+    pub(crate) fn report_data_fault(&mut self, name: &str, fault: skiff_replica::DataFault) {
+        let now = self.now;
+        let running = self.node_mut(name).running.as_mut().expect("the node runs");
+        running.replica.report_data_fault(now, fault);
+        self.drain(name);
+    }
+
     pub(crate) fn join(&mut self, name: &str, address: &str) {
         self.input(name, Input::Join { address: address.to_owned() });
     }

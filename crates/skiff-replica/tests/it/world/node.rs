@@ -48,6 +48,8 @@ pub(crate) struct Spec {
     pub(crate) full: bool,
     /// Whether the next entries cannot be read back that are asked of the log.
     pub(crate) unreadable: bool,
+    /// Every read of this entry fails.
+    pub(crate) corrupt: Option<Index>,
     /// How long the machine takes for a batch.
     pub(crate) machine: u64,
     pub(crate) command_bytes: Option<usize>,
@@ -57,7 +59,7 @@ pub(crate) struct Spec {
     pub(crate) snapshots: Option<u64>,
     /// How much longer than a log write it takes to write a snapshot.
     pub(crate) snapshot_write: u64,
-    /// Whether writing a snapshot fails with a recoverable error.
+    /// Whether writing a full snapshot fails with a recoverable error.
     pub(crate) snapshots_fail: bool,
     /// A state above so many bytes does not travel in one envelope.
     pub(crate) genesis_bytes: Option<usize>,
@@ -124,7 +126,7 @@ pub(crate) struct Node {
 
 pub(crate) struct Running {
     pub(crate) replica: Replica,
-    store: Store,
+    pub(crate) store: Store,
     pub(crate) applier: Applier<Counter>,
     pub(crate) tokens: u64,
     /// The number of jobs that took or read a streamed snapshot.
@@ -343,7 +345,12 @@ impl Node {
             Job::Load { load, .. } if std::mem::take(&mut self.spec.unreadable) => {
                 return done(disk, Input::Loaded { load: *load, result: Err(LoadError::Failed) });
             }
-            Job::TakeSnapshot { meta } if self.spec.snapshots_fail => {
+            Job::Load { load, from, to, .. }
+                if self.spec.corrupt.is_some_and(|index| (*from..*to).contains(&index)) =>
+            {
+                return done(disk, Input::Loaded { load: *load, result: Err(LoadError::Failed) });
+            }
+            Job::TakeSnapshot { meta } if self.spec.snapshots_fail && !meta.is_stub() => {
                 let result = Err(NotKept { recoverable: true, reason: "no space".to_owned() });
                 return done(disk, Input::SnapshotTaken { position: meta.position, result });
             }

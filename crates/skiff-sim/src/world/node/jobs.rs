@@ -93,6 +93,11 @@ impl Node {
                 cx.checkers.processes[node].stalls.enqueued(now);
                 machine.enqueue(cx, job)?;
             }
+            Job::TakeSnapshot { ref meta } => {
+                let verdict = cx.checkers.processes[node].rescue.snapshot_started(meta);
+                cx.checkers.strict("rescue", verdict)?;
+                machine.enqueue(cx, job)?;
+            }
             job => machine.enqueue(cx, job)?,
         }
         Ok(())
@@ -177,6 +182,8 @@ impl Node {
         if let Some(position) = job.made_durable(&result) {
             self.durable_identity.snapshot_saved(position.index);
             cx.checkers.logs[node].snapshot_saved(position);
+            let is_own = matches!(job, SnapshotJob::Write { .. });
+            cx.checkers.processes[node].rescue.snapshot_stored(position, is_own);
         }
         let before = self.raft().map(|raft| raft.snapshot().index).unwrap_or_default();
         self.step(cx, result);

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     checker::{bounds, timers::Timer},
     erased::AnyApplier,
+    plan::Feature,
     world::{
         context::{Context, Reply, Response, Step},
         queue::ProcessEvent,
@@ -147,8 +148,21 @@ impl Machine {
         } else if let Input::Restored { .. } = input {
             self.report_timer(cx, host.replica, false)?;
         }
+        if let Input::Applied { index } = input {
+            self.report_data_fault(cx, host, index);
+        }
         host.replica.step(host.now, input);
         Ok(())
+    }
+
+    fn report_data_fault(&self, cx: &mut Context<'_>, host: &mut Host<'_>, applied: Index) {
+        if !cx.plan.has(Feature::DataFaults) || !cx.is_fault_phase() {
+            return;
+        }
+        let Some(base) = host.replica.raft().map(|raft| raft.base().index) else { return };
+        if let Some(fault) = cx.checkers.processes[self.node].rescue.next_report(applied, base) {
+            host.replica.report_data_fault(host.now, fault);
+        }
     }
 
     /// Gives the replica the timer and the holds, as the real driver does after the state machine was

@@ -1,0 +1,75 @@
+//! Dispatches the findings about corrupt data. The public methods are internal to Skiff, and not a
+//! stable API.
+
+use skiff_core::{Index, Instant};
+
+use super::Replica;
+use crate::{
+    data_fault::{DataFault, FinalState, RescueStatus},
+    error::ReplicaError,
+};
+
+impl Replica {
+    /// Reports a finding. The replica saves its state in a full snapshot if the finding is new.
+    #[doc(hidden)]
+    pub fn report_data_fault(&mut self, now: Instant, fault: DataFault) {
+        self.advance(now, None, |replica| {
+            replica.snapshots.fault_found(fault, replica.phase.member(), &mut replica.cx);
+            Ok(())
+        });
+    }
+
+    /// The findings that still matter to a running member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rescue_status(&self) -> RescueStatus<'_> {
+        // A node whose store is gone reports that instead, and must not be advised to restart.
+        if self.raft().is_none() || self.cx.space().detached().is_some() {
+            return RescueStatus::default();
+        }
+        self.snapshots.rescue_status()
+    }
+
+    /// After [`Job::Stop`](crate::Job::Stop): what the driver needs to save the state for the last
+    /// time. `None` if the node was no running member, or its state cannot be trusted.
+    #[doc(hidden)]
+    pub const fn take_final_state(&mut self) -> Option<Box<FinalState>> {
+        self.final_state.take()
+    }
+
+    /// A read that starts at `from` has failed twice.
+    pub(super) fn log_unreadable(&mut self, from: Index) -> Result<(), ReplicaError> {
+        // A log under repair is known to have gaps.
+        let Some(member) = self.phase.member() else { return Ok(()) };
+        if from > member.submitted() {
+            // No snapshot can cover the entry, and a leader could never commit it. Only the repair
+            // at the next start can fetch it.
+            return Err(ReplicaError::Unreadable { from });
+        }
+        self.snapshots.fault_found(DataFault::Log { through: from }, Some(member), &mut self.cx);
+        Ok(())
+    }
+
+    /// A snapshot replaces a deleted one, and lets a recovery do without a deleted part of the log.
+    pub(super) fn rescue_if_detached(&mut self, reason: Option<&str>) {
+        let was_detached = self.cx.space().detached().is_some();
+        match reason {
+            Some(reason) if !was_detached && self.raft().is_some() => {
+                self.snapshots.save_soon(reason.to_owned(), self.cx.local.now);
+            }
+            None if was_detached => self.snapshots.retry_rescue(),
+            _ => {}
+        }
+    }
+
+    /// Records the final state of a member that is about to stop with this result.
+    pub(super) fn record_final_state(&mut self, result: &Result<(), ReplicaError>) {
+        let is_state_sound = matches!(
+            result,
+            Ok(()) | Err(ReplicaError::Unreadable { .. } | ReplicaError::Store { .. })
+        );
+        if is_state_sound && let Some(member) = self.phase.member() {
+            self.final_state = Some(Box::new(self.snapshots.final_state(member, &self.cx)));
+        }
+    }
+}

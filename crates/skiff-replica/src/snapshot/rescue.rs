@@ -1,0 +1,205 @@
+//! Saves the state of a node that finds its stored data corrupt or displaced.
+//!
+//! A running node has its whole state in its state machine, whatever has happened to its files. A
+//! restart would lose that copy. So every finding has the same consequences:
+//!
+//! 1. The node takes a full snapshot at once, and retries until one is durable.
+//! 2. Until then it compacts nothing, because any old entry may help a restart or a recovery.
+//! 3. Until then its [status](RescueStatus) says that a restart may lose data.
+//!
+//! Two findings have a further consequence. A corrupt entry is compacted once a snapshot covers it.
+//! And no stub is stored while the state machine's files are displaced, since a stub stands for them.
+//!
+//! For example, entry 8 is corrupt and entry 22 is applied. The node stores a snapshot at 22 and
+//! compacts its log up to 8. A follower that needs entry 8 now gets the snapshot.
+//!
+//! An unapplied entry cannot be saved this way. The node then saves what it has applied, and takes
+//! a second snapshot once it has applied that entry from its cache or installed a peer's snapshot.
+//! If it fails to read the entry instead, it stops, and its next start repairs the log from a peer.
+
+use skiff_core::{Index, Instant};
+
+use super::{Snapshots, meta_at};
+use crate::{
+    apply::Member,
+    context::Context,
+    data_fault::{DataFault, FinalState, RescueStatus},
+};
+
+#[derive(Debug, Default)]
+pub(super) struct Rescue {
+    save: Save,
+    /// Describes the latest finding.
+    cause: String,
+    /// The last unreadable entry, until it has left the log.
+    corrupt: Option<Index>,
+    /// The newest snapshot was reported as corrupt, and is not replaced yet.
+    is_snapshot_corrupt: bool,
+    /// Why the state machine's files are displaced.
+    displaced: Option<String>,
+    /// When to continue at the latest. A sleeping group has no other timer.
+    continue_at: Option<Instant>,
+}
+
+/// The snapshot that must follow a finding. One that started earlier does not count: it may lack
+/// entries that have been applied since, or be a stub for files that are gone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Save {
+    #[default]
+    Done,
+    Due,
+    Running,
+}
+
+impl Rescue {
+    pub(super) fn is_due(&self) -> bool {
+        self.save == Save::Due
+    }
+
+    pub(super) const fn is_displaced(&self) -> bool {
+        self.displaced.is_some()
+    }
+
+    pub(super) const fn deadline(&self) -> Option<Instant> {
+        self.continue_at
+    }
+
+    pub(super) fn snapshot_started(&mut self) {
+        if self.save == Save::Due {
+            self.save = Save::Running;
+        }
+    }
+
+    pub(super) fn snapshot_ended(&mut self, is_durable: bool) {
+        if self.save != Save::Running {
+            return;
+        }
+        if is_durable {
+            self.save = Save::Done;
+            self.is_snapshot_corrupt = false;
+        } else {
+            self.save = Save::Due;
+        }
+    }
+
+    /// A node without a running core can take no snapshot.
+    pub(super) const fn suspend(&mut self) {
+        self.continue_at = None;
+    }
+
+    /// Tells the core what it may compact, and notices when a corrupt entry has left the log.
+    pub(super) fn advance(&mut self, member: &mut Member, cx: &Context) {
+        if self.continue_at.is_none() && !self.is_unsaved() {
+            return;
+        }
+        let submitted = member.submitted();
+        let raft = &mut member.raft;
+        // A leader may have truncated the entry.
+        self.corrupt = self.corrupt.map(|index| index.min(raft.last().index));
+        let uncovered = self.corrupt.filter(|index| *index > raft.snapshot().index);
+        if self.save == Save::Done && uncovered.is_some_and(|index| index <= submitted) {
+            self.save = Save::Due;
+        }
+        raft.pause_compaction(self.save != Save::Done || uncovered.is_some());
+        raft.compact_corrupt(self.corrupt);
+        self.corrupt = self.corrupt.filter(|index| *index > raft.base().index);
+
+        let next = cx.local.now.after(cx.local.timeouts.election);
+        self.continue_at = self.is_unsaved().then_some(next);
+    }
+
+    fn is_unsaved(&self) -> bool {
+        self.save != Save::Done || self.corrupt.is_some()
+    }
+}
+
+impl Snapshots {
+    pub(crate) fn rescue_status(&self) -> RescueStatus<'_> {
+        let rescue = &self.rescue;
+        RescueStatus {
+            unsaved: rescue.is_unsaved().then_some(rescue.cause.as_str()),
+            displaced: rescue.displaced.as_deref(),
+        }
+    }
+
+    /// Records a finding, and starts the snapshot if the finding is new.
+    pub(crate) fn fault_found(
+        &mut self,
+        fault: DataFault,
+        member: Option<&mut Member>,
+        cx: &mut Context,
+    ) {
+        let Some(cause) = self.record(fault, member.as_deref()) else { return };
+        self.save_soon(cause, cx.local.now);
+        if let Some(member) = member {
+            self.take_if_due(member, cx);
+        }
+    }
+
+    /// Makes a snapshot due with the next tick, even if an earlier one has just failed.
+    pub(crate) fn save_soon(&mut self, cause: String, now: Instant) {
+        self.rescue.save = Save::Due;
+        self.rescue.cause = cause;
+        self.rescue.continue_at = Some(now);
+        self.schedule.retry_now();
+    }
+
+    /// The store's files are back, so a snapshot that could not be written may now succeed.
+    pub(crate) fn retry_rescue(&mut self) {
+        if self.rescue.is_due() {
+            self.schedule.retry_now();
+        }
+    }
+
+    pub(crate) fn final_state(&self, member: &Member, cx: &Context) -> FinalState {
+        // A state machine that is ahead of the submitted entries does not match its sessions.
+        let is_replayed = member.submitted() >= member.stored();
+        let point = member.raft.snapshot_point_at(member.submitted()).filter(|_| is_replayed);
+        let meta = point.and_then(|point| meta_at(point, member, cx));
+        let newest = &self.newest().meta;
+        let rescue = &self.rescue;
+        let is_uncovered = rescue.corrupt.is_some_and(|index| index > newest.position.index);
+        let is_unsaved = rescue.save != Save::Done || is_uncovered;
+        FinalState {
+            meta,
+            newest: newest.position,
+            is_stub: newest.is_stub(),
+            unsaved: is_unsaved.then(|| rescue.cause.clone()),
+            was_displaced: rescue.is_displaced(),
+            was_detached: cx.space().detached().is_some(),
+        }
+    }
+
+    /// Returns the description of a finding that is new and still matters.
+    fn record(&mut self, fault: DataFault, member: Option<&Member>) -> Option<String> {
+        let newest = self.newest().meta.position;
+        let rescue = &mut self.rescue;
+        match fault {
+            DataFault::Log { through } => {
+                // Without a core, the log is being loaded or repaired, which finds the same.
+                let base = member?.raft.base().index;
+                if through <= rescue.corrupt.unwrap_or(base) {
+                    return None;
+                }
+                rescue.corrupt = Some(through);
+                Some(format!("log entry {through} cannot be read"))
+            }
+            DataFault::Snapshot { position, reason } => {
+                if member.is_none() || position != newest || rescue.is_snapshot_corrupt {
+                    return None;
+                }
+                rescue.is_snapshot_corrupt = true;
+                Some(format!("the snapshot at {position} cannot be read: {reason}"))
+            }
+            DataFault::MachineDisplaced { reason } => {
+                let is_new = rescue.displaced.is_none();
+                rescue.displaced = Some(reason.clone());
+                is_new.then_some(reason)
+            }
+            DataFault::MachineInPlace => {
+                rescue.displaced = None;
+                None
+            }
+        }
+    }
+}
