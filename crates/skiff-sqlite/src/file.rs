@@ -13,6 +13,8 @@ use rusqlite::{Connection, ErrorCode, OpenFlags};
 use skiff::MachineError;
 use tempfile::NamedTempFile;
 
+use crate::placement::{self, Placement};
+
 /// The most read connections that stay open while unused.
 const IDLE_MAX: usize = 8;
 
@@ -22,22 +24,53 @@ pub(crate) type Report = Box<dyn FnOnce(MachineError) + Send>;
 
 pub(crate) struct File {
     path: PathBuf,
-    idle: Mutex<Vec<Connection>>,
+    readers: Mutex<Readers>,
     report: Mutex<Option<Report>>,
+}
+
+/// Locked while a connection is opened, so that it never sees files that are being replaced.
+#[derive(Default)]
+struct Readers {
+    /// The files that the write connection and the idle ones have open; `None` until then.
+    placement: Option<Placement>,
+    /// Counts the write connections. A view from the time of an earlier one is not reused.
+    generation: u64,
+    idle: Vec<Connection>,
+}
+
+impl Readers {
+    fn check_placement(&self) -> io::Result<()> {
+        self.placement.as_ref().map_or(Ok(()), Placement::check)
+    }
 }
 
 impl File {
     pub(crate) fn new(path: &Path) -> io::Result<Arc<Self>> {
         let path = std::path::absolute(path)?;
-        Ok(Arc::new(Self { path, idle: Mutex::default(), report: Mutex::default() }))
+        Ok(Arc::new(Self { path, readers: Mutex::default(), report: Mutex::default() }))
     }
 
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
+    /// Runs `open`, which opens the write connection, and records the files that it has opened.
+    pub(crate) fn reopen<T>(&self, open: impl FnOnce(&Path) -> Fallible<T>) -> Fallible<T> {
+        let mut readers = lock(&self.readers);
+        let writer = open(&self.path)?;
+        readers.placement = Some(Placement::of(&self.path)?);
+        readers.generation += 1;
+        readers.idle.clear();
+        Ok(writer)
+    }
+
+    pub(crate) fn check_placement(&self) -> io::Result<()> {
+        lock(&self.readers).check_placement()
+    }
+
+    pub(crate) fn needs_rescue(&self) -> bool {
+        lock(&self.readers).placement.as_ref().is_some_and(Placement::needs_rescue)
     }
 
     /// Creates the file, for its owner only, and deletes the copies that a crash has left.
     pub(crate) fn prepare(&self) -> io::Result<()> {
+        placement::finish_rescue(&self.path)?;
         let prefix = self.copy_prefix();
         for entry in fs::read_dir(self.directory())? {
             let entry = entry?;
@@ -57,21 +90,32 @@ impl File {
     pub(crate) fn replace(&self, copy: NamedTempFile) -> io::Result<()> {
         copy.as_file().sync_all()?;
         copy.persist(&self.path)?;
-        if cfg!(unix) { fs::File::open(self.directory())?.sync_all() } else { Ok(()) }
+        placement::sync_directory(&self.path)
     }
 
-    pub(crate) fn view(self: &Arc<Self>) -> rusqlite::Result<View> {
+    pub(crate) fn view(self: &Arc<Self>) -> Fallible<View> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let idle = lock(&self.idle).pop();
-        let connection = idle.map_or_else(|| Connection::open_with_flags(&self.path, flags), Ok)?;
+        let mut readers = lock(&self.readers);
+        let connection = if let Some(idle) = readers.idle.pop() {
+            idle
+        } else {
+            // A connection to other files would answer with stale data.
+            readers.check_placement()?;
+            let connection = Connection::open_with_flags(&self.path, flags)?;
+            // The first read opens the write-ahead log.
+            connection.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
+            connection
+        };
+        let generation = readers.generation;
+        drop(readers);
         connection.prepare_cached("BEGIN")?.execute([])?;
         // A transaction's first read fixes the state that it sees.
         connection.prepare_cached("SELECT 1 FROM skiff_state")?.exists([])?;
-        Ok(View { connection: Some(connection), file: Arc::downgrade(self) })
+        Ok(View { connection: Some(connection), file: Arc::downgrade(self), generation })
     }
 
     pub(crate) fn close_idle(&self) {
-        lock(&self.idle).clear();
+        lock(&self.readers).idle.clear();
     }
 
     pub(crate) fn on_corruption(&self, report: Report) {
@@ -85,7 +129,9 @@ impl File {
         if !matches!(code, Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase)) {
             return MachineError::new(format!("{path}: {error}"));
         }
-        let remedy = "check the disk, move the file and its -wal file away, and restart the node";
+        let remedy = "check the disk, move the file and its -wal file away, and restart the node, \
+                      which rebuilds them from its snapshot and log, or with snapshots on demand \
+                      from another member or a backup; keep both files until that has succeeded";
         let error = MachineError::corruption(path, error, remedy);
         if let Some(report) = lock(&self.report).take() {
             report(error.clone());
@@ -94,7 +140,7 @@ impl File {
     }
 
     fn directory(&self) -> &Path {
-        self.path.parent().unwrap_or(&self.path)
+        placement::directory(&self.path)
     }
 
     fn copy_prefix(&self) -> OsString {
@@ -116,6 +162,7 @@ impl fmt::Debug for File {
 pub struct View {
     connection: Option<Connection>,
     file: Weak<File>,
+    generation: u64,
 }
 
 impl Deref for View {
@@ -130,9 +177,11 @@ impl Drop for View {
     fn drop(&mut self) {
         let ended = self.connection.take().filter(|it| it.execute_batch("ROLLBACK").is_ok());
         if let Some(file) = self.file.upgrade() {
-            let mut idle = lock(&file.idle);
-            idle.extend(ended);
-            idle.truncate(IDLE_MAX);
+            let mut readers = lock(&file.readers);
+            if readers.generation == self.generation {
+                readers.idle.extend(ended);
+                readers.idle.truncate(IDLE_MAX);
+            }
         }
     }
 }

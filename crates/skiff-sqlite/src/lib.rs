@@ -3,6 +3,7 @@
 mod application;
 mod file;
 mod machine;
+mod placement;
 mod snapshot;
 mod writer;
 

@@ -1,6 +1,7 @@
 //! Implements the state machine traits for an [`Application`].
 
 use std::{
+    error::Error,
     fmt,
     io::{self, Read},
     marker::PhantomData,
@@ -42,7 +43,7 @@ impl<A: Application> Sqlite<A> {
     pub fn open(path: impl AsRef<Path>) -> Result<Self, MachineError> {
         let file = File::new(path.as_ref())?;
         file.prepare().map_err(|error| file.error(error))?;
-        let writer = Writer::open(file.path()).map_err(|error| file.error(error))?;
+        let writer = file.reopen(Writer::open).map_err(|error| file.error(error))?;
         let opened = writer.load::<A>().map_err(|error| file.error(error))?;
         Ok(Self { file, writer: Mutex::new(writer), opened, application: PhantomData })
     }
@@ -127,7 +128,11 @@ impl<A: Application> Snapshots for Sqlite<A> {
     }
 
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
-        let (view, file) = (self.view()?, Arc::clone(&self.file));
+        // A view needs the files in place, and so does a restart from this snapshot.
+        let rescued = lock(&self.writer).rescue_if_displaced(&self.file);
+        rescued.map_err(|error| self.file.error(error))?;
+        let view = self.view()?;
+        let file = Arc::clone(&self.file);
         Ok(Box::new(move |to| {
             snapshot::write(&file, view, to).map_err(|error| io::Error::other(file.error(error)))
         }))
@@ -149,11 +154,11 @@ impl<A: Application> Snapshots for Sqlite<A> {
     }
 
     fn checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), MachineError> {
-        let writer = lock(&self.writer);
-        writer
-            .checkpoint(&checkpoint)
-            .and_then(|()| writer.check_in_place(&self.file))
-            .map_err(|error| self.file.error(error))
+        lock(&self.writer).checkpoint(&checkpoint).map_err(|error| self.file.error(error))
+    }
+
+    fn check_files(&self) -> Result<(), MachineError> {
+        self.file.check_placement().map_err(|error| self.file.error(error))
     }
 
     fn on_corruption(&mut self, report: Report) {
@@ -181,6 +186,6 @@ impl<A> fmt::Debug for Sqlite<A> {
 }
 
 /// Passes an error to the node from a method that cannot return one.
-fn or_unwind<T>(file: &File, result: rusqlite::Result<T>) -> T {
+fn or_unwind<T>(file: &File, result: Result<T, impl Into<Box<dyn Error>>>) -> T {
     result.unwrap_or_else(|error| resume_unwind(Box::new(file.error(error))))
 }

@@ -1,8 +1,7 @@
 //! The write connection, and the tables that hold the database's position in the log.
 
 use std::{
-    io,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -11,10 +10,12 @@ use std::{
 
 use rusqlite::{Connection, MAIN_DB, backup::Progress};
 use skiff::{Bytes, Checkpoint, Index, Opened};
+use tempfile::NamedTempFile;
 
 use crate::{
     application::Application,
     file::{Fallible, File},
+    placement,
 };
 
 /// Skiff's log makes commands durable, so only a checkpoint needs a sync.
@@ -33,10 +34,6 @@ const TABLES: &str = "
 #[derive(Debug)]
 pub(crate) struct Writer {
     connection: Connection,
-    /// The write-ahead log, which lies beside the target of a symbolic link.
-    log: PathBuf,
-    /// Those of the file and the log. A reader recreates a deleted log, but as an empty one.
-    inodes: [Option<u64>; 2],
     /// SQLite ends a transaction after some errors. Without this veto, an application that ignores
     /// one would commit its next statement without a log position.
     may_commit: Arc<AtomicBool>,
@@ -52,8 +49,7 @@ impl Writer {
         connection.commit_hook(Some(move || !flag.load(Relaxed)))?;
         // The first read creates the log.
         connection.query_row("PRAGMA main.schema_version", [], |_| Ok(()))?;
-        let log = with_suffix(&path.canonicalize()?, "-wal");
-        Ok(Self { connection, inodes: [inode(path)?, inode(&log)?], log, may_commit })
+        Ok(Self { connection, may_commit })
     }
 
     pub(crate) const fn connection(&self) -> &Connection {
@@ -121,19 +117,24 @@ impl Writer {
         })
     }
 
-    /// Fails if the file or its log was deleted, after saving what only this connection still has.
-    pub(crate) fn check_in_place(&self, file: &File) -> Fallible {
-        if [inode(file.path())?, inode(&self.log)?] == self.inodes {
+    /// Puts displaced files back, from the data that only this connection still has.
+    pub(crate) fn rescue_if_displaced(&mut self, file: &File) -> Fallible {
+        if !file.needs_rescue() {
             return Ok(());
         }
-        let rescued = with_suffix(file.path(), "-rescued");
-        self.connection.backup(MAIN_DB, &rescued, None::<fn(Progress)>)?;
-        Err(format!(
-            "it or its -wal file was deleted while in use: remove any -wal file, move {} into its \
-             place, and restart the node",
-            rescued.display()
-        )
-        .into())
+        let copy = file.create_copy()?;
+        self.connection.backup(MAIN_DB, copy.path(), None::<fn(Progress)>)?;
+        self.rescue(file, copy)
+    }
+
+    /// The old connection stays open until the new one works, so a failure loses nothing. SQLite
+    /// then closes it without touching the new files, because it sees that its own has moved.
+    fn rescue(&mut self, file: &File, copy: NamedTempFile) -> Fallible {
+        *self = file.reopen(|path| {
+            placement::rescue(path, copy)?;
+            Self::open(path)
+        })?;
+        Ok(())
     }
 
     /// Moves the write-ahead log into the file. Fails while another connection is open.
@@ -142,7 +143,10 @@ impl Writer {
     }
 
     /// Atomically and durably replaces the database.
-    pub(crate) fn replace(&mut self, file: &File, copy: tempfile::NamedTempFile) -> Fallible {
+    pub(crate) fn replace(&mut self, file: &File, copy: NamedTempFile) -> Fallible {
+        if file.needs_rescue() {
+            return self.rescue(file, copy);
+        }
         file.close_idle();
         if self.merge_log().is_ok() {
             self.connection = Connection::open_in_memory()?;
@@ -152,7 +156,7 @@ impl Writer {
             self.connection.execute_batch("PRAGMA synchronous = FULL")?;
             self.connection.restore(MAIN_DB, copy.path(), None::<fn(Progress)>)?;
         }
-        *self = Self::open(file.path())?;
+        *self = file.reopen(Self::open)?;
         Ok(())
     }
 
@@ -176,22 +180,5 @@ impl Writer {
         let result = commit();
         self.may_commit.store(false, Relaxed);
         result
-    }
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut path = path.as_os_str().to_owned();
-    path.push(suffix);
-    path.into()
-}
-
-/// `None` if the file does not exist. Only Unix lets an open file be replaced.
-fn inode(path: &Path) -> io::Result<Option<u64>> {
-    match path.metadata() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        #[cfg(unix)]
-        found => Ok(Some(std::os::unix::fs::MetadataExt::ino(&found?))),
-        #[cfg(not(unix))]
-        found => found.map(|_| Some(0)),
     }
 }

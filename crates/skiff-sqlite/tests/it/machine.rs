@@ -227,30 +227,81 @@ async fn a_command_does_not_see_the_last_row_id_of_another() {
     node.stop().await.unwrap();
 }
 
+/// Ways to take the files away from an open database.
+#[cfg(unix)]
+const DISPLACEMENTS: [fn(&Path); 5] = [
+    |dir| ["", "-wal", "-shm"].into_iter().for_each(|suffix| remove(dir, suffix)),
+    |dir| remove(dir, ""),
+    |dir| remove(dir, "-wal"),
+    |dir| {
+        remove(dir, "-wal");
+        fs::write(dir.join(format!("{FILE}-wal")), "").unwrap();
+    },
+    // The live -wal file stays, and does not fit the stale file.
+    |dir| fs::rename(dir.join("stale"), dir.join(FILE)).unwrap(),
+];
+
+#[cfg(unix)]
+fn remove(dir: &Path, suffix: &str) {
+    fs::remove_file(dir.join(format!("{FILE}{suffix}"))).unwrap();
+}
+
+/// The database is the only copy of the state, and the log is compacted after every entry.
+#[cfg(unix)]
+async fn start_with_stubs(dir: &Path) -> Node<Sqlite<Script>> {
+    let builder = builder(dir).snapshots_on_demand(true).snapshot_after(Some(1), None);
+    builder.log_keep(0, 0).start().await.unwrap()
+}
+
+/// A node with row 1. The directory has a copy of the database from before that row.
+#[cfg(unix)]
+async fn with_stale_copy(dir: &Path) -> Node<Sqlite<Script>> {
+    let node = start_with_stubs(dir).await;
+    node.command("CREATE TABLE u (n)").await.unwrap().unwrap();
+    node.stop().await.unwrap();
+    fs::copy(dir.join(FILE), dir.join("stale")).unwrap();
+    let node = start_with_stubs(dir).await;
+    node.command("INSERT INTO t VALUES (1)").await.unwrap().unwrap();
+    // Closing moves the row from the -wal file into the database.
+    node.stop().await.unwrap();
+    let node = start_with_stubs(dir).await;
+    node.command("INSERT INTO u VALUES (0)").await.unwrap().unwrap();
+    node.watch().wait_for(|status| status.first > status.last).await.unwrap();
+    node
+}
+
 #[cfg(unix)]
 #[tokio::test]
-async fn a_database_that_is_deleted_while_in_use_is_rescued() {
-    for (suffixes, is_recreated) in
-        [(&["", "-wal", "-shm"][..], false), (&["-wal"], false), (&["-wal"], true)]
-    {
+async fn a_database_that_is_displaced_just_before_a_stop_is_rescued() {
+    for displace in DISPLACEMENTS {
         let dir = tempdir().unwrap();
-        let file = |suffix| dir.path().join(format!("{FILE}{suffix}"));
-        let builder = || {
-            builder(dir.path()).checkpoint_after(100, 1 << 20, std::time::Duration::from_secs(600))
-        };
-        let node = builder().start().await.unwrap();
-        node.command("INSERT INTO t VALUES (1)").await.unwrap().unwrap();
-        suffixes.iter().for_each(|suffix| fs::remove_file(file(*suffix)).unwrap());
-        if is_recreated {
-            fs::write(file("-wal"), "").unwrap();
-        }
-        let error = node.stop().await.unwrap_err().to_string();
-        assert!(error.contains("deleted while in use"), "{error}");
-        drop(node);
-        assert_eq!(rows(&Connection::open(file("-rescued")).unwrap()), [1]);
-        fs::rename(file("-rescued"), file("")).unwrap();
-        let node = builder().start().await.unwrap();
+        let node = with_stale_copy(dir.path()).await;
+        displace(dir.path());
+        node.stop().await.unwrap();
+        let node = start_with_stubs(dir.path()).await;
         assert_eq!(state(&node).await, [1]);
+        node.stop().await.unwrap();
+    }
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_database_that_is_displaced_while_in_use_is_rescued() {
+    for displace in DISPLACEMENTS {
+        let dir = tempdir().unwrap();
+        let node = with_stale_copy(dir.path()).await;
+        let old_view = node.read(Consistency::Local, Sqlite::view).await.unwrap().unwrap();
+        let mut events = node.events();
+        displace(dir.path());
+        node.command("INSERT INTO t VALUES (2)").await.unwrap().unwrap();
+        while !matches!(events.next().await.unwrap(), skiff::Event::SnapshotTaken { .. }) {}
+        node.command("INSERT INTO t VALUES (3)").await.unwrap().unwrap();
+        // Its connection to the displaced files must not serve later reads.
+        drop(old_view);
+        assert_eq!(state(&node).await, [1, 2, 3]);
+        node.stop().await.unwrap();
+        let node = start_with_stubs(dir.path()).await;
+        assert_eq!(state(&node).await, [1, 2, 3]);
         node.stop().await.unwrap();
     }
 }
