@@ -45,7 +45,7 @@ impl Health {
             let remedy = format!(
                 "check the disk, rename the file to {}.corrupt and restart the node, which rebuilds \
                  the file from its snapshot and log, or with snapshots on demand from another \
-                 member; keep the renamed file until that has succeeded",
+                 member or a backup; keep the renamed file until that has succeeded",
                 self.path.display()
             );
             MachineError::corruption(self.path.display(), problem, remedy)
@@ -59,13 +59,6 @@ impl Health {
 
     pub(crate) fn check(&self) -> Result<(), MachineError> {
         self.state().corruption.clone().map_or(Ok(()), Err)
-    }
-
-    pub(crate) fn check_exists(&self) -> Result<(), MachineError> {
-        self.path.metadata().map(drop).map_err(|error| {
-            let path = self.path.display();
-            MachineError::new(format!("{path}: {error}; take a snapshot before this node restarts"))
-        })
     }
 
     /// Runs an operation unless the file is corrupt. Corruption takes precedence over its result.

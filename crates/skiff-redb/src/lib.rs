@@ -3,7 +3,9 @@
 
 mod health;
 mod open;
+mod overlay;
 mod pages;
+mod placement;
 mod platform;
 mod stream;
 mod tables;
@@ -25,6 +27,7 @@ use skiff_kv::{Answer, Command, Kv, Query, Response, content};
 use crate::{
     health::Health,
     pages::Pages,
+    placement::Placement,
     tables::{MARK, PAIRS, Pairs, STORED, SUM},
 };
 
@@ -37,6 +40,7 @@ pub struct RedbKv {
     opened: Opened,
     pages: Arc<Pages>,
     health: Arc<Health>,
+    placement: Placement,
 }
 
 /// The result of a database operation.
@@ -65,6 +69,13 @@ impl RedbKv {
     /// The same as for [`open`](Self::open).
     pub fn open_with_cache(path: impl AsRef<Path>, bytes: usize) -> Result<Self, MachineError> {
         open::open(path.as_ref(), bytes)
+    }
+
+    /// Verifies a file as [`open`](Self::open) does, without changing or locking it, and returns its
+    /// position in the log. Internal to Skiff; not a stable API.
+    #[doc(hidden)]
+    pub fn verify(path: &Path) -> Result<Opened, MachineError> {
+        open::verify(path, CACHE_BYTES)
     }
 
     /// Applies a batch in one transaction, which need not be durable because the log is.
@@ -183,7 +194,7 @@ impl Snapshots for RedbKv {
     }
 
     fn check_files(&self) -> Result<(), MachineError> {
-        self.health.check_exists()
+        self.placement.check()
     }
 
     fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>) {

@@ -8,13 +8,15 @@ use std::{
     sync::Arc,
 };
 
-use redb::{Database, Error, backends::FileBackend};
+use redb::{Database, Error, StorageBackend, backends::FileBackend};
 use skiff::{Checkpoint, MachineError, Opened, StateMachine};
 
 use crate::{
     DbResult, RedbKv,
     health::Health,
+    overlay::Overlay,
     pages::{Backend, Pages},
+    placement::Placement,
     platform,
     tables::{self, MARK, Pairs, STORED},
 };
@@ -26,9 +28,28 @@ const HEADER: usize = 512;
 const MAGIC: usize = 9;
 
 pub(crate) fn open(path: &Path, cache_bytes: usize) -> Result<RedbKv, MachineError> {
+    classify(path, |health| try_open(path, cache_bytes, health))
+}
+
+/// Opens the file as a start would. Whatever that writes, such as a repair, stays in memory.
+pub(crate) fn verify(path: &Path, cache_bytes: usize) -> Result<Opened, MachineError> {
+    classify(path, |_| {
+        let file = File::open(path)?;
+        if is_unfinished(&file)? {
+            return Ok(Opened::Empty);
+        }
+        inspect(&open_database(Overlay::new(file)?, cache_bytes)?)
+    })
+}
+
+/// Runs an operation that opens the file, and tells corruption from its other errors.
+fn classify<T>(
+    path: &Path,
+    open: impl FnOnce(&Arc<Health>) -> DbResult<T>,
+) -> Result<T, MachineError> {
     let health = Arc::new(Health::new(path));
     // redb can panic on a malformed page that an earlier release rewrote with a valid checksum.
-    let result = catch_unwind(AssertUnwindSafe(|| try_open(path, cache_bytes, &health)));
+    let result = catch_unwind(AssertUnwindSafe(|| open(&health)));
     health.check()?;
     match result.map_err(|_| health.corrupt("a page is malformed"))? {
         Ok(store) => Ok(store),
@@ -47,30 +68,34 @@ pub(crate) fn open(path: &Path, cache_bytes: usize) -> Result<RedbKv, MachineErr
 }
 
 fn try_open(path: &Path, cache_bytes: usize, health: &Arc<Health>) -> DbResult<RedbKv> {
-    let pages = Arc::new(Pages::new(FileBackend::new(prepare(path)?)?, Arc::clone(health)));
-    let database = Database::builder()
-        .set_cache_size(cache_bytes)
-        .set_check_integrity_on_open(true)
-        .create_with_backend(Backend(Arc::clone(&pages)))?;
-    let opened = inspect(&database)?;
-    Ok(RedbKv { database, opened, pages, health: Arc::clone(health) })
-}
-
-/// Opens or creates the file, accessible only to its owner. A file whose creation was interrupted
-/// has no magic number and no data, and is emptied.
-fn prepare(path: &Path) -> io::Result<File> {
+    // The file is accessible only to its owner.
     let file = platform::private_file().open(path)?;
-    if file.metadata()?.len() > NEW_MAX {
-        return Ok(file);
-    }
-    let mut content = Vec::new();
-    (&file).read_to_end(&mut content)?;
-    let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
-    let (header, rest) = content.split_at(content.len().min(HEADER));
-    if is_zero(&header[..header.len().min(MAGIC)]) && is_zero(rest) {
+    if is_unfinished(&file)? {
         file.set_len(0)?;
     }
-    Ok(file)
+    let placement = Placement::of(&file, path)?;
+    let pages = Arc::new(Pages::new(FileBackend::new(file)?, Arc::clone(health)));
+    let database = open_database(Backend(Arc::clone(&pages)), cache_bytes)?;
+    let opened = inspect(&database)?;
+    Ok(RedbKv { database, opened, pages, health: Arc::clone(health), placement })
+}
+
+fn open_database(backend: impl StorageBackend, cache_bytes: usize) -> DbResult<Database> {
+    let mut builder = Database::builder();
+    builder.set_cache_size(cache_bytes).set_check_integrity_on_open(true);
+    Ok(builder.create_with_backend(backend)?)
+}
+
+/// Whether the file's creation was interrupted: it has no magic number and no data.
+fn is_unfinished(mut file: &File) -> io::Result<bool> {
+    if file.metadata()?.len() > NEW_MAX {
+        return Ok(false);
+    }
+    let mut content = Vec::new();
+    file.read_to_end(&mut content)?;
+    let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
+    let (header, rest) = content.split_at(content.len().min(HEADER));
+    Ok(is_zero(&header[..header.len().min(MAGIC)]) && is_zero(rest))
 }
 
 /// Reads the log position, creates missing tables and verifies the pairs. The tables of a newer
