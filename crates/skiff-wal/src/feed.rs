@@ -89,6 +89,21 @@ fn name(segment: Index) -> String {
     format!("{PREFIX}{:020}", segment.0)
 }
 
+/// The offset of the first corrupt frame that an intact one follows. A crash can tear only the last.
+pub(crate) fn find_corruption(file: &impl DiskFile) -> io::Result<Option<u64>> {
+    let size = file.size()?;
+    let mut offset = 0;
+    while let Some(frame) = read_frame(file, offset, size)? {
+        offset += (HEADER_BYTES + frame.len()).next_multiple_of(ALIGNMENT) as u64;
+    }
+    for later in (offset..size).step_by(ALIGNMENT).skip(1) {
+        if read_frame(file, later, size)?.is_some() {
+            return Ok(Some(offset));
+        }
+    }
+    Ok(None)
+}
+
 /// The frame at `offset` in a file of `size` bytes, if it is intact.
 fn read_frame(file: &impl DiskFile, offset: u64, size: u64) -> io::Result<Option<Bytes>> {
     let (mut header, start) = ([0; HEADER_BYTES], offset + HEADER_BYTES as u64);

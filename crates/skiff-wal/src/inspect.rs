@@ -1,6 +1,7 @@
 //! Read-only inspection of a data directory. It takes no lock, changes nothing, and works on a
 //! directory that is corrupt or in use.
 
+mod other_files;
 mod read_only;
 mod salvage;
 mod survey;

@@ -5,6 +5,7 @@ mod describe;
 mod diagnosis;
 mod dump;
 mod export;
+mod files;
 mod journal;
 mod repair_plan;
 mod verify;
@@ -22,8 +23,9 @@ pub(crate) fn run(args: &Log) -> Result<(), Failure> {
         && let Some(host) =
             skiff::disk::journal::Inspection::of(&target.dir).map_err(Failure::store)?
     {
-        warn_if_locked(platform::lock_holder(&target.dir), &target.dir);
-        return journal::verify(&host, &target.dir, target.json);
+        let holder = platform::lock_holder(&target.dir);
+        warn_if_locked(holder, &target.dir);
+        return journal::verify(&host, &target.dir, holder.is_some(), target.json);
     }
     let copy = target.group.map(|group| GroupCopy::of(&target.dir, group)).transpose()?;
     let mut diagnosis = Diagnosis::of(copy.as_ref().map_or(&target.dir, |copy| copy.dir.path()))?;
@@ -33,6 +35,8 @@ pub(crate) fn run(args: &Log) -> Result<(), Failure> {
     }
     if matches!(args.action, Dump(_) | Export(_)) {
         warn_if_locked(diagnosis.holder, &target.dir);
+    } else {
+        diagnosis.check_other_files();
     }
     match args.action {
         Dump(_) => dump::run(&diagnosis, target.json),

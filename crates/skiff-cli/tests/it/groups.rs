@@ -2,8 +2,9 @@
 
 use std::{fs, process::Command};
 
-use skiff::{Host, Node};
+use skiff::{Host, Node, disk::inspect::inspect};
 use skiff_kv::Kv;
+use skiff_redb::RedbKv;
 use skiff_test_support::{eventually, finish, free_address, said};
 
 #[test]
@@ -104,4 +105,46 @@ fn a_host_without_the_group_does_not_hide_a_stopped_host() {
             "{line}: {text}"
         );
     }
+}
+
+#[test]
+fn log_verify_checks_the_files_of_every_group() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let group_dir = |group: u64| dir.path().join("groups").join(group.to_string());
+    runtime.block_on(async {
+        let host =
+            Host::builder().listen(free_address()).data_dir(dir.path()).start().await.unwrap();
+        for group in 1..=5 {
+            let file = group_dir(group).join("machine-shard.redb");
+            let node = host.group(group).state_machine_with(|| RedbKv::open(file));
+            let node = node.snapshots_on_demand(group == 4).snapshot_after(Some(1), None);
+            let node = node.log_keep(0, 0).bootstrap().start().await.unwrap();
+            node.watch().wait_for(|status| status.first > 2).await.unwrap();
+        }
+        host.stop().await.unwrap();
+    });
+    let verify = |args: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
+        command.args(["log", "verify"]).arg(dir.path()).args(args);
+        let output = finish(command);
+        (output.status.code(), said(&output))
+    };
+    let (code, text) = verify(&[]);
+    assert_eq!(code, Some(0), "{text}");
+
+    let snapshot = |group| inspect(group_dir(group)).unwrap().snapshot_files().pop().unwrap();
+    let mut content = fs::read(snapshot(2)).unwrap();
+    *content.last_mut().unwrap() ^= 1;
+    fs::write(snapshot(2), content).unwrap();
+    fs::remove_file(snapshot(3)).unwrap();
+    fs::remove_file(group_dir(4).join("machine-shard.redb")).unwrap();
+    let (code, text) = verify(&[]);
+    assert_eq!(code, Some(5), "{text}");
+    for named in ["2 of 5 groups", "group 2: ", "group 3: ", "group 4: "] {
+        assert!(text.contains(named), "{text}");
+    }
+    let (_, json) = verify(&["--json"]);
+    assert!(json.contains(r#""sound":false"#) && json.contains(r#""group":4"#), "{json}");
+    assert_eq!(verify(&["--group", "4"]).0, Some(5));
 }

@@ -2,6 +2,7 @@
 //! code that it promises, and that it changes nothing.
 
 mod hostile;
+mod other_files;
 
 use std::{
     fs,

@@ -24,6 +24,9 @@ Example:
     Dump(Target),
     /// Check the integrity of every record
     #[command(after_help = "\
+Checks the log, the snapshots, the feed history and a redb database, for a node or for every group
+of a host. It changes nothing.
+
 Exit codes:
   0  intact, or only a torn tail: a write cut short by a crash, which the next start truncates.
      If the disk also lost the last 250 ms of writes before the crash, that looks the same

@@ -7,11 +7,19 @@ use std::{
 
 use skiff::{
     core::{Membership, NodeId},
-    storage::{Hole, SnapshotMeta, Standing, StoreError},
+    recover::RecoverError,
+    storage::{Hole, Standing, StoreError},
 };
-use skiff_wal::inspect::{Examined, Inspection, inspect};
+use skiff_wal::{
+    backup::is_recovery_interrupted,
+    disk::files::FileDisk,
+    inspect::{Examined, Inspection, inspect},
+};
 
-use super::describe;
+use super::{
+    describe,
+    files::{self, Effect, Findings, Problem, Verified},
+};
 use crate::{error::Failure, platform};
 
 /// Limit on rescans of a directory in use while waiting for two scans to agree.
@@ -30,7 +38,9 @@ pub(super) struct Diagnosis {
     /// ID of the process that holds the directory's lock.
     pub(super) holder: Option<u32>,
     pub(super) examined: Result<Examined, StoreError>,
-    pub(super) snapshots: Vec<(PathBuf, Result<SnapshotMeta, StoreError>)>,
+    pub(super) snapshots: Vec<Verified>,
+    /// Empty until [`check_other_files`](Self::check_other_files) is called.
+    pub(super) other_files: Findings,
 }
 
 /// What the node would do at startup.
@@ -78,7 +88,38 @@ impl Diagnosis {
             holder,
             examined,
             snapshots,
+            other_files: Findings::default(),
         })
+    }
+
+    /// Checks what a start needs besides the log and the newest snapshot. That reads the whole
+    /// state machine.
+    pub(super) fn check_other_files(&mut self) {
+        if is_recovery_interrupted(&FileDisk::new(&self.dir)) {
+            let reason = RecoverError::Interrupted(self.dir.clone()).to_string();
+            let problem = Problem { reason, is_corruption: false, effect: Effect::Refuses };
+            self.other_files.problem = Some(problem);
+            return;
+        }
+        let (Ok(Some(identity)), Ok(examined)) = (self.inspection.identity(), &self.examined)
+        else {
+            return;
+        };
+        if identity.standing != Standing::Member || self.check_snapshot().is_err() {
+            return;
+        }
+        // Messages must name a group's own files, and not their temporary copies.
+        let group_dir = self.host.as_ref().map(|(host, group)| files::group_dir(host, *group));
+        let original = group_dir.as_ref().and_then(|dir| inspect(dir).ok());
+        let member = files::Member {
+            dir: group_dir.as_ref().unwrap_or(&self.dir),
+            inspection: original.as_ref().unwrap_or(&self.inspection),
+            snapshots: &self.snapshots,
+            log: &examined.recovered,
+            node: Some(identity.node),
+            is_in_use: self.holder.is_some(),
+        };
+        self.other_files = member.check();
     }
 
     pub(super) fn gaps(&self) -> &[Hole] {
@@ -114,7 +155,11 @@ impl Diagnosis {
         if self.host.is_some() && identity.is_some_and(|it| it.standing == Standing::Lost) {
             return Err(Failure::corrupt(PARTIAL_GROUP));
         }
-        self.check_snapshot().map_err(Failure::store)
+        self.check_snapshot().map_err(Failure::store)?;
+        match &self.other_files.problem {
+            Some(problem) => Err(problem.failure()),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the newest snapshot is intact and that the log continues from it.
@@ -123,22 +168,9 @@ impl Diagnosis {
         else {
             return Ok(());
         };
-        let lost = |reason| Err(StoreError::Lost { path: self.label.clone().into(), reason });
         let is_member = identity.standing == Standing::Member;
-        match self.snapshots.last() {
-            Some((_, Err(error))) => Err(error.clone()),
-            None if is_member => lost("the snapshot that precedes the log is missing".to_owned()),
-            // The log may start before the snapshot, for lagging followers, but not after it.
-            Some((_, Ok(meta)))
-                if is_member && meta.position.index < examined.recovered.base.index =>
-            {
-                let (log, snapshot) = (examined.recovered.base, meta.position);
-                lost(format!(
-                    "the log starts after {log}, but the newest snapshot is at {snapshot}"
-                ))
-            }
-            _ => Ok(()),
-        }
+        let base = examined.recovered.base;
+        files::check_newest_snapshot(Path::new(&self.label), &self.snapshots, is_member, base)
     }
 
     /// The other voters in the latest membership that this directory contains.
@@ -230,6 +262,16 @@ impl Diagnosis {
             }
             Some(Standing::Fresh | Standing::Member) | None => {}
         }
+        if let Some(Problem { reason, effect, .. }) = &self.other_files.problem {
+            match effect {
+                Effect::FetchesState if !self.other_voters().is_empty() => return Startup::Repair,
+                Effect::FetchesState | Effect::Refuses => {
+                    let advice = "correct that, then check again; delete nothing".to_owned();
+                    return refuse(reason.clone(), advice);
+                }
+                Effect::None => {}
+            }
+        }
         match self.gaps().first() {
             None => Startup::Resume,
             Some(_) if !self.other_voters().is_empty() => Startup::Repair,
@@ -262,9 +304,10 @@ impl Diagnosis {
                     .to_owned()
             }
             Startup::Repair => format!(
-                "start the node with {} running: it fetches the corrupt entries, and neither \
+                "start the node with {} running: it fetches {}, and neither \
                  votes nor acknowledges writes until then; delete nothing. {no_quorum}",
-                names(&self.other_voters())
+                names(&self.other_voters()),
+                if self.gaps().is_empty() { "the state" } else { "the corrupt entries" }
             ),
             Startup::Rejoin { .. } => format!(
                 "start the node with {} running: once a majority has everything this node had, it \

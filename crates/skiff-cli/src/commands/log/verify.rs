@@ -22,7 +22,7 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
         for gap in diagnosis.gaps() {
             output::line(format_args!("  {}", describe::gap(gap)));
         }
-        if diagnosis.start() == Startup::Repair {
+        if diagnosis.start() == Startup::Repair && !diagnosis.gaps().is_empty() {
             output::line("  the node will fetch these entries from other members when it starts");
         }
         remarks.iter().for_each(|remark| output::line(format_args!("  {remark}")));
@@ -49,6 +49,7 @@ pub(super) fn remarks(diagnosis: &Diagnosis) -> Vec<String> {
             damaged.map(|error| format!("an older, unneeded snapshot is unusable: {error}")),
         );
     }
+    remarks.extend(diagnosis.other_files.remarks.iter().cloned());
     remarks
 }
 
@@ -74,7 +75,12 @@ fn as_text(diagnosis: &Diagnosis, found: &Examined, is_sound: bool) -> String {
     if matches!(diagnosis.inspection.identity(), Ok(None)) {
         return format!("{dir} contains no data yet");
     }
-    let is = if is_sound { "intact" } else { "corrupt" };
+    let problem = diagnosis.other_files.problem.as_ref();
+    let is = match problem {
+        _ if is_sound => "intact",
+        Some(problem) if !problem.is_corruption && diagnosis.gaps().is_empty() => "unusable",
+        _ => "corrupt",
+    };
     format!("{dir} is {is}: {}", size(diagnosis, found))
 }
 

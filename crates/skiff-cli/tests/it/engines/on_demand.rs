@@ -35,19 +35,88 @@ fn a_lost_database_is_fetched_from_a_peer() {
     nodes.ok(&["backup", path(&nodes.folder.path().join("backup"))]);
 }
 
-#[test]
-fn a_snapshot_saves_a_database_that_was_deleted_while_in_use() {
-    let (mut nodes, options) = (Cluster::of(1), [&OPTIONS[..], &["--bootstrap"]].concat());
-    nodes.serve(0, &options);
+/// A single node that has 12 keys, and stubs in place of their entries.
+fn alone() -> Cluster {
+    let mut nodes = Cluster::of(1);
+    nodes.serve(0, &[&OPTIONS[..], &["--bootstrap"]].concat());
     put(&nodes, 0..12);
     until_stub(&nodes, 0);
+    nodes
+}
+
+fn stop(nodes: &mut Cluster) {
+    nodes.signal(0, rustix::process::Signal::TERM);
+    assert_eq!(nodes.server(0).ended().code(), Some(0));
+}
+
+#[test]
+fn a_database_that_is_deleted_or_replaced_while_in_use_loses_no_write() {
+    for is_replaced in [false, true] {
+        let mut nodes = alone();
+        let file = nodes.dir(0).join(FILE);
+        let stale = nodes.folder.path().join("stale");
+        stop(&mut nodes);
+        fs::copy(&file, &stale).unwrap();
+        nodes.serve(0, &OPTIONS);
+        // The node must have opened the file.
+        holds(&nodes, 0);
+        if is_replaced {
+            fs::rename(&stale, &file).unwrap();
+        } else {
+            fs::remove_file(&file).unwrap();
+        }
+        eventually("the condition", || {
+            said(&nodes.run(&["doctor", "--json"])).contains("engine-files-displaced")
+        });
+        // Enough for several stubs, none of which may replace the full snapshot.
+        put(&nodes, 12..30);
+        nodes.kill(0);
+        nodes.serve(0, &OPTIONS);
+        assert_eq!(holds(&nodes, 0).lines().count(), 30);
+    }
+}
+
+#[test]
+fn a_database_that_is_deleted_just_before_a_stop_loses_no_write() {
+    let mut nodes = alone();
     fs::remove_file(nodes.dir(0).join(FILE)).unwrap();
-    put(&nodes, 12..24);
-    nodes.server(0).hear("take a snapshot before this node restarts");
-    eventually("a snapshot", || nodes.run(&["snapshot", "take"]).status.success());
+    stop(&mut nodes);
+    nodes.serve(0, &OPTIONS);
+    assert_eq!(holds(&nodes, 0).lines().count(), 12);
+}
+
+#[test]
+fn log_verify_checks_the_database_behind_a_stub() {
+    let mut nodes = alone();
+    let dir = nodes.dir(0);
+    let file = dir.join(FILE);
+    let verify = |code, text: &str| {
+        let output = skiff(&["log", "verify", path(&dir)]);
+        assert_eq!(output.status.code(), Some(code), "{}", said(&output));
+        assert!(said(&output).contains(text), "{}", said(&output));
+    };
+    verify(0, "is intact");
+    stop(&mut nodes);
+    let stale = fs::read(&file).unwrap();
+    nodes.serve(0, &OPTIONS);
+    put(&nodes, 12..30);
     nodes.kill(0);
-    nodes.serve(0, &options);
-    assert_eq!(holds(&nodes, 0).lines().count(), 24);
+
+    let current = fs::read(&file).unwrap();
+    verify(0, "is intact");
+    assert!(fs::read(&file).unwrap() == current, "the database was changed");
+    fs::write(&file, stale).unwrap();
+    verify(5, "missing or older");
+    let mut corrupt = current.clone();
+    for at in (0..current.len()).filter(|at| current[*at..].starts_with(b"value 7")) {
+        corrupt[at] ^= 1;
+    }
+    fs::write(&file, corrupt).unwrap();
+    verify(5, &format!("corrupt data in {}", path(&file)));
+    fs::remove_file(&file).unwrap();
+    verify(5, "missing or older");
+    let plan = said(&skiff(&["log", "repair-plan", path(&dir), "--json"]));
+    assert!(plan.contains(r#""start":"refuses""#), "{plan}");
 }
 
 #[test]
