@@ -1,10 +1,12 @@
 //! Messages exchanged between nodes, and between clients and nodes.
 
+mod feed;
 mod request;
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, LogTime, Membership, Message, NodeId, Position, Round, Term};
 
+pub use self::feed::{FeedChunk, FeedFetch, FeedProfile};
 pub use self::request::{
     Answer, Ask, Consistency, MemberChange, Outcome, Refusal, Request, SessionAsk,
 };
@@ -34,11 +36,11 @@ impl Envelope {
         length > BULK_THRESHOLD
     }
 
-    /// Returns `true` for a snapshot offer or chunk. Snapshots can be very large, so a transport
-    /// should not let them delay heartbeats or log entries.
+    /// Returns `true` for a snapshot offer or chunk, and for a chunk of a held feed. Both can be
+    /// very large, so a transport should not let them delay heartbeats or log entries.
     #[must_use]
     pub const fn is_snapshot(&self) -> bool {
-        matches!(self.body, Body::Offer(_) | Body::Piece(_))
+        matches!(self.body, Body::Offer(_) | Body::Piece(_) | Body::FeedChunk(_))
     }
 
     /// Returns `true` for snapshots, log entries, and requests or answers with more than 16 KiB of
@@ -49,7 +51,7 @@ impl Envelope {
             Body::Raft { message: Message::Append(append), .. } => !append.entries.is_empty(),
             Body::Request(_) | Body::Answer(_) => Self::is_bulk_content(self.content_len()),
             Body::Fetched(fetched) => !fetched.entries.is_empty(),
-            Body::Offer(_) | Body::Piece(_) => true,
+            Body::Offer(_) | Body::Piece(_) | Body::FeedChunk(_) => true,
             _ => false,
         }
     }
@@ -154,6 +156,12 @@ pub enum Body {
     Wake,
     /// Controls the channel with the number in [`Envelope::group`].
     Channel(Channel),
+    /// Asks a member for a range of its feed. Internal.
+    #[doc(hidden)]
+    FeedFetch(FeedFetch),
+    /// The reply to `FeedFetch`. Internal.
+    #[doc(hidden)]
+    FeedChunk(Box<FeedChunk>),
 }
 
 /// The body of [`Body::Channel`]. A channel is one group's part of a connection to a host.
@@ -182,6 +190,9 @@ pub struct Profile {
     pub fitness: Fitness,
     /// The sender leads only while no other voter can.
     pub last_resort: bool,
+    /// `None` if the sender neither copies nor serves a held feed. Internal.
+    #[doc(hidden)]
+    pub feed: Option<FeedProfile>,
 }
 
 /// How well a node could serve as the leader, from worst to best.

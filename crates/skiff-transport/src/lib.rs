@@ -18,6 +18,8 @@ pub use envelope::{
     Found, Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome,
     Profile, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
+#[doc(hidden)]
+pub use envelope::{FeedChunk, FeedFetch, FeedProfile};
 pub use memory::{MemoryNetwork, MemoryTransport};
 pub use status::{CertificateStatus, ConnectionError, LinkStatus, TlsStatus};
 pub use transport::{

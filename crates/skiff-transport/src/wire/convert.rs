@@ -36,6 +36,8 @@ pub(super) mod body {
     pub(in crate::wire) const SLEEP: u32 = 64;
     pub(in crate::wire) const WAKE: u32 = 65;
     pub(in crate::wire) const CHANNEL: u32 = 66;
+    pub(in crate::wire) const FEED_FETCH: u32 = 67;
+    pub(in crate::wire) const FEED_CHUNK: u32 = 68;
 }
 
 pub(super) const fn id(id: u128) -> pb::Id {

@@ -16,9 +16,10 @@ use super::{
     entries, generated as pb,
 };
 use crate::envelope::{
-    Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, Fetch, Fetched, Fitness,
-    Found, Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome,
-    Profile, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, FeedChunk, FeedFetch,
+    FeedProfile, Fetch, Fetched, Fitness, Found, Genesis, Got, Hello, Joins, Listed, MemberChange,
+    Moved, Newcomer, Offer, Outcome, Profile, Progress, Refusal, Request, SessionAsk,
+    SnapshotPiece, Standing,
 };
 
 /// The field number of `Offer.terms`, and the most items in it.
@@ -123,9 +124,23 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 _ => return Err(WireError::Malformed("channel: unknown step")),
             }));
         }
+        body::FEED_FETCH => {
+            let pb::FeedFetch { first, last } = pb::FeedFetch::decode(part)?;
+            return Ok(Body::FeedFetch(FeedFetch { first: Index(first), last: Index(last) }));
+        }
+        body::FEED_CHUNK => {
+            let pb::FeedChunk { first, last, content } = pb::FeedChunk::decode(part)?;
+            let chunk = FeedChunk { first: Index(first), last: Index(last), content };
+            return Ok(Body::FeedChunk(Box::new(chunk)));
+        }
         body::PROFILE => {
-            let pb::Profile { lease_promise, priority, fitness, last_resort } =
-                pb::Profile::decode(part)?;
+            let it = pb::Profile::decode(part)?;
+            let pb::Profile { lease_promise, priority, fitness, last_resort, .. } = it;
+            let feed = FeedProfile {
+                first: Index(it.feed_first),
+                complete_at: Index(it.feed_complete_at),
+            };
+            let feed = (it.feed_first > 0).then_some(feed);
             let fitness = match fitness {
                 1 => Fitness::Fit,
                 2 => Fitness::Impaired,
@@ -133,7 +148,13 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 4 => Fitness::Stopping,
                 _ => Fitness::Unknown,
             };
-            return Ok(Body::Profile(Profile { lease_promise, priority, fitness, last_resort }));
+            return Ok(Body::Profile(Profile {
+                lease_promise,
+                priority,
+                fitness,
+                last_resort,
+                feed,
+            }));
         }
         body::FETCHED => return fetched(part).map(|it| Body::Fetched(Box::new(it))),
         body::PRE_VOTE => {

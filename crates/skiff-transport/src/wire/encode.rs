@@ -65,6 +65,15 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
             };
             message::encode(body::CHANNEL, &pb::Channel { step, group }, out);
         }
+        Body::FeedFetch(it) => {
+            let it = pb::FeedFetch { first: it.first.0, last: it.last.0 };
+            message::encode(body::FEED_FETCH, &it, out);
+        }
+        Body::FeedChunk(it) => {
+            let content = it.content.clone();
+            let it = pb::FeedChunk { first: it.first.0, last: it.last.0, content };
+            message::encode(body::FEED_CHUNK, &it, out);
+        }
         Body::Profile(it) => message::encode(body::PROFILE, &profile(it), out),
         Body::Fetched(it) => entries::encode(body::FETCHED, &fetched(it), out),
         Body::Offer(it) => message::encode(body::OFFER, &offer(it), out),
@@ -285,8 +294,8 @@ fn fetched(fetched: &Fetched) -> Append {
     }
 }
 
-const fn profile(it: &Profile) -> pb::Profile {
-    let Profile { lease_promise, priority, fitness, last_resort } = *it;
+fn profile(it: &Profile) -> pb::Profile {
+    let Profile { lease_promise, priority, fitness, last_resort, feed } = *it;
     let fitness = match fitness {
         Fitness::Unknown => 0,
         Fitness::Fit => 1,
@@ -294,7 +303,9 @@ const fn profile(it: &Profile) -> pb::Profile {
         Fitness::Unable => 3,
         Fitness::Stopping => 4,
     };
-    pb::Profile { lease_promise, priority, fitness, last_resort }
+    let feed_first = feed.map_or(0, |feed| feed.first.0);
+    let feed_complete_at = feed.map_or(0, |feed| feed.complete_at.0);
+    pb::Profile { lease_promise, priority, fitness, last_resort, feed_first, feed_complete_at }
 }
 
 fn offer(it: &Offer) -> pb::Offer {

@@ -32,7 +32,7 @@ pub struct Envelope {
     /// Fields numbered 16 and above are bodies. Exactly one must be present.
     #[prost(
         oneof = "envelope::Body",
-        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 64, 65, 66"
+        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 64, 65, 66, 67, 68"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -101,6 +101,11 @@ pub mod envelope {
         Wake(super::Wake),
         #[prost(message, tag = "66")]
         Channel(super::Channel),
+        /// The copy of a held feed.
+        #[prost(message, tag = "67")]
+        FeedFetch(super::FeedFetch),
+        #[prost(message, tag = "68")]
+        FeedChunk(super::FeedChunk),
     }
 }
 /// The sender's identity and state. A node is "fresh" until it belongs to a cluster.
@@ -270,6 +275,12 @@ pub struct Profile {
     /// The sender leads only while no other voter can.
     #[prost(bool, tag = "4")]
     pub last_resort: bool,
+    /// The first index from which the sender serves its feed. Zero if it does not know `FeedFetch`.
+    #[prost(uint64, tag = "5")]
+    pub feed_first: u64,
+    /// The sender's applied index, or zero while it expects to copy more of a held feed.
+    #[prost(uint64, tag = "6")]
+    pub feed_complete_at: u64,
 }
 /// The log time that the sender has counted up to since its last entry. From feature level 5 on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -634,4 +645,23 @@ pub struct Channel {
     /// The group to open.
     #[prost(uint64, tag = "2")]
     pub group: u64,
+}
+/// Asks for a range of the feed. Sent only to a member whose profile has `feed_first`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedFetch {
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedChunk {
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    /// Below `first` if the sender cannot deliver that entry.
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
+    /// The commands in the range, as in a stored chunk.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub content: ::prost::bytes::Bytes,
 }

@@ -7,9 +7,9 @@ use skiff_core::{
     Payload, Position, Round, Term,
 };
 use skiff_transport::{
-    Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, Fetch, Fetched, Found,
-    Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress,
-    Refusal, Request, SessionAsk, SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, FeedChunk, FeedFetch,
+    FeedProfile, Fetch, Fetched, Found, Genesis, Got, Hello, Joins, Listed, MemberChange, Moved,
+    Newcomer, Offer, Outcome, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 pub(super) fn any_envelope() -> BoxedStrategy<Envelope> {
@@ -66,6 +66,12 @@ fn any_body() -> BoxedStrategy<Body> {
         1 => (number(), number(), position())
             .prop_map(|(term, round, last)| Body::Sleep { term: Term(term), round: Round(round), last }),
         1 => Just(Body::Wake),
+        1 => (number(), number()).prop_map(|(first, last)| {
+            Body::FeedFetch(FeedFetch { first: Index(first), last: Index(last) })
+        }),
+        1 => (number(), number(), content()).prop_map(|(first, last, content)| {
+            Body::FeedChunk(Box::new(FeedChunk { first: Index(first), last: Index(last), content }))
+        }),
         1 => (number(), 0..4_usize).prop_map(|(group, at)| {
             Body::Channel([Channel::Open(group), Channel::Opened, Channel::Absent, Channel::Close][at])
         }),
@@ -384,8 +390,11 @@ fn any_refusal() -> BoxedStrategy<Refusal> {
 fn any_profile() -> impl Strategy<Value = Body> {
     use skiff_transport::Fitness::{Fit, Impaired, Stopping, Unable, Unknown};
     let fitness = proptest::sample::select(vec![Stopping, Unable, Impaired, Unknown, Fit]);
-    (any::<(u64, u32, bool)>(), fitness).prop_map(|(fields, fitness)| {
+    let feed = (1..=u64::MAX, number())
+        .prop_map(|(first, at)| FeedProfile { first: Index(first), complete_at: Index(at) });
+    (any::<(u64, u32, bool)>(), fitness, option::of(feed)).prop_map(|(fields, fitness, feed)| {
         let mut it = skiff_transport::Profile::default();
+        it.feed = feed;
         ((it.lease_promise, it.priority, it.last_resort), it.fitness) = (fields, fitness);
         Body::Profile(it)
     })
