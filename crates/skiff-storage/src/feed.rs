@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use bytes::Bytes;
@@ -44,15 +44,35 @@ pub trait FeedStore: Send + Sync {
     ///
     /// If the storage fails.
     fn remove(&self, segment: Index) -> Result<(), StoreError>;
+
+    /// Returns a segment's size in bytes. The default reads the segment.
+    ///
+    /// # Errors
+    ///
+    /// If the storage fails.
+    fn size(&self, segment: Index) -> Result<u64, StoreError> {
+        Ok(self.read(segment)?.iter().map(|frame| frame.len() as u64).sum())
+    }
+
+    /// Returns a second, separate set of segments, the same at each call. It holds the commands
+    /// before the node's log that it has copied from a peer for a feed hold. Must not block.
+    ///
+    /// With the default, a node that starts from a snapshot has no feed before that snapshot.
+    fn copies(&self) -> Option<Arc<dyn FeedStore>> {
+        None
+    }
 }
 
 /// A [`FeedStore`] that lasts as long as this value.
 #[derive(Debug, Default)]
-pub(crate) struct MemoryFeed(Mutex<BTreeMap<Index, Vec<Bytes>>>);
+pub(crate) struct MemoryFeed {
+    segments: Mutex<BTreeMap<Index, Vec<Bytes>>>,
+    copies: OnceLock<Arc<Self>>,
+}
 
 impl MemoryFeed {
     pub(crate) fn segments(&self) -> MutexGuard<'_, BTreeMap<Index, Vec<Bytes>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -78,5 +98,9 @@ impl FeedStore for MemoryFeed {
     fn remove(&self, segment: Index) -> Result<(), StoreError> {
         self.segments().remove(&segment);
         Ok(())
+    }
+
+    fn copies(&self) -> Option<Arc<dyn FeedStore>> {
+        Some(Arc::clone(self.copies.get_or_init(Arc::default)) as _)
     }
 }

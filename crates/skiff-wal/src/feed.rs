@@ -1,4 +1,5 @@
-//! The history of the change feed: one file of checksummed frames for each segment.
+//! The history of the change feed, and the copy of a held feed: one file of checksummed frames for
+//! each segment.
 
 use std::{io, sync::Arc};
 
@@ -11,23 +12,31 @@ use crate::{
     disk::{self, Disk, DiskFile},
 };
 
-const PREFIX: &str = "feed-";
+const HISTORY_PREFIX: &str = "feed-";
+const COPY_PREFIX: &str = "held-";
 /// Frames share no page, so a torn write cannot corrupt an earlier one.
 const ALIGNMENT: usize = 4096;
 /// The checksum and the length.
 const HEADER_BYTES: usize = 12;
 
 /// Its failures do not poison the directory, because the log does not depend on these files.
-pub(crate) struct FeedFiles<D: Disk>(pub(crate) Arc<Directory<D>>);
+pub(crate) struct FeedFiles<D: Disk> {
+    directory: Arc<Directory<D>>,
+    prefix: &'static str,
+}
 
 impl<D: Disk> FeedFiles<D> {
+    pub(crate) const fn new(directory: Arc<Directory<D>>) -> Self {
+        Self { directory, prefix: HISTORY_PREFIX }
+    }
+
     fn on_file<T>(
         &self,
         action: &'static str,
         name: &str,
         job: impl FnOnce(&D, &str) -> io::Result<T>,
     ) -> Result<T, StoreError> {
-        let disk = self.0.disk();
+        let disk = self.directory.disk();
         job(disk, name).map_err(|error| disk::failed(action, disk.path(name), error))
     }
 }
@@ -35,12 +44,12 @@ impl<D: Disk> FeedFiles<D> {
 impl<D: Disk> FeedStore for FeedFiles<D> {
     fn list(&self) -> Result<Vec<Index>, StoreError> {
         let names = self.on_file("list", "", |disk, _| disk.list())?;
-        Ok(names.iter().filter_map(|name| segment(name)).collect())
+        Ok(names.iter().filter_map(|name| segment(self.prefix, name)).collect())
     }
 
     fn read(&self, segment: Index) -> Result<Vec<Bytes>, StoreError> {
-        let name = name(segment);
-        let Some(file) = disk::open_if_present(self.0.disk(), &name)? else {
+        let name = name(self.prefix, segment);
+        let Some(file) = disk::open_if_present(self.directory.disk(), &name)? else {
             return Ok(Vec::new());
         };
         self.on_file("read", &name, |_, _| {
@@ -54,7 +63,7 @@ impl<D: Disk> FeedStore for FeedFiles<D> {
     }
 
     fn append(&self, segment: Index, offset: u64, frame: &[u8]) -> Result<u64, StoreError> {
-        self.0.check_writable()?;
+        self.directory.check_writable()?;
         let size = (HEADER_BYTES + frame.len()).next_multiple_of(ALIGNMENT);
         let mut bytes = Vec::with_capacity(size);
         bytes.put_u32_le(checksum(frame));
@@ -62,31 +71,44 @@ impl<D: Disk> FeedStore for FeedFiles<D> {
         bytes.put_slice(frame);
         bytes.resize(size, 0);
         let is_new = offset == 0;
-        self.on_file("write", &name(segment), |disk, name| {
+        self.on_file("write", &name(self.prefix, segment), |disk, name| {
             let file = if is_new { disk.create(name) } else { disk.open(name) }?;
             file.write_at(&bytes, offset)?;
             file.sync()
         })?;
         if is_new {
             // This failure may also lose the log's pending changes of the directory.
-            self.on_file("sync", "", |disk, _| disk.sync_dir()).map_err(|e| self.0.failed(e))?;
+            self.on_file("sync", "", |disk, _| disk.sync_dir())
+                .map_err(|e| self.directory.failed(e))?;
         }
         Ok(offset + size as u64)
     }
 
     fn remove(&self, segment: Index) -> Result<(), StoreError> {
-        self.on_file("remove", &name(segment), D::remove)
+        self.on_file("remove", &name(self.prefix, segment), D::remove)
+    }
+
+    fn size(&self, segment: Index) -> Result<u64, StoreError> {
+        self.on_file("read", &name(self.prefix, segment), |disk, name| disk.open(name)?.size())
+    }
+
+    fn copies(&self) -> Option<Arc<dyn FeedStore>> {
+        Some(Arc::new(Self { directory: Arc::clone(&self.directory), prefix: COPY_PREFIX }))
     }
 }
 
-/// The segment that a file holds, if it is one of the history.
-pub(crate) fn segment(file: &str) -> Option<Index> {
-    let segment = Index(file.strip_prefix(PREFIX)?.parse().ok()?);
-    (name(segment) == file).then_some(segment)
+/// Whether the file is a segment of the history or of the copy.
+pub(crate) fn is_segment(file: &str) -> bool {
+    segment(HISTORY_PREFIX, file).or_else(|| segment(COPY_PREFIX, file)).is_some()
 }
 
-fn name(segment: Index) -> String {
-    format!("{PREFIX}{:020}", segment.0)
+fn segment(prefix: &str, file: &str) -> Option<Index> {
+    let segment = Index(file.strip_prefix(prefix)?.parse().ok()?);
+    (name(prefix, segment) == file).then_some(segment)
+}
+
+fn name(prefix: &str, segment: Index) -> String {
+    format!("{prefix}{:020}", segment.0)
 }
 
 /// The offset of the first corrupt frame that an intact one follows. A crash can tear only the last.

@@ -131,7 +131,7 @@ pub(crate) fn holds_node_data(name: &str) -> bool {
 pub(crate) fn is_outside_log(name: &str) -> bool {
     name == successor::NAME
         || name.starts_with(MACHINE_PREFIX)
-        || feed::segment(name).is_some()
+        || feed::is_segment(name)
         || snapshot::Name::parse(name).is_some()
 }
 

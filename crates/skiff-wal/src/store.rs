@@ -192,7 +192,7 @@ impl<D: Disk> LogStore for DiskLog<D> {
     }
 
     fn feed(&self) -> Arc<dyn FeedStore> {
-        Arc::new(FeedFiles(Arc::clone(&self.queue.directory)))
+        Arc::new(FeedFiles::new(Arc::clone(&self.queue.directory)))
     }
 
     fn identify(&mut self, identity: &Identity) -> Result<(), StoreError> {

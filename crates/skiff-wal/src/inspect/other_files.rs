@@ -20,7 +20,7 @@ impl<D: Disk> Inspection<D> {
     #[doc(hidden)]
     pub fn check_feed(&self) -> Result<(), StoreError> {
         let mut names = self.disk.list().map_err(|error| self.unreadable(error))?;
-        names.retain(|name| feed::segment(name).is_some());
+        names.retain(|name| feed::is_segment(name));
         names.sort_unstable();
         for name in names {
             // A running node may have removed the file since the listing.

@@ -155,7 +155,7 @@ impl LogStore for GroupLog {
     }
 
     fn feed(&self) -> Arc<dyn FeedStore> {
-        Arc::new(FeedFiles(Arc::clone(&self.directory)))
+        Arc::new(FeedFiles::new(Arc::clone(&self.directory)))
     }
 
     fn mend(&mut self, prev: Position, entries: &[Entry]) -> Result<(), StoreError> {
