@@ -1,6 +1,6 @@
 //! State shared by all roles: hard state, log, membership, output queues, clock and RNG.
 
-use alloc::sync::Arc;
+use alloc::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     apply::ApplyQueue,
@@ -64,6 +64,8 @@ pub(crate) struct Local {
     pub(crate) leasing: Option<Leasing>,
     /// See [`Raft::enable_nominations`](crate::Raft::enable_nominations).
     pub(crate) awaits_nominee: bool,
+    /// The only learners that a leader may promote; `None` for any.
+    pub(crate) promotable: Option<BTreeSet<NodeId>>,
 }
 
 impl Local {

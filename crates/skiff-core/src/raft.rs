@@ -97,6 +97,7 @@ impl Raft {
             log_time: LogTime::ZERO,
             leasing: None,
             awaits_nominee: false,
+            promotable: None,
         };
         let role = Role::Follower(Follower::new(&mut local, None));
         local.outbox.event(Event::State(StateName::Follower));

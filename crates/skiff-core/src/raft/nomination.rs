@@ -1,5 +1,7 @@
-//! Lets a driver choose the leader's successor. The core knows only the voters' logs, whereas a
-//! driver may know their state machines and priorities.
+//! Lets a driver choose the leader's successor, and delay promotions. The core knows only the
+//! members' logs, whereas a driver may know their state machines and priorities.
+
+use alloc::collections::BTreeSet;
 
 use crate::{
     error::TransferFailure,
@@ -14,6 +16,13 @@ impl Raft {
     /// `max_election_timeout`. Otherwise it takes the first voter that holds its whole log.
     pub const fn enable_nominations(&mut self) {
         self.local.awaits_nominee = true;
+    }
+
+    /// Lets this node promote only these learners, or with `None` any. Internal: it is not part of
+    /// the API.
+    #[doc(hidden)]
+    pub fn restrict_promotions(&mut self, learners: Option<BTreeSet<NodeId>>) {
+        self.local.promotable = learners;
     }
 
     /// On a leader, the other voters that respond and can catch up without a snapshot.

@@ -203,6 +203,7 @@ impl Leader {
             // Do not enlarge the quorum while a voter is down, except to replace a voter.
             let all_active = || membership.voters.iter().all(|voter| self.is_active(local, *voter));
             let eligible = membership.learners.contains(id)
+                && local.promotable.as_ref().is_none_or(|learners| learners.contains(id))
                 && self.is_ready(local, *id)
                 && (replaces.is_some() || all_active())
                 && self.first_unready(local, &next.voters).is_none();
