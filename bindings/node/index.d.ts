@@ -392,6 +392,8 @@ declare namespace Node {
     limit_bytes: number;
     /** Whether a feed can resume from the hold on this node. */
     available: boolean;
+    /** Present while the node copies the entries that it lacks from another member. */
+    copying?: boolean;
   }
 
   interface Condition {

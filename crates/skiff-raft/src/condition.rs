@@ -144,8 +144,13 @@ pub(crate) fn of_rescue(status: RescueStatus<'_>) -> Vec<Condition> {
 }
 
 fn feed_hold(hold: &FeedHoldStatus) -> Option<Condition> {
-    let FeedHoldStatus { name, index, bytes, limit_bytes, available } = hold;
+    let FeedHoldStatus { name, index, bytes, limit_bytes, available, copying } = hold;
     let (code, problem, remedy) = match available {
+        false if *copying => (
+            "feed-hold-copying",
+            format!("this node is copying the feed after the hold `{name}` at index {index}"),
+            "keep the other members running until it has finished",
+        ),
         false => (
             "feed-hold-lost",
             format!("this node lacks the log after the feed hold `{name}` at index {index}"),

@@ -1,12 +1,13 @@
 //! The node's task. It feeds inputs to the replica and hands each resulting job to a component.
 //! All protocol decisions are the replica's.
 //!
-//! `inputs`, `jobs` and `ticks` are parts of the task. The other modules are components:
+//! `inputs`, `jobs`, `feed_copy` and `ticks` are parts of the task. The others are components:
 //! `machine` uses `storage` and `callers`; `network` uses none of them. Components return immediate
 //! results to the driver, and send later ones to its `mailbox`.
 
 pub(crate) mod applied;
 pub(crate) mod callers;
+pub(crate) mod feed_copy;
 mod final_snapshot;
 pub(crate) mod history;
 mod inputs;
@@ -278,6 +279,7 @@ impl Driver {
             Input::Room { .. } => {
                 self.storage.space_checked();
                 self.machine.check_files();
+                self.save_history_if_due();
             }
             Input::Cancel { token } => drop(self.callers.remove(*token)),
             Input::Signal { link, signal: Signal::Up | Signal::Down(_) } => {
@@ -296,6 +298,16 @@ impl Driver {
             self.publish_status();
         }
         result
+    }
+
+    /// A node with a full disk applies no batch that would trigger a save. It would neither remove
+    /// the history of compacted entries, nor write the rest when the space returns.
+    fn save_history_if_due(&self) {
+        let log = self.machine.applied_log();
+        if log.history.awaits_save() {
+            let store = self.storage.feed();
+            self.storage.workers().spawn_blocking(move || log.history.save(&*store));
+        }
     }
 
     fn step_if(&mut self, result: Option<Input>) {

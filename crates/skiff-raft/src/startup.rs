@@ -391,6 +391,7 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     policy.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;
     policy.quota_bytes = options.quota_bytes;
     policy.feed_hold_bytes = options.max_feed_hold_bytes;
+    policy.copy_held_feed = true;
     policy.retained_log_bytes = options.max_retained_log_bytes;
     settings.learner = options.learner;
     settings.named = options.id.is_some();

@@ -271,6 +271,9 @@ pub struct FeedHoldStatus {
     pub limit_bytes: u64,
     /// Whether a feed can resume from the hold on this node.
     pub available: bool,
+    /// Whether the node is copying the entries that it lacks from another member.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub copying: bool,
 }
 
 impl NodeStanding {
@@ -287,13 +290,14 @@ impl NodeStanding {
 
 impl FeedHoldStatus {
     fn of(held: replica::HeldLog) -> Self {
-        let replica::HeldLog { hold, bytes, limit, is_complete, .. } = held;
+        let replica::HeldLog { hold, bytes, limit, is_complete, is_copying, .. } = held;
         Self {
             name: hold.name,
             index: hold.index.0,
             bytes,
             limit_bytes: limit,
             available: is_complete,
+            copying: is_copying,
         }
     }
 }

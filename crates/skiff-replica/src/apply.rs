@@ -14,6 +14,7 @@ use std::mem;
 
 use skiff_core::{self as core, Entry, Index, Instant, LogTime, Position, Raft};
 
+pub use self::retention::{CopiedChunk, FeedResult, FeedTask};
 use self::{
     backlog::Backlog, checkpoints::Checkpoints, clock::Clock, digests::Digests,
     freshness::Freshness, stall::Unapplied,

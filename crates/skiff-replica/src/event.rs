@@ -266,7 +266,7 @@ pub enum Event {
         name: String,
         /// The hold's position.
         index: Index,
-        /// The most log that the node keeps for a hold, in bytes. Zero while its disk is full.
+        /// The most log that the node keeps for a hold, in bytes.
         limit: u64,
     },
     /// A notice for the operator, for example about a torn tail or an outdated peer list.

@@ -36,6 +36,8 @@ mod types;
 mod view;
 
 #[doc(hidden)]
+pub use apply::{CopiedChunk, FeedResult, FeedTask};
+#[doc(hidden)]
 pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};
 pub use comparison::Comparison;

@@ -278,6 +278,8 @@ impl Peers {
                 | Body::Clock { .. }
                 | Body::Sleep { .. }
                 | Body::Wake
+                | Body::FeedFetch(_)
+                | Body::FeedChunk(_)
                 | Body::Profile(_),
                 None,
             ) => None,

@@ -47,6 +47,9 @@ pub struct Policy {
     pub retained_log_bytes: Option<u64>,
     /// The most log, in bytes, retained for [feed holds](crate::Replica::set_feed_holds).
     pub feed_hold_bytes: u64,
+    /// The driver runs the `FeedTask`s, which copy a held feed between members. Internal.
+    #[doc(hidden)]
+    pub copy_held_feed: bool,
     /// The driver can serve a backup without a snapshot file; see
     /// [`Task::is_stream`](crate::Task::is_stream).
     pub stream_backups: bool,

@@ -2,10 +2,11 @@
 //!
 //! The submodules dispatch the rest: `outputs` for the core, `messages` for connections, `runs`,
 //! `routing` and `reads` for requests, `leadership` for the choice of a leader, `sleeping` for
-//! idle groups, `data_faults` for corrupt data, and `lifecycle` for changes of phase. They hold no state
-//! and only call components.
+//! idle groups, `data_faults` for corrupt data, `feed` for the copy of a held feed, and `lifecycle`
+//! for changes of phase. They hold no state and only call components.
 
 mod data_faults;
+mod feed;
 mod leadership;
 mod lifecycle;
 mod messages;
@@ -194,9 +195,7 @@ impl Replica {
     /// [timer](Self::set_timer).
     pub fn set_feed_holds(&mut self, holds: Vec<FeedHold>) {
         self.retention.set_holds(holds);
-        if let Some(member) = self.phase.member() {
-            self.retention.update(member, &mut self.cx);
-        }
+        self.update_retention();
     }
 
     /// Reports the state machine's [quota usage](crate::Applier::quota_usage). Call it before each
@@ -241,6 +240,7 @@ impl Replica {
         self.timer.run(self.phase.member(), &mut self.cx);
         if let Some(member) = self.phase.member() {
             member.log_time(&self.cx.local);
+            self.retention.finish_step(member, &mut self.cx);
         }
         self.cx.requests.trim();
         if self.cx.local.policy.sleep {
@@ -426,6 +426,9 @@ impl Replica {
                 cx.requests.served(token);
             }
             Input::Room { room } => {
+                if let Some((room, member)) = room.as_ref().zip(self.phase.member()) {
+                    self.retention.space_measured(room, member, cx);
+                }
                 let uncheckpointed =
                     self.phase.member().map_or(0, |member| member.uncheckpointed_bytes());
                 if cx.log.space_measured(room, uncheckpointed, &mut cx.local) {

@@ -158,10 +158,12 @@ pub struct HeldLog {
     pub hold: crate::sessions::FeedHold,
     /// The estimated disk space of the log after it.
     pub bytes: u64,
-    /// The size from which the hold is ignored.
+    /// The size from which the hold may be ignored.
     pub limit: u64,
     /// Whether the node has every entry after the hold.
     pub is_complete: bool,
+    /// Whether the node is copying the entries that it lacks from another member.
+    pub is_copying: bool,
 }
 
 /// A recent contact with another instance of the cluster.

@@ -17,9 +17,15 @@ pub(crate) struct AppliedLog {
     is_closed: AtomicBool,
     changed: Notify,
     pub(crate) history: History,
+    /// Whether the state machine emits items.
+    pub(crate) emits: bool,
 }
 
 impl AppliedLog {
+    pub(crate) fn new(emits: bool) -> Self {
+        Self { emits, ..Self::default() }
+    }
+
     /// The last index applied. It changes only while the state machine is locked for writing.
     pub(crate) fn index(&self) -> Index {
         Index(self.index.load(SeqCst))

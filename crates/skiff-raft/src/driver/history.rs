@@ -42,6 +42,8 @@ pub(crate) struct Bounds {
     pub(crate) first: Index,
     /// The last entry whose effect is known.
     pub(crate) last: Index,
+    /// The index from which compacted entries may still be copied from a peer.
+    pub(crate) expected_from: Option<Index>,
 }
 
 /// The history from a requested index on.
@@ -86,9 +88,16 @@ impl History {
     }
 
     /// Records the start of the log, before the store drops anything below it.
-    pub(super) fn record_log(&self, (instance, node): Owner, first: Index) {
+    pub(super) fn record_log(
+        &self,
+        (instance, node): Owner,
+        first: Index,
+        expected_from: Option<Index>,
+    ) {
         let mut state = self.state();
-        state.is_save_due |= state.is_needed && state.bounds.first > Index::ZERO;
+        let is_compacted = state.bounds.first > Index::ZERO && state.bounds.first != first;
+        state.is_save_due |= state.is_needed && is_compacted;
+        state.bounds.expected_from = expected_from;
         (state.bounds.instance, state.node, state.bounds.first) = (instance, node, first);
     }
 
@@ -176,6 +185,14 @@ impl History {
 
     pub(super) fn has_save_failed(&self) -> bool {
         self.state().has_save_failed
+    }
+
+    /// Whether a save is due or has failed, and no other is running.
+    pub(super) fn awaits_save(&self) -> bool {
+        let state = self.state();
+        let is_due = state.is_needed && (state.is_save_due || state.has_save_failed);
+        drop(state);
+        is_due && self.writer.try_lock().is_ok()
     }
 
     /// Keeps the segment of the last compacted entry, which shows whether a cursor can resume.

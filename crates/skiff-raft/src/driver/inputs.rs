@@ -7,6 +7,7 @@ use skiff_replica::{self as replica, Call, Input, LocalCommand, Token, transport
 use super::{
     Driver,
     callers::Caller,
+    feed_copy,
     mailbox::{Command, Message, Receiver, Request},
 };
 use crate::clock::nanos;
@@ -52,6 +53,7 @@ impl Driver {
                 self.publish_status();
             }
             Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
+            Message::Feed(result) => self.replica.feed_task_done(self.now, *result),
             Message::Barrier(reply) => drop(reply),
             Message::Detached(reason) => self.replica.set_detached(reason),
             Message::DataFault(fault) => {
@@ -103,6 +105,13 @@ impl Driver {
                 let (log, store) = (self.machine.applied_log(), self.storage.feed());
                 self.storage.workers().spawn_blocking(move || {
                     let _gone = reply.send(log.history.read(&*store, index));
+                });
+            }
+            Request::FeedCopy { index, reply } => {
+                let store = self.storage.feed().copies();
+                let instance = self.replica.identity().instance.unwrap_or_default();
+                self.storage.workers().spawn_blocking(move || {
+                    let _gone = reply.send(feed_copy::find(store, instance, index));
                 });
             }
             Request::Status(reply) => {

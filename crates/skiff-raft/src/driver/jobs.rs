@@ -24,6 +24,9 @@ impl Driver {
             let Some(task) = task else { break };
             self.run_task(task, &mut entries);
         }
+        while let Some(task) = self.replica.next_feed_task() {
+            self.run_feed_task(task);
+        }
         self.storage.watch_snapshot(self.replica.raft().map(|raft| raft.snapshot()));
         let committed = self.replica.raft().map(|raft| raft.committed());
         self.telemetry.metrics().committed(committed.unwrap_or_default());

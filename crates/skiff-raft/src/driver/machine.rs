@@ -158,8 +158,9 @@ impl MachineLane {
         let (runtime, relay) =
             application.map(|(runtime, relay, pool)| ((runtime, pool), relay)).unzip();
         let (own_thread, thread) = runtime.map(own_thread).unzip();
-        let (is_abandoned, applied) = (Arc::default(), Arc::<AppliedLog>::default());
         let emits = machine_type.emits;
+        let is_abandoned = Arc::default();
+        let applied = Arc::new(AppliedLog::new(emits));
         if emits {
             applied.history.require();
         }

@@ -25,6 +25,7 @@ use skiff_replica::{
 use tokio::sync::oneshot;
 
 use super::{
+    feed_copy::Chunk,
     history::Window,
     reply::{CommandReply, Reply},
     wakeups::Wakeup,
@@ -97,6 +98,11 @@ pub(crate) enum Request {
         index: Index,
         reply: oneshot::Sender<Result<Window, StoreError>>,
     },
+    /// Reads the copied chunk that has a compacted entry, for a feed.
+    FeedCopy {
+        index: Index,
+        reply: oneshot::Sender<Result<Option<Chunk>, StoreError>>,
+    },
     Status(oneshot::Sender<Status>),
     /// An input without a reply, such as a request to stop.
     Input(Box<Input>),
@@ -116,6 +122,7 @@ impl Request {
             | Self::Admin { .. }
             | Self::Entries { .. }
             | Self::History { .. }
+            | Self::FeedCopy { .. }
             | Self::Status(_)
             | Self::Input(_) => 0,
         }
@@ -144,6 +151,7 @@ pub(crate) enum Message {
     /// Whether the host's disk has stopped completing writes.
     DiskHung(bool),
     FeedHolds(Vec<FeedHold>),
+    Feed(Box<skiff_replica::FeedResult>),
     /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),
 }

@@ -46,6 +46,7 @@ struct Facts {
     /// The term, once this leader's state machine has caught up.
     leads: Option<Term>,
     first: Index,
+    expected_from: Option<Index>,
 }
 
 pub(crate) struct Publisher {
@@ -87,12 +88,15 @@ impl Publisher {
             current_at: replica.current_at(),
             leads: raft.filter(|raft| raft.is_caught_up_leader()).map(|raft| raft.term()),
             first: raft.map_or(self.published.first, |raft| raft.base().index.next()),
+            expected_from: replica.feed_expected_from(),
         };
         if facts != self.published {
-            if facts.first != self.published.first {
+            if facts.first != self.published.first
+                || facts.expected_from != self.published.expected_from
+            {
                 let identity = replica.identity();
                 let owner = (identity.instance.unwrap_or_default(), identity.node);
-                self.applied.history.record_log(owner, facts.first);
+                self.applied.history.record_log(owner, facts.first, facts.expected_from);
                 self.applied.notify();
             }
             self.store(facts);

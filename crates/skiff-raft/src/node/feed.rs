@@ -9,7 +9,8 @@ use std::{fmt, marker::PhantomData, panic::catch_unwind, sync::Arc};
 
 use skiff_replica::{Encoded, Index, InstanceId, Snapshots, StateMachine};
 
-use self::reader::{GENESIS, Halt, Reader};
+pub(crate) use self::reader::Reader;
+use self::reader::{GENESIS, Halt};
 pub use self::{
     cursor::Cursor,
     item::{FeedError, FeedItem},
@@ -26,7 +27,8 @@ impl<M: Snapshots> Node<M> {
     ///
     /// [`FeedError::Compacted`] if a command after the cursor may be missing from the log, and
     /// [`FeedError::ForeignCursor`] for a cursor of another instance. A node that has not joined
-    /// its cluster yet reports these from [`Feed::next`].
+    /// its cluster yet reports these from [`Feed::next`], as does one that is still copying a
+    /// [held](Self::hold_feed) feed.
     ///
     /// # Example
     ///
@@ -46,7 +48,7 @@ impl<M: Snapshots> Node<M> {
     #[doc(alias("subscribe", "change data capture", "outbox"))]
     pub async fn feed_from(&self, cursor: Cursor) -> Result<Feed<M>, FeedError> {
         let from = Index(cursor.index().0.saturating_add(1));
-        let reader = Reader::open(&self.shared, from, Some(cursor), M::EMITS).await?;
+        let reader = Reader::open(&self.shared, from, Some(cursor)).await?;
         Ok(Feed { reader, typed: PhantomData })
     }
 
@@ -58,7 +60,7 @@ impl<M: Snapshots> Node<M> {
     ///
     /// [`FeedError::Compacted`] if a command from `from` on may be missing from the log.
     pub async fn feed(&self, from: Index) -> Result<Feed<M>, FeedError> {
-        let reader = Reader::open(&self.shared, from, None, M::EMITS).await?;
+        let reader = Reader::open(&self.shared, from, None).await?;
         Ok(Feed { reader, typed: PhantomData })
     }
 

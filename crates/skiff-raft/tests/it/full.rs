@@ -113,6 +113,19 @@ async fn node_detects_full_disk_and_resumes_when_the_condition_clears() {
     assert_eq!(soon("a response", node.command(1)).await, Ok(2));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_feed_hold_can_advance_and_be_released_on_a_full_disk() {
+    let store = Gauged::default();
+    store.0.free.store(5_000, Ordering::SeqCst);
+    let (node, mut events) = start(&store).await;
+    node.hold_feed("outbox", skiff::Cursor::START).await.unwrap();
+    node.command(1).await.unwrap();
+    store.0.free.store(999, Ordering::SeqCst);
+    told(&mut events, |event| matches!(event, Event::Full { .. })).await;
+    node.hold_feed("outbox", node.cursor()).await.unwrap();
+    node.release_feed("outbox").await.unwrap();
+}
+
 #[tokio::test]
 async fn rejected_write_triggers_free_space_check_and_one_event() {
     let store = Gauged::default();

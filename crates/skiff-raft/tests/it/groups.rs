@@ -115,6 +115,27 @@ async fn leaders_return_to_a_restarted_host_without_requests() {
 }
 
 #[tokio::test]
+async fn a_feed_hold_moves_with_its_group() {
+    let site = Site::new();
+    let old_host = site.builder(0).start().await.unwrap();
+    let old = alone(counter(&old_host, 1).log_keep(0, 0)).await;
+    old.command(1).await.unwrap();
+    let cursor = old.cursor();
+    old.hold_feed("outbox", cursor).await.unwrap();
+    old.command(2).await.unwrap();
+    old.snapshot().await.unwrap();
+    until(&old, |status| status.first > cursor.index().0).await;
+
+    let new_host = site.builder(1).start().await.unwrap();
+    let new = counter(&new_host, 1).forbid_bootstrap().start().await.unwrap();
+    soon("the move", old.replace("a", new_host.address())).await.unwrap();
+    old_host.stop().await.unwrap();
+    let mut feed = new.feed_from(cursor).await.unwrap();
+    let item = soon("an item", feed.next()).await.unwrap();
+    assert!(matches!(item, Some(skiff::FeedItem::Command { command: 2, .. })), "{item:?}");
+}
+
+#[tokio::test]
 async fn a_group_moves_and_stays_deleted() {
     let site = Site::new();
     let (hosts, fourth) = (site.three(2).await, site.builder(3).start().await.unwrap());

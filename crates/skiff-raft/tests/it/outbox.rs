@@ -1,5 +1,6 @@
 //! The feed's commands and items after restarts, crashes and disk faults.
 
+mod holds;
 mod items;
 mod machines;
 

@@ -1,18 +1,36 @@
-//! Keeps the log after the [feed holds](FeedHold), as far as the limit and the disk allow.
+//! Keeps the feed after the [holds](FeedHold), as far as their bound allows.
+//!
+//! A hold normally keeps the log. A member that installed a snapshot has no log before it, so it
+//! copies that part of the feed from a peer, and keeps the log after it:
+//!
+//! ```text
+//!      hold               base                 last
+//!       |  copied chunks   |        log         |
+//! ```
+//!
+//! The bound applies to both parts together.
 
-use std::collections::VecDeque;
+mod bound;
+mod chunks;
+mod copy;
+mod history_size;
+mod log_size;
+mod promotion;
+mod server;
+mod task;
 
-use skiff_core::{Index, Raft, Run};
+use skiff_core::{Index, NodeId, Raft, Run};
+use skiff_storage::Room;
+use skiff_transport::{FeedChunk, FeedFetch, FeedProfile};
 
+pub use self::task::{CopiedChunk, FeedResult, FeedTask};
+use self::{
+    bound::Usage, copy::FeedCopy, history_size::HistorySize, log_size::LogSize, server::FeedServer,
+};
 use super::Member;
 use crate::{
     context::Context, event::Event, sessions::FeedHold, settings::FEED_HOLDS, status::HeldLog,
 };
-
-/// Holds take at most this fraction of the space available to the log.
-const SPACE_DIVISOR: u64 = 2;
-/// The bytes of log between two samples of its size.
-const SAMPLE_BYTES: u64 = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
@@ -20,15 +38,23 @@ pub(crate) struct Retention {
     holds: Option<Vec<FeedHold>>,
     /// The log's last index at start-up. Until it is applied, an acknowledged hold may be unknown.
     replay_end: Index,
+    /// Whether a hold could be unknown at the last update.
+    awaits_holds: bool,
     size: LogSize,
+    history: HistorySize,
     /// The log's base at the last update, and the index after which it was to be kept.
     base: Index,
     kept: Option<Index>,
+    /// Holds before this index have exceeded their bound here. Copying them would do so again.
+    exceeded_before: Index,
+    copy: FeedCopy,
+    server: FeedServer,
 }
 
 impl Retention {
     pub(crate) fn start(&mut self, member: &mut Member, cx: &mut Context) {
-        (self.base, self.replay_end) = (member.raft.base().index, member.raft.last().index);
+        self.base = member.raft.base().index;
+        self.replay_end = member.raft.last().index;
         self.size = LogSize::new(self.base, self.replay_end);
         self.update(member, cx);
     }
@@ -46,147 +72,295 @@ impl Retention {
         }
     }
 
+    /// Records the store's own measurement, before it is adjusted for a durable state machine.
+    pub(crate) fn space_measured(&mut self, room: &Room, member: &Member, cx: &Context) {
+        self.size.measured(member.raft.base().index, room, cx.space().is_unwritable());
+        self.copy.space_measured();
+        if self.kept.is_some() && cx.space().why_full().is_some() && cx.local.policy.copy_held_feed
+        {
+            self.history.request();
+        }
+    }
+
     /// Compacts what is no longer held. Doing so at each change of a hold would double its writes.
     pub(crate) fn tick(&mut self, member: &mut Member, cx: &mut Context) {
         self.update(member, cx);
         member.raft.resume_compaction();
     }
 
-    /// Tells the core what to keep from now on.
-    pub(crate) fn update(&mut self, member: &mut Member, cx: &mut Context) {
-        let (applied, raft) = (member.applied(), &mut member.raft);
-        let (base, limit) = (raft.base().index, limit(cx));
-        let instance = cx.local.instance();
-        let ours = self.holds.iter().flatten().filter(|hold| hold.instance == instance);
-        // An installed snapshot also moves the base, but the holds are then out of date.
-        for FeedHold { name, index, .. } in ours.clone().filter(|_| base <= applied) {
-            if (self.base..base).contains(index) && self.kept.is_none_or(|kept| *index < kept) {
-                cx.local.emit(Event::FeedHoldExceeded { name: name.clone(), index: *index, limit });
-            }
+    /// Follows every step, so that a feed never sees a new base without the copy that it needs.
+    #[inline]
+    pub(crate) fn finish_step(&mut self, member: &mut Member, cx: &mut Context) {
+        if self.awaits_holds || self.base != member.raft.base().index {
+            self.update(member, cx);
         }
-        self.size.update(base, cx.space().room().map(|room| room.log.saturating_sub(room.own)));
-        self.replay_end = self.replay_end.min(raft.last().index);
-        let is_unknown = raft.membership().level >= FEED_HOLDS
-            && (self.holds.is_none() || applied < self.replay_end);
-        let held = ours.map(|hold| hold.index.max(base)).chain(is_unknown.then_some(base));
-        (self.base, self.kept) = (base, held.filter(|index| self.size.after(*index) < limit).min());
+    }
+
+    /// Tells the core what to keep from now on, and continues the copy.
+    pub(crate) fn update(&mut self, member: &mut Member, cx: &mut Context) {
+        let applied = member.applied();
+        let base = member.raft.base().index;
+        // An installed snapshot also moves the base, but the holds are then out of date.
+        let is_restoring = applied < base;
+        if !is_restoring {
+            self.report_compacted(base, cx);
+        }
+        self.base = base;
+        self.size.compacted(base);
+        self.replay_end = self.replay_end.min(member.raft.last().index);
+        let is_in_use = member.raft.membership().level >= FEED_HOLDS;
+        let is_unknown = is_in_use && (self.holds.is_none() || applied < self.replay_end);
+        self.awaits_holds = is_unknown || (is_in_use && is_restoring);
+
+        let held = self.holds_within_bound(&member.raft, cx);
+        let for_replay = is_unknown.then_some(base);
+        let for_replay = for_replay.filter(|_| !self.usage(base, &member.raft).exceeds_bound(cx));
+        self.kept = held.iter().map(|index| base.max(*index)).chain(for_replay).min();
+        let raft = &mut member.raft;
         raft.hold_log(self.kept);
+        let has_holds = self.awaits_holds || self.ours(cx).next().is_some();
+        promotion::restrict(has_holds, raft, cx);
+
+        if is_in_use && cx.local.policy.copy_held_feed {
+            self.update_copy(held, member, cx);
+        }
+    }
+
+    /// What the node tells its peers about its feed. `None` if it neither copies nor serves it.
+    pub(crate) fn profile(&self, member: Option<&Member>, cx: &Context) -> Option<FeedProfile> {
+        if !cx.local.policy.copy_held_feed {
+            return None;
+        }
+        let Some(member) = member else {
+            return Some(FeedProfile { first: Index(u64::MAX), complete_at: Index::ZERO });
+        };
+        let is_complete = !self.awaits_holds && self.copy.expected_from().is_none();
+        Some(FeedProfile {
+            first: self.first_available(member),
+            complete_at: if is_complete { member.applied() } else { Index::ZERO },
+        })
+    }
+
+    /// The index from which compacted entries may still arrive from a peer.
+    pub(crate) const fn expected_from(&self) -> Option<Index> {
+        self.copy.expected_from()
+    }
+
+    pub(crate) fn next_task(&mut self) -> Option<FeedTask> {
+        self.copy
+            .next_task()
+            .or_else(|| self.server.next_task())
+            .or_else(|| self.history.next_task())
+    }
+
+    pub(crate) fn task_done(&mut self, result: FeedResult, cx: &mut Context) {
+        match result {
+            FeedResult::Listed(chunks) => self.copy.listed(chunks),
+            FeedResult::Stored(chunk) => self.copy.stored(chunk, cx),
+            FeedResult::Removed => self.copy.removed(),
+            FeedResult::HistoryMeasured(segments) => self.history.measured(segments),
+            FeedResult::Read { peer, chunk } => self.server.read(peer, chunk, cx),
+        }
+    }
+
+    pub(crate) fn serve(
+        &mut self,
+        peer: NodeId,
+        fetch: FeedFetch,
+        member: &Member,
+        cx: &mut Context,
+    ) {
+        let available = self.first_available(member)..=member.applied();
+        self.server.requested(peer, fetch, &available, cx);
+    }
+
+    pub(crate) fn chunk_received(&mut self, peer: NodeId, chunk: FeedChunk, cx: &Context) {
+        self.copy.received(peer, chunk, cx);
     }
 
     pub(crate) fn status(&self, raft: &Raft, cx: &Context) -> Vec<HeldLog> {
         let base = raft.base().index;
         let held = |hold: &FeedHold| {
             let is_ours = hold.instance == cx.local.instance();
+            let usage = self.usage(hold.index, raft);
+            let missing = self.copy.chunks().first_missing(hold.index.next());
+            let is_expected = self.expected_from().is_some_and(|from| from <= missing);
             HeldLog {
                 hold: hold.clone(),
-                bytes: if is_ours { self.size.after(hold.index.max(base)) } else { 0 },
-                limit: limit(cx),
-                is_complete: is_ours && hold.index >= base,
+                bytes: if is_ours { usage.log_bytes } else { 0 },
+                limit: bound::limit(cx),
+                is_complete: is_ours && missing > base,
+                is_copying: is_ours && missing <= base && is_expected,
             }
         };
         self.holds.iter().flatten().map(held).collect()
     }
-}
 
-/// A hold is ignored once the log after it takes this many bytes.
-fn limit(cx: &Context) -> u64 {
-    let space = cx.space();
-    if space.why_full().is_some() && space.detached().is_none() {
-        return 0;
-    }
-    cx.local.policy.feed_hold_bytes.min(space.available() / SPACE_DIVISOR)
-}
-
-/// Estimates the disk space of the log's suffixes. Unlike the core's count, it includes padding and
-/// the entries of earlier runs, so that restarts do not raise the limit.
-#[derive(Debug, Default)]
-struct LogSize {
-    /// The bytes written since start-up, by last index. The first is at or before the log's base,
-    /// and the last is the log's end.
-    samples: VecDeque<(Index, u64)>,
-    /// The log's base and end at start-up, and its size once that is measured.
-    inherited: (Index, Index),
-    inherited_bytes: Option<u64>,
-}
-
-impl LogSize {
-    fn new(base: Index, last: Index) -> Self {
-        Self { samples: [(last, 0)].into(), inherited: (base, last), inherited_bytes: None }
+    /// The holds that have an effect in this instance.
+    fn ours(&self, cx: &Context) -> impl Iterator<Item = &FeedHold> + use<'_> {
+        let instance = cx.local.instance();
+        self.holds.iter().flatten().filter(move |hold| hold.instance == instance)
     }
 
-    fn total(&self) -> u64 {
-        self.samples.back().map_or(0, |(_, total)| *total)
+    fn first_available(&self, member: &Member) -> Index {
+        self.copy.chunks().start_of_run_before(member.raft.base().index.next())
     }
 
-    fn add(&mut self, last: Index, bytes: u64) {
-        let total = self.total() + bytes;
-        if self.samples.iter().nth_back(1).is_some_and(|sample| total - sample.1 < SAMPLE_BYTES) {
-            self.samples.pop_back();
-        }
-        // The write may replace entries.
-        while self.samples.back().is_some_and(|(index, _)| *index >= last) {
-            self.samples.pop_back();
-        }
-        self.samples.push_back((last, total));
-    }
-
-    fn update(&mut self, base: Index, measured: Option<u64>) {
-        let inherited = measured.map(|bytes| bytes.saturating_sub(self.total()));
-        self.inherited_bytes = self.inherited_bytes.or(inherited);
-        while self.samples.get(1).is_some_and(|(index, _)| *index <= base) {
-            self.samples.pop_front();
-        }
-    }
-
-    /// The size of the entries after `index`. Those between two samples count as equally large.
-    fn after(&self, index: Index) -> u64 {
-        let share = |(from, to): (Index, Index), bytes: u64| {
-            let each = bytes.checked_div(to.0 - from.0).unwrap_or(0);
-            each * to.0.saturating_sub(index.max(from).0)
+    /// Reports the holds that the log was compacted past, now that it starts after `base`.
+    fn report_compacted(&mut self, base: Index, cx: &mut Context) {
+        let was_ignored = |hold: &&FeedHold| {
+            (self.base..base).contains(&hold.index)
+                && self.kept.is_none_or(|kept| hold.index < kept)
         };
-        let next = self.samples.partition_point(|sample| sample.0 <= index);
-        let Some((to, upper)) = self.samples.get(next).copied() else { return 0 };
-        let (from, lower) = self.samples[next.saturating_sub(1)];
-        self.total() - upper
-            + share((from, to), upper - lower)
-            + share(self.inherited, self.inherited_bytes.unwrap_or(0))
+        let lost: Vec<_> = self.ours(cx).filter(was_ignored).cloned().collect();
+        for hold in lost {
+            self.report_exceeded(hold, cx);
+        }
+    }
+
+    fn report_exceeded(&mut self, FeedHold { name, index, .. }: FeedHold, cx: &mut Context) {
+        self.exceeded_before = self.exceeded_before.max(index.next());
+        let limit = bound::limit(cx);
+        cx.local.emit(Event::FeedHoldExceeded { name, index, limit });
+    }
+
+    /// The indexes of the holds to keep. Reports the others if they lose their copy.
+    fn holds_within_bound(&mut self, raft: &Raft, cx: &mut Context) -> Vec<Index> {
+        let mut held = Vec::new();
+        let mut lost = Vec::new();
+        for hold in self.ours(cx) {
+            if !self.usage(hold.index, raft).exceeds_bound(cx) {
+                held.push(hold.index);
+            } else if (self.exceeded_before..self.base).contains(&hold.index) && !self.awaits_holds
+            {
+                lost.push(hold.clone());
+            }
+        }
+        for hold in lost {
+            self.report_exceeded(hold, cx);
+        }
+        held
+    }
+
+    /// The space that a hold at `index` takes.
+    fn usage(&self, index: Index, raft: &Raft) -> Usage {
+        let in_log = index.max(raft.base().index);
+        let log = self.size.after(in_log);
+        let copied = self.copy.chunks().size_after(index);
+        // Compaction stops at the latest snapshot, with or without the hold.
+        let snapshot = raft.snapshot().index;
+        let mut freeable = copied.disk_bytes + self.history.between(in_log, snapshot);
+        if self.size.is_measured(in_log) {
+            freeable += log.saturating_sub(self.size.after(snapshot));
+        }
+        Usage {
+            log_bytes: log + copied.log_bytes,
+            disk_bytes: log + copied.disk_bytes,
+            copied_bytes: copied.disk_bytes,
+            freeable,
+        }
+    }
+
+    fn update_copy(&mut self, mut held: Vec<Index>, member: &Member, cx: &mut Context) {
+        held.retain(|index| (self.exceeded_before..self.base).contains(index));
+        held.sort_unstable();
+        if self.holds.is_none() || member.applied() < self.base {
+            // The holds arrive with the state, and may need any entry.
+            self.copy.wait(Some(Index::ZERO), cx);
+        } else if self.awaits_holds {
+            // A hold that the replay adds may need the chunks that these do not.
+            self.copy.wait(held.first().map(|index| index.next()), cx);
+        } else {
+            self.copy.update(&held, member, cx);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use skiff_storage::{InstanceId, Room};
+    use skiff_core as core;
+    use skiff_storage::InstanceId;
 
     use super::*;
-    use crate::testing::{context, member};
+    use crate::testing::{commit, context, member};
+
+    const MEBI: u64 = 1 << 20;
+    const SEGMENT: u64 = 16 * MEBI;
+
+    /// A node that has restarted with a hold before ten entries, which a snapshot covers.
+    struct Restarted {
+        retention: Retention,
+        member: Member,
+        cx: Context,
+    }
+
+    impl Restarted {
+        fn new(instance: Option<InstanceId>) -> Self {
+            let mut cx = context();
+            cx.local.policy.feed_hold_bytes = u64::MAX;
+            let mut member = member();
+            for _ in 0..10 {
+                commit(&mut member, &mut cx);
+            }
+            let position = member.raft.last();
+            member.entries_applied(position.index, &mut cx.local);
+            let mut retention = Retention::default();
+            let instance = instance.unwrap_or_else(|| cx.local.instance());
+            retention.set_holds(vec![FeedHold::new("a".into(), instance, Index::ZERO)]);
+            retention.start(&mut member, &mut cx);
+            member.raft.step(cx.local.now, core::Input::SnapshotTaken { position });
+            Self { retention, member, cx }
+        }
+
+        fn keeps_hold_with(&mut self, room: Room) -> bool {
+            self.retention.space_measured(&room, &self.member, &self.cx);
+            self.cx.log.space_measured(Some(room), 0, &mut self.cx.local);
+            self.retention.update(&mut self.member, &mut self.cx);
+            self.retention.kept.is_some()
+        }
+    }
+
+    /// A volume of 400 MiB, of which 20 MiB are reserved.
+    fn room(free: u64, own: u64, step: u64, log: u64) -> Room {
+        Room { path: "d".into(), free: free + own, own, total: 400 * MEBI, step, log }
+    }
 
     #[test]
-    fn a_hold_keeps_nothing_in_another_instance_or_on_a_full_disk() {
-        for (other, free, keeps) in [(0, 1 << 29, true), (1, 1 << 29, false), (0, 0, false)] {
-            let (mut cx, mut member, mut retention) = (context(), member(), Retention::default());
-            cx.local.policy.feed_hold_bytes = u64::MAX;
-            let room = Room { path: "d".into(), free, own: 0, total: 1 << 30, step: 1, log: 100 };
-            cx.log.space_measured(Some(room), 0, &mut cx.local);
-            let instance = InstanceId(cx.local.instance().0 ^ other);
-            retention.set_holds(vec![FeedHold::new(
-                "a".into(),
-                instance,
-                member.raft.last().index,
-            )]);
-            retention.start(&mut member, &mut cx);
-            assert_eq!(retention.kept.is_some(), keeps);
+    fn a_hold_keeps_nothing_in_another_instance() {
+        let mut node = Restarted::new(Some(InstanceId(7)));
+        assert!(!node.keeps_hold_with(room(300 * MEBI, 0, 0, 100)));
+    }
+
+    #[test]
+    fn a_small_hold_is_kept_on_a_full_disk() {
+        let group = room(0, 0, 0, 200_000);
+        // The segment in use may be nearly filled with compacted entries, and one is spare.
+        let standalone = room(0, SEGMENT + MEBI, SEGMENT, 2 * SEGMENT);
+        let copy_on_write = room(0, 0, SEGMENT, 3 * SEGMENT);
+        for room in [group, standalone, copy_on_write] {
+            for is_durable in [false, true] {
+                let mut node = Restarted::new(None);
+                node.cx.local.settings.marks.kept = is_durable;
+                assert!(node.keeps_hold_with(room.clone()), "{room:?}");
+            }
         }
     }
 
     #[test]
-    fn the_size_includes_the_log_of_earlier_runs() {
-        let mut size = LogSize::new(Index(10), Index(20));
-        size.add(Index(21), 4096);
-        size.update(Index(10), Some(14_096));
-        (22..=120).for_each(|index| size.add(Index(index), 4096));
-        let after = [15, 20, 117, 120].map(|index| size.after(Index(index)));
-        assert_eq!(after, [414_600, 409_600, 3 * 4096, 0]);
-        size.update(Index(100), Some(0));
-        assert_eq!((size.after(Index(100)), size.samples.len()), (20 * 4096, 3));
+    fn a_large_hold_is_dropped_when_its_space_is_needed() {
+        for (free, keeps) in [(300 * MEBI, true), (50 * MEBI, false), (0, false)] {
+            for (own, step) in [(0, 0), (MEBI, SEGMENT)] {
+                let room = room(free, own, step, 96 * MEBI);
+                assert_eq!(Restarted::new(None).keeps_hold_with(room.clone()), keeps, "{room:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_hold_is_kept_while_no_snapshot_covers_its_entries() {
+        let mut node = Restarted::new(None);
+        assert!(node.keeps_hold_with(room(300 * MEBI, 0, 0, 200_000)));
+        node.retention.size.add(Index(100), 96 * MEBI);
+        assert!(node.keeps_hold_with(room(0, 0, 0, 96 * MEBI + 200_000)));
     }
 }

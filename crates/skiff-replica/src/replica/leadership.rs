@@ -88,6 +88,8 @@ impl Replica {
         profile.lease_promise =
             policy.lease_drift_ppm.map_or(0, |_| local.settings.core.min_election_timeout);
         profile.last_resort = policy.last_resort;
+        let member = if let Phase::Member(member) = &self.phase { Some(&**member) } else { None };
+        profile.feed = self.retention.profile(member, &self.cx);
         profile.fitness = match &self.phase {
             _ if self.shutdown.is_some() => Fitness::Stopping,
             Phase::Member(member) => fitness::of(member, &self.application, &self.cx),

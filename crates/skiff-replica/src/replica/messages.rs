@@ -77,6 +77,7 @@ impl Replica {
             }
             Body::Profile(profile) => {
                 self.cx.peers.set_profile(link, profile);
+                self.update_retention();
                 // A leader whose disk is full or hangs does not poll for a successor while it sleeps.
                 if self.is_asleep() && self.cx.log.cannot_append() {
                     self.seek_successor();
@@ -169,6 +170,8 @@ impl Replica {
                     self.continue_repair(next)?;
                 }
             }
+            Body::FeedFetch(fetch) if is_ours => self.feed_requested(from, fetch),
+            Body::FeedChunk(chunk) if is_ours => self.feed_received(from, *chunk),
             Body::Offer(offer) if may_admit => self.snapshot_offered(link, from, *offer),
             Body::Piece(chunk) if may_admit => {
                 self.snapshots.receiver.chunk(link, from, *chunk, &mut self.cx)

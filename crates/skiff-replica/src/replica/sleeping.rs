@@ -218,6 +218,9 @@ impl Replica {
         if is_isolated(raft, &self.cx) {
             return Some(raft.round());
         }
+        if self.retention.expected_from().is_some() {
+            return None;
+        }
         let links = self.cx.links();
         let round = raft.idle_round(|id| links.path(id).is_some())?;
         let has_duties =

@@ -163,8 +163,13 @@ pub(crate) fn check_space(
     let reason = own.or_else(|| full_quorum(raft, links, local))?;
     // A session would store the response, which may be as large as the deleted data.
     let frees_space = |command| local.policy.classify(command).frees_space;
-    let uses_reserve =
-        has_reserve && matches!(proposal, Proposal::Command(command) if frees_space(command));
+    let may_use_reserve = match proposal {
+        Proposal::Command(command) => frees_space(command),
+        // Advancing or releasing a hold may be the only way to free the log.
+        Proposal::Hold(_) => true,
+        _ => false,
+    };
+    let uses_reserve = has_reserve && may_use_reserve;
     (!uses_reserve).then_some(Refused::Full { reason })
 }
 

@@ -1,10 +1,12 @@
 //! A node never compacts its log past a feed hold that it has applied, even before a restart.
+//! While there is a hold, a leader promotes no learner that has not reported a complete copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skiff_replica::{
-    HoldChange, Index,
+    HoldChange, Index, Term,
     core::{NodeId, Raft},
+    transport::{Body, Envelope},
 };
 
 use crate::failure::{Verdict, must};
@@ -18,6 +20,17 @@ pub(crate) struct Holds {
     nodes: BTreeMap<NodeId, (Index, Index)>,
     /// The applied index of each node that has crashed since it was last observed.
     crashed: BTreeMap<NodeId, Index>,
+    /// The nodes that have reported a complete copy of the held feed.
+    complete: BTreeSet<NodeId>,
+    /// The leaders that had a pending promotion when they were last observed.
+    promoting: BTreeMap<NodeId, Promoting>,
+}
+
+#[derive(Debug)]
+struct Promoting {
+    term: Term,
+    applied: Index,
+    learners: Vec<NodeId>,
 }
 
 /// The lowest hold if there is none.
@@ -33,6 +46,44 @@ impl Holds {
             self.holds.insert(hold.name.clone(), hold.index.max(before));
         }
         self.lowest.insert(index, self.holds.values().min().copied().unwrap_or(NONE));
+    }
+
+    /// The indexes of the current holds.
+    pub(crate) fn current(&self) -> impl Iterator<Item = Index> {
+        self.holds.values().copied()
+    }
+
+    pub(crate) fn sends(&mut self, envelope: &Envelope) {
+        if let Body::Profile(profile) = &envelope.body
+            && profile.feed.is_some_and(|feed| feed.complete_at > Index::ZERO)
+        {
+            self.complete.insert(envelope.from);
+        }
+    }
+
+    /// Checks the promotions that a leader has appended since it was last observed.
+    pub(crate) fn promotes(&mut self, raft: &Raft, applied: Index) -> Verdict {
+        let before = self.promoting.remove(&raft.id());
+        let members = raft.membership();
+        if !raft.is_leader() || self.lowest.is_empty() {
+            return Ok(());
+        }
+        if !members.wishes.is_empty() {
+            let learners = members.wishes.keys().copied().collect();
+            self.promoting.insert(raft.id(), Promoting { term: raft.term(), applied, learners });
+        }
+        let Some(before) = before.filter(|before| before.term == raft.term()) else {
+            return Ok(());
+        };
+        // The promotion may have happened at any point of the event.
+        let first = self.lowest.range(..=before.applied).next_back().map_or(NONE, |(_, it)| *it);
+        let mut later = self.lowest.range(before.applied..=applied.max(before.applied));
+        if first == NONE || later.any(|(_, hold)| *hold == NONE) {
+            return Ok(());
+        }
+        let is_early = |id: &&NodeId| members.voters.contains(id) && !self.complete.contains(id);
+        let early = before.learners.iter().find(is_early);
+        must(early.is_none(), || format!("{early:?} was promoted before it copied the held feed"))
     }
 
     /// Checks that a settled node keeps no log for a hold that has advanced or was released.

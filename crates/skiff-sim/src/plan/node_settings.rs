@@ -28,6 +28,7 @@ impl SimPlan {
         let mut policy = Policy::default();
         (policy.stall_timeout, policy.commit_interval) = (self.stall_timeout, self.commit_interval);
         policy.feed_hold_bytes = u64::MAX;
+        policy.copy_held_feed = true;
         policy.sleep = self.has(Feature::Sleep);
         policy.track_staleness = self.has(Feature::Staleness);
         policy.lease_drift_ppm = has_leases.then(|| self.drift_bound(node));

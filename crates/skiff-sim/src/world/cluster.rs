@@ -146,6 +146,8 @@ impl<'w> Cluster<'w> {
         let verdict =
             cx.checkers.holds.observe(raft, node.applied().unwrap_or_default(), is_exempt);
         cx.checkers.strict("holds", verdict)?;
+        let verdict = cx.checkers.holds.promotes(raft, node.applied().unwrap_or_default());
+        cx.checkers.strict("holds", verdict)?;
         let verdict = cx.checkers.processes[number].rescue.observe(raft.base().index);
         cx.checkers.strict("rescue", verdict)?;
         let changed = cx.checkers.observe(number, instance, raft)?;

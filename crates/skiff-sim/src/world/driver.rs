@@ -12,7 +12,10 @@ use super::{
     network::End,
     queue::ProcessEvent,
 };
-use crate::checker::{no_storm::NoStorm, transfers::SLACK};
+use crate::{
+    checker::{no_storm::NoStorm, transfers::SLACK},
+    plan::MS,
+};
 
 /// The connection between a member and an outsider, at both ends. It bypasses the network.
 pub(crate) const OUTSIDER_LINK: LinkId = LinkId::Accepted(u64::MAX);
@@ -91,6 +94,9 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         }
         self.cluster.observe(self.node)?;
         let (node, cx) = self.cluster.node(self.node);
+        while let Some(task) = node.replica_mut().and_then(Replica::next_feed_task) {
+            cx.queue.after(MS, self.node, ProcessEvent::FeedTask(Box::new(task)));
+        }
         cx.checkers.processes[self.node].transfers.end_turn();
         if let Some(replica) = node.replica() {
             cx.check(
@@ -176,6 +182,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             ProcessEvent::ChunkRead(id, offset) => node.finish_chunk_read(cx, id, offset),
             ProcessEvent::Loaded(load) => node.finish_load(cx, load)?,
             ProcessEvent::PollFreeSpace => node.poll_free_space(cx),
+            ProcessEvent::FeedTask(task) => node.run_feed_task(cx, *task)?,
         }
         Ok(())
     }
@@ -193,7 +200,10 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             }
             Job::Close { link } => cx.network.close(&mut cx.queue, end(link)),
             Job::Send { link: OUTSIDER_LINK, envelope } => cluster.to_outsider.push(envelope),
-            Job::Send { link, envelope } => messages::send(cx, node, end(link), &envelope)?,
+            Job::Send { link, envelope } => {
+                cx.checkers.holds.sends(&envelope);
+                messages::send(cx, node, end(link), &envelope)?;
+            }
             Job::ReadReady { token, index } => reply(Reply::ReadReady(token, index)),
             Job::Refuse { token, reason } => reply(Reply::Response(token, Err(reason))),
             Job::Respond { token, response } => {

@@ -1,10 +1,12 @@
 //! One node: its disk and clock, which survive restarts, and its process, which does not. A node
 //! cannot see other nodes or the clients.
 //!
-//! `startup`, `jobs` and `exit` are the phases of a process. The other modules are its components.
+//! `startup`, `jobs` and `exit` are the phases of a process, and `feed_copy` runs its tasks for
+//! feed holds. The other modules are its components.
 
 mod disk;
 mod exit;
+mod feed_copy;
 mod inbox;
 mod jobs;
 mod launcher;
@@ -17,8 +19,10 @@ mod standalone;
 mod startup;
 mod triggers;
 
+use std::collections::BTreeMap;
+
 use skiff_replica::{
-    Event, Index, Instant, LogTime, Policy, Position, Replica, Standing,
+    CopiedChunk, Event, Index, Instant, LogTime, Policy, Position, Replica, Standing,
     core::{NodeId, Raft},
     storage::SnapshotStore,
 };
@@ -60,6 +64,7 @@ pub(crate) struct Node {
     /// The pending graceful shutdown, if any.
     shutdown: Option<Shutdown>,
     durable_identity: DurableIdentity,
+    copies: Copies,
     history: History,
 }
 
@@ -85,6 +90,14 @@ pub(crate) struct History {
     awaits_invitation: bool,
     /// The highest index that it has applied under this node ID, in any process.
     applied: (NodeId, Index),
+}
+
+/// The stored chunks of a held feed, which survive a crash.
+#[derive(Default)]
+struct Copies {
+    /// A node that was wiped has a new ID, and none of these chunks.
+    owner: Option<NodeId>,
+    chunks: BTreeMap<Index, CopiedChunk>,
 }
 
 #[derive(Clone, Copy)]
@@ -120,6 +133,7 @@ impl Node {
             machine_period: None,
             shutdown: None,
             durable_identity: DurableIdentity::default(),
+            copies: Copies::default(),
             history: History { gaps: Some(Vec::new()), ..History::default() },
         }
     }

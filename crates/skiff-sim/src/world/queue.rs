@@ -4,7 +4,8 @@ use std::{cmp::Reverse, collections::BinaryHeap, mem};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, CommandMode, Input, Instant, LinkId, LocalCommand, LocalRequest, Token, core::LoadId,
+    Call, CommandMode, FeedTask, Input, Instant, LinkId, LocalCommand, LocalRequest, Token,
+    core::LoadId,
 };
 
 pub(crate) enum Event {
@@ -64,6 +65,8 @@ pub(crate) enum ProcessEvent {
     /// Old entries were read.
     Loaded(LoadId),
     PollFreeSpace,
+    /// A task for the copy of a held feed completes.
+    FeedTask(Box<FeedTask>),
 }
 
 impl ProcessEvent {

@@ -59,7 +59,8 @@ pub(super) fn body(body: &Body) -> String {
         Body::Progress { applied, is_reply } => format!("Progress {applied}, reply: {is_reply}"),
         Body::Clock { last, time } => format!("Clock {} after {last}", time.0),
         Body::Profile(profile) => format!("{profile:?}"),
-        Body::Sleep { .. } | Body::Wake => format!("{body:?}"),
+        Body::FeedChunk(chunk) => format!("FeedChunk {} to {}", chunk.first, chunk.last),
+        Body::Sleep { .. } | Body::Wake | Body::FeedFetch(_) => format!("{body:?}"),
         _ => "other message".to_owned(),
     }
 }

@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl<M: Snapshots> Node<M> {
-    /// Makes every node keep its log after `cursor`, up to
+    /// Makes every member, also a future one, keep the feed after `cursor`, up to
     /// [`max_feed_hold_bytes`](crate::Builder::max_feed_hold_bytes). It creates or advances the hold
     /// called `name`, which is replicated and lasts until it is [released](Self::release_feed).
     /// It works on any member, costs a linearizable read and a log entry, and is safe to retry.

@@ -1,4 +1,5 @@
-//! Joins the log with its history, for a feed of any command type.
+//! Joins the log with its history, for a feed of any command type. Entries before the log come from
+//! the copy of a held feed.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -18,6 +19,7 @@ use crate::{
     NodeStanding,
     driver::{
         applied::AppliedLog,
+        feed_copy::{Chunk, CopiedCommand},
         history::{Bounds, Window},
         mailbox::{Mailbox, Request},
     },
@@ -30,25 +32,37 @@ pub(super) const GENESIS: Index = Index(1);
 /// A read in flight. It outlives a cancelled call, so that repeated calls make progress.
 type Reading<T> = Option<oneshot::Receiver<Result<T, StoreError>>>;
 
-pub(super) struct Reader {
+pub(crate) struct Reader {
     log: Arc<AppliedLog>,
     mailbox: Mailbox,
     /// The cursor that the feed was opened at; `None` if it was opened at an index.
     origin: Option<Cursor>,
-    /// Whether commands may have items.
-    emits: bool,
     /// The last entry passed. `entries` follow it.
     passed: Index,
     /// The value of `passed` after the last item.
     reported: Index,
     entries: VecDeque<Entry>,
     window: Window,
+    /// The copied chunk that follows `passed`. `entries` is empty meanwhile.
+    copy: Option<Chunk>,
     reading_entries: Reading<Vec<Entry>>,
     reading_window: Reading<Window>,
+    reading_copy: Reading<Option<Chunk>>,
+    /// The bounds before that read began. A chunk that it misses may have been stored since.
+    copy_requested_at: Bounds,
+}
+
+/// Where the entry after `passed` is.
+enum Location {
+    /// In the log, or in the chunk that is now loaded.
+    Found,
+    /// It may still be copied from a peer. Look again once the bounds differ from these.
+    Expected(Bounds),
+    Lost,
 }
 
 /// Why there is no item.
-pub(super) enum Halt {
+pub(crate) enum Halt {
     Stopped,
     Failed(FeedError),
 }
@@ -64,33 +78,52 @@ impl Reader {
         node: &RunningNode,
         from: Index,
         origin: Option<Cursor>,
-        emits: bool,
     ) -> Result<Self, FeedError> {
-        let (log, passed) = (Arc::clone(&node.applied), from.prev().max(GENESIS));
+        let log = Arc::clone(&node.applied);
         log.history.require();
         if node.status.borrow().standing() == NodeStanding::Member {
             log.wait_for(|log| (log.history.bounds().first > Index::ZERO).then_some(())).await;
         }
         let bounds @ Bounds { first, .. } = log.history.bounds();
-        let mut reader = Self {
+        let mut reader = Self::new(log, node.mailbox.clone(), from, origin);
+        reader.check_instance(bounds)?;
+        match reader.locate(bounds).await {
+            Ok(Location::Found | Location::Expected(_)) => Ok(reader),
+            Err(Halt::Stopped) if origin.is_some() => Ok(reader),
+            Ok(Location::Lost) | Err(Halt::Stopped) => {
+                Err(FeedError::Compacted { requested: from, first })
+            }
+            Err(Halt::Failed(error)) => Err(error),
+        }
+    }
+
+    /// A strict reader for a member that copies the feed.
+    pub(crate) fn for_peer(log: Arc<AppliedLog>, mailbox: Mailbox, from: Index) -> Self {
+        let origin = Cursor::new(log.history.bounds().instance, from.prev());
+        Self::new(log, mailbox, from, Some(origin))
+    }
+
+    fn new(log: Arc<AppliedLog>, mailbox: Mailbox, from: Index, origin: Option<Cursor>) -> Self {
+        let passed = from.prev().max(GENESIS);
+        Self {
             log,
-            mailbox: node.mailbox.clone(),
+            mailbox,
             origin,
-            emits,
             passed,
             reported: passed,
             entries: VecDeque::new(),
             window: Window::default(),
+            copy: None,
             reading_entries: None,
             reading_window: None,
-        };
-        reader.check_instance(bounds)?;
-        match reader.reach(first).await {
-            Ok(true) => Ok(reader),
-            Err(Halt::Stopped) if origin.is_some() => Ok(reader),
-            Ok(false) | Err(Halt::Stopped) => Err(FeedError::Compacted { requested: from, first }),
-            Err(Halt::Failed(error)) => Err(error),
+            reading_copy: None,
+            copy_requested_at: Bounds::default(),
         }
+    }
+
+    /// The last entry that the reader has passed.
+    pub(crate) const fn passed(&self) -> Index {
+        self.passed
     }
 
     pub(super) fn cursor(&self) -> Cursor {
@@ -107,8 +140,11 @@ impl Reader {
     }
 
     /// Waits for the next item. A command is returned again until it is [consumed](Self::consume).
-    pub(super) async fn peek(&mut self) -> Result<FeedItem<Bytes>, Halt> {
+    pub(crate) async fn peek(&mut self) -> Result<FeedItem<Bytes>, Halt> {
         loop {
+            if let Some(item) = self.copied_item() {
+                return Ok(item);
+            }
             while let Some(entry) = self.entries.front() {
                 if let Some(item) = self.item(entry.clone()).await? {
                     return Ok(item);
@@ -125,7 +161,7 @@ impl Reader {
         }
     }
 
-    pub(super) fn consume(&mut self, index: Index) {
+    pub(crate) fn consume(&mut self, index: Index) {
         self.pass(index);
         self.reported = index;
     }
@@ -146,16 +182,66 @@ impl Reader {
             let is_ready = first > Index::ZERO && last >= next.max(first.prev());
             self.check_instance(bounds).map(|()| is_ready.then_some(bounds)).transpose()
         });
-        let Bounds { first, last, .. } = available.await.ok_or(Halt::Stopped)??;
+        let bounds @ Bounds { first, last, .. } = available.await.ok_or(Halt::Stopped)??;
         if next >= first {
             let (reply, entries) = oneshot::channel();
             let _ended =
                 self.mailbox.request(Request::Entries { range: (next, last.next()), reply });
             self.reading_entries = Some(entries);
-        } else if !self.reach(first).await? {
-            return Ok(Some(self.skip(first.prev())?));
+            return Ok(None);
+        }
+        match self.locate(bounds).await? {
+            Location::Found => {}
+            Location::Expected(seen) => {
+                let changed = self.log.wait_for(|log| {
+                    let now = log.history.bounds();
+                    (now.first != seen.first || now.expected_from != seen.expected_from)
+                        .then_some(())
+                });
+                changed.await.ok_or(Halt::Stopped)?;
+            }
+            Location::Lost => return Ok(Some(self.skip(first.prev())?)),
         }
         Ok(None)
+    }
+
+    /// Finds the next entry, which may be compacted. Cancel safe.
+    async fn locate(&mut self, bounds: Bounds) -> Result<Location, Halt> {
+        if self.reading_copy.is_none() {
+            if self.reach(bounds.first).await? {
+                return Ok(Location::Found);
+            }
+            let (reply, chunk) = oneshot::channel();
+            let _ended =
+                self.mailbox.request(Request::FeedCopy { index: self.passed.next(), reply });
+            self.reading_copy = Some(chunk);
+            self.copy_requested_at = bounds;
+        }
+        self.copy = finish(&mut self.reading_copy, &self.mailbox).await?;
+        let seen = self.copy_requested_at;
+        if self.copy.is_some() {
+            // The chunk may start before the reader's position.
+            self.pass(self.passed);
+            Ok(Location::Found)
+        } else if seen.expected_from.is_some_and(|from| from <= self.passed.next()) {
+            Ok(Location::Expected(seen))
+        } else {
+            Ok(Location::Lost)
+        }
+    }
+
+    /// The next command of the loaded chunk. Passes the entries before it, or all the rest.
+    fn copied_item(&mut self) -> Option<FeedItem<Bytes>> {
+        let chunk = self.copy.as_ref()?;
+        let Some(CopiedCommand { position, time, command, emitted }) = chunk.commands.front()
+        else {
+            self.passed = chunk.last;
+            self.copy = None;
+            return None;
+        };
+        self.passed = position.index.prev();
+        let at = At::new(self.log.history.bounds().instance, *position, *time);
+        Some(FeedItem::Command { command: command.clone(), at, emitted: Some(emitted.clone()) })
     }
 
     fn check_instance(&self, Bounds { instance, first, .. }: Bounds) -> Result<(), FeedError> {
@@ -195,7 +281,7 @@ impl Reader {
             },
             _ => return Ok(None),
         };
-        if !may_be_retry && !self.emits {
+        if !may_be_retry && !self.log.emits {
             return Ok(Some(FeedItem::Command { command, at, emitted: Some(Emitted::default()) }));
         }
         self.load_window(at.index).await?;
@@ -243,6 +329,11 @@ impl Reader {
     fn pass(&mut self, through: Index) {
         while self.entries.front().is_some_and(|entry| entry.index <= through) {
             self.entries.pop_front();
+        }
+        if let Some(Chunk { commands, .. }) = &mut self.copy {
+            while commands.front().is_some_and(|copied| copied.position.index <= through) {
+                commands.pop_front();
+            }
         }
         self.passed = through;
     }

@@ -82,6 +82,10 @@ impl Emit for Engine {
 }
 
 impl Engine {
+    pub(super) fn is_checkpointed(disk: &SimDisk) -> bool {
+        Self::open(disk).records.len() == 1
+    }
+
     pub(super) fn lose_batches(disk: &SimDisk) {
         let mut engine = Self::open(disk);
         engine.records.truncate(1);

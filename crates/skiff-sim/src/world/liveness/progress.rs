@@ -4,7 +4,7 @@ use skiff_replica::{Call, Index, Standing};
 
 use super::conditions::{Conditions, Subject};
 use crate::{
-    plan::{Ailment, Request, SECOND},
+    plan::{Ailment, Mode, Request, SECOND},
     world::{
         clients::{ADMIN_TIMEOUT, State},
         cluster::Cluster,
@@ -160,6 +160,9 @@ impl Progress {
             self.reprobe_if_blocked(cluster, leader);
             return Ok(Some("some nodes have not applied all entries"));
         }
+        if lacks_held_feed(cluster, &conditions.healthy) {
+            return Ok(Some("a node has not copied the held feed that another node has"));
+        }
         Ok((subject.now() < self.quiet_at).then_some("delayed messages are still in flight"))
     }
 
@@ -185,6 +188,17 @@ fn probe(
         *attempt = subject.send(node, request, subject.conditions.request_timeout())?;
     }
     Ok(attempt.is_some_and(|number| subject.clients.attempt(number).state == State::Succeeded))
+}
+
+/// Whether a healthy node lacks the feed after a hold, although another one has it. A node may
+/// drop a hold if its disk is full.
+fn lacks_held_feed(cluster: &Cluster<'_>, healthy: &[usize]) -> bool {
+    let nodes = || healthy.iter().map(|node| &cluster.nodes[*node]);
+    cluster.cx.plan.mode == Mode::Crash
+        && cluster.cx.checkers.holds.current().any(|hold| {
+            nodes().any(|node| node.has_feed_after(hold))
+                && nodes().any(|node| !node.has_feed_after(hold) && !node.disk.may_fail())
+        })
 }
 
 /// Whether `node` is in the leader's membership.

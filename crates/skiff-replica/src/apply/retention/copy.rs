@@ -1,0 +1,227 @@
+//! Copies the held part of the feed that precedes the node's log.
+//!
+//! Each member's profile tells from which index on it can deliver its feed. The node asks such a
+//! peer for the first range that a hold needs and that it lacks, stores the answer, and repeats.
+//! The feed is committed and equal on all members, so any answer for that range is right, however
+//! late it is and whichever peer sent it. The stored chunks are the only durable state.
+//!
+//! While a copy is *expected*, feeds wait for it, the node is not promoted, and its group stays
+//! awake. That ends when no peer has the range, or when the copy makes no progress. The node then
+//! keeps trying, but nothing waits for it.
+
+use skiff_core::{Index, Instant, NodeId};
+use skiff_transport::{Body, FeedChunk, FeedFetch, Fitness};
+
+use super::{CopiedChunk, FeedTask, chunks::Chunks};
+use crate::{apply::Member, context::Context};
+
+#[derive(Debug, Default)]
+pub(super) struct FeedCopy {
+    chunks: Chunks,
+    store: Store,
+    task: Option<FeedTask>,
+    /// The range that is being copied, and when it last changed.
+    gap: Option<Gap>,
+    /// The request in flight, and when it times out.
+    request: Option<(FeedFetch, Instant)>,
+    /// Counts the timeouts, so that the next request goes to another peer.
+    timeouts: usize,
+    refusals: Vec<Refusal>,
+    /// No request is sent before this time, because the store has failed.
+    retry_at: Instant,
+    /// The bytes stored since free space was last measured.
+    unmeasured: u64,
+    expected_from: Option<Index>,
+}
+
+/// The state of the driver's store of chunks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Store {
+    #[default]
+    Unlisted,
+    Listing,
+    Idle,
+    Writing,
+    /// It cannot keep chunks.
+    Unusable,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    range: FeedFetch,
+    since: Instant,
+}
+
+/// A peer could not deliver the entry at `index`, for example because its history is lost.
+#[derive(Clone, Copy, Debug)]
+struct Refusal {
+    peer: NodeId,
+    index: Index,
+    until: Instant,
+}
+
+impl FeedCopy {
+    pub(super) const fn chunks(&self) -> &Chunks {
+        &self.chunks
+    }
+
+    pub(super) const fn expected_from(&self) -> Option<Index> {
+        self.expected_from
+    }
+
+    pub(super) const fn next_task(&mut self) -> Option<FeedTask> {
+        self.task.take()
+    }
+
+    pub(super) const fn space_measured(&mut self) {
+        self.unmeasured = 0;
+    }
+
+    /// Neither copies nor removes anything, because the holds or the chunks are not known yet.
+    pub(super) fn wait(&mut self, expected_from: Option<Index>, cx: &Context) {
+        if self.store == Store::Unlisted {
+            self.store = Store::Listing;
+            self.task = Some(FeedTask::List { instance: cx.local.instance() });
+        }
+        self.expected_from = expected_from.filter(|_| self.store != Store::Unusable);
+    }
+
+    /// Takes the next step. `held` has the holds before the log's base, in ascending order.
+    pub(super) fn update(&mut self, held: &[Index], member: &Member, cx: &mut Context) {
+        if !matches!(self.store, Store::Idle | Store::Writing) {
+            return self.wait(held.first().map(|index| index.next()), cx);
+        }
+        let now = cx.local.now;
+        self.remove_through(held.first().copied().unwrap_or(Index(u64::MAX)));
+        self.refusals.retain(|refusal| now < refusal.until);
+        if self.request.take_if(|(_, until)| *until <= now).is_some() {
+            self.timeouts += 1;
+        }
+
+        let Some(range) = self.next_range(held, member, cx) else {
+            self.gap = None;
+            self.expected_from = None;
+            return;
+        };
+        let gap = self.gap.filter(|gap| gap.range == range).unwrap_or(Gap { range, since: now });
+        self.gap = Some(gap);
+        let sources = self.sources(range.first, member, cx);
+        let is_stalled = now.since(gap.since) >= cx.local.timeouts.snapshot_send;
+        let is_lost = sources.is_empty() && knows_sources(member, cx);
+        self.expected_from = (!is_stalled && !is_lost).then_some(range.first);
+
+        if !sources.is_empty() && self.may_request(cx) {
+            let peer = sources[self.timeouts % sources.len()];
+            let timeout = cx.local.timeouts.repair_response.saturating_mul(2);
+            self.request = Some((range, now.after(timeout)));
+            cx.peers.send_to(peer, Body::FeedFetch(range), &mut cx.local);
+        }
+    }
+
+    pub(super) fn received(&mut self, peer: NodeId, chunk: FeedChunk, cx: &Context) {
+        let is_answer = |(fetch, _): &mut (FeedFetch, Instant)| {
+            chunk.first == fetch.first && chunk.last <= fetch.last
+        };
+        if self.request.take_if(is_answer).is_none() {
+            return;
+        }
+        if chunk.is_refusal() {
+            let until = cx.local.now.after(cx.local.timeouts.snapshot_retry);
+            self.refusals.push(Refusal { peer, index: chunk.first, until });
+        } else if self.store == Store::Idle {
+            self.store = Store::Writing;
+            self.task = Some(FeedTask::Store { instance: cx.local.instance(), chunk });
+        }
+    }
+
+    pub(super) fn listed(&mut self, chunks: Option<Vec<CopiedChunk>>) {
+        self.store = if chunks.is_some() { Store::Idle } else { Store::Unusable };
+        for chunk in chunks.into_iter().flatten() {
+            self.chunks.insert(chunk);
+        }
+    }
+
+    pub(super) fn stored(&mut self, chunk: Option<CopiedChunk>, cx: &Context) {
+        self.store = Store::Idle;
+        if let Some(chunk) = chunk {
+            self.chunks.insert(chunk);
+            self.unmeasured += chunk.disk_bytes;
+        } else {
+            self.retry_at = cx.local.now.after(cx.local.timeouts.snapshot_retry);
+            // The peer may have sent a malformed chunk.
+            self.timeouts += 1;
+        }
+    }
+
+    pub(super) const fn removed(&mut self) {
+        self.store = Store::Idle;
+    }
+
+    /// Removes the chunks that have no entry after `index`.
+    fn remove_through(&mut self, index: Index) {
+        if self.store != Store::Idle {
+            return;
+        }
+        let firsts = self.chunks.remove_through(index);
+        if !firsts.is_empty() {
+            self.store = Store::Writing;
+            self.task = Some(FeedTask::Remove { firsts });
+        }
+    }
+
+    /// The first missing range of the oldest hold that a peer can supply, or else of the oldest.
+    fn next_range(&self, held: &[Index], member: &Member, cx: &Context) -> Option<FeedFetch> {
+        let base = member.raft.base().index;
+        let mut oldest = None;
+        for hold in held {
+            let first = self.chunks.first_missing(hold.next());
+            if first > base {
+                break;
+            }
+            let last = self.chunks.next_start(first).map_or(base, Index::prev);
+            let range = FeedFetch { first, last };
+            if !self.sources(first, member, cx).is_empty() {
+                return Some(range);
+            }
+            oldest.get_or_insert(range);
+        }
+        oldest
+    }
+
+    /// The connected members that claim to have the entry at `index`, and have not refused it.
+    fn sources(&self, index: Index, member: &Member, cx: &Context) -> Vec<NodeId> {
+        let mut sources = Vec::new();
+        for peer in member.raft.membership().members() {
+            let feed = cx.links().path(peer).and_then(|link| cx.links().profile(link).feed);
+            let has_refused = self.refusals.iter().any(|it| it.peer == peer && it.index == index);
+            if feed.is_some_and(|feed| feed.first <= index) && !has_refused {
+                sources.push(peer);
+            }
+        }
+        sources
+    }
+
+    /// The copy never takes the free space that the log needs.
+    fn may_request(&self, cx: &Context) -> bool {
+        let unmeasured = usize::try_from(self.unmeasured).unwrap_or(usize::MAX);
+        let has_space = cx.space().holds_run(unmeasured);
+        has_space
+            && self.store == Store::Idle
+            && self.request.is_none()
+            && self.retry_at <= cx.local.now
+    }
+}
+
+/// Whether the lack of a source is final. It is not while the leader's profile is missing, or while
+/// this node lags: the hold may have advanced since, to an index that the leader has.
+fn knows_sources(member: &Member, cx: &Context) -> bool {
+    if member.raft.is_leader() {
+        return true;
+    }
+    let Some(link) = member.raft.leader().and_then(|leader| cx.links().path(leader)) else {
+        return false;
+    };
+    let is_current =
+        cx.links().peer(link).is_some_and(|leader| leader.hello.committed <= member.applied());
+    is_current && cx.links().profile(link).fitness != Fitness::Unknown
+}

@@ -1,0 +1,55 @@
+//! Delays the promotion of a learner until it has copied the held feed. A replacement removes the
+//! old member with the promotion, and that member may have the last copy.
+
+use std::collections::BTreeSet;
+
+use skiff_core::{Index, NodeId, Raft};
+use skiff_transport::Fitness;
+
+use crate::context::Context;
+
+/// Tells the core which learners it may promote. Every role does, since any voter may lead next.
+pub(super) fn restrict(has_holds: bool, raft: &mut Raft, cx: &Context) {
+    let mut ready = BTreeSet::new();
+    let (index, members) = raft.committed_membership();
+    for learner in members.wishes.keys().filter(|_| has_holds) {
+        if has_copied(*learner, *index, cx) {
+            ready.insert(*learner);
+        }
+    }
+    raft.restrict_promotions(has_holds.then_some(ready));
+}
+
+/// Whether the learner has applied the holds up to `index`, and copied all that it can of them.
+fn has_copied(learner: NodeId, index: Index, cx: &Context) -> bool {
+    let Some(link) = cx.links().path(learner) else { return false };
+    let profile = cx.links().profile(link);
+    match profile.feed {
+        Some(feed) => feed.complete_at >= index,
+        // An older release does not copy. Its profile has arrived once its fitness is known.
+        None => profile.fitness != Fitness::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_transport::{FeedProfile, Profile};
+
+    use super::*;
+    use crate::testing::{connect, context};
+
+    #[test]
+    fn a_learner_waits_for_its_copy_unless_its_release_makes_none() {
+        let mut cx = context();
+        let link = connect(&mut cx, 2);
+        assert!(!has_copied(NodeId(2), Index(9), &cx), "its profile has not arrived");
+        for (complete_at, expected) in [(Some(8), false), (Some(9), true), (None, true)] {
+            let mut profile = Profile::default();
+            profile.fitness = Fitness::Fit;
+            profile.feed =
+                complete_at.map(|at| FeedProfile { first: Index(2), complete_at: Index(at) });
+            cx.peers.set_profile(link, profile);
+            assert_eq!(has_copied(NodeId(2), Index(9), &cx), expected);
+        }
+    }
+}

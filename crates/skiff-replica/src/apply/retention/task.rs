@@ -1,0 +1,53 @@
+//! The I/O that a driver does for feed holds. Internal: it is not part of the API.
+
+use std::collections::BTreeMap;
+
+use skiff_core::{Index, NodeId};
+use skiff_storage::InstanceId;
+use skiff_transport::{FeedChunk, FeedFetch};
+
+/// Work from [`Replica::next_feed_task`](crate::Replica::next_feed_task). Each task has one
+/// [`FeedResult`]. At most one task uses the store of chunks at a time, apart from reads.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum FeedTask {
+    /// Find the stored chunks of this instance that are intact, and remove all others.
+    List { instance: InstanceId },
+    /// Store a peer's chunk durably.
+    Store { instance: InstanceId, chunk: FeedChunk },
+    /// Remove the chunks that start at these indexes.
+    Remove { firsts: Vec<Index> },
+    /// Read the start of this range of the feed for a peer. The range is applied.
+    Read { peer: NodeId, fetch: FeedFetch },
+    /// Find the size of each segment of the feed's history.
+    MeasureHistory,
+}
+
+/// The result of a [`FeedTask`].
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum FeedResult {
+    /// `None` if the store cannot keep chunks.
+    Listed(Option<Vec<CopiedChunk>>),
+    /// `None` if the chunk is malformed or could not be written.
+    Stored(Option<CopiedChunk>),
+    Removed,
+    /// The sizes in bytes by first index.
+    HistoryMeasured(BTreeMap<Index, u64>),
+    Read {
+        peer: NodeId,
+        chunk: FeedChunk,
+    },
+}
+
+/// A stored chunk, which has all commands from `first` to `last`.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct CopiedChunk {
+    pub first: Index,
+    pub last: Index,
+    /// The size that its commands would have in the log.
+    pub log_bytes: u64,
+    /// Its whole size, with the items.
+    pub disk_bytes: u64,
+}

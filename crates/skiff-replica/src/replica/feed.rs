@@ -1,0 +1,52 @@
+//! Dispatches the copy of a held feed. Its public methods are internal, not part of the API.
+
+use skiff_core::{Index, Instant, NodeId};
+use skiff_transport::{FeedChunk, FeedFetch};
+
+use super::Replica;
+use crate::apply::{FeedResult, FeedTask};
+
+impl Replica {
+    /// Returns the next task for the copy. Call it after [`next_task`](Self::next_task).
+    #[doc(hidden)]
+    #[inline]
+    pub fn next_feed_task(&mut self) -> Option<FeedTask> {
+        self.retention.next_task()
+    }
+
+    /// Handles the result of a [`FeedTask`].
+    #[doc(hidden)]
+    pub fn feed_task_done(&mut self, now: Instant, result: FeedResult) {
+        self.advance(now, None, |replica| {
+            replica.retention.task_done(result, &mut replica.cx);
+            replica.update_retention();
+            Ok(())
+        });
+    }
+
+    /// The index from which compacted entries may still arrive from a peer. It changes whenever a
+    /// chunk is stored.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub const fn feed_expected_from(&self) -> Option<Index> {
+        self.retention.expected_from()
+    }
+
+    pub(super) fn feed_requested(&mut self, peer: NodeId, fetch: FeedFetch) {
+        if let Some(member) = self.phase.member().filter(|_| self.cx.local.policy.copy_held_feed) {
+            self.retention.serve(peer, fetch, member, &mut self.cx);
+        }
+    }
+
+    pub(super) fn feed_received(&mut self, peer: NodeId, chunk: FeedChunk) {
+        self.retention.chunk_received(peer, chunk, &self.cx);
+        self.update_retention();
+    }
+
+    pub(super) fn update_retention(&mut self) {
+        if let Some(member) = self.phase.member() {
+            self.retention.update(member, &mut self.cx);
+        }
+    }
+}
