@@ -1219,7 +1219,7 @@ pub struct StoredAuth {
     pub users: ::prost::alloc::vec::Vec<User>,
     #[prost(message, repeated, tag = "5")]
     pub roles: ::prost::alloc::vec::Vec<Role>,
-    /// The users come from an etcd snapshot. Needs version 2 of the state machine.
+    /// The users come from an etcd snapshot. Older releases drop this, so the digest omits it.
     #[prost(bool, tag = "6")]
     pub is_imported: bool,
 }

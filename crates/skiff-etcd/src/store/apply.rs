@@ -37,9 +37,8 @@ impl StateMachine for Store {
     /// A command can raise an alarm or change the revision, whatever its sender's role.
     const CLIENT_COMMANDS: bool = false;
 
-    /// Version 1 adds users, roles and large transactions. Version 2 adds no command: its
-    /// snapshots record an import from etcd.
-    const VERSION: u32 = 2;
+    /// Version 1 adds users, roles and large transactions.
+    const VERSION: u32 = 1;
 
     fn required_version(command: &Command) -> u32 {
         let is_new = matches!(command.kind, Some(Kind::LargeTxn(_) | Kind::Auth(_)));
@@ -79,8 +78,13 @@ impl StateMachine for Store {
 
     fn digest(&self) -> Option<u64> {
         let history = self.keys.history();
+        let mut header = self.snapshot_header();
+        if let Some(auth) = &mut header.auth {
+            // An older release drops this field, and no command's result depends on it.
+            auth.is_imported = false;
+        }
         let parts = [
-            xxh3_64(&self.snapshot_header().encode_to_vec()),
+            xxh3_64(&header.encode_to_vec()),
             history.totals_at(history.end()).hash,
             self.keys.live_checksum(),
             self.leases.checksum(),

@@ -65,7 +65,7 @@ impl Auth {
     }
 
     /// Whether the store was imported from etcd, and so follows etcd's rule for common names.
-    /// Releases before version 2 of the state machine did not record their imports.
+    /// Older releases drop this record, so neither a command nor the digest may depend on it.
     pub(crate) const fn is_imported(&self) -> bool {
         self.is_imported
     }

@@ -34,10 +34,6 @@ impl Snapshots for Store {
     }
 
     fn snapshot_version(&self) -> u32 {
-        // An older release would drop the mark, and then take common names as users.
-        if self.auth.is_imported() {
-            return 2;
-        }
         u32::from(self.auth.changes() > 0)
     }
 
@@ -211,6 +207,24 @@ mod tests {
     use skiff::StateMachine;
 
     use super::*;
+    use crate::proto::StoredAuth;
+
+    #[test]
+    fn the_record_of_an_import_changes_neither_the_version_nor_the_digest() {
+        let store = |is_imported| {
+            let stored = StoredAuth { changes: 1, is_imported, ..StoredAuth::default() };
+            Store { auth: Auth::restore(stored).into(), ..Store::new() }
+        };
+        let imported = store(true);
+        // A new cluster and its digests carry this version, and older releases accept no other.
+        assert_eq!(Store::VERSION, 1);
+        assert_eq!(imported.snapshot_version(), 1);
+        assert_eq!(imported.digest(), store(false).digest());
+
+        let mut bytes = Vec::new();
+        imported.write_to(&mut bytes).unwrap();
+        assert!(Store::read_from(&mut &bytes[..]).unwrap().auth.is_imported());
+    }
 
     #[test]
     fn a_snapshot_of_many_batches_restores_every_position() {

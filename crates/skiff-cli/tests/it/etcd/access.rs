@@ -79,11 +79,11 @@ fn an_imported_store_takes_common_names_only_with_client_cert_auth() {
     site.ok(&format!("member add {address} --timeout 60s"));
     assert!(!site.holder_is_a_user(&url));
 
-    // Only the imported store is beyond the releases that do not know the rule.
-    for (file, version) in [("own", 1), ("later", 2)] {
+    // Older releases can read both backups.
+    for file in ["own", "later"] {
         let report = site.run(&format!("snapshot inspect {file} --json")).stdout;
         let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
-        assert_eq!(report["machine_version"], version, "{report}");
+        assert_eq!(report["machine_version"], 1, "{report}");
     }
 }
 
