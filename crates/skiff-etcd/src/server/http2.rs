@@ -65,6 +65,7 @@ pub(super) async fn serve(
     let Some(pings) = connection.ping_pong() else { return Ok(()) };
     let last_received = Arc::new(Mutex::new(Instant::now()));
     let mut vanished = pin!(vanished(pings, keepalive, &last_received));
+    let mut evicted = pin!(unread.evicted());
     let (mut drain, mut calls) = (pin!(drain.fuse()), Calls::default());
     poll_fn(|cx| {
         if vanished.poll_unpin(cx).is_ready() {
@@ -96,7 +97,7 @@ pub(super) async fn serve(
             }
         }
         calls.turn(cx);
-        if !unread.reserve() {
+        if evicted.poll_unpin(cx).is_ready() || !unread.reserve() {
             connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
             let _may_be_blocked = connection.poll_closed(cx);
             let reason = "it sends more than its calls read, and the memory for that is used up";
@@ -195,19 +196,17 @@ impl Drop for Chunks {
 mod tests {
     use std::future::pending;
 
-    use tokio::{
-        io::{AsyncReadExt, AsyncWriteExt, duplex},
-        sync::Semaphore,
-    };
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
+    use crate::server::unread::Pool;
 
     #[tokio::test]
     async fn a_client_that_ignores_a_ping_is_disconnected() {
         const PING: [u8; 9] = [0, 0, 8, 6, 0, 0, 0, 0, 0];
         let ((mut client, server), mut received) = (duplex(1024), Vec::new());
         client.write_all(PREFACE).await.unwrap();
-        let unread = Unread::new(Arc::new(Semaphore::new(0)), Arc::default());
+        let unread = Unread::new(Pool::new(0), Arc::default());
         let ended = serve(server, Duration::from_millis(50), unread, pending(), |_, _| None).await;
         assert!(ended.is_ok());
         client.read_to_end(&mut received).await.unwrap();

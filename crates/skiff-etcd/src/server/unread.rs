@@ -3,43 +3,121 @@
 //! h2 queues such data without asking, up to the window of each stream. A call does not read while
 //! it waits for a leader, a lock or a slow client, so the windows of all calls could take gigabytes.
 //! A connection therefore measures its queues after it has read from its socket, and reserves what
-//! they hold before it reads again. If that fails, the connection is closed.
+//! they hold before it reads again.
+//!
+//! A call may never read again, for example a watch whose client takes no responses. So if the pool
+//! is used up, the connections with the oldest reservations are closed. Only if those are too recent
+//! or too small is the connection closed that needs the memory.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     sync::{
         Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use h2::{FlowControl, RecvStream, StreamId};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::{sync::Notify, time::Instant};
 
 use crate::lock;
 
+/// A connection that has held a reservation for longer can lose it to a more recent one.
+const GRACE: Duration = Duration::from_secs(2);
 /// A connection may have this much unread without a reservation.
 const FREE_BYTES: usize = 32 << 10;
 /// A measurement visits every stream, so it waits until this much per stream has arrived.
 const BYTES_PER_VISIT: usize = 64;
 
+/// The memory that all connections share.
+pub(super) struct Pool {
+    free: usize,
+    /// By ticket, and so from the oldest to the most recent.
+    holders: BTreeMap<u64, Holder>,
+    next_ticket: u64,
+}
+
+/// A connection that has had a reservation without interruption.
+struct Holder {
+    bytes: usize,
+    since: Instant,
+    evict: Arc<Notify>,
+}
+
+impl Pool {
+    pub(super) fn new(bytes: usize) -> Arc<Mutex<Self>> {
+        Arc::new(Mutex::new(Self { free: bytes, holders: BTreeMap::new(), next_ticket: 0 }))
+    }
+
+    /// Adds an empty reservation, and returns its ticket.
+    fn open(&mut self, evict: &Arc<Notify>, now: Instant) -> u64 {
+        let ticket = self.next_ticket;
+        self.next_ticket += 1;
+        self.holders.insert(ticket, Holder { bytes: 0, since: now, evict: Arc::clone(evict) });
+        ticket
+    }
+
+    /// Sets the size of a reservation, if necessary at the cost of older ones. Returns whether the
+    /// reservation has that size now. If not, it has ended.
+    fn resize(&mut self, ticket: u64, bytes: usize, now: Instant) -> bool {
+        let Some(mut holder) = self.holders.remove(&ticket) else { return false };
+        self.free += holder.bytes;
+        while self.free < bytes {
+            let Some(oldest) = self.holders.first_entry() else { return false };
+            if *oldest.key() > ticket || now.duration_since(oldest.get().since) <= GRACE {
+                return false;
+            }
+            // Its memory counts as free already, because its task ends at the next poll.
+            let evicted = oldest.remove();
+            evicted.evict.notify_one();
+            self.free += evicted.bytes;
+        }
+        self.free -= bytes;
+        holder.bytes = bytes;
+        self.holders.insert(ticket, holder);
+        true
+    }
+
+    /// Frees up to `bytes` of a reservation. Returns whether some of it remains.
+    fn release(&mut self, ticket: u64, bytes: usize) -> bool {
+        let Some(holder) = self.holders.get_mut(&ticket) else { return false };
+        let released = bytes.min(holder.bytes);
+        holder.bytes -= released;
+        self.free += released;
+        let remains = holder.bytes > 0;
+        if !remains {
+            self.holders.remove(&ticket);
+        }
+        remains
+    }
+}
+
 /// The unread data of one connection.
 pub(super) struct Unread {
-    pool: Arc<Semaphore>,
+    pool: Arc<Mutex<Pool>>,
     /// The bytes from the socket since the last measurement.
     arrived: Arc<AtomicUsize>,
+    evict: Arc<Notify>,
+    /// Locked before the pool.
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     windows: HashMap<StreamId, FlowControl>,
-    reserved: Option<OwnedSemaphorePermit>,
+    /// The connection's reservation in the pool. Most connections have none.
+    ticket: Option<u64>,
 }
 
 impl Unread {
-    pub(super) fn new(pool: Arc<Semaphore>, arrived: Arc<AtomicUsize>) -> Arc<Self> {
-        Arc::new(Self { pool, arrived, state: Mutex::default() })
+    pub(super) fn new(pool: Arc<Mutex<Pool>>, arrived: Arc<AtomicUsize>) -> Arc<Self> {
+        Arc::new(Self { pool, arrived, evict: Arc::default(), state: Mutex::default() })
+    }
+
+    /// Completes when another connection has taken the reservation. This one must then close.
+    pub(super) async fn evicted(&self) {
+        self.evict.notified().await;
     }
 
     pub(super) fn add(&self, stream: &mut RecvStream) {
@@ -48,15 +126,15 @@ impl Unread {
 
     /// Records that a call has read `bytes`.
     pub(super) fn release(&self, bytes: usize) {
-        lock(&self.state).release(bytes);
+        lock(&self.state).release(&self.pool, bytes);
     }
 
     /// Forgets a stream that is about to be dropped, and with it its queue.
     pub(super) fn remove(&self, stream: &RecvStream) {
         let mut state = lock(&self.state);
         let window = state.windows.remove(&stream.stream_id());
-        if state.reserved.is_some() {
-            state.release(window.map_or(0, |window| window.used_capacity()));
+        if state.ticket.is_some() {
+            state.release(&self.pool, window.map_or(0, |window| window.used_capacity()));
         }
     }
 
@@ -68,22 +146,68 @@ impl Unread {
             return true;
         }
         self.arrived.store(0, Ordering::Relaxed);
-        state.reserved = None;
         let unread: usize = state.windows.values().map(FlowControl::used_capacity).sum();
-        let needed = u32::try_from(unread.saturating_sub(FREE_BYTES)).unwrap_or(u32::MAX);
+        let needed = unread.saturating_sub(FREE_BYTES);
         if needed == 0 {
+            state.release(&self.pool, usize::MAX);
             return true;
         }
-        state.reserved = Arc::clone(&self.pool).try_acquire_many_owned(needed).ok();
-        state.reserved.is_some()
+        let mut pool = lock(&self.pool);
+        let now = Instant::now();
+        let ticket = *state.ticket.get_or_insert_with(|| pool.open(&self.evict, now));
+        pool.resize(ticket, needed, now)
+    }
+}
+
+impl Drop for Unread {
+    fn drop(&mut self) {
+        self.release(usize::MAX);
     }
 }
 
 impl State {
-    fn release(&mut self, bytes: usize) {
-        let Some(reserved) = &mut self.reserved else { return };
-        if reserved.split(bytes).is_none() {
-            self.reserved = None;
+    fn release(&mut self, pool: &Mutex<Pool>, bytes: usize) {
+        let Some(ticket) = self.ticket else { return };
+        if !lock(pool).release(ticket, bytes) {
+            self.ticket = None;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn only_the_oldest_reservations_make_way_and_only_after_the_grace_period() {
+        let pool = Pool::new(100);
+        let mut pool = lock(&pool);
+        let start = Instant::now();
+        let connections: [Arc<Notify>; 3] = Default::default();
+        let evicted = || connections.each_ref().map(|it| it.notified().now_or_never().is_some());
+        let first = pool.open(&connections[0], start);
+        let second = pool.open(&connections[1], start);
+        assert!(pool.resize(first, 50, start));
+        assert!(pool.resize(second, 40, start));
+
+        let early = pool.open(&connections[2], start + GRACE);
+        assert!(!pool.resize(early, 30, start + GRACE));
+        assert_eq!(evicted(), [false; 3]);
+
+        // A new measurement does not make a reservation more recent.
+        let later = start + 2 * GRACE;
+        assert!(pool.resize(first, 60, later));
+        let third = pool.open(&connections[2], later);
+        assert!(pool.resize(third, 30, later));
+        assert_eq!(evicted(), [true, false, false]);
+        assert!(!pool.release(first, 10));
+
+        // The oldest cannot grow at the cost of a more recent one.
+        assert!(!pool.resize(second, 80, later + 2 * GRACE));
+        assert_eq!(evicted(), [false; 3]);
+        assert!(!pool.release(third, usize::MAX));
+        assert_eq!(pool.free, 100);
     }
 }

@@ -16,7 +16,10 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::buffer::{Meter, Pool};
+use super::{
+    buffer::{Meter, Pool},
+    unread,
+};
 use crate::{
     Config,
     error::Error,
@@ -34,7 +37,7 @@ pub(super) struct Uploads {
     unary: Pool,
     streams: Pool,
     /// The memory for HTTP/2 request data that no call has read yet.
-    pub(super) unread: Arc<Semaphore>,
+    pub(super) unread: Arc<Mutex<unread::Pool>>,
     discards: Arc<Semaphore>,
     max_txn_ops: usize,
 }
@@ -54,7 +57,7 @@ impl Uploads {
         Self {
             unary: Pool::new(config.limits.request_bytes),
             streams: Pool::new(config.limits.stream_bytes),
-            unread: Arc::new(Semaphore::new(config.limits.unread_bytes)),
+            unread: unread::Pool::new(config.limits.unread_bytes),
             discards: Arc::new(Semaphore::new(DISCARDS_MAX)),
             max_txn_ops: config.max_txn_ops,
         }

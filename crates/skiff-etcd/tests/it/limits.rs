@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use crate::{
     client::{Client, Duplex, assert_error, revision},
     cluster::{Member, builder, until},
-    http2::Connection,
+    http2::{Call, Connection},
     requests::{bytes, delete, put, range, txn, watch},
 };
 
@@ -336,22 +336,53 @@ async fn a_transaction_reserves_the_memory_of_its_decoded_form() {
     assert_error(client.txn(nested).await, Code::InvalidArgument, "too many operations");
 }
 
+/// A member with little memory for unread requests, on which the lock of [`flood`] is taken.
+async fn member_with_a_held_lock() -> Member {
+    let member = Member::start(builder(), |config| config.limits.unread_bytes = 4 * MEMORY).await;
+    let lock = LockRequest { name: bytes("n"), lease: 0 };
+    member.client.call::<LockResponse>("v3lockpb.Lock/Lock", lock).await.unwrap();
+    member
+}
+
+/// Sends 60 kB to each of some waiting Lock calls, which read nothing after their message.
+async fn flood(connection: &Connection, calls: usize) -> Vec<Call> {
+    let lock = LockRequest { name: bytes("n"), lease: 0 };
+    let mut waiting = Vec::new();
+    for _ in 0..calls {
+        let mut call = connection.grpc("/v3lockpb.Lock/Lock", &lock, 0).await;
+        call.1.send_data(bytes([0; 60_000]), false).unwrap();
+        waiting.push(call);
+    }
+    waiting
+}
+
+#[tokio::test]
+async fn an_idle_connection_loses_the_memory_of_its_unread_requests_to_a_new_one() {
+    let member = member_with_a_held_lock().await;
+    let idle = Connection::open(member.address).await;
+    let mut held = flood(&idle, 4).await;
+    idle.round_trip().await;
+    // New connections are closed until the idle one has had its grace period.
+    let replace = async {
+        loop {
+            let new = Connection::open(member.address).await;
+            let mut waiting = flood(&new, 3).await;
+            tokio::select! {
+                closed = &mut waiting[0].0 => drop(closed.unwrap_err()),
+                closed = &mut held[0].0 => {
+                    closed.unwrap_err();
+                    return new.round_trip().await;
+                }
+            }
+        }
+    };
+    let replaced = tokio::time::timeout(Duration::from_secs(60), replace).await;
+    replaced.expect("the idle connection keeps its memory");
+}
+
 #[tokio::test]
 async fn a_connection_whose_unread_requests_exceed_their_memory_is_closed() {
-    let Member { address, client, .. } =
-        Member::start(builder(), |config| config.limits.unread_bytes = 4 * MEMORY).await;
-    let lock = LockRequest { name: bytes("n"), lease: 0 };
-    client.call::<LockResponse>("v3lockpb.Lock/Lock", lock.clone()).await.unwrap();
-    // A waiting Lock call reads nothing after its message.
-    let flood = async |connection: &Connection, calls| {
-        let mut waiting = Vec::new();
-        for _ in 0..calls {
-            let mut call = connection.grpc("/v3lockpb.Lock/Lock", &lock, 0).await;
-            call.1.send_data(bytes([0; 60_000]), false).unwrap();
-            waiting.push(call);
-        }
-        waiting
-    };
+    let Member { address, client, .. } = member_with_a_held_lock().await;
     let connection = Connection::open(address).await;
     let mut waiting = flood(&connection, 20).await;
     (&mut waiting[0].0).await.unwrap_err();
