@@ -319,18 +319,22 @@ impl Service {
     /// the node may share this runtime.
     async fn respond<M: Message + 'static>(
         &self,
-        store: impl Borrow<Store> + Send + 'static,
+        store: impl Borrow<Store> + Send + Sync + 'static,
         output: &Output,
-        build: impl Fn(&mut Reader<'_>) -> Result<M, Error> + Send + 'static,
+        build: impl Fn(&mut Reader<'_>) -> Result<M, Error> + Send + Sync + 'static,
     ) -> Result<Bytes, Error> {
-        let inline = build(&mut Reader::new(store.borrow(), &self.counts, Work(INLINE_KEYS_MAX)));
+        let build_inline = || {
+            let mut reader = Reader::new(store.borrow(), &self.counts, Work(INLINE_KEYS_MAX));
+            build(&mut reader).map(|message| [message])
+        };
+        // A second build, after a wait for memory, can exceed the limit although the first did not:
+        // a cached count may be gone by then.
+        let inline = match build_inline() {
+            Ok(messages) => output.rebuildable(messages, build_inline).await,
+            Err(error) => Err(error),
+        };
         if !matches!(inline, Err(Error::Rejected(Rejection::TooManyKeys))) {
-            let rebuild = move || {
-                // A cached count may be gone by then, so the inline limit could be too low.
-                let work = store.borrow().work_limit();
-                Ok([build(&mut Reader::new(store.borrow(), &self.counts, work))?])
-            };
-            return output.rebuildable([inline?], rebuild).await;
+            return inline;
         }
         let counts = Arc::clone(&self.counts);
         let work = store.borrow().work_limit();

@@ -132,6 +132,7 @@ impl Service {
         output: &Output,
         build: impl Fn(&mut Reader<'_>, &Outcome, Option<ResponseHeader>) -> Result<M, Error>
         + Send
+        + Sync
         + 'static,
     ) -> Result<Bytes, Error> {
         let store = self.backend.after(&outcome).await?;
