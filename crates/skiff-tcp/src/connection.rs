@@ -71,7 +71,7 @@ impl Registered {
         let counter = match ended {
             Ended::Frame(_) | Ended::Envelope(_) => &tally.bad_frames,
             Ended::Silent => &tally.silent,
-            Ended::Stalled | Ended::TooSlow => &tally.stalled,
+            Ended::Stalled | Ended::TooSlow | Ended::NoMemory(_) => &tally.stalled,
             Ended::OverQuota => return count(&tally.refused_over_limit),
             Ended::Forbidden(reason) => {
                 if let Ok(from) = self.state.peer.parse() {

@@ -54,7 +54,7 @@ counters! {
     /// Connections closed because nothing was received within the idle timeout.
     silent,
     /// Connections closed because the peer read no pending data within the idle timeout, or sent a
-    /// large frame too slowly while others waited for memory.
+    /// large frame too slowly while others waited for memory, or one that found no memory in time.
     stalled,
     /// Sockets refused and connections closed, by either side, because of a certificate, a role or
     /// the TLS mode.

@@ -111,7 +111,7 @@ pub(crate) struct Frames {
     limit: usize,
     read_size: usize,
     allowance: Allowance,
-    /// Whether a read has ever filled most of the allowance.
+    /// Whether the last read would have filled at least half of a small one.
     is_busy: bool,
     /// The space after a large frame: the next header, or what a read may add beyond its buffer.
     overrun: usize,
@@ -142,6 +142,13 @@ impl Frames {
 
     pub(crate) const fn allow_large_reads(&mut self) {
         self.allowance = LARGE;
+    }
+
+    /// Returns to small reads, and frees the large buffer.
+    pub(crate) fn end_large_reads(&mut self) {
+        self.allowance = SMALL;
+        self.read_size = FIRST_READ;
+        self.arrived = BytesMut::from(&self.arrived[..]);
     }
 
     /// The bytes of the incomplete frame that have arrived.
@@ -176,8 +183,8 @@ impl Frames {
 
     /// Adapts the read size to a read of this many bytes.
     pub(crate) fn took(&mut self, bytes: usize) {
+        self.is_busy = bytes >= SMALL.read / 2;
         if bytes >= self.read_size / 2 {
-            self.is_busy |= self.read_size == self.allowance.read;
             self.read_size = (self.read_size * 2).min(self.allowance.read);
         }
     }

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     frame::{FrameError, Frames, Marker},
     lock::lock,
-    memory::{Pool, Reservation},
+    memory::{LargeReader, OVERDUE_CHECK_INTERVAL, Pool, Reservation},
     outbox::Outbox,
     socket::Socket,
 };
@@ -65,6 +65,8 @@ pub(crate) enum Ended {
     Stalled,
     #[error("the peer sends a large frame too slowly, while other connections wait for memory")]
     TooSlow,
+    #[error("no memory became free for a frame of {0} bytes; other connections are using it")]
+    NoMemory(usize),
     #[error("a connection task panicked")]
     Broken,
     #[error("too many client connections")]
@@ -172,17 +174,12 @@ impl<R: Receiver> Reader<'_, R> {
             frames.expect_records();
         }
         frames.buffer().extend_from_slice(&socket.take_unread());
-        let mut large_reader = None;
+        let mut large_reader = LargeReader::default();
         while !self.deliver(&mut frames, socket).await? {
-            if large_reader.is_none() && frames.is_busy() {
-                large_reader = self.to.pool().large_reader();
-                if large_reader.is_some() {
-                    frames.allow_large_reads();
-                }
-            }
             if let Some(length) = frames.missing_buffer() {
                 // Boxed, because few sockets ever get here.
-                self.reservation = Some(Box::pin(self.to.pool().reserve(length, reads)).await);
+                let reservation = Box::pin(self.to.pool().reserve(length, reads)).await;
+                self.reservation = Some(reservation.ok_or(Ended::NoMemory(length))?);
                 frames.allocate(length);
             }
             // One busy connection does not keep a worker from the others.
@@ -191,6 +188,12 @@ impl<R: Receiver> Reader<'_, R> {
                 Ok(bytes) => {
                     frames.took(bytes);
                     reads.fetch_add(1, Ordering::Relaxed);
+                    if frames.is_busy() {
+                        large_reader.claim(self.to.pool(), &mut frames);
+                    } else if self.reservation.is_none() {
+                        // An idle socket gets here with each keepalive.
+                        large_reader.release_if_idle(&mut frames);
+                    }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     // Checked only here, so that a slow reader is not blamed on the sender.
@@ -199,12 +202,22 @@ impl<R: Receiver> Reader<'_, R> {
                         return Err(Ended::TooSlow);
                     }
                     (self.burst, self.channel.1) = (0, 0);
-                    socket.stream().readable().await.map_err(Ended::Io)?;
+                    self.readable(socket).await.map_err(Ended::Io)?;
                 }
                 Err(error) => return Err(Ended::Io(error)),
             }
         }
         Ok(())
+    }
+
+    /// Waits for input. With a reservation it may return early, so that a sender cannot keep the
+    /// memory by sending nothing.
+    async fn readable(&self, socket: &Socket) -> io::Result<()> {
+        if self.reservation.is_none() {
+            return socket.stream().readable().await;
+        }
+        let wait = Box::pin(timeout(OVERDUE_CHECK_INTERVAL, socket.stream().readable()));
+        wait.await.unwrap_or(Ok(()))
     }
 
     /// Delivers all complete frames. Returns `true` at a `Switch` marker.

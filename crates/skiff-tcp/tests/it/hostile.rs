@@ -298,24 +298,43 @@ fn closing_any_lane_closes_the_whole_connection() {
     }
 }
 
+/// Peers that each announce a frame of the greatest length, and send nothing more.
+fn announce_huge_frames(node: &Node, count: u64) -> Vec<RawPeer> {
+    let mut peers = Vec::new();
+    for id in 1..=count {
+        let mut peer = RawPeer::dial(&node.address, id.into());
+        peer.control.write_all(&header(32 << 20, 0)).unwrap();
+        peers.push(peer);
+    }
+    node.check_goes_on();
+    peers
+}
+
 #[test]
 fn slow_senders_of_large_frames_lose_their_memory_to_others() {
     let node = node();
-    // Four frames of the greatest length fill the pool, and the fifth has to wait.
-    let mut slow: Vec<_> = (1..=5).map(|id| RawPeer::dial(&node.address, id)).collect();
-    for peer in &mut slow {
-        peer.control.write_all(&header(32 << 20, 0)).unwrap();
-    }
-    node.check_goes_on();
+    // Three frames fill the budget, and the fourth has to wait.
+    let _slow = announce_huge_frames(&node, 4);
 
-    let large = bulk(7, 50_000);
+    let huge = bulk(7, 3 << 20);
     let mut waiting = RawPeer::dial(&node.address, 6);
-    waiting.control.write_all(&framed(&large)).unwrap();
-    eventually("the large frame, and the end of a slow sender", || {
-        for peer in &mut slow {
-            let _closed = peer.control.write_all(&[0]);
-        }
-        let has_arrived = node.told().contains(&Signal::Received(large.clone()));
+    waiting.control.write_all(&framed(&huge)).unwrap();
+    eventually("the huge frame, and the end of a slow sender", || {
+        let has_arrived = node.told().contains(&Signal::Received(huge.clone()));
         has_arrived && node.transport.counters().stalled > 0
     });
+}
+
+#[test]
+fn an_ordinary_frame_does_not_queue_behind_huge_ones() {
+    const HUGE: u64 = 30;
+    let node = node();
+    let _slow = announce_huge_frames(&node, HUGE);
+
+    let ordinary = bulk(7, 50_000);
+    let mut peer = RawPeer::dial(&node.address, u128::from(HUGE) + 1);
+    peer.control.write_all(&framed(&ordinary)).unwrap();
+    eventually("the ordinary frame", || node.told().contains(&Signal::Received(ordinary.clone())));
+    // In one queue, its turn would have come only after nearly all of them were closed.
+    assert!(node.transport.counters().stalled < HUGE / 2);
 }
