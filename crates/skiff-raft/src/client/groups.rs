@@ -120,8 +120,9 @@ impl<M> Client<M> {
     /// [handles](Self::group) accept the one that runs now. Call it after the group was created
     /// again, recovered or imported, if one of the client's addresses is unreachable.
     ///
-    /// The handles that have used the group fail with the code `EOTHERINSTANCE` from now on, and
-    /// their sessions are left to expire. Other groups are not affected.
+    /// The group's handles taken before the call fail with the code `EOTHERINSTANCE` from now on,
+    /// even if they have made no request. Their sessions are left to expire. Other groups are not
+    /// affected.
     pub fn forget_group(&self, group: u64) {
         let forgotten = lock(&self.groups.cached).remove(&group);
         if let Some(forgotten) = forgotten {
