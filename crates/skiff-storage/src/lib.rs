@@ -22,4 +22,4 @@ pub use snapshot::{
     SnapshotStream, measure,
 };
 pub use span::Span;
-pub use store::{Done, LogReader, LogStore, Persistence, Room, Store, Written};
+pub use store::{Done, LogReader, LogStore, MissingData, Persistence, Room, Store, Written};

@@ -235,6 +235,37 @@ pub trait LogReader: Send + Sync {
     fn corrupt_through(&self) -> Option<Index> {
         None
     }
+
+    /// Internal to Skiff; not a stable API.
+    ///
+    /// Like [`check_present`](Self::check_present), but never answers from an earlier check, and
+    /// tells how much is missing. May block. Called when the node stops, with the log still open.
+    #[doc(hidden)]
+    fn missing_data(&self) -> Option<MissingData> {
+        // A store that cannot tell must still let a program delete its data and then stop the node.
+        self.check_present().err().map(MissingData::Directory)
+    }
+}
+
+/// What a restart would not find. Internal to Skiff; not a stable API.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum MissingData {
+    /// The directory itself was deleted, moved or replaced.
+    Directory(StoreError),
+    /// The directory is in place, and can take a snapshot, but lacks some files.
+    Files(StoreError),
+}
+
+impl MissingData {
+    /// Describes what is missing.
+    #[must_use]
+    pub const fn error(&self) -> &StoreError {
+        match self {
+            Self::Directory(error) | Self::Files(error) => error,
+        }
+    }
 }
 
 /// The disk space used by a log and available to it.

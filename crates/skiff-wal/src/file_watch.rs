@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
-use skiff_storage::StoreError;
+use skiff_storage::{MissingData, StoreError};
 
 use crate::{
     disk::{Disk, DiskFile},
@@ -82,6 +82,15 @@ impl<D: Disk> FileWatch<D> {
             }
         }
         self.check()
+    }
+
+    /// Like [`probe`](Self::probe), and tells whether the directory itself is gone.
+    pub(crate) fn missing_data(&self) -> Option<MissingData> {
+        let error = self.probe().err()?;
+        match self.disk.is_in_place() {
+            Ok(false) => Some(MissingData::Directory(error)),
+            Ok(true) | Err(_) => Some(MissingData::Files(error)),
+        }
     }
 
     /// Replaces a "not found" error by its cause, if that is missing data.

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index};
-use skiff_storage::{LogReader, Room, Span, StoreError};
+use skiff_storage::{LogReader, MissingData, Room, Span, StoreError};
 
 use crate::{
     batch::{self, BatchHeader, HEADER},
@@ -91,6 +91,10 @@ impl<D: Disk> LogReader for Reader<D> {
 
     fn check_present(&self) -> Result<(), StoreError> {
         self.watch.as_ref().map_or(Ok(()), |watch| watch.probe())
+    }
+
+    fn missing_data(&self) -> Option<MissingData> {
+        self.watch.as_ref()?.missing_data()
     }
 
     /// Repeats a measurement that an allocation disturbed, since it may understate the space.

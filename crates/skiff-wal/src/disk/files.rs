@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{Disk, DiskFile, LockError, Space};
-use crate::platform::{self, Access, Directory};
+use crate::platform::{self, Access, Directory, FileId};
 
 const LOCK: &str = "LOCK";
 /// Caps the pause after a background sync, so that a stalled disk does not cause a long pause too.
@@ -26,6 +26,15 @@ const SYNC_PAUSE_MAX: Duration = Duration::from_millis(100);
 pub struct FileDisk {
     path: PathBuf,
     locked: Arc<Mutex<Option<Arc<OpenDir>>>>,
+    /// Without a lock, the path is used only while these directories are in place.
+    anchors: Vec<Anchor>,
+}
+
+/// A path, and the directory that it must lead to.
+#[derive(Clone, Debug)]
+struct Anchor {
+    path: PathBuf,
+    id: FileId,
 }
 
 /// An open directory.
@@ -41,7 +50,29 @@ struct OpenDir {
 impl FileDisk {
     /// Creates a handle for `path`. The directory is created when it is locked.
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        Self { path: path.into(), locked: Arc::default() }
+        Self { path: path.into(), locked: Arc::default(), anchors: Vec::new() }
+    }
+
+    /// A handle for the directory that is now at `path`, inside the locked directory `root`. It
+    /// keeps no file open. If another directory takes the path, the handle finds no directory.
+    pub(crate) fn within(root: &Path, path: &Path) -> io::Result<Self> {
+        let mut disk = Self::new(path);
+        // A new directory can get the inode of a deleted one, but not that of the open `root`.
+        for path in [root, path] {
+            disk.anchors.push(Anchor { path: path.to_owned(), id: platform::file_id(path)? });
+        }
+        Ok(disk)
+    }
+
+    /// The path, unless it now leads to another directory, whose files may be another node's.
+    fn own_path(&self) -> io::Result<&Path> {
+        for anchor in &self.anchors {
+            if !false_if_absent(platform::file_id(&anchor.path).map(|id| id == anchor.id))? {
+                let reason = "the directory was deleted, moved or replaced";
+                return Err(io::Error::new(io::ErrorKind::NotFound, reason));
+            }
+        }
+        Ok(&self.path)
     }
 
     fn locked(&self) -> MutexGuard<'_, Option<Arc<OpenDir>>> {
@@ -49,7 +80,7 @@ impl FileDisk {
     }
 
     fn dir(&self) -> io::Result<Arc<OpenDir>> {
-        self.pinned().map_or_else(|| OpenDir::open(&self.path).map(Arc::new), Ok)
+        self.pinned().map_or_else(|| OpenDir::open(self.own_path()?).map(Arc::new), Ok)
     }
 
     /// The locked directory. Without one, files are addressed by path.
@@ -60,7 +91,7 @@ impl FileDisk {
     fn file(&self, name: &str, access: Access) -> io::Result<File> {
         match self.pinned() {
             Some(dir) => dir.directory.open_file(name, access),
-            None => platform::open_file(&self.path.join(name), access),
+            None => platform::open_file(&self.own_path()?.join(name), access),
         }
     }
 }
@@ -132,14 +163,14 @@ impl Disk for FileDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         match self.pinned() {
             Some(dir) => dir.directory.rename(from, to),
-            None => fs::rename(self.path.join(from), self.path.join(to)),
+            None => fs::rename(self.own_path()?.join(from), self.path.join(to)),
         }
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         match self.pinned() {
             Some(dir) => dir.directory.remove(name),
-            None => fs::remove_file(self.path.join(name)),
+            None => fs::remove_file(self.own_path()?.join(name)),
         }
     }
 
@@ -158,8 +189,10 @@ impl Disk for FileDisk {
     }
 
     fn is_in_place(&self) -> io::Result<bool> {
-        let Some(dir) = self.pinned() else { return Ok(true) };
-        false_if_absent(dir.directory.is_at(&dir.path))
+        match self.pinned() {
+            Some(dir) => false_if_absent(dir.directory.is_at(&dir.path)),
+            None => false_if_absent(self.own_path().map(|_| true)),
+        }
     }
 
     fn is_same_file(&self, name: &str, file: &OpenFile) -> io::Result<bool> {

@@ -1,17 +1,11 @@
 //! One group's part of the journal, as a [`LogStore`].
 
-use std::{
-    panic::AssertUnwindSafe,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-};
+use std::{panic::AssertUnwindSafe, sync::Arc};
 
 use skiff_core::{Entry, Index, Position, Write};
 use skiff_storage::{
-    Done, FeedStore, Identity, LogReader, LogStore, OnLostData, Opening, Persistence, Recovered,
-    Room, Span, Standing, Store, StoreError, Successor, Written,
+    Done, FeedStore, Identity, LogReader, LogStore, MissingData, OnLostData, Opening, Persistence,
+    Recovered, Room, Span, Standing, Store, StoreError, Successor, Written,
 };
 
 use super::{
@@ -23,8 +17,8 @@ use super::{
     writer::Change,
 };
 use crate::{
-    directory::Directory, disk::files::FileDisk, feed::FeedFiles, log, snapshot::Snapshots,
-    successor,
+    directory::Directory, disk::files::FileDisk, feed::FeedFiles, file_watch::FileWatch, log,
+    snapshot::Snapshots, successor,
 };
 
 const LOST: &str = "the replica is stale, or a corrupt part of the journal may have held its vote";
@@ -48,6 +42,10 @@ pub(super) fn open(claim: Claim, opening: &Opening) -> Result<Store, StoreError>
     let shared = Arc::clone(&claim.journal.shared);
     // Only checks that the names are the host's.
     opening.reopen(&shared.host)?;
+    // The group's path may now lead into the directory of another host.
+    if let Some(MissingData::Directory(error)) = shared.logs.journal.missing_data() {
+        return Err(error);
+    }
     let state = shared.state(group);
     // The files of a failed deletion must be gone before a new replica could be taken for their owner.
     shared.layout.end_deletion(&state)?;
@@ -61,9 +59,11 @@ pub(super) fn open(claim: Claim, opening: &Opening) -> Result<Store, StoreError>
     shared.layout.prepare(group)?;
 
     let dir = shared.layout.group(group);
+    let disk = FileDisk::within(shared.layout.root(), &dir)
+        .map_err(|error| StoreError::io("open", &dir, error))?;
     // The directory holds the claim, so the group stays claimed while a snapshot is being written.
-    let directory = Directory::within(FileDisk::new(&dir), Arc::new(AssertUnwindSafe(claim)));
-    let reader = Arc::new(GroupReader { shared, group, is_missing: false.into() });
+    let directory = Directory::within(disk, Arc::new(AssertUnwindSafe(claim)));
+    let reader = Arc::new(GroupReader { shared, group, watch: Arc::clone(directory.watch()) });
     let mut log = GroupLog { reader, directory: Arc::new(directory), accepted: None };
     log.finish_quarantine()?;
     if opening.rejoin && log.state().standing.is_out() {
@@ -132,7 +132,7 @@ impl LogStore for GroupLog {
 
     fn write(&mut self, write: Write, done: Done) -> Result<Written, StoreError> {
         self.directory.check()?;
-        if self.reader.is_missing.load(Relaxed) {
+        if self.reader.watch.check().is_err() {
             self.reader.check_present()?;
         }
         let queue = &self.reader.shared.queue;
@@ -176,12 +176,16 @@ impl LogStore for GroupLog {
     fn identify(&mut self, identity: &Identity) -> Result<(), StoreError> {
         let identity = identity.clone();
         self.edit(move |state| state.owned_by(&identity))?;
-        self.reader.shared.layout.copy_identity(&self.state());
+        if self.reader.watch.probe().is_ok() {
+            self.reader.shared.layout.copy_identity(&self.state());
+        }
         Ok(())
     }
 
     fn begin_anew(&mut self, identity: &Identity) -> Result<Recovered, StoreError> {
-        let GroupReader { shared, group, .. } = &*self.reader;
+        let GroupReader { shared, group, watch } = &*self.reader;
+        // The quarantine moves whatever is at the group's path.
+        watch.probe()?;
         let next = State { phase: Phase::Quarantining, ..State::new(*group, identity) };
         let aside = shared.layout.quarantine(&next);
         extract::write_log(&shared.logs, &shared.layout, &shared.host, *group, &aside)?;
@@ -203,8 +207,8 @@ impl LogStore for GroupLog {
 struct GroupReader {
     shared: Arc<Shared>,
     group: u64,
-    /// Whether the last check missed the directory with the group's snapshots.
-    is_missing: AtomicBool,
+    /// Watches the directory with the group's snapshots.
+    watch: Arc<FileWatch<FileDisk>>,
 }
 
 impl LogReader for GroupReader {
@@ -225,15 +229,18 @@ impl LogReader for GroupReader {
     }
 
     fn check_present(&self) -> Result<(), StoreError> {
-        let path = self.shared.layout.group(self.group);
-        let is_missing = matches!(path.try_exists(), Ok(false));
-        self.is_missing.store(is_missing, Relaxed);
-        if is_missing {
-            return Err(StoreError::Detached { path, reason: "it does not exist".to_owned() });
-        }
+        self.watch.probe()?;
         match &lock(&self.shared.health).missing {
             Some(error) => Err(error.clone()),
             None => Ok(()),
         }
+    }
+
+    fn missing_data(&self) -> Option<MissingData> {
+        if let Some(missing) = self.watch.missing_data() {
+            return Some(missing);
+        }
+        // Even without the journal's whole directory, the group's own can take a snapshot.
+        self.shared.logs.journal.check_present().err().map(MissingData::Files)
     }
 }

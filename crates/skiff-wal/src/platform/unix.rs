@@ -6,7 +6,7 @@ use std::{
     io,
     os::{
         fd::AsFd,
-        unix::fs::{DirBuilderExt, FileExt},
+        unix::fs::{DirBuilderExt, FileExt, MetadataExt},
     },
     path::Path,
 };
@@ -142,6 +142,18 @@ impl Drop for Lock {
     fn drop(&mut self) {
         let _closed_anyway = flock(&self.file, FlockOperation::Unlock);
     }
+}
+
+/// Tells a file or directory from the others that exist at the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FileId {
+    device: u64,
+    inode: u64,
+}
+
+pub(crate) fn file_id(path: &Path) -> io::Result<FileId> {
+    let metadata = path.metadata()?;
+    Ok(FileId { device: metadata.dev(), inode: metadata.ino() })
 }
 
 pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {

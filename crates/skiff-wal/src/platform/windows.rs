@@ -7,6 +7,7 @@ use std::{
     io,
     os::windows::fs::{FileExt, OpenOptionsExt},
     path::{self, Path, PathBuf},
+    time::SystemTime,
 };
 
 use windows_sys::Win32::{
@@ -104,6 +105,14 @@ impl Directory {
 #[derive(Debug)]
 pub(crate) struct Lock {
     pub(crate) file: File,
+}
+
+/// The creation time, with the limit that [`has_same_creation_time`] describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FileId(SystemTime);
+
+pub(crate) fn file_id(path: &Path) -> io::Result<FileId> {
+    fs::metadata(path)?.created().map(FileId)
 }
 
 pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {

@@ -1,8 +1,9 @@
-//! Deletion of a group's directory, on real files.
+//! Deletion and replacement of a group's directory, on real files.
 
 use std::{fs, path::Path};
 
-use skiff_storage::{Opening, Persistence, Standing};
+use skiff_core::Position;
+use skiff_storage::{Opening, Persistence, SnapshotMeta, Standing, StoreError};
 use tempfile::TempDir;
 
 use crate::journal::{Inspection, Journal};
@@ -90,4 +91,41 @@ fn the_files_of_a_replica_beside_its_tombstone_make_the_group_lost() {
     fs::write(journal.group_dir(7).join("REPLICA"), "").unwrap();
     drop(journal);
     assert_eq!(open(dir.path()).standing(7), Some(Standing::Lost));
+}
+
+#[cfg(unix)]
+#[test]
+fn a_group_leaves_another_directory_at_its_path_alone() {
+    let meta = |index| SnapshotMeta { position: Position::new(1, index), ..Default::default() };
+    let is_detached = |result| matches!(result, Err(StoreError::Detached { .. }));
+    for replaced in ["", "groups/7"] {
+        let root = TempDir::new().unwrap();
+        let [own, other, moved] = ["own", "other", "moved"].map(|name| root.path().join(name));
+        let store = open(&other).group(7).open(&Opening::default()).unwrap();
+        store.snapshots.save(&meta(2), b"other").unwrap();
+        store.snapshots.save(&meta(3), b"other").unwrap();
+        drop(store);
+        let journal = open(&own);
+        let mut store = journal.group(7).open(&Opening::default()).unwrap();
+        let begun = store.snapshots.create(&meta(8)).unwrap();
+
+        fs::rename(own.join(replaced), &moved).unwrap();
+        fs::rename(other.join(replaced), own.join(replaced)).unwrap();
+        let files = || {
+            let mut names = crate::journal::layout::list(&journal.group_dir(7)).unwrap();
+            names.sort();
+            names
+        };
+        let before = files();
+        assert!(is_detached(store.snapshots.save(&meta(9), b"own")), "{replaced}");
+        assert!(is_detached(begun.finish(None).map(drop)));
+        assert!(is_detached(store.log.reader().check_present()));
+        assert!(is_detached(store.log.begin_anew(&store.identity).map(drop)));
+        assert_eq!(files(), before);
+
+        fs::rename(own.join(replaced), other.join(replaced)).unwrap();
+        fs::rename(&moved, own.join(replaced)).unwrap();
+        store.log.reader().check_present().unwrap();
+        store.snapshots.save(&meta(9), b"own").unwrap();
+    }
 }
