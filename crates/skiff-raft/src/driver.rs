@@ -245,9 +245,9 @@ impl Driver {
         let machine = self.machine.close(self.now, span, last);
         self.network.shutdown();
         drop((self.publisher, self.telemetry, self.replica, self.callers));
-        let stored = self.storage.close().await;
-        // Only now, so that no other snapshot is written at the same time as the final one.
-        let checkpointed = machine.await;
+        // The final snapshot needs the log open, and no other snapshot being written.
+        let mut checkpointed = Ok(());
+        let stored = self.storage.close(async { checkpointed = machine.await }).await;
         stored.map_err(NodeError::from).and(ended).and(checkpointed)
     }
 

@@ -45,6 +45,4 @@ pub struct FinalState {
     pub unsaved: Option<String>,
     /// Whether the replica knew that the state machine's files were displaced.
     pub was_displaced: bool,
-    /// Whether the replica knew that the store's own files were gone.
-    pub was_detached: bool,
 }

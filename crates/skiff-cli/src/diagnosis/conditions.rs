@@ -44,7 +44,12 @@ const COMMANDS: &[(&str, &str)] = &[
 pub(crate) fn reported(survey: &Survey) -> Vec<(&Condition, Vec<&String>)> {
     let mut found = BTreeMap::<_, (_, Vec<_>)>::new();
     for status in survey.statuses() {
+        let is_data_missing = status.conditions.iter().any(|one| one.code == "data-missing");
         for one in status.conditions.iter().filter(|one| !CHECKED_ELSEWHERE.contains(&&*one.code)) {
+            // The missing data is the cause. Its finding is as severe, and has the same command.
+            if is_data_missing && one.code == "data-unsaved" {
+                continue;
+            }
             // The numbers of one replicated store differ only by the time of the measurement.
             let text = (!one.code.contains("quota-")).then_some(&one.problem);
             found.entry((&one.code, text)).or_insert((one, Vec::new())).1.push(&status.id);

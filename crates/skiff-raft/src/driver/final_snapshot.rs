@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use skiff_replica::{
     DataFault, FinalState, ReplicaError,
-    storage::{FeedStore, LogReader, SnapshotStore},
+    storage::{FeedStore, LogReader, MissingData, SnapshotStore},
     write_snapshot,
 };
 use tracing::{Span, error, warn};
@@ -33,7 +33,8 @@ impl FinalSnapshot {
         Self { state, log: storage.reader(), snapshots, feed: storage.feed(), span }
     }
 
-    /// Blocks. `machine` is `None` if it is stuck. Fails if a restart may lack data.
+    /// Blocks. The log must still be open, to compare its files with those in the directory.
+    /// `machine` is `None` if it is stuck. Fails if a restart may lack data.
     pub(super) fn save_if_needed(
         self,
         machine: Option<&dyn Machine>,
@@ -47,8 +48,9 @@ impl FinalSnapshot {
             return Ok(());
         };
         // Programs delete the directory of a node that they no longer need, and then stop it.
-        let is_detached = self.state.was_detached || self.log.check_present().is_err();
-        if is_detached || !is_at_risk {
+        let is_directory_gone =
+            matches!(checks::missing_data(&*self.log), Some(MissingData::Directory(_)));
+        if is_directory_gone || !is_at_risk {
             error!(parent: &self.span, fault, reason, "cannot save the state before the stop");
             return Ok(());
         }
@@ -62,6 +64,12 @@ impl FinalSnapshot {
             && through > newest.index
         {
             return Some(format!("log entry {through} cannot be read"));
+        }
+        // A full snapshot of everything applied does without the log, and is checked below.
+        let is_all_saved = !self.state.is_stub
+            && self.state.meta.as_ref().is_some_and(|meta| meta.position.index <= newest.index);
+        if !is_all_saved && let Some(missing) = checks::missing_data(&*self.log) {
+            return Some(missing.error().to_string());
         }
         let DataFault::Snapshot { reason, .. } = checks::snapshot(&*self.snapshots, newest)? else {
             return None;

@@ -365,8 +365,11 @@ impl Storage {
 
     /// Finishes the queued jobs and closes the stores, so that another node can open them. A disk
     /// that hangs blocks no other task. Fails if a queued write of the identity fails, because the
-    /// node may then be unsafe to restart.
-    pub(super) async fn close(self) -> Result<(), ReplicaError> {
+    /// node may then be unsafe to restart. `last_use` runs once the stores are idle, and still open.
+    pub(super) async fn close(
+        self,
+        last_use: impl Future<Output = ()>,
+    ) -> Result<(), ReplicaError> {
         let Self { mut lane, snapshots, snapshot_task, streams, .. } = self;
         drop(streams);
         let snapshot_task = snapshot_task.stop();
@@ -377,6 +380,7 @@ impl Storage {
             }
         }
         let _late = tokio::time::timeout(SNAPSHOT_TIMEOUT, snapshot_task).await;
+        last_use.await;
         let _gone = spawn_blocking(move || drop((lane, snapshots))).await;
         result
     }
@@ -435,7 +439,7 @@ mod tests {
     async fn closing_reports_a_failed_identity_write() {
         let mut storage = storage();
         storage.run(|_| Some(Input::Identified { result: Err("no space".to_owned()) }));
-        assert!(matches!(storage.close().await, Err(ReplicaError::Store { .. })));
+        assert!(matches!(storage.close(async {}).await, Err(ReplicaError::Store { .. })));
     }
 
     #[tokio::test]
@@ -444,7 +448,7 @@ mod tests {
         for (job, ran) in [ran.clone(), ran].into_iter().enumerate() {
             storage.run(move |_| ran.send(job).ok().and(None));
         }
-        storage.close().await.unwrap();
+        storage.close(async {}).await.unwrap();
         assert_eq!(order.try_iter().collect::<Vec<_>>(), [0, 1]);
     }
 }

@@ -223,10 +223,7 @@ async fn spoil_snapshots(node: &Node<Counter>, dir: &Path) {
 #[tokio::test]
 async fn a_node_replaces_a_deleted_or_corrupt_snapshot() {
     let dir = tempdir().unwrap();
-    let builder = || {
-        let builder = Node::builder().state_machine(Counter::default()).data_dir(dir.path());
-        builder.snapshot_after(None, None).log_keep(0, 0).bootstrap()
-    };
+    let builder = || on_disk(dir.path());
     let node = after_commands(builder()).await;
     spoil_snapshots(&node, dir.path()).await;
     node.stop().await.unwrap();
@@ -253,4 +250,92 @@ async fn a_group_replaces_a_deleted_or_corrupt_snapshot() {
     host.stop().await.unwrap();
     let host = start().await;
     has_all_commands(&group(&host).start().await.unwrap()).await;
+}
+
+fn on_disk(dir: &Path) -> Builder<Counter> {
+    let builder = Node::builder().state_machine(Counter::default()).data_dir(dir);
+    builder.snapshot_after(None, None).log_keep(0, 0).bootstrap()
+}
+
+/// Deletes the log's segments, or replaces each by a file of the same size.
+fn displace_segments(dir: &Path, replaces: bool) {
+    let mut count = 0;
+    let files: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+    for file in files {
+        let name = file.file_name().unwrap().to_str().unwrap();
+        if name.strip_prefix("log-").is_some_and(|number| number.parse::<u64>().is_ok()) {
+            let size = file.metadata().unwrap().len();
+            fs::remove_file(&file).unwrap();
+            if replaces {
+                fs::File::create(&file).unwrap().set_len(size).unwrap();
+            }
+            count += 1;
+        }
+    }
+    assert!(count > 0, "no segment in {}", dir.display());
+}
+
+#[track_caller]
+fn assert_saved(dir: &Path) {
+    let (_, meta) = inspect(dir).unwrap().snapshots().pop().unwrap();
+    assert!(meta.unwrap().position.index.0 > COMMANDS.unsigned_abs());
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_node_whose_segment_is_displaced_just_before_its_stop_saves_its_state() {
+    for replaces in [false, true] {
+        let dir = tempdir().unwrap();
+        let node = after_commands(on_disk(dir.path())).await;
+        displace_segments(dir.path(), replaces);
+        node.stop().await.unwrap();
+        assert_saved(dir.path());
+    }
+}
+
+#[tokio::test]
+async fn a_group_whose_segment_is_deleted_just_before_its_stop_saves_its_state() {
+    let dir = tempdir().unwrap();
+    let host = Host::builder().id("a").listen(free_address()).data_dir(dir.path());
+    let host = host.start().await.unwrap();
+    let _node = after_commands(host.group(7).state_machine(Counter::default()).bootstrap()).await;
+    displace_segments(&dir.path().join("journal"), false);
+    host.stop().await.unwrap();
+    assert_saved(&dir.path().join("groups/7"));
+}
+
+#[tokio::test]
+async fn only_a_deleted_directory_excuses_a_failed_save_at_a_stop() {
+    /// A store on disk whose snapshots can be refused.
+    struct OnDisk(PathBuf, Arc<Faults>);
+
+    impl Persistence for OnDisk {
+        fn open(&self, opening: &Opening) -> Result<Store, StoreError> {
+            let store = skiff::disk::DiskPersistence::new(&self.0).open(opening)?;
+            let snapshots = Arc::new(Part { inner: store.snapshots, faults: Arc::clone(&self.1) });
+            Ok(Store { snapshots, ..store })
+        }
+    }
+
+    for deletes_directory in [false, true] {
+        let root = tempdir().unwrap();
+        let dir = root.path().join("data");
+        let faults = Arc::new(Faults::default());
+        let builder = Node::builder().state_machine(Counter::default()).log_keep(0, 0);
+        let builder = builder.persistence(OnDisk(dir.clone(), Arc::clone(&faults)));
+        let node = after_commands(builder.bootstrap()).await;
+        faults.refuses_snapshots.store(true, SeqCst);
+        if deletes_directory {
+            fs::remove_dir_all(&dir).unwrap();
+        } else {
+            displace_segments(&dir, false);
+        }
+        until(&node, is_unsaved).await;
+        let stopped = node.stop().await;
+        if deletes_directory {
+            stopped.unwrap();
+        } else {
+            assert!(stopped.unwrap_err().is_damage());
+        }
+    }
 }

@@ -23,11 +23,15 @@ impl Replica {
     #[doc(hidden)]
     #[must_use]
     pub fn rescue_status(&self) -> RescueStatus<'_> {
-        // A node whose store is gone reports that instead, and must not be advised to restart.
-        if self.raft().is_none() || self.cx.space().detached().is_some() {
+        if self.raft().is_none() {
             return RescueStatus::default();
         }
-        self.snapshots.rescue_status()
+        let mut status = self.snapshots.rescue_status();
+        // A node whose store lacks files must not be advised to restart.
+        if self.cx.space().detached().is_some() {
+            status.displaced = None;
+        }
+        status
     }
 
     /// After [`Job::Stop`](crate::Job::Stop): what the driver needs to save the state for the last

@@ -166,7 +166,6 @@ impl Snapshots {
             is_stub: newest.is_stub(),
             unsaved: is_unsaved.then(|| rescue.cause.clone()),
             was_displaced: rescue.is_displaced(),
-            was_detached: cx.space().detached().is_some(),
         }
     }
 

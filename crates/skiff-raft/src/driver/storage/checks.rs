@@ -4,13 +4,18 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use skiff_replica::{
     DataFault, Position,
-    storage::{LogReader, SnapshotStore, StoreError},
+    storage::{LogReader, MissingData, SnapshotStore, StoreError},
 };
 
 /// The corruption that the log store has found by itself.
 pub(crate) fn log(reader: &dyn LogReader) -> Option<DataFault> {
     let through = catch_unwind(AssertUnwindSafe(|| reader.corrupt_through())).ok()??;
     Some(DataFault::Log { through })
+}
+
+/// The files that a restart would not find.
+pub(crate) fn missing_data(reader: &dyn LogReader) -> Option<MissingData> {
+    catch_unwind(AssertUnwindSafe(|| reader.missing_data())).ok()?
 }
 
 /// The corruption that a failed read has found.
