@@ -10,7 +10,7 @@ mod journal;
 mod repair_plan;
 mod verify;
 
-use std::path::Path;
+use std::{path::Path, time::SystemTime};
 
 pub(crate) use self::args::Log;
 use self::{args::LogAction, diagnosis::Diagnosis};
@@ -19,13 +19,14 @@ use crate::{error::Failure, group_copy::GroupCopy, output, platform};
 pub(crate) fn run(args: &Log) -> Result<(), Failure> {
     use LogAction::{Dump, Export, RepairPlan, Verify};
     let (Dump(target) | Verify(target) | RepairPlan(target) | Export(target)) = &args.action;
+    let began = SystemTime::now();
     if let (Verify(_) | RepairPlan(_), None) = (&args.action, target.group)
         && let Some(host) =
             skiff::disk::journal::Inspection::of(&target.dir).map_err(Failure::store)?
     {
         let holder = platform::lock_holder(&target.dir);
         warn_if_locked(holder, &target.dir);
-        return journal::verify(&host, &target.dir, holder.is_some(), target.json);
+        return journal::verify(&host, &target.dir, holder.is_some(), began, target.json);
     }
     let copy = target.group.map(|group| GroupCopy::of(&target.dir, group)).transpose()?;
     let mut diagnosis = Diagnosis::of(copy.as_ref().map_or(&target.dir, |copy| copy.dir.path()))?;
@@ -36,7 +37,7 @@ pub(crate) fn run(args: &Log) -> Result<(), Failure> {
     if matches!(args.action, Dump(_) | Export(_)) {
         warn_if_locked(diagnosis.holder, &target.dir);
     } else {
-        diagnosis.check_other_files();
+        diagnosis.check_other_files(began);
     }
     match args.action {
         Dump(_) => dump::run(&diagnosis, target.json),

@@ -3,6 +3,7 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
 use skiff::{
@@ -93,8 +94,8 @@ impl Diagnosis {
     }
 
     /// Checks what a start needs besides the log and the newest snapshot. That reads the whole
-    /// state machine.
-    pub(super) fn check_other_files(&mut self) {
+    /// state machine. `began` is a time before the log was read.
+    pub(super) fn check_other_files(&mut self, began: SystemTime) {
         if is_recovery_interrupted(&FileDisk::new(&self.dir)) {
             let reason = RecoverError::Interrupted(self.dir.clone()).to_string();
             let problem = Problem { reason, is_corruption: false, effect: Effect::Refuses };
@@ -118,6 +119,7 @@ impl Diagnosis {
             log: &examined.recovered,
             node: Some(identity.node),
             is_in_use: self.holder.is_some(),
+            began,
         };
         self.other_files = member.check();
     }

@@ -3,8 +3,9 @@
 
 use std::{
     fs::{self, File},
-    io::Read,
+    io::{self, Read},
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
 use skiff::{
@@ -19,10 +20,15 @@ use crate::{error::Failure, machine::database_file};
 
 /// The names of a state machine's files start with this.
 const MACHINE_PREFIX: &str = "machine-";
+/// Stands for them in messages.
+const ANY_FILE: &str = "machine-*";
 const INITIAL_SNAPSHOT_PREFIX: &str = "snapshot-00000000000000000001-";
 const REDB_MAGIC: &[u8] = b"redb";
 /// The codec of `skiff-sqlite`, which this program does not contain.
 const SQLITE_CODEC: &str = "sqlite";
+const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
+/// The endings of the copies that `skiff-sqlite` or an operator leaves beside a database.
+const COPY_SUFFIXES: [&str; 5] = ["-displaced", ".corrupt", ".bak", ".old", ".orig"];
 
 /// A snapshot file, with its metadata if all of it is intact.
 pub(super) type Verified = (PathBuf, Result<SnapshotMeta, StoreError>);
@@ -37,6 +43,8 @@ pub(super) struct Member<'a> {
     pub(super) node: Option<NodeId>,
     /// Whether a process is writing the files.
     pub(super) is_in_use: bool,
+    /// A time before the log was read.
+    pub(super) began: SystemTime,
 }
 
 #[derive(Debug, Default)]
@@ -135,34 +143,77 @@ impl Member<'_> {
     fn check_machine(&self, remarks: &mut Vec<String>) -> Result<(), Problem> {
         let Some((_, Ok(newest))) = self.snapshots.last() else { return Ok(()) };
         let codec = newest.machine_codec();
+        // Only these engines are known to keep their files in the directory.
+        let is_known = [RedbKv::CODEC, SQLITE_CODEC].contains(&codec);
         let mut files = self.machine_files();
         if codec == RedbKv::CODEC {
             files = self.redb_files(files);
+        } else if codec == SQLITE_CODEC {
+            files = sqlite_files(&files);
         }
-        // Only these engines are known to keep their files in the directory.
-        let is_known = [RedbKv::CODEC, SQLITE_CODEC].contains(&codec);
-        let opened = match &files[..] {
-            [] if is_known => Opened::Empty,
-            [file] if codec == RedbKv::CODEC && !self.is_in_use => verify_redb(file)?,
+        match &files[..] {
+            [] if is_known => self.check_position(newest, Opened::Empty, &self.dir.join(ANY_FILE)),
+            [file] if codec == RedbKv::CODEC && !self.is_in_use => {
+                self.check_redb(newest, file, remarks)
+            }
             _ => {
                 if newest.is_stub() {
                     let why = if self.is_in_use { "are in use" } else { "have another format" };
-                    remarks.push(format!(
+                    let mut remark = format!(
                         "the state machine's files are the only copy of the state, and were not \
                          checked because they {why}"
-                    ));
+                    );
+                    // Only the operator can tell the database from a copy with another name.
+                    if codec == SQLITE_CODEC {
+                        let names: Vec<_> = files.iter().map(|file| file_name(file)).collect();
+                        remark = format!("{remark} (found: {})", names.join(", "));
+                    }
+                    remarks.push(remark);
                 }
-                return Ok(());
+                Ok(())
             }
-        };
+        }
+    }
+
+    /// A node in another PID namespace is not known to be running. Its file may then look corrupt,
+    /// or ahead of the log that was read earlier, and the remedy for that would lose data.
+    fn check_redb(
+        &self,
+        newest: &SnapshotMeta,
+        file: &Path,
+        remarks: &mut Vec<String>,
+    ) -> Result<(), Problem> {
+        let modified = || fs::metadata(file).and_then(|metadata| metadata.modified()).ok();
+        let before = modified();
+        let checked = verify_redb(file).and_then(|at| self.check_position(newest, at, file));
+        let after = modified();
+        // The first test also works if the file system has another clock.
+        let has_changed = after != before
+            || after.is_some_and(|time| (self.began..=SystemTime::now()).contains(&time));
+        if checked.is_err() && has_changed {
+            remarks.push(format!(
+                "{} is in use, and was not checked; stop its node for a reliable result",
+                file.display()
+            ));
+            return Ok(());
+        }
+        checked
+    }
+
+    /// Checks that the log continues from the state machine in `file`.
+    fn check_position(
+        &self,
+        newest: &SnapshotMeta,
+        opened: Opened,
+        file: &Path,
+    ) -> Result<(), Problem> {
         let owner = match &opened {
             Opened::At { mark, .. } => mark.node,
             Opened::Empty => NodeId::default(),
         };
         let checked = check_machine(self.log, newest, self.node.unwrap_or(owner), opened);
         checked.map_err(|error| {
-            let any = self.dir.join(format!("{MACHINE_PREFIX}*"));
-            let file = files.first().unwrap_or(&any).display();
+            let file = file.display();
             let effect = match error {
                 ReplicaStartError::StateLost { .. } => Effect::FetchesState,
                 _ => Effect::Refuses,
@@ -187,11 +238,36 @@ impl Member<'_> {
             Some(extension) if extension == "redb" => true,
             // The remedy for corruption leaves such a file.
             Some(extension) if extension == "corrupt" => false,
-            _ => starts_with(path, REDB_MAGIC),
+            _ => starts_with(path, REDB_MAGIC).unwrap_or(false),
         };
         files.retain(is_database);
         files
     }
+}
+
+/// The files that may be the database. Only the node's program knows its name.
+fn sqlite_files(files: &[PathBuf]) -> Vec<PathBuf> {
+    let names: Vec<String> = files.iter().map(|file| file_name(file)).collect();
+    // These files reveal the name of a database, even if it is gone.
+    let revealed: Vec<&str> = names
+        .iter()
+        .filter_map(|name| name.strip_suffix("-wal").or_else(|| name.strip_suffix("-shm")))
+        .collect();
+    let mut databases = Vec::new();
+    for (file, name) in files.iter().zip(&names) {
+        let extends_a_name = !revealed.contains(&name.as_str())
+            && revealed.iter().any(|database| name.starts_with(database));
+        let is_copy = extends_a_name
+            || name.contains("-skiff-tmp-")
+            || COPY_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
+        // A start makes this copy the database.
+        let is_rescue = name.ends_with("-skiff-rescue");
+        // A file that cannot be read is not missing.
+        if (is_rescue || !is_copy) && starts_with(file, SQLITE_MAGIC).unwrap_or(true) {
+            databases.push(file.clone());
+        }
+    }
+    databases
 }
 
 fn verify_redb(file: &Path) -> Result<Opened, Problem> {
@@ -206,11 +282,12 @@ fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-fn starts_with(path: &Path, magic: &[u8]) -> bool {
+fn starts_with(path: &Path, magic: &[u8]) -> io::Result<bool> {
     // Opening a pipe would block.
     if !path.is_file() {
-        return false;
+        return Ok(false);
     }
-    let mut start = vec![0; magic.len()];
-    File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == magic
+    let mut start = Vec::new();
+    File::open(path)?.take(magic.len() as u64).read_to_end(&mut start)?;
+    Ok(start == magic)
 }

@@ -1,6 +1,6 @@
 //! `skiff log verify` on a host's directory: names the groups that corruption affects.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, time::SystemTime};
 
 use serde_json::json;
 use skiff::{Standing, disk::journal::Inspection, storage::Recovered};
@@ -31,9 +31,10 @@ pub(super) fn verify(
     host: &Inspection,
     dir: &Path,
     is_in_use: bool,
+    began: SystemTime,
     json: bool,
 ) -> Result<(), Failure> {
-    let report = Report::of(host, dir, is_in_use)?;
+    let report = Report::of(host, dir, is_in_use, began)?;
     let mut remarks = host.remarks().to_vec();
     for (remark, groups) in &report.unchecked {
         let groups = list(groups.iter().copied()).unwrap_or_default();
@@ -48,7 +49,12 @@ pub(super) fn verify(
 }
 
 impl Report {
-    fn of(host: &Inspection, dir: &Path, is_in_use: bool) -> Result<Self, Failure> {
+    fn of(
+        host: &Inspection,
+        dir: &Path,
+        is_in_use: bool,
+        began: SystemTime,
+    ) -> Result<Self, Failure> {
         let mut report = Self::default();
         for stored in host.groups() {
             let group = stored.group;
@@ -65,7 +71,7 @@ impl Report {
             if stored.standing != Standing::Member {
                 continue;
             }
-            let findings = check_files(&files::group_dir(dir, group), &log, is_in_use);
+            let findings = check_files(&files::group_dir(dir, group), &log, is_in_use, began);
             if let Some(problem) = findings.problem {
                 report.corrupt.insert(group, problem);
             }
@@ -130,7 +136,7 @@ impl Report {
 }
 
 /// Checks the directory of a group that is a member.
-fn check_files(dir: &Path, log: &Recovered, is_in_use: bool) -> Findings {
+fn check_files(dir: &Path, log: &Recovered, is_in_use: bool, began: SystemTime) -> Findings {
     let failed = |problem| Findings { problem: Some(problem), remarks: Vec::new() };
     let inspection = match inspect(dir) {
         Ok(inspection) => inspection,
@@ -150,6 +156,7 @@ fn check_files(dir: &Path, log: &Recovered, is_in_use: bool) -> Findings {
         log,
         node: None,
         is_in_use,
+        began,
     };
     member.check()
 }

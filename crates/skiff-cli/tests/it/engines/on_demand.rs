@@ -1,6 +1,6 @@
 //! `skiff serve --engine redb --snapshots-on-demand`.
 
-use std::fs;
+use std::{fs, thread, time::SystemTime};
 
 use super::{FILE, ask, holds, put};
 use crate::common::{Cluster, Server, eventually, free_address, path, said, skiff};
@@ -83,6 +83,29 @@ fn a_database_that_is_deleted_just_before_a_stop_loses_no_write() {
     stop(&mut nodes);
     nodes.serve(0, &OPTIONS);
     assert_eq!(holds(&nodes, 0).lines().count(), 12);
+}
+
+/// That is how a node in another PID namespace appears.
+#[test]
+fn log_verify_does_not_judge_a_database_that_changes_meanwhile() {
+    let mut nodes = alone();
+    stop(&mut nodes);
+    let dir = nodes.dir(0);
+    fs::write(dir.join(FILE), [7; 8192]).unwrap();
+    let verify = || skiff(&["log", "verify", path(&dir)]);
+    let file = fs::File::options().write(true).open(dir.join(FILE)).unwrap();
+    eventually("a change during the check", || {
+        thread::scope(|scope| {
+            let verifying = scope.spawn(verify);
+            while !verifying.is_finished() {
+                file.set_modified(SystemTime::now()).unwrap();
+                thread::yield_now();
+            }
+            let output = verifying.join().unwrap();
+            output.status.success() && said(&output).contains("is in use, and was not checked")
+        })
+    });
+    assert_eq!(verify().status.code(), Some(5));
 }
 
 #[test]

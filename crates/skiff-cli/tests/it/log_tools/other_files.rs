@@ -70,3 +70,31 @@ fn a_file_that_a_start_cannot_read_is_reported() {
     }
     verify(dir.path(), SOUND, "is intact");
 }
+
+#[test]
+fn what_remains_beside_a_missing_sqlite_database_is_not_taken_for_it() {
+    let dir = directory();
+    let opening = Opening { cluster: "orders".into(), ..Opening::default() };
+    let store = DiskPersistence::new(dir.path()).open(&opening).unwrap();
+    let (mut meta, _) = store.snapshots.newest().unwrap().unwrap();
+    meta.codec = "sqlite".into();
+    store.snapshots.save(&meta.to_stub(), b"").unwrap();
+    drop(store);
+
+    let database = "SQLite format 3\0";
+    let write = |name: &str, content: &str| fs::write(dir.path().join(name), content).unwrap();
+    for copy in ["machine-a.db-displaced", "machine-a.db.corrupt", "machine-a.db-skiff-tmp-x"] {
+        write(copy, database);
+        verify(dir.path(), DAMAGED, "missing or older");
+    }
+    write("machine-a.db-wal", "log");
+    write("machine-a.db-shm", "index");
+    write("machine-a.db.yesterday", database);
+    verify(dir.path(), DAMAGED, "missing or older");
+
+    for name in ["machine-a.db", "machine-a.db-skiff-rescue"] {
+        write(name, database);
+        verify(dir.path(), SOUND, &format!("(found: {name})"));
+        fs::remove_file(dir.path().join(name)).unwrap();
+    }
+}
