@@ -20,7 +20,7 @@ use skiff_replica::{
 };
 use tokio::sync::{broadcast, oneshot};
 
-pub(crate) use self::feed::Reader as FeedReader;
+pub(crate) use self::feed::{Halt, Reader as FeedReader};
 pub use self::{
     address::IntoAddress,
     builder::{Builder, Idle},

@@ -14,7 +14,7 @@ use std::mem;
 
 use skiff_core::{self as core, Entry, Index, Instant, LogTime, Position, Raft};
 
-pub use self::retention::{CopiedChunk, FeedResult, FeedTask};
+pub use self::retention::{CopiedChunk, FeedResult, FeedTask, OtherHolds};
 use self::{
     backlog::Backlog, checkpoints::Checkpoints, clock::Clock, digests::Digests,
     freshness::Freshness, stall::Unapplied,

@@ -36,7 +36,7 @@ mod types;
 mod view;
 
 #[doc(hidden)]
-pub use apply::{CopiedChunk, FeedResult, FeedTask};
+pub use apply::{CopiedChunk, FeedResult, FeedTask, OtherHolds};
 #[doc(hidden)]
 pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};

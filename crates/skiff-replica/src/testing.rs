@@ -62,6 +62,11 @@ pub(crate) fn sent(cx: &mut Context) -> Vec<Body> {
 pub(crate) fn leader() -> Raft {
     let recovered =
         core::Recovered { membership: Membership::of([NodeId(1)]), ..Default::default() };
+    leader_with(recovered)
+}
+
+/// The leader of a cluster in which it is the only voter.
+pub(crate) fn leader_with(recovered: core::Recovered) -> Raft {
     let mut raft = Raft::new(Instant(0), Config::new(NodeId(1)), recovered).unwrap();
     raft.step(raft.deadline().unwrap(), core::Input::Timeout);
     persist(&mut raft);

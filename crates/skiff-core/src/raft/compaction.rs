@@ -75,6 +75,27 @@ impl Raft {
         }
     }
 
+    /// Internal. The last index that the state machine's snapshot and checkpoint allow to compact.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn compactable(&self) -> Index {
+        let local = &self.local;
+        if local.is_compaction_paused {
+            return local.log.base.index;
+        }
+        let applied = local.apply.applied.min(local.snapshot.index);
+        let checkpoint = local.apply.checkpoint.unwrap_or(applied);
+        applied.min(checkpoint).min(local.log.durable)
+    }
+
+    /// Internal. The last index before the trailing window, which compaction keeps.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trailing_window_start(&self) -> Index {
+        let config = &self.local.config;
+        self.local.log.window_start(config.keep_entries, config.keep_bytes)
+    }
+
     /// Keeps the entries after this index in every role, from the next compaction on.
     pub const fn hold_log(&mut self, after: Option<Index>) {
         self.local.hold = after;

@@ -6,28 +6,43 @@
 
 mod chunk;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use skiff_replica::{
     CopiedChunk, FeedResult, FeedTask, Index, InstanceId,
     storage::{FeedStore, StoreError},
     transport::{FeedChunk, FeedFetch},
 };
+use tokio::{
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
 use tracing::warn;
 
 pub(crate) use self::chunk::{Chunk, CopiedCommand};
 use super::{Driver, mailbox::Message};
-use crate::{FeedItem, node::FeedReader};
+use crate::{
+    FeedError, FeedItem,
+    node::{FeedReader, Halt},
+};
 
 /// A chunk has at most this many bytes, or one command.
 const CHUNK_BYTES: usize = 1 << 20;
+/// A read that gets no turn on its host within this time is answered as busy.
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
+/// A turn lasts this long after the read of a full chunk. The disk is faster than the network, so
+/// the chunks would otherwise overflow the queue of the connection that the groups share.
+const SEND_TIME: Duration = Duration::from_millis(100);
 
 impl Driver {
     pub(super) fn run_feed_task(&self, task: FeedTask) {
         match task {
             FeedTask::List { instance } => self.on_copies(move |store| {
-                let chunks = store.and_then(|store| or_warn("list", list(store, instance)));
-                FeedResult::Listed(chunks)
+                let Some(store) = store else { return FeedResult::Listed(None) };
+                match or_warn("list", list(store, instance)) {
+                    Some(chunks) => FeedResult::Listed(Some(chunks)),
+                    None => FeedResult::ListFailed,
+                }
             }),
             FeedTask::Store { instance, chunk } => self.on_copies(move |store| {
                 FeedResult::Stored(store.and_then(|store| write(store, instance, &chunk)))
@@ -50,8 +65,13 @@ impl Driver {
                 let mailbox = self.mailbox.clone();
                 let log = self.machine.applied_log();
                 let reader = FeedReader::for_peer(log, mailbox.clone(), fetch.first);
+                let turns = self.share.as_ref().map(|share| Arc::clone(&share.budgets.feed_reads));
                 self.storage.workers().spawn(async move {
-                    let chunk = read_for_peer(reader, fetch).await;
+                    let read = read_for_peer(reader, fetch);
+                    let chunk = match turns {
+                        Some(turns) => read_in_turn(turns, read).await,
+                        None => read.await,
+                    };
                     mailbox.put(Message::Feed(Box::new(FeedResult::Read { peer, chunk })));
                 });
             }
@@ -92,13 +112,15 @@ fn read(
     Ok(chunk.filter(|chunk| chunk.first == first))
 }
 
-/// Verifies every chunk. One that cannot be read is removed, so that it is copied again.
+/// Verifies every chunk. A corrupt one is removed, so that it is copied again. An error proves
+/// nothing about a chunk, which may be the last copy, so it fails the whole listing.
 fn list(store: &dyn FeedStore, instance: InstanceId) -> Result<Vec<CopiedChunk>, StoreError> {
     let mut chunks = Vec::new();
     for first in store.list()? {
-        match or_warn("read", read(store, instance, first)).flatten() {
-            Some(chunk) => chunks.push(chunk.summary()),
-            None => store.remove(first)?,
+        match read(store, instance, first) {
+            Ok(Some(chunk)) => chunks.push(chunk.summary()),
+            Ok(None) | Err(StoreError::Corrupt { .. }) => store.remove(first)?,
+            Err(error) => return Err(error),
         }
     }
     Ok(chunks)
@@ -117,8 +139,26 @@ fn write(store: &dyn FeedStore, instance: InstanceId, sent: &FeedChunk) -> Optio
     Some(chunk.summary())
 }
 
-/// Reads the start of the range. The chunk is a refusal if even its first entry is unavailable.
-async fn read_for_peer(mut reader: FeedReader, fetch: FeedFetch) -> FeedChunk {
+/// Runs a group's read in one of its host's turns.
+async fn read_in_turn(
+    turns: Arc<Semaphore>,
+    read: impl Future<Output = Option<FeedChunk>>,
+) -> Option<FeedChunk> {
+    let Ok(turn) = timeout(TURN_TIMEOUT, turns.acquire_owned()).await else {
+        return Some(FeedChunk::busy());
+    };
+    let chunk = read.await?;
+    let send_time = SEND_TIME.mul_f64(chunk.content.len() as f64 / CHUNK_BYTES as f64);
+    tokio::spawn(async move {
+        sleep(send_time).await;
+        drop(turn);
+    });
+    Some(chunk)
+}
+
+/// Reads the start of the range. The chunk is a refusal if the node lacks even its first entry.
+/// `None` if that entry could not be read this time.
+async fn read_for_peer(mut reader: FeedReader, fetch: FeedFetch) -> Option<FeedChunk> {
     let mut chunk = Chunk::starting_at(fetch.first);
     let mut bytes = 0;
     while reader.passed() < fetch.last {
@@ -135,12 +175,17 @@ async fn read_for_peer(mut reader: FeedReader, fetch: FeedFetch) -> FeedChunk {
                 chunk.commands.push_back(copied);
                 reader.consume(at.index);
             }
+            Err(Halt::Stopped) if reader.passed() < fetch.first => return None,
+            Err(Halt::Failed(FeedError::Store(error))) if reader.passed() < fetch.first => {
+                warn!(target: "skiff::feed", %error, "cannot read a held feed for a peer");
+                return None;
+            }
             // The peer gets what precedes the gap, and asks another member for the rest.
             Ok(_) | Err(_) => break,
         }
     }
     chunk.last = reader.passed().min(fetch.last);
-    chunk.to_message()
+    Some(chunk.to_message())
 }
 
 /// A segment that cannot be measured counts as empty, so it never causes the loss of a hold.
@@ -154,4 +199,25 @@ fn or_warn<T>(action: &str, result: Result<T, StoreError>) -> Option<T> {
         warn!(target: "skiff::feed", %error, "cannot {action} the copy of a held feed");
     }
     result.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+    use crate::driver::share::FEED_READS_MAX;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_reads_few_chunks_at_once_and_tells_the_other_peers_that_it_is_busy() {
+        let turns = Arc::new(Semaphore::new(FEED_READS_MAX));
+        let content = vec![0; CHUNK_BYTES].into();
+        let chunk = FeedChunk { first: Index(1), last: Index(1), content };
+        let reads =
+            (0..1000).map(|_| read_in_turn(Arc::clone(&turns), async { Some(chunk.clone()) }));
+        let answers = join_all(reads).await;
+        let served = answers.iter().flatten().filter(|chunk| !chunk.is_busy()).count();
+        assert!(answers.iter().all(Option::is_some));
+        assert!((FEED_READS_MAX..=11 * FEED_READS_MAX).contains(&served), "{served}");
+    }
 }

@@ -27,6 +27,10 @@ impl Driver {
         while let Some(task) = self.replica.next_feed_task() {
             self.run_feed_task(task);
         }
+        if let Some(share) = &mut self.share {
+            let others = share.other_holds(self.replica.freeable_hold_bytes());
+            self.replica.set_other_holds(others);
+        }
         self.storage.watch_snapshot(self.replica.raft().map(|raft| raft.snapshot()));
         let committed = self.replica.raft().map(|raft| raft.committed());
         self.telemetry.metrics().committed(committed.unwrap_or_default());

@@ -4,12 +4,12 @@ use std::{
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
 
-use skiff_replica::Index;
+use skiff_replica::{Index, OtherHolds};
 use tokio::{
     sync::{Mutex, Semaphore},
     time::{Instant, sleep},
@@ -28,12 +28,15 @@ const QUIET: Duration = Duration::from_millis(500);
 const DEFERRAL_MAX: Duration = Duration::from_secs(20);
 /// The most snapshots that are written at once.
 const SNAPSHOTS_MAX: usize = 4;
+/// The most chunks of held feeds that are read and sent at once.
+pub(super) const FEED_READS_MAX: usize = 4;
 /// The least memory for a group's queues.
 const MEMORY_MIN: usize = 64 << 10;
 
 pub(crate) struct Budgets {
     pub(crate) pool: Arc<Pool>,
     pub(crate) snapshots: Arc<Semaphore>,
+    pub(super) feed_reads: Arc<Semaphore>,
     /// A group has published a status since the host last looked.
     pub(crate) has_changed: AtomicBool,
     /// The warnings of all groups since then.
@@ -45,6 +48,9 @@ pub(crate) struct Budgets {
     memory: usize,
     /// The groups whose logs are growing.
     writers: AtomicUsize,
+    /// The groups that would free space by dropping their feed holds, and that space.
+    holders: AtomicU64,
+    held_bytes: AtomicU64,
 }
 
 impl Budgets {
@@ -55,6 +61,7 @@ impl Budgets {
         Arc::new(Self {
             pool,
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
+            feed_reads: Arc::new(Semaphore::new(FEED_READS_MAX)),
             has_changed: AtomicBool::new(true),
             warnings: AtomicUsize::new(0),
             thread,
@@ -63,6 +70,8 @@ impl Budgets {
             deferred: Mutex::new(()),
             memory,
             writers: AtomicUsize::new(0),
+            holders: AtomicU64::new(0),
+            held_bytes: AtomicU64::new(0),
         })
     }
 
@@ -104,11 +113,13 @@ pub(crate) struct Share {
     memory: usize,
     last: Index,
     is_writing: bool,
+    /// The group's part of the host's `held_bytes`.
+    held_bytes: u64,
 }
 
 impl Share {
     pub(crate) const fn new(budgets: Arc<Budgets>, memory: usize) -> Self {
-        Self { budgets, memory, last: Index::ZERO, is_writing: false }
+        Self { budgets, memory, last: Index::ZERO, is_writing: false, held_bytes: 0 }
     }
 
     /// The size of each of the group's queues. The groups that write get equal parts, so the
@@ -118,6 +129,27 @@ impl Share {
         self.last = last;
         let writers = self.budgets.writers.load(Relaxed) + usize::from(!self.is_writing);
         (self.budgets.memory / writers).max(MEMORY_MIN).min(self.memory)
+    }
+
+    /// Records the space that dropping the group's feed holds would free, and returns that of the
+    /// other groups.
+    pub(super) fn other_holds(&mut self, held_bytes: u64) -> OtherHolds {
+        self.set_held_bytes(held_bytes);
+        OtherHolds {
+            groups: self.budgets.holders.load(Relaxed) - u64::from(held_bytes > 0),
+            bytes: self.budgets.held_bytes.load(Relaxed) - held_bytes,
+        }
+    }
+
+    fn set_held_bytes(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.held_bytes, bytes);
+        if bytes > before {
+            self.budgets.held_bytes.fetch_add(bytes - before, Relaxed);
+            self.budgets.holders.fetch_add(u64::from(before == 0), Relaxed);
+        } else if bytes < before {
+            self.budgets.held_bytes.fetch_sub(before - bytes, Relaxed);
+            self.budgets.holders.fetch_sub(u64::from(bytes == 0), Relaxed);
+        }
     }
 
     pub(super) fn may_warn(&self) -> bool {
@@ -136,5 +168,29 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         self.set_writing(false);
+        self.set_held_bytes(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::runtime::Handle;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_group_sees_the_holds_of_the_other_running_groups() {
+        let runtime = Handle::current();
+        let pool = Pool::new(runtime.clone(), runtime.clone(), 1);
+        let budgets = Budgets::new(pool, Turns::spawn(&runtime), 0);
+        let [mut a, mut b, mut c] = [(); 3].map(|()| Share::new(Arc::clone(&budgets), 0));
+        a.other_holds(100);
+        b.other_holds(50);
+        b.other_holds(20);
+        assert_eq!(c.other_holds(3), OtherHolds { groups: 2, bytes: 120 });
+        b.other_holds(0);
+        assert_eq!(c.other_holds(0), OtherHolds { groups: 1, bytes: 100 });
+        drop(a);
+        assert_eq!(c.other_holds(3), OtherHolds::default());
     }
 }

@@ -9,8 +9,9 @@ use std::{fmt, marker::PhantomData, panic::catch_unwind, sync::Arc};
 
 use skiff_replica::{Encoded, Index, InstanceId, Snapshots, StateMachine};
 
+use self::reader::GENESIS;
+pub(crate) use self::reader::Halt;
 pub(crate) use self::reader::Reader;
-use self::reader::{GENESIS, Halt};
 pub use self::{
     cursor::Cursor,
     item::{FeedError, FeedItem},

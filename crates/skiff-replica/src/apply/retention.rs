@@ -23,7 +23,10 @@ use skiff_core::{Index, NodeId, Raft, Run};
 use skiff_storage::Room;
 use skiff_transport::{FeedChunk, FeedFetch, FeedProfile};
 
-pub use self::task::{CopiedChunk, FeedResult, FeedTask};
+pub use self::{
+    bound::OtherHolds,
+    task::{CopiedChunk, FeedResult, FeedTask},
+};
 use self::{
     bound::Usage, copy::FeedCopy, history_size::HistorySize, log_size::LogSize, server::FeedServer,
 };
@@ -47,6 +50,11 @@ pub(crate) struct Retention {
     kept: Option<Index>,
     /// Holds before this index have exceeded their bound here. Copying them would do so again.
     exceeded_before: Index,
+    /// The space that dropping the kept holds would free, and the same for the host's other groups.
+    freeable: u64,
+    others: OtherHolds,
+    /// Whether the last update dropped a hold to free space.
+    is_freeing: bool,
     copy: FeedCopy,
     server: FeedServer,
 }
@@ -61,6 +69,14 @@ impl Retention {
 
     pub(crate) fn set_holds(&mut self, holds: Vec<FeedHold>) {
         self.holds = Some(holds);
+    }
+
+    pub(crate) const fn freeable(&self) -> u64 {
+        self.freeable
+    }
+
+    pub(crate) const fn set_others(&mut self, others: OtherHolds) {
+        self.others = others;
     }
 
     pub(crate) fn write_started(&mut self, entries: &Run, member: &mut Member, cx: &mut Context) {
@@ -85,6 +101,9 @@ impl Retention {
     /// Compacts what is no longer held. Doing so at each change of a hold would double its writes.
     pub(crate) fn tick(&mut self, member: &mut Member, cx: &mut Context) {
         self.update(member, cx);
+        if self.is_freeing && !keeps_window(cx) {
+            member.raft.drop_trailing_window();
+        }
         member.raft.resume_compaction();
     }
 
@@ -112,18 +131,22 @@ impl Retention {
         let is_unknown = is_in_use && (self.holds.is_none() || applied < self.replay_end);
         self.awaits_holds = is_unknown || (is_in_use && is_restoring);
 
-        let held = self.holds_within_bound(&member.raft, cx);
+        // An unknown hold may need any chunk. But the wait for it can last as long as the disk is
+        // full, so it protects the copy only within the bound.
+        let keeps_copy = self.awaits_holds && !self.copy_exceeds_bound(&member.raft, cx);
+        let held = self.holds_within_bound(keeps_copy, &member.raft, cx);
         let for_replay = is_unknown.then_some(base);
-        let for_replay = for_replay.filter(|_| !self.usage(base, &member.raft).exceeds_bound(cx));
+        let for_replay = for_replay.filter(|_| !self.exceeds_bound(base, &member.raft, cx));
         self.kept = held.iter().map(|index| base.max(*index)).chain(for_replay).min();
+        if is_in_use && cx.local.policy.copy_held_feed {
+            self.update_copy(held, keeps_copy, member, cx);
+        }
+
         let raft = &mut member.raft;
         raft.hold_log(self.kept);
+        let is_listing = self.copy.is_listing();
         let has_holds = self.awaits_holds || self.ours(cx).next().is_some();
-        promotion::restrict(has_holds, raft, cx);
-
-        if is_in_use && cx.local.policy.copy_held_feed {
-            self.update_copy(held, member, cx);
-        }
+        promotion::restrict(has_holds, is_listing, raft, cx);
     }
 
     /// What the node tells its peers about its feed. `None` if it neither copies nor serves it.
@@ -134,6 +157,10 @@ impl Retention {
         let Some(member) = member else {
             return Some(FeedProfile { first: Index(u64::MAX), complete_at: Index::ZERO });
         };
+        if self.copy.is_listing() {
+            // Peers must not conclude that the node has no copy. It answers them that it is busy.
+            return Some(FeedProfile { first: Index(1), complete_at: Index::ZERO });
+        }
         let is_complete = !self.awaits_holds && self.copy.expected_from().is_none();
         Some(FeedProfile {
             first: self.first_available(member),
@@ -156,6 +183,7 @@ impl Retention {
     pub(crate) fn task_done(&mut self, result: FeedResult, cx: &mut Context) {
         match result {
             FeedResult::Listed(chunks) => self.copy.listed(chunks),
+            FeedResult::ListFailed => self.copy.list_failed(cx),
             FeedResult::Stored(chunk) => self.copy.stored(chunk, cx),
             FeedResult::Removed => self.copy.removed(),
             FeedResult::HistoryMeasured(segments) => self.history.measured(segments),
@@ -170,6 +198,9 @@ impl Retention {
         member: &Member,
         cx: &mut Context,
     ) {
+        if self.copy.is_listing() && fetch.first <= member.raft.base().index {
+            return server::answer(peer, FeedChunk::busy(), cx);
+        }
         let available = self.first_available(member)..=member.applied();
         self.server.requested(peer, fetch, &available, cx);
     }
@@ -182,13 +213,13 @@ impl Retention {
         let base = raft.base().index;
         let held = |hold: &FeedHold| {
             let is_ours = hold.instance == cx.local.instance();
-            let usage = self.usage(hold.index, raft);
+            let usage = self.usage(hold.index, raft, cx);
             let missing = self.copy.chunks().first_missing(hold.index.next());
             let is_expected = self.expected_from().is_some_and(|from| from <= missing);
             HeldLog {
                 hold: hold.clone(),
                 bytes: if is_ours { usage.log_bytes } else { 0 },
-                limit: bound::limit(cx),
+                limit: bound::limit(self.others, cx),
                 is_complete: is_ours && missing > base,
                 is_copying: is_ours && missing <= base && is_expected,
             }
@@ -220,38 +251,61 @@ impl Retention {
 
     fn report_exceeded(&mut self, FeedHold { name, index, .. }: FeedHold, cx: &mut Context) {
         self.exceeded_before = self.exceeded_before.max(index.next());
-        let limit = bound::limit(cx);
+        let limit = bound::limit(self.others, cx);
         cx.local.emit(Event::FeedHoldExceeded { name, index, limit });
     }
 
     /// The indexes of the holds to keep. Reports the others if they lose their copy.
-    fn holds_within_bound(&mut self, raft: &Raft, cx: &mut Context) -> Vec<Index> {
+    fn holds_within_bound(
+        &mut self,
+        keeps_copy: bool,
+        raft: &Raft,
+        cx: &mut Context,
+    ) -> Vec<Index> {
         let mut held = Vec::new();
         let mut lost = Vec::new();
+        let mut freeable = 0;
+        let mut is_freeing = false;
         for hold in self.ours(cx) {
-            if !self.usage(hold.index, raft).exceeds_bound(cx) {
+            let usage = self.usage(hold.index, raft, cx);
+            is_freeing |= usage.exceeds_disk(self.others, cx);
+            if !usage.exceeds_bound(self.others, cx) {
                 held.push(hold.index);
-            } else if (self.exceeded_before..self.base).contains(&hold.index) && !self.awaits_holds
-            {
+                freeable = usage.freeable.max(freeable);
+            } else if (self.exceeded_before..self.base).contains(&hold.index) && !keeps_copy {
                 lost.push(hold.clone());
             }
         }
+        self.freeable = freeable;
+        self.is_freeing = is_freeing;
         for hold in lost {
             self.report_exceeded(hold, cx);
         }
         held
     }
 
+    fn exceeds_bound(&self, index: Index, raft: &Raft, cx: &Context) -> bool {
+        self.usage(index, raft, cx).exceeds_bound(self.others, cx)
+    }
+
+    /// Whether a hold that needs all chunks would exceed the bound.
+    fn copy_exceeds_bound(&self, raft: &Raft, cx: &Context) -> bool {
+        !self.copy.chunks().is_empty() && self.exceeds_bound(Index::ZERO, raft, cx)
+    }
+
     /// The space that a hold at `index` takes.
-    fn usage(&self, index: Index, raft: &Raft) -> Usage {
+    fn usage(&self, index: Index, raft: &Raft, cx: &Context) -> Usage {
         let in_log = index.max(raft.base().index);
         let log = self.size.after(in_log);
         let copied = self.copy.chunks().size_after(index);
-        // Compaction stops at the latest snapshot, with or without the hold.
-        let snapshot = raft.snapshot().index;
-        let mut freeable = copied.disk_bytes + self.history.between(in_log, snapshot);
+        // Compaction stops here, with or without the hold.
+        let mut end = raft.compactable();
+        if keeps_window(cx) {
+            end = end.min(raft.trailing_window_start());
+        }
+        let mut freeable = copied.disk_bytes + self.history.between(in_log, end);
         if self.size.is_measured(in_log) {
-            freeable += log.saturating_sub(self.size.after(snapshot));
+            freeable += log.saturating_sub(self.size.after(end));
         }
         Usage {
             log_bytes: log + copied.log_bytes,
@@ -261,7 +315,13 @@ impl Retention {
         }
     }
 
-    fn update_copy(&mut self, mut held: Vec<Index>, member: &Member, cx: &mut Context) {
+    fn update_copy(
+        &mut self,
+        mut held: Vec<Index>,
+        keeps_copy: bool,
+        member: &Member,
+        cx: &mut Context,
+    ) {
         held.retain(|index| (self.exceeded_before..self.base).contains(index));
         held.sort_unstable();
         if self.holds.is_none() || member.applied() < self.base {
@@ -273,11 +333,22 @@ impl Retention {
         } else {
             self.copy.update(&held, member, cx);
         }
+        if self.awaits_holds && !keeps_copy {
+            self.copy.remove_unheld(&held);
+        }
     }
+}
+
+/// Whether the log keeps its trailing window when a hold is dropped to free space. A group's does
+/// not: the windows of many groups would fill the volume, and each could hide a whole hold.
+const fn keeps_window(cx: &Context) -> bool {
+    cx.local.policy.group.is_none()
 }
 
 #[cfg(test)]
 mod tests {
+    mod copying;
+
     use skiff_core as core;
     use skiff_storage::InstanceId;
 
@@ -299,6 +370,7 @@ mod tests {
             let mut cx = context();
             cx.local.policy.feed_hold_bytes = u64::MAX;
             let mut member = member();
+            member.raft.set_keep_entries(0);
             for _ in 0..10 {
                 commit(&mut member, &mut cx);
             }
@@ -354,6 +426,40 @@ mod tests {
                 assert_eq!(Restarted::new(None).keeps_hold_with(room.clone()), keeps, "{room:?}");
             }
         }
+    }
+
+    #[test]
+    fn the_groups_of_a_host_share_one_protected_size() {
+        // The group's hold, the number and the size of the other holds, and whether it is kept.
+        let cases = [
+            (400_000, 999, 400_000, false),
+            (19 * MEBI, 19, 19 * MEBI, false),
+            (400_000, 999, 1000, true),
+            (10_000, 999, 400_000, true),
+        ];
+        for (bytes, groups, each, keeps) in cases {
+            let mut node = Restarted::new(None);
+            node.retention.set_others(OtherHolds { groups, bytes: groups * each });
+            assert_eq!(node.keeps_hold_with(room(0, 0, 0, bytes)), keeps, "{bytes}, {each}");
+            assert_eq!(node.retention.freeable() > 0, keeps);
+        }
+    }
+
+    #[test]
+    fn a_hold_is_kept_if_the_trailing_window_would_keep_most_of_it() {
+        let mut node = Restarted::new(None);
+        node.member.raft.set_keep_entries(9);
+        assert!(node.keeps_hold_with(room(0, 0, 0, 30 * MEBI)));
+    }
+
+    #[test]
+    fn a_group_that_drops_its_hold_for_space_drops_its_trailing_window_too() {
+        let mut node = Restarted::new(None);
+        node.cx.local.policy.group = Some(1);
+        node.member.raft.set_keep_entries(100);
+        assert!(!node.keeps_hold_with(room(0, 0, 0, 30 * MEBI)));
+        node.retention.tick(&mut node.member, &mut node.cx);
+        assert_eq!(node.member.raft.base(), node.member.raft.snapshot());
     }
 
     #[test]

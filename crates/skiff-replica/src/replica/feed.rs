@@ -4,7 +4,7 @@ use skiff_core::{Index, Instant, NodeId};
 use skiff_transport::{FeedChunk, FeedFetch};
 
 use super::Replica;
-use crate::apply::{FeedResult, FeedTask};
+use crate::apply::{FeedResult, FeedTask, OtherHolds};
 
 impl Replica {
     /// Returns the next task for the copy. Call it after [`next_task`](Self::next_task).
@@ -31,6 +31,21 @@ impl Replica {
     #[inline]
     pub const fn feed_expected_from(&self) -> Option<Index> {
         self.retention.expected_from()
+    }
+
+    /// The space that dropping the node's feed holds would free.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub const fn freeable_hold_bytes(&self) -> u64 {
+        self.retention.freeable()
+    }
+
+    /// Reports the holds that share the volume. They count from the next check of its space on.
+    #[doc(hidden)]
+    #[inline]
+    pub const fn set_other_holds(&mut self, others: OtherHolds) {
+        self.retention.set_others(others);
     }
 
     pub(super) fn feed_requested(&mut self, peer: NodeId, fetch: FeedFetch) {

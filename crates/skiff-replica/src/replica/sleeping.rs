@@ -52,6 +52,8 @@ impl Replica {
     pub fn trim_log(&mut self, now: Instant) {
         self.advance(now, None, |replica| {
             if let Some(member) = replica.phase.member() {
+                // A sleeping group would not notice that its hold now takes too much space.
+                replica.retention.tick(member, &mut replica.cx);
                 replica.snapshots.trim_log(member, &mut replica.cx);
             }
             Ok(())

@@ -7,7 +7,7 @@ use skiff_core::Index;
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeedProfile {
-    /// The first index from which the sender serves its feed. Never zero.
+    /// The first index from which the sender serves its feed, or 1 until it knows. Never zero.
     pub first: Index,
     /// The sender's applied index, or zero while it expects to copy more.
     pub complete_at: Index,
@@ -35,6 +35,17 @@ impl FeedChunk {
     #[must_use]
     pub const fn refusal(first: Index) -> Self {
         Self { first, last: first.prev(), content: Bytes::new() }
+    }
+
+    /// The empty chunk of a node that cannot serve a request yet. No entry has its index.
+    #[must_use]
+    pub const fn busy() -> Self {
+        Self { first: Index::ZERO, last: Index::ZERO, content: Bytes::new() }
+    }
+
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.first == Index::ZERO
     }
 
     #[must_use]

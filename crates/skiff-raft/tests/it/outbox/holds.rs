@@ -18,6 +18,9 @@ use super::{
 };
 use crate::common::{Counter, eventually, leader, soon, until};
 
+/// On the paused clock, twice the time after which a copy without answers counts as stalled.
+const BEYOND_STALL: Duration = Duration::from_secs(25);
+
 struct Member<M: Subject> {
     name: &'static str,
     disk: SimDisk,
@@ -269,18 +272,39 @@ async fn a_hold_whose_items_fill_the_disk_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_without_progress_delays_a_promotion_for_a_limited_time() {
+async fn a_learner_without_space_for_its_copy_is_promoted_once_it_has_some() {
     let (cluster, cursor) = large_hold::<Mailer>().await;
     let disk = SimDisk::new();
     // The log fits, but the copy does not.
     disk.limit(Some(1 << 20));
     let new = cluster.builder("b", &disk).peers(["a"]).start().await.unwrap();
     until(&new, |status| status.conditions.iter().any(|it| it.code == "feed-hold-copying")).await;
+    tokio::time::sleep(BEYOND_STALL).await;
     assert_eq!(new.role(), Role::Learner);
-    eventually("the promotion", async || new.role() == Role::Follower).await;
-    assert_eq!(consume(&new, cursor).await.unwrap_err().code(), "ECOMPACTED");
 
     disk.limit(None);
+    eventually("the promotion", async || new.role() == Role::Follower).await;
     until(&new, |status| status.feed_holds[0].available).await;
+    assert_eq!(consume(&new, cursor).await.unwrap(), [LARGE; 6]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_errors_at_a_restart_keep_the_only_copy_and_delay_a_promotion() {
+    let (mut cluster, cursor) = large_hold::<Mailer>().await;
+    cluster.replace_oldest("b", |builder| builder).await;
+    let disk = cluster.members[0].disk.clone();
+    let names = copies(&disk);
+    let content = disk.content(&names[0]).unwrap();
+    assert!(disk.break_sector(&names[0], 0));
+    cluster.restart(0).await;
+
+    let new = cluster.builder("c", &SimDisk::new()).peers(["b"]).start().await.unwrap();
+    tokio::time::sleep(BEYOND_STALL).await;
+    assert_eq!(copies(&disk), names);
+    assert_eq!(new.role(), Role::Learner);
+
+    disk.take_away(&names[0]);
+    disk.put(&names[0], content);
+    eventually("the promotion", async || new.role() == Role::Follower).await;
     assert_eq!(consume(&new, cursor).await.unwrap(), [LARGE; 6]);
 }

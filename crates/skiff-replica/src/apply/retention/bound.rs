@@ -3,6 +3,10 @@
 //! The configured limit always applies. The disk adds a second one: half of the space available to
 //! the log, and nothing while it is full. But another program can fill the disk at any time, so
 //! that limit applies only if dropping the hold frees enough space to matter.
+//!
+//! That *protected size* belongs to the volume, so the groups of a host share it. With 20 MiB and
+//! 1,000 groups that have holds, every hold is kept while all together free less than 20 MiB.
+//! Beyond that, a group can rely on 20 KiB.
 
 use crate::context::Context;
 
@@ -10,6 +14,16 @@ use crate::context::Context;
 const SPACE_DIVISOR: u64 = 2;
 /// The protected size is at most this fraction of the volume, like the free-space watermark.
 const VOLUME_DIVISOR: u64 = 20;
+
+/// The holds of the other groups on the node's host. Internal: it is not part of the API.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OtherHolds {
+    /// The groups that would free space by dropping their holds.
+    pub groups: u64,
+    /// The space that they would free together.
+    pub bytes: u64,
+}
 
 /// The space that one hold takes.
 #[derive(Clone, Copy, Debug)]
@@ -25,16 +39,19 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    pub(super) fn exceeds_bound(self, cx: &Context) -> bool {
+    pub(super) fn exceeds_bound(self, others: OtherHolds, cx: &Context) -> bool {
+        self.log_bytes >= cx.local.policy.feed_hold_bytes || self.exceeds_disk(others, cx)
+    }
+
+    pub(super) fn exceeds_disk(self, others: OtherHolds, cx: &Context) -> bool {
         let is_needed = self.disk_bytes >= disk_limit(cx, self.copied_bytes);
-        let frees_space = self.freeable >= protected_bytes(cx);
-        self.log_bytes >= cx.local.policy.feed_hold_bytes || (is_needed && frees_space)
+        is_needed && self.freeable >= protected_bytes(others, cx)
     }
 }
 
 /// The size below which every hold is kept.
-pub(super) fn limit(cx: &Context) -> u64 {
-    disk_limit(cx, 0).max(protected_bytes(cx)).min(cx.local.policy.feed_hold_bytes)
+pub(super) fn limit(others: OtherHolds, cx: &Context) -> u64 {
+    disk_limit(cx, 0).max(protected_bytes(others, cx)).min(cx.local.policy.feed_hold_bytes)
 }
 
 /// The space of `copied_bytes` is available to holds too, but the store does not count it.
@@ -47,10 +64,13 @@ fn disk_limit(cx: &Context, copied_bytes: u64) -> u64 {
 }
 
 /// Dropping a smaller hold would not restore the free space that the node needs for commands.
-fn protected_bytes(cx: &Context) -> u64 {
+fn protected_bytes(others: OtherHolds, cx: &Context) -> u64 {
     let reserve = cx.local.settings.reserve_bytes;
     let Some(room) = cx.space().room() else { return reserve.max(1) };
     let watermark = room.step.saturating_mul(2).saturating_add(reserve);
+    let whole = watermark.min(room.total / VOLUME_DIVISOR);
+    let equal_part = whole / others.groups.saturating_add(1);
+    let unused = whole.saturating_sub(others.bytes);
     // The log frees whole segments. One that lacks its next segment has filled half of the last.
-    watermark.min(room.total / VOLUME_DIVISOR).max(room.step / 2).max(1)
+    equal_part.max(unused).max(room.step / 2).max(1)
 }

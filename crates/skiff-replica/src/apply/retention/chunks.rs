@@ -18,6 +18,10 @@ pub(super) struct Size {
 }
 
 impl Chunks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn insert(&mut self, chunk: CopiedChunk) {
         self.0.insert(chunk.last, chunk);
     }

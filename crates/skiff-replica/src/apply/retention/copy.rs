@@ -6,8 +6,9 @@
 //! late it is and whichever peer sent it. The stored chunks are the only durable state.
 //!
 //! While a copy is *expected*, feeds wait for it, the node is not promoted, and its group stays
-//! awake. That ends when no peer has the range, or when the copy makes no progress. The node then
-//! keeps trying, but nothing waits for it.
+//! awake. That ends when no peer has the range, or when peers that are up leave its requests
+//! unanswered. The node then keeps trying, but nothing waits for it. Time alone never ends it: a
+//! node that is cut off, or whose disk is low, says nothing about the copies of its peers.
 
 use skiff_core::{Index, Instant, NodeId};
 use skiff_transport::{Body, FeedChunk, FeedFetch, Fitness};
@@ -15,19 +16,21 @@ use skiff_transport::{Body, FeedChunk, FeedFetch, Fitness};
 use super::{CopiedChunk, FeedTask, chunks::Chunks};
 use crate::{apply::Member, context::Context};
 
+/// The copy has stalled after this many requests without an answer, of eight election timeouts each.
+const UNANSWERED_MAX: u32 = 5;
+
 #[derive(Debug, Default)]
 pub(super) struct FeedCopy {
     chunks: Chunks,
     store: Store,
     task: Option<FeedTask>,
-    /// The range that is being copied, and when it last changed.
-    gap: Option<Gap>,
-    /// The request in flight, and when it times out.
-    request: Option<(FeedFetch, Instant)>,
+    request: Option<Request>,
+    /// The requests that a reachable peer has left unanswered since the last stored chunk.
+    unanswered: u32,
     /// Counts the timeouts, so that the next request goes to another peer.
     timeouts: usize,
     refusals: Vec<Refusal>,
-    /// No request is sent before this time, because the store has failed.
+    /// The store is not used before this time, because it has failed or lacks space.
     retry_at: Instant,
     /// The bytes stored since free space was last measured.
     unmeasured: u64,
@@ -40,16 +43,20 @@ enum Store {
     #[default]
     Unlisted,
     Listing,
+    /// It is listed again at `retry_at`.
+    ListFailed,
     Idle,
     Writing,
     /// It cannot keep chunks.
     Unusable,
 }
 
+/// The request in flight, which times out at `until`.
 #[derive(Clone, Copy, Debug)]
-struct Gap {
+struct Request {
+    peer: NodeId,
     range: FeedFetch,
-    since: Instant,
+    until: Instant,
 }
 
 /// A peer could not deliver the entry at `index`, for example because its history is lost.
@@ -63,6 +70,11 @@ struct Refusal {
 impl FeedCopy {
     pub(super) const fn chunks(&self) -> &Chunks {
         &self.chunks
+    }
+
+    /// Whether the store may have chunks that are not known yet.
+    pub(super) const fn is_listing(&self) -> bool {
+        matches!(self.store, Store::Listing | Store::ListFailed)
     }
 
     pub(super) const fn expected_from(&self) -> Option<Index> {
@@ -79,7 +91,8 @@ impl FeedCopy {
 
     /// Neither copies nor removes anything, because the holds or the chunks are not known yet.
     pub(super) fn wait(&mut self, expected_from: Option<Index>, cx: &Context) {
-        if self.store == Store::Unlisted {
+        let is_retry_due = self.store == Store::ListFailed && self.retry_at <= cx.local.now;
+        if self.store == Store::Unlisted || is_retry_due {
             self.store = Store::Listing;
             self.task = Some(FeedTask::List { instance: cx.local.instance() });
         }
@@ -92,35 +105,42 @@ impl FeedCopy {
             return self.wait(held.first().map(|index| index.next()), cx);
         }
         let now = cx.local.now;
-        self.remove_through(held.first().copied().unwrap_or(Index(u64::MAX)));
+        self.remove_unheld(held);
         self.refusals.retain(|refusal| now < refusal.until);
-        if self.request.take_if(|(_, until)| *until <= now).is_some() {
+        if let Some(request) = self.request.take_if(|request| request.until <= now) {
             self.timeouts += 1;
+            // Without a leader, a restarted peer cannot apply the entries that it has.
+            if is_reachable(request.peer, cx) && member.raft.leader().is_some() {
+                self.unanswered = self.unanswered.saturating_add(1);
+            }
         }
 
         let Some(range) = self.next_range(held, member, cx) else {
-            self.gap = None;
+            self.unanswered = 0;
             self.expected_from = None;
             return;
         };
-        let gap = self.gap.filter(|gap| gap.range == range).unwrap_or(Gap { range, since: now });
-        self.gap = Some(gap);
         let sources = self.sources(range.first, member, cx);
-        let is_stalled = now.since(gap.since) >= cx.local.timeouts.snapshot_send;
+        let is_stalled = self.unanswered >= UNANSWERED_MAX;
         let is_lost = sources.is_empty() && knows_sources(member, cx);
         self.expected_from = (!is_stalled && !is_lost).then_some(range.first);
 
         if !sources.is_empty() && self.may_request(cx) {
             let peer = sources[self.timeouts % sources.len()];
             let timeout = cx.local.timeouts.repair_response.saturating_mul(2);
-            self.request = Some((range, now.after(timeout)));
+            self.request = Some(Request { peer, range, until: now.after(timeout) });
             cx.peers.send_to(peer, Body::FeedFetch(range), &mut cx.local);
         }
     }
 
     pub(super) fn received(&mut self, peer: NodeId, chunk: FeedChunk, cx: &Context) {
-        let is_answer = |(fetch, _): &mut (FeedFetch, Instant)| {
-            chunk.first == fetch.first && chunk.last <= fetch.last
+        if chunk.is_busy() {
+            // The request is repeated when it times out.
+            self.unanswered = 0;
+            return;
+        }
+        let is_answer = |request: &mut Request| {
+            chunk.first == request.range.first && chunk.last <= request.range.last
         };
         if self.request.take_if(is_answer).is_none() {
             return;
@@ -128,6 +148,9 @@ impl FeedCopy {
         if chunk.is_refusal() {
             let until = cx.local.now.after(cx.local.timeouts.snapshot_retry);
             self.refusals.push(Refusal { peer, index: chunk.first, until });
+        } else if !self.has_space(chunk.content.len(), cx) {
+            // The attempt to write it would fill the disk.
+            self.retry_at = cx.local.now.after(cx.local.timeouts.snapshot_retry);
         } else if self.store == Store::Idle {
             self.store = Store::Writing;
             self.task = Some(FeedTask::Store { instance: cx.local.instance(), chunk });
@@ -141,11 +164,17 @@ impl FeedCopy {
         }
     }
 
+    pub(super) fn list_failed(&mut self, cx: &Context) {
+        self.store = Store::ListFailed;
+        self.retry_at = cx.local.now.after(cx.local.timeouts.snapshot_retry);
+    }
+
     pub(super) fn stored(&mut self, chunk: Option<CopiedChunk>, cx: &Context) {
         self.store = Store::Idle;
         if let Some(chunk) = chunk {
             self.chunks.insert(chunk);
             self.unmeasured += chunk.disk_bytes;
+            self.unanswered = 0;
         } else {
             self.retry_at = cx.local.now.after(cx.local.timeouts.snapshot_retry);
             // The peer may have sent a malformed chunk.
@@ -157,12 +186,13 @@ impl FeedCopy {
         self.store = Store::Idle;
     }
 
-    /// Removes the chunks that have no entry after `index`.
-    fn remove_through(&mut self, index: Index) {
+    /// Removes the chunks that none of these holds, in ascending order, needs.
+    pub(super) fn remove_unheld(&mut self, held: &[Index]) {
         if self.store != Store::Idle {
             return;
         }
-        let firsts = self.chunks.remove_through(index);
+        let oldest = held.first().copied().unwrap_or(Index(u64::MAX));
+        let firsts = self.chunks.remove_through(oldest);
         if !firsts.is_empty() {
             self.store = Store::Writing;
             self.task = Some(FeedTask::Remove { firsts });
@@ -201,27 +231,41 @@ impl FeedCopy {
         sources
     }
 
-    /// The copy never takes the free space that the log needs.
+    /// The copy never takes the free space that the log needs, and cannot use the log's files.
+    fn has_space(&self, chunk_bytes: usize, cx: &Context) -> bool {
+        let bytes = self.unmeasured + chunk_bytes as u64;
+        let fits = cx.space().room().is_none_or(|room| room.free.saturating_sub(room.own) >= bytes);
+        fits && cx.space().holds_run(usize::try_from(bytes).unwrap_or(usize::MAX))
+    }
+
     fn may_request(&self, cx: &Context) -> bool {
-        let unmeasured = usize::try_from(self.unmeasured).unwrap_or(usize::MAX);
-        let has_space = cx.space().holds_run(unmeasured);
-        has_space
+        self.has_space(0, cx)
             && self.store == Store::Idle
             && self.request.is_none()
             && self.retry_at <= cx.local.now
     }
 }
 
-/// Whether the lack of a source is final. It is not while the leader's profile is missing, or while
-/// this node lags: the hold may have advanced since, to an index that the leader has.
+/// A connection can stay open for a while after the network has failed.
+fn is_reachable(peer: NodeId, cx: &Context) -> bool {
+    let silence = cx.local.timeouts.peer_silence;
+    cx.links().of_node(peer).any(|(_, link)| cx.local.now.since(link.heard_at) < silence)
+}
+
+/// Whether the lack of a source is final. It is not while a connected member's profile is missing,
+/// or while this node lags: the hold may have advanced since, to an index that the leader has.
 fn knows_sources(member: &Member, cx: &Context) -> bool {
+    for peer in member.raft.membership().members() {
+        let link = cx.links().path(peer);
+        if link.is_some_and(|link| cx.links().profile(link).fitness == Fitness::Unknown) {
+            return false;
+        }
+    }
     if member.raft.is_leader() {
         return true;
     }
     let Some(link) = member.raft.leader().and_then(|leader| cx.links().path(leader)) else {
         return false;
     };
-    let is_current =
-        cx.links().peer(link).is_some_and(|leader| leader.hello.committed <= member.applied());
-    is_current && cx.links().profile(link).fitness != Fitness::Unknown
+    cx.links().peer(link).is_some_and(|leader| leader.hello.committed <= member.applied())
 }

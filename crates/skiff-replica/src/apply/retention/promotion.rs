@@ -9,15 +9,21 @@ use skiff_transport::Fitness;
 use crate::context::Context;
 
 /// Tells the core which learners it may promote. Every role does, since any voter may lead next.
-pub(super) fn restrict(has_holds: bool, raft: &mut Raft, cx: &Context) {
+pub(super) fn restrict(has_holds: bool, is_listing: bool, raft: &mut Raft, cx: &Context) {
+    let ready = has_holds.then(|| ready_learners(is_listing, raft, cx));
+    raft.restrict_promotions(ready);
+}
+
+/// There are none while this node `is_listing` its chunks, because it may have the only copy.
+pub(super) fn ready_learners(is_listing: bool, raft: &Raft, cx: &Context) -> BTreeSet<NodeId> {
     let mut ready = BTreeSet::new();
     let (index, members) = raft.committed_membership();
-    for learner in members.wishes.keys().filter(|_| has_holds) {
-        if has_copied(*learner, *index, cx) {
+    for learner in members.wishes.keys() {
+        if !is_listing && has_copied(*learner, *index, cx) {
             ready.insert(*learner);
         }
     }
-    raft.restrict_promotions(has_holds.then_some(ready));
+    ready
 }
 
 /// Whether the learner has applied the holds up to `index`, and copied all that it can of them.

@@ -31,8 +31,7 @@ impl FeedServer {
         cx: &mut Context,
     ) {
         if first < *available.start() || last < first {
-            let refusal = Box::new(FeedChunk::refusal(first));
-            return cx.peers.send_to(peer, Body::FeedChunk(refusal), &mut cx.local);
+            return answer(peer, FeedChunk::refusal(first), cx);
         }
         // A node that lags does not refuse, because it will have the entries.
         let is_applied = first <= *available.end();
@@ -42,12 +41,18 @@ impl FeedServer {
         }
     }
 
-    pub(super) fn read(&mut self, peer: NodeId, chunk: FeedChunk, cx: &mut Context) {
+    pub(super) fn read(&mut self, peer: NodeId, chunk: Option<FeedChunk>, cx: &mut Context) {
         self.reading.remove(&peer);
-        cx.peers.send_to(peer, Body::FeedChunk(Box::new(chunk)), &mut cx.local);
+        if let Some(chunk) = chunk {
+            answer(peer, chunk, cx);
+        }
     }
 
     pub(super) fn next_task(&mut self) -> Option<FeedTask> {
         self.tasks.pop_front()
     }
+}
+
+pub(super) fn answer(peer: NodeId, chunk: FeedChunk, cx: &mut Context) {
+    cx.peers.send_to(peer, Body::FeedChunk(Box::new(chunk)), &mut cx.local);
 }

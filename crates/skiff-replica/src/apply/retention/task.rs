@@ -11,7 +11,8 @@ use skiff_transport::{FeedChunk, FeedFetch};
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub enum FeedTask {
-    /// Find the stored chunks of this instance that are intact, and remove all others.
+    /// Find the stored chunks of this instance that are intact, and remove those that are corrupt
+    /// or from another instance.
     List { instance: InstanceId },
     /// Store a peer's chunk durably.
     Store { instance: InstanceId, chunk: FeedChunk },
@@ -29,6 +30,8 @@ pub enum FeedTask {
 pub enum FeedResult {
     /// `None` if the store cannot keep chunks.
     Listed(Option<Vec<CopiedChunk>>),
+    /// The store failed while it was listed. The chunks are still unknown.
+    ListFailed,
     /// `None` if the chunk is malformed or could not be written.
     Stored(Option<CopiedChunk>),
     Removed,
@@ -36,7 +39,8 @@ pub enum FeedResult {
     HistoryMeasured(BTreeMap<Index, u64>),
     Read {
         peer: NodeId,
-        chunk: FeedChunk,
+        /// `None` if the store failed. That may pass, so the peer gets no refusal, and asks again.
+        chunk: Option<FeedChunk>,
     },
 }
 

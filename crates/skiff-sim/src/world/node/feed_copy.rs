@@ -40,7 +40,9 @@ impl Node {
                 FeedResult::Removed
             }
             FeedTask::MeasureHistory => FeedResult::HistoryMeasured(BTreeMap::new()),
-            FeedTask::Read { peer, fetch } => FeedResult::Read { peer, chunk: self.read(fetch) },
+            FeedTask::Read { peer, fetch } => {
+                FeedResult::Read { peer, chunk: Some(self.read(fetch)) }
+            }
         };
         let now = self.now(cx);
         if let Some(replica) = self.replica_mut() {
