@@ -42,6 +42,7 @@ async fn a_sleeping_sole_voter_saves_its_state_when_reclaiming_finds_a_corrupt_e
         victim.command(format!("command number {number}")).await.unwrap();
     }
     settled(&host).await;
+    let first = victim.status().await.first;
     let segment = site.dir.path().join(format!("a/journal/log-{:020}", 1));
     corrupt(&segment, "command number 5");
 
@@ -50,7 +51,7 @@ async fn a_sleeping_sole_voter_saves_its_state_when_reclaiming_finds_a_corrupt_e
     let has_compacted = async || {
         busy.command("x".repeat(900_000)).await.unwrap();
         // A status request does not wake the group.
-        victim.status().await.first > 20
+        victim.status().await.first > first
     };
     Wait::within(3 * PATIENCE).max_pause_ms(1).eventually_async("a snapshot", has_compacted).await;
     victim.command("after the corruption".to_owned()).await.unwrap();
