@@ -80,6 +80,8 @@ pub(super) struct SuccessionTrial {
     overdue_since: Option<u64>,
     /// Whether any node has applied more than the leader.
     was_overtaken: bool,
+    /// The run's unknown outcomes before the leader's disk was made to hang.
+    unknown_before_hang: Option<u64>,
 }
 
 impl SuccessionTrial {
@@ -109,6 +111,7 @@ impl SuccessionTrial {
             backlog: VecDeque::new(),
             overdue_since: None,
             was_overtaken: false,
+            unknown_before_hang: None,
         })
     }
 
@@ -127,6 +130,9 @@ impl SuccessionTrial {
             Stage::Handicapped if self.handicap == Handicap::SlowDisk && waited < 2 * LEAD_TIME => {
             }
             Stage::Handicapped => {
+                if matches!(self.cause, Cause::HungDisk | Cause::ReportedHungDisk) {
+                    self.unknown_before_hang = Some(subject.cluster.cx.reached.unknown);
+                }
                 self.inject_cause(subject)?;
                 (self.stage, self.since) = (Stage::Transferring, now);
             }
@@ -134,6 +140,11 @@ impl SuccessionTrial {
                 let has_successor =
                     subject.cluster.leader().is_some_and(|next| next != self.leader);
                 subject.cluster.cx.reached.handed_over_in_calm += u64::from(has_successor);
+                // A hung leader must release its commands with unknown outcomes. The statistics
+                // describe the plan's faults, and that disk is not one of them.
+                if let Some(unknown) = self.unknown_before_hang {
+                    subject.cluster.cx.reached.unknown = unknown;
+                }
                 subject.cluster.cx.coverage.succession_trials += 1;
                 return Ok(true);
             }
