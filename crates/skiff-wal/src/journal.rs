@@ -56,7 +56,7 @@ use std::{
 };
 
 use skiff_storage::{
-    Identity, LogReader, OnLostData, Opening, Persistence, Room, Standing, StoreError,
+    Identity, LogReader, MissingData, OnLostData, Opening, Persistence, Room, Standing, StoreError,
 };
 
 pub use self::extract::Inspection;
@@ -428,6 +428,10 @@ struct Claim {
 
 impl Claim {
     fn new(journal: &Journal, group: u64) -> Result<Self, StoreError> {
+        // The group's path may now lead into the directory of another host.
+        if let Some(MissingData::Directory(error)) = journal.shared.logs.journal.missing_data() {
+            return Err(error);
+        }
         let earlier = lock(&journal.shared.claims).insert(group, Usage::Claimed);
         if earlier == Some(Usage::Claimed) {
             return Err(StoreError::Locked {

@@ -42,10 +42,6 @@ pub(super) fn open(claim: Claim, opening: &Opening) -> Result<Store, StoreError>
     let shared = Arc::clone(&claim.journal.shared);
     // Only checks that the names are the host's.
     opening.reopen(&shared.host)?;
-    // The group's path may now lead into the directory of another host.
-    if let Some(MissingData::Directory(error)) = shared.logs.journal.missing_data() {
-        return Err(error);
-    }
     let state = shared.state(group);
     // The files of a failed deletion must be gone before a new replica could be taken for their owner.
     shared.layout.end_deletion(&state)?;

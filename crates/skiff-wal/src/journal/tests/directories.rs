@@ -129,3 +129,20 @@ fn a_group_leaves_another_directory_at_its_path_alone() {
         store.snapshots.save(&meta(9), b"own").unwrap();
     }
 }
+
+#[cfg(unix)]
+#[test]
+fn a_displaced_host_opens_and_deletes_no_group_of_the_directory_at_its_path() {
+    let root = TempDir::new().unwrap();
+    let [own, other, moved] = ["own", "other", "moved"].map(|name| root.path().join(name));
+    create(&open(&other), "other");
+    let journal = open(&own);
+    create(&journal, "own");
+    fs::rename(&own, &moved).unwrap();
+    fs::rename(&other, &own).unwrap();
+
+    assert!(matches!(journal.delete(7), Err(StoreError::Detached { .. })));
+    let opened = journal.group(7).open(&Opening::default());
+    assert!(matches!(opened, Err(StoreError::Detached { .. })));
+    assert_eq!(content(&journal).as_deref(), Some("other"));
+}
