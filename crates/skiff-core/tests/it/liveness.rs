@@ -253,13 +253,14 @@ fn rule_9_a_leader_with_a_stuck_disk_steps_down() {
     assert!(cluster.run_until(1_000, |c| !c.raft(A).is_leader()));
     assert!((600..=660).contains(&(cluster.now.since(since) / MS)));
     assert!(cluster.run_until(2_000, |c| c.leader().is_some_and(|id| id != A)));
-    // The command was committed: the new leader has it, and the caller at the old one is answered
-    // once its disk comes back.
-    assert_eq!(cluster.answer(A, 1), None, "it is committed, so it was not given up");
+    // The old leader cannot apply the command, so it releases the caller to retry elsewhere.
+    let position = Position::new(1, 2);
+    assert_eq!(cluster.answer(A, 1), Some(Err(Reject::LeadershipLost { position, leader: None })));
+    // The command stays committed, and is applied there too once the disk comes back.
     cluster.member(A).slow_disk = false;
     cluster.persist(A);
     cluster.run(1_000);
-    assert_eq!(cluster.answer(A, 1), Some(Ok(Index(2))));
+    assert!(cluster.raft(A).status().applied >= position.index);
 }
 
 /// A disk that is slow but moves, with others no faster, is no reason: nobody could do better.
