@@ -32,6 +32,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("etcd-ca-revoked", "cp NEW_FILE TRUSTED_CA_FILE"),
     ("etcd-certificate-expired", "cp NEW_FILE CERT_FILE"),
     ("etcd-certificate-expiring", "cp NEW_FILE CERT_FILE"),
+    ("etcd-peer-port-open", "skiff cert init --help"),
     ("etcd-quota-low", "etcdctl compact REVISION"),
     ("etcd-quota-reached", "etcdctl compact REVISION"),
     ("etcd-tls-reload-failed", "skiff serve --config FILE --check-config"),

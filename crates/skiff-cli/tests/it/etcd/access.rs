@@ -134,5 +134,6 @@ fn an_open_peer_port_beside_a_restricted_etcd_port_is_a_condition() {
         let (mut server, _) = site.serve_etcd(&format!("--dev {options}"));
         server.hear("the peer port accepts plaintext connections");
         site.fails("doctor", 1, "the peer port accepts plaintext connections");
+        site.fails("doctor", 1, "[etcd-peer-port-open]");
     }
 }
