@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use skiff::{MachineError, Snapshots, storage::SnapshotMeta};
+use skiff::{MachineError, Opened, Snapshots, storage::SnapshotMeta};
 use skiff_kv::Kv;
 use skiff_redb::RedbKv;
 use skiff_wal::{backup::BackupReader, inspect::inspect};
@@ -45,6 +45,24 @@ pub(crate) fn only_copy(dir: &Path) -> Option<impl FnOnce() -> Result<RedbKv, Ma
     let file = database_file(dir);
     let is_needed = file.exists() && snapshots(dir).any(|meta| meta.is_none_or(|it| it.is_stub()));
     is_needed.then_some(move || RedbKv::open(file))
+}
+
+/// Describes the problem if the newest snapshot is a stub of the key-value store, and the database
+/// does not hold its state. Reads the whole database, and changes nothing.
+pub(crate) fn missing_state(dir: &Path) -> Option<String> {
+    let newest = snapshots(dir).next()??;
+    if !newest.is_stub() || Machine::of_codec(newest.machine_codec()) != Some(Machine::KeyValue) {
+        return None;
+    }
+    let file = database_file(dir);
+    let index = newest.position.index;
+    let problem = match file.exists().then(|| RedbKv::verify(&file)) {
+        Some(Ok(Opened::At { mark, .. })) if mark.position.index >= index => return None,
+        Some(Ok(_)) => format!("is older than entry {index}"),
+        Some(Err(_)) => "cannot be read".to_owned(),
+        None => "is missing".to_owned(),
+    };
+    Some(format!("{}, the only copy of the state in this directory, {problem}", file.display()))
 }
 
 /// The snapshots from newest to oldest; `None` for an unreadable header.

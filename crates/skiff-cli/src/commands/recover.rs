@@ -21,7 +21,7 @@ use crate::{
     error::Failure,
     filesystem::KeepOwner,
     group_copy::GroupCopy,
-    machine::{Machine, database_file, only_copy},
+    machine::{Machine, database_file, missing_state, only_copy},
     output::{self, NextSteps, Progress},
 };
 
@@ -100,6 +100,15 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
         }
         plan => plan?,
     };
+    // The plan covers only the log. Operators compare dry runs to choose a survivor, so it must not
+    // promise a state that is gone. A real run checks an existing database when it opens it.
+    if (args.dry_run || !database_file(dir).exists())
+        && let Some(problem) = missing_state(dir)
+    {
+        return Err(Failure::failed(format!(
+            "{problem}; put the node's current file back, or use another member or a backup"
+        )));
+    }
     if !args.json {
         output::line(&plan);
     } else if !args.yes && !args.dry_run {

@@ -143,6 +143,29 @@ fn log_verify_checks_the_database_behind_a_stub() {
 }
 
 #[test]
+fn a_dry_run_of_a_recovery_promises_no_state_that_is_gone() {
+    let mut nodes = alone();
+    let dir = nodes.dir(0);
+    let file = dir.join(FILE);
+    let dry_run = |code, text: &str| {
+        let output = skiff(&["recover", "--dry-run", path(&dir)]);
+        assert_eq!(output.status.code(), Some(code), "{}", said(&output));
+        assert!(said(&output).contains(text), "{}", said(&output));
+    };
+    stop(&mut nodes);
+    let stale = fs::read(&file).unwrap();
+    nodes.serve(0, &OPTIONS);
+    put(&nodes, 12..30);
+    nodes.kill(0);
+
+    dry_run(0, "kept");
+    fs::write(&file, stale).unwrap();
+    dry_run(1, "is older than entry");
+    fs::remove_file(&file).unwrap();
+    dry_run(1, "is missing");
+}
+
+#[test]
 fn recovery_and_offline_backup_read_the_database() {
     let mut nodes = Cluster::formed_with(|_| OPTIONS.to_vec());
     put(&nodes, 0..12);
