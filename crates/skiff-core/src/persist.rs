@@ -1,5 +1,7 @@
 //! Issues log store writes, one at a time, and tracks which term and vote are durable.
 
+use alloc::vec::Vec;
+
 use crate::{
     error::Reject,
     local::Local,
@@ -116,8 +118,13 @@ impl Local {
         if self.disk.refusals == 0 && !self.disk.outstanding.is_some_and(was_leading) {
             return;
         }
-        while let Some((_, token)) = self.apply.reads.back().copied().filter(|it| it.0 > stored) {
-            self.apply.reads.pop_back();
+        // The driver may retry a rejected read as a linearizable one. That sees every committed entry,
+        // but not a later index that its caller has named, so such a read keeps waiting.
+        let committed = self.log.committed.max(stored);
+        let from = self.apply.reads.partition_point(|(index, _)| *index <= stored);
+        let to = self.apply.reads.partition_point(|(index, _)| *index <= committed);
+        let released: Vec<_> = self.apply.reads.drain(from..to).collect();
+        for (_, token) in released {
             self.reject(token, Reject::NotLeader { leader });
         }
     }

@@ -263,6 +263,22 @@ fn rule_9_a_leader_with_a_stuck_disk_steps_down() {
     assert!(cluster.raft(A).status().applied >= position.index);
 }
 
+/// A released read may be retried as a linearizable one, which need not see an uncommitted index.
+#[test]
+fn a_deposed_leader_with_a_stuck_disk_releases_only_reads_of_committed_entries() {
+    let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
+    cluster.make_leader(A);
+    cluster.member(A).slow_disk = true;
+    cluster.propose(A, 1, "x");
+    cluster.settle();
+    let raft = cluster.member(A).raft.as_mut().unwrap();
+    raft.read_at(Token(2), Index(2));
+    raft.read_at(Token(3), Index(100));
+    assert!(cluster.run_until(3_000, |c| c.leader().is_some_and(|id| id != A)));
+    assert!(matches!(cluster.answer(A, 2), Some(Err(Reject::NotLeader { .. }))));
+    assert_eq!(cluster.answer(A, 3), None);
+}
+
 /// A disk that is slow but moves, with others no faster, is no reason: nobody could do better.
 #[test]
 fn rule_9_leader_with_slow_but_progressing_disk_keeps_leadership() {
