@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// A membership change, for [`Input::ChangeMembership`](crate::Input::ChangeMembership). A change
-/// that is already in effect succeeds.
+/// that is already in effect succeeds once a quorum has confirmed the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Change {
     /// Adds a non-voting member, or cancels the pending promotion of an existing learner.

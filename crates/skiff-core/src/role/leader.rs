@@ -166,7 +166,7 @@ impl Leader {
     }
 
     pub(crate) fn cancel(&mut self, token: Token) {
-        let matches = |read: &Read| matches!(read.reader, Reader::Local(one) if one == token);
+        let matches = |read: &Read| read.reader.token() == Some(token);
         remove_first(&mut self.reads, matches);
         self.transfer.iter_mut().for_each(|transfer| transfer.cancel(token));
         self.cancel_change(token);
@@ -293,7 +293,7 @@ impl Leader {
         local.pending_transfer = self.transfer.or(local.pending_transfer);
         local.compact(Index(u64::MAX)); // Only a leader retains entries for its peers.
         for read in core::mem::take(&mut self.reads) {
-            if let Reader::Local(token) = read.reader {
+            if let Some(token) = read.reader.token() {
                 local.reject(token, Reject::NotLeader { leader });
             }
         }

@@ -102,6 +102,7 @@ scripts! {
     change_add_learner
     change_add_voter
     change_asked_for_twice
+    change_in_effect_at_a_deposed_leader
     change_is_carried_on_by_the_next_leader
     change_joint_is_left_once_committed
     change_last_voter_stays

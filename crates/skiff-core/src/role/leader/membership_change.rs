@@ -5,7 +5,7 @@
 
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
-use super::Leader;
+use super::{Leader, Reader};
 use crate::{
     change::Goal,
     entry::Payload,
@@ -28,11 +28,20 @@ pub(crate) struct Changes {
     /// A change that has not started, and when it was requested.
     pub(crate) waiting: Option<(Token, Goal, Instant)>,
     /// Requests whose change has started.
-    pub(crate) started: Vec<(Token, Goal)>,
+    pub(crate) started: Vec<Started>,
     /// The change in progress, if it was requested through this leader.
     pub(crate) active: Option<Goal>,
     pub(crate) leaving: Option<Leaving>,
     pub(crate) catch_up: CatchUp,
+}
+
+/// A request whose change has started.
+#[derive(Clone, Debug, Hash)]
+pub(crate) struct Started {
+    token: Token,
+    goal: Goal,
+    /// Whether the change was already in progress when the request arrived.
+    is_repeat: bool,
 }
 
 /// The state of a leader whose own removal or demotion is committed.
@@ -81,7 +90,10 @@ impl Leader {
         }
         if active.is_some() {
             // A retry of the active change waits for the same result.
-            return started.extend((token != Token::ZERO).then_some((token, change)));
+            if token != Token::ZERO {
+                started.push(Started { token, goal: change, is_repeat: true });
+            }
+            return;
         }
         self.changes.waiting = Some((token, change, local.now));
         self.advance_changes(local);
@@ -144,16 +156,20 @@ impl Leader {
 
     /// Responds to the requests whose change is complete or superseded.
     fn complete_changes(&mut self, local: &mut Local, membership: &Membership) {
-        self.changes.started.retain(|(token, change)| {
-            if change.is_done(membership) {
-                local.respond(*token, Ok(()));
-            } else if let Some(reason) = change.superseded(membership) {
-                local.respond(*token, Err(reason));
+        for request in core::mem::take(&mut self.changes.started) {
+            let is_done = request.goal.is_done(membership);
+            if is_done && request.is_repeat {
+                // The replies that committed the change may be older than this request, and a newer
+                // leader may have undone the change in between.
+                self.read(local, Reader::Change(request.token));
+            } else if is_done {
+                local.respond(request.token, Ok(()));
+            } else if let Some(reason) = request.goal.superseded(membership) {
+                local.respond(request.token, Err(reason));
             } else {
-                return true;
+                self.changes.started.push(request);
             }
-            false
-        });
+        }
     }
 
     /// Starts the waiting change if possible, and returns the membership to append.
@@ -165,17 +181,20 @@ impl Leader {
             None => change.begin(members),
         };
         let next = next.map_err(|reason| local.respond(token, Err(reason))).ok()?;
+        let has_caller = token != Token::ZERO;
         if next == *members && change.is_done(members) {
-            local.respond(token, Ok(()));
+            // A newer leader may have undone the change, so a quorum must confirm this one first.
+            if has_caller {
+                self.read(local, Reader::Change(token));
+            }
             return None;
         }
         if next.is_joint() && self.first_unready(local, &next.voters).is_some() {
             self.changes.waiting = Some((token, change, since));
             return None;
         }
-        let has_caller = token != Token::ZERO;
         if has_caller {
-            self.changes.started.push((token, change.clone()));
+            self.changes.started.push(Started { token, goal: change.clone(), is_repeat: false });
         }
         if next == *members {
             return None; // The promotion is already pending in the log.
@@ -282,7 +301,7 @@ impl Leader {
 
     pub(super) fn cancel_change(&mut self, token: Token) {
         self.changes.waiting.take_if(|(one, ..)| *one == token);
-        self.changes.started.retain(|(one, _)| *one != token);
+        self.changes.started.retain(|request| request.token != token);
     }
 
     /// Rejects pending changes on stepping down. The next leader may complete those that started.
@@ -293,7 +312,7 @@ impl Leader {
         let index = local.members.latest().0;
         let position =
             Position { term: local.log.historic_term_at(index).unwrap_or_default(), index };
-        for (token, _) in core::mem::take(&mut self.changes.started) {
+        for Started { token, .. } in core::mem::take(&mut self.changes.started) {
             local.respond(token, Err(Reject::LeadershipLost { position, leader }));
         }
     }

@@ -4,6 +4,9 @@
 //! started after the read arrived, and serves the read once that index is applied. The quorum
 //! proves that no newer leader had committed anything when the read arrived. A follower's request
 //! can take the place of the round.
+//!
+//! A membership change that is already in effect is a read too: its success reports the leader's
+//! membership, and appends no entry whose commit would prove that membership current.
 
 use alloc::collections::BTreeMap;
 
@@ -20,7 +23,22 @@ const BATCHES_MAX: usize = 128;
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) enum Reader {
     Local(Token),
-    Follower { from: NodeId, batch: u64 },
+    Follower {
+        from: NodeId,
+        batch: u64,
+    },
+    /// A membership change that is already in effect.
+    Change(Token),
+}
+
+impl Reader {
+    /// The token of a request that was made on this node.
+    pub(super) const fn token(self) -> Option<Token> {
+        match self {
+            Self::Local(token) | Self::Change(token) => Some(token),
+            Self::Follower { .. } => None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Hash)]
@@ -78,6 +96,7 @@ impl Leader {
         for Read { reader, index, .. } in self.reads.drain(..confirmed) {
             match reader {
                 Reader::Local(token) => local.apply.read_at(index, token),
+                Reader::Change(token) => local.respond(token, Ok(())),
                 Reader::Follower { from, batch } => {
                     let reply = Message::ReadIndexReply { batch, index: Some(index) };
                     local.send(from, reply);
