@@ -81,6 +81,12 @@ impl Cluster {
                     again
                 }
                 (
+                    Policy::Idempotent { .. },
+                    Attempt::Answered(Err(Refused::Stopped {
+                        outcome: Outcome::NotApplied, ..
+                    })),
+                ) => self.redirect(&address, &NO_LEADER, deadline).await,
+                (
                     Policy::Idempotent { maybe_applied },
                     Attempt::Lost | Attempt::Answered(Err(Refused::Stopped { .. })),
                 ) => {

@@ -1,7 +1,7 @@
 //! Serves requests to add, remove, replace or demote a member. These are idempotent, so a request
 //! whose leader fails is retried with the next one until its deadline.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use skiff_core::{self as core, Change, Membership, Node, NodeId, Raft, Reject, Token};
@@ -48,7 +48,16 @@ pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &m
 }
 
 fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) {
-    match resolve(&change, raft.membership(), cx.links()) {
+    let mut members = raft.membership();
+    if let MemberChange::Remove { name } = &change {
+        let Some(containing) = membership_with(name, raft) else {
+            // A retry takes the member's absence for success, so the absence must be current.
+            cx.requests.advance(token, Stage::AbsenceCheck(change.into()));
+            return raft.step(cx.local.now, core::Input::Read { token });
+        };
+        members = containing;
+    }
+    match resolve(&change, members, cx.links()) {
         Ok(Some(resolved)) => {
             cx.requests.advance(token, Stage::Changing(change.into()));
             raft.step(cx.local.now, core::Input::ChangeMembership { token, change: resolved });
@@ -57,8 +66,31 @@ fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) 
             cx.peers.dial(address_of(&change).unwrap_or_default(), &mut cx.local);
             cx.requests.advance(token, Stage::Inviting(change));
         }
-        Err((why, message)) => refuse(token, &change.into(), Refused::Change { why, message }, cx),
+        Err((why, message)) => cx.refuse(token, Refused::Change { why, message }),
     }
+}
+
+/// The latest membership if it has this member, or else the committed one. A member whose removal is
+/// not committed yet can still return, so a second request must wait for that removal.
+fn membership_with<'a>(name: &str, raft: &'a Raft) -> Option<&'a Arc<Membership>> {
+    let (_, committed) = raft.committed_membership();
+    [raft.membership(), committed].into_iter().find(|members| member_named(members, name).is_some())
+}
+
+/// The read of a removal that named no member is ready, so the membership here is current.
+pub(crate) fn absence_checked(
+    token: Token,
+    change: ChangeRequest,
+    raft: &mut Raft,
+    cx: &mut Context,
+) {
+    let name = change.removes().unwrap_or_default();
+    if membership_with(name, raft).is_some() {
+        // The member was added during the read.
+        return route(token, change, raft, cx);
+    }
+    let (why, message) = unknown_member(name, raft.membership());
+    refuse(token, &change, Refused::Change { why, message }, cx);
 }
 
 fn demote(token: Token, name: String, raft: &mut Raft, cx: &mut Context) {
@@ -91,7 +123,9 @@ pub(crate) fn answered(token: Token, on: LinkId, result: Result<Bytes, Refused>,
     };
     match result {
         Ok(_) => cx.respond(token, Bytes::new()),
-        Err(Refused::NotLeader { .. }) => cx.hold(token, Operation::Change(change)),
+        Err(Refused::NotLeader { .. } | Refused::Stopped { outcome: Outcome::NotApplied, .. }) => {
+            cx.hold(token, Operation::Change(change));
+        }
         Err(Refused::Stopped { .. } | Refused::Disconnected) => retry_in_doubt(token, change, cx),
         Err(refused) => refuse(token, &change, refused, cx),
     }
@@ -150,13 +184,13 @@ fn resolve(
 }
 
 fn find(name: &str, members: &Membership) -> Result<NodeId, Invalid> {
-    member_named(members, name).ok_or_else(|| {
-        let names: Vec<_> = members.nodes.values().map(|node| format!("`{}`", node.name)).collect();
-        (
-            ChangeRejection::UnknownMember,
-            format!("no member is named `{name}`; the members are {}", names.join(", ")),
-        )
-    })
+    member_named(members, name).ok_or_else(|| unknown_member(name, members))
+}
+
+fn unknown_member(name: &str, members: &Membership) -> Invalid {
+    let names: Vec<_> = members.nodes.values().map(|node| format!("`{}`", node.name)).collect();
+    let message = format!("no member is named `{name}`; the members are {}", names.join(", "));
+    (ChangeRejection::UnknownMember, message)
 }
 
 fn known_at(address: &str, members: &Membership) -> Option<(NodeId, Node)> {
@@ -328,10 +362,7 @@ pub(crate) fn rejected(
             ),
         ),
         Reject::FixedMembership => (ChangeRejection::Fixed, reason.to_string()),
-        Reject::Stopped { .. } => {
-            return cx
-                .refuse(token, Refused::Stopped { outcome: Outcome::Unknown, position: None });
-        }
+        Reject::Stopped { .. } => return cx.refuse_stopped(token),
         reason => return cx.refuse(token, Refused::Unsupported { what: reason.to_string() }),
     };
     cx.refuse(token, Refused::Change { why, message });
@@ -351,7 +382,10 @@ mod tests {
         cx.requests.set_in_doubt(Token(2));
         for token in [Token(1), Token(2)] {
             cx.requests.open(token, core::Instant(u64::MAX), false);
-            route(token, MemberChange::Remove { name: "gone".into() }.into(), &mut raft, &mut cx);
+            let change = ChangeRequest::from(MemberChange::Remove { name: "gone".into() });
+            route(token, change.clone(), &mut raft, &mut cx);
+            assert!(matches!(cx.requests.stage(token), Some(Stage::AbsenceCheck(_))));
+            absence_checked(token, change, &mut raft, &mut cx);
         }
         let unknown = |reason: &_| {
             matches!(reason, Refused::Change { why: ChangeRejection::UnknownMember, .. })

@@ -217,6 +217,7 @@ impl Replica {
             match cx.requests.stage(token) {
                 Some(
                     Stage::Changing(change)
+                    | Stage::AbsenceCheck(change)
                     | Stage::ChangeForwarded { change, .. }
                     | Stage::Held(Operation::Change(change)),
                 ) if change.removes() == Some(&cx.local.identity.name) => {

@@ -102,6 +102,9 @@ impl Replica {
                     self.snapshots.await_snapshot(token, index, true, member, cx)
                 }
                 Stage::RemovalCheck(node) => removal::confirm(token, node, &member.raft, cx),
+                Stage::AbsenceCheck(ref change) => {
+                    changes::absence_checked(token, change.clone(), &mut member.raft, cx)
+                }
                 _ => return cx.requests.read_ready(token, index),
             },
             Output::Done { token } => changes::finished(token, &mut member.raft, cx),

@@ -345,7 +345,7 @@ impl Replica {
     pub(super) fn rejected(&mut self, token: Token, reason: Reject) {
         let view = self.phase.view();
         match (self.cx.requests.stage(token), &reason) {
-            (Some(Stage::Changing(change)), _) => {
+            (Some(Stage::Changing(change) | Stage::AbsenceCheck(change)), _) => {
                 changes::rejected(token, change.clone(), reason, view, &mut self.cx);
             }
             (Some(Stage::Reading(query)), Reject::NotLeader { .. })

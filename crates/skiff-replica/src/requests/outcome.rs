@@ -14,7 +14,9 @@ impl Requests {
     pub(crate) fn outcome(&self, token: Token, local: &Local) -> (Outcome, Option<EntryPosition>) {
         let at = |position: &_| Some(EntryPosition::new(local.instance(), *position));
         match self.stage(token).unwrap_or(&Stage::Done) {
-            Stage::Held(_) if self.is_in_doubt(token) => (Outcome::Unknown, None),
+            Stage::Held(_) | Stage::AbsenceCheck(_) if self.is_in_doubt(token) => {
+                (Outcome::Unknown, None)
+            }
             Stage::Appended { position, .. } => (Outcome::Unknown, at(position)),
             // This may be the entry that fails on every node.
             Stage::Committed(position) if self.has_machine_failed => {
@@ -31,6 +33,7 @@ impl Requests {
             | Stage::Reading(_)
             | Stage::BackupBarrier
             | Stage::RemovalCheck(_)
+            | Stage::AbsenceCheck(_)
             | Stage::Comparing { .. }
             | Stage::Snapshot
             | Stage::Responding

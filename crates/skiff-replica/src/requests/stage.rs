@@ -218,6 +218,8 @@ pub(crate) enum Stage {
     BackupBarrier,
     /// The replica's own read, which confirms that this peer was removed.
     RemovalCheck(NodeId),
+    /// A removal that names no member, and waits for the read which confirms that.
+    AbsenceCheck(ChangeRequest),
     /// A comparison that waits for the members' digests at `index`.
     Comparing {
         index: Index,
@@ -240,6 +242,7 @@ impl Stage {
             Self::Reading(_)
                 | Self::BackupBarrier
                 | Self::RemovalCheck(_)
+                | Self::AbsenceCheck(_)
                 | Self::Transferring
                 | Self::Changing(_)
         )
