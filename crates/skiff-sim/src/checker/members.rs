@@ -23,13 +23,30 @@ impl Members {
         self.agreed.entry(index).or_insert_with(|| members.clone());
     }
 
+    /// The memberships that were in effect between these indexes.
+    fn in_effect(&self, from: Index, to: Index) -> impl Iterator<Item = &Membership> {
+        let first = self.agreed.range(..=from).next_back().map_or(from, |(index, _)| *index);
+        self.agreed.range(first..=to).map(|(_, members)| members)
+    }
+
+    /// Checks that a membership in effect between these indexes lacks one of `ids`.
+    pub(crate) fn removed(&self, ids: [NodeId; 2], (from, to): (Index, Index)) -> Verdict {
+        let is_removed = |members: &Membership| ids.iter().any(|id| !members.contains(*id));
+        // The genesis membership is no entry, but its members are the voters of the first entry.
+        let was_outside_genesis = self.agreed.first_key_value().is_none_or(|(index, first)| {
+            *index > from && ids.iter().any(|id| !first.is_voter(*id))
+        });
+        must(was_outside_genesis || self.in_effect(from, to).any(is_removed), || {
+            format!("{} was reported as removed, but is a member from {from} to {to}", ids[0])
+        })
+    }
+
     /// Checks that a membership in effect between these indexes has one of `ids` as a learner only.
     pub(crate) fn demoted(&self, ids: [NodeId; 2], (from, to): (Index, Index)) -> Verdict {
-        let first = self.agreed.range(..=from).next_back().map_or(from, |(index, _)| *index);
         let is_demoted = |members: &Membership| {
             ids.iter().any(|id| members.learners.contains(id) && !members.is_voter(*id))
         };
-        must(self.agreed.range(first..=to).any(|(_, members)| is_demoted(members)), || {
+        must(self.in_effect(from, to).any(is_demoted), || {
             format!("{} was reported as demoted, but is no learner from {from} to {to}", ids[0])
         })
     }

@@ -5,7 +5,7 @@
 //!
 //! [`Feature::DataFaults`]: crate::plan::Feature::DataFaults
 
-use skiff_replica::{DataFault, Index, Position, storage::SnapshotMeta};
+use skiff_replica::{DataFault, Index, Position, core::Raft, storage::SnapshotMeta};
 
 use crate::failure::{Verdict, must};
 
@@ -77,8 +77,11 @@ impl Rescue {
         })
     }
 
-    /// Checks the base of the log of a node that has settled after the faults.
-    pub(crate) fn settled(&self, base: Index) -> Verdict {
+    /// Checks that the rescue has ended on a node that has settled after the faults.
+    pub(crate) fn settled(&self, raft: &Raft) -> Verdict {
+        let base = raft.base().index;
+        // The retention check exempts a paused node, so only this check bounds its log.
+        must(!raft.is_compaction_paused(), || "compaction is still paused".to_owned())?;
         must(self.unsaved.is_none(), || "no snapshot has followed the fault".to_owned())?;
         must(self.corrupt <= base, || format!("the corrupt entry {} is still kept", self.corrupt))
     }

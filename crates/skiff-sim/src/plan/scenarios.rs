@@ -53,6 +53,8 @@ impl Scenario {
         Self { name: "disconnected-sleeper", make: disconnected_sleeper },
         Self { name: "idle-slow-disk", make: idle_slow_disk },
         Self { name: "data-faults", make: data_faults },
+        Self { name: "stale-demotion", make: stale_demotion },
+        Self { name: "retried-removal", make: retried_removal },
     ];
 
     /// Looks up a scenario by name.
@@ -180,6 +182,28 @@ fn busy_demotion(mut draft: Draft) -> Draft {
     draft.plan.knobs.disk_max = 20 * MS;
     draft.plan.add(START, Action::Demote { receiver: Who::Leader, target: Who::Leader });
     draft.nodes(6).calls(Request::Command)
+}
+
+/// A deposed leader is asked to demote a learner that the next leader has removed.
+fn stale_demotion(mut draft: Draft) -> Draft {
+    let learner = Who::Node(1);
+    draft.plan.knobs.check_quorum = false;
+    draft.plan.add(START - 200 * MS, Action::Demote { receiver: LEADER, target: learner });
+    draft.plan.add(START + LONG, Action::Demote { receiver: LEADER, target: learner });
+    let removal = Fault::Remove { asked: Who::Node(2), who: learner, stays: LONG };
+    draft.nodes(4).fault(START + 700 * MS, removal).partition(START, Cut::Isolate(LEADER), 2 * LONG)
+}
+
+/// A follower repeats the removal of a learner, which the leader has appended but cannot commit yet.
+fn retried_removal(mut draft: Draft) -> Draft {
+    let learner = Who::Node(3);
+    draft.plan.add(START - 200 * MS, Action::Demote { receiver: LEADER, target: learner });
+    let reset = Fault::Cut { cut: Cut::Pair { one: 0, other: 1 }, reset: true, nanos: MS };
+    draft
+        .nodes(4)
+        .fault(START, Fault::SlowDisks { each: 400 * MS, nanos: LONG })
+        .fault(START + MS, Fault::Remove { asked: Who::Node(1), who: learner, stays: LONG })
+        .fault(START + 20 * MS, reset)
 }
 
 /// A deposed leader and one follower of five voters are cut off, and receive reads.

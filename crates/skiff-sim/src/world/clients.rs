@@ -177,7 +177,7 @@ impl Clients {
         Ok(())
     }
 
-    pub(crate) fn check_demotions(&self, cx: &Context<'_>) -> Step {
+    pub(crate) fn check_changes(&self, cx: &Context<'_>) -> Step {
         self.changes.check(cx)
     }
 

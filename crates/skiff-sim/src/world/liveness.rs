@@ -122,10 +122,10 @@ impl Liveness {
             for node in &self.conditions.healthy {
                 let Some(raft) = cluster.raft(*node) else { continue };
                 let checkers = &cluster.cx.checkers;
-                let verdict = checkers.processes[*node].rescue.settled(raft.base().index);
+                let verdict = checkers.processes[*node].rescue.settled(raft);
                 checkers.strict("rescue", verdict)?;
             }
-            clients.check_demotions(&cluster.cx)?;
+            clients.check_changes(&cluster.cx)?;
             successors::check(cluster, &self.conditions.healthy)?;
         }
         Ok(())

@@ -21,40 +21,67 @@ pub(super) struct Changes {
     /// The latest request with each node and token.
     requests: BTreeMap<(usize, Token), Change>,
     /// The demotions that succeeded.
-    demotions: Vec<Demotion>,
+    demotions: Vec<Target>,
+    /// The removals that succeeded.
+    removals: Vec<Target>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum Change {
-    AddOrRemove,
+    Other,
+    Remove(Target),
     Replace,
     Demote(Demotion),
 }
 
+/// The node that a change names, and the part of the log in which the change must be in effect.
 #[derive(Clone, Copy)]
-pub(super) struct Demotion {
+pub(super) struct Target {
     node: usize,
     /// The node's ID at the request and at the response. It may have rejoined in between.
     ids: [NodeId; 2],
     /// The commit index at the request and at the response.
     between: (Index, Index),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Demotion {
+    target: Target,
     was_leader: bool,
     voters: usize,
 }
 
+impl Target {
+    fn at_request(name: &str, cx: &Context<'_>) -> Self {
+        let node: usize = name[1..].parse().expect("nodes are named by number");
+        let id = cx.checkers.logs[node].node;
+        let committed = cx.checkers.last_committed().index;
+        Self { node, ids: [id; 2], between: (committed, committed) }
+    }
+
+    /// `committed` is the commit index of the responding node.
+    fn at_response(mut self, committed: Index, cx: &Context<'_>) -> Self {
+        self.between.1 = cx.checkers.last_committed().index.max(committed);
+        self.ids[1] = cx.checkers.logs[self.node].node;
+        self
+    }
+}
+
 impl Change {
     pub(super) fn of(cluster: &Cluster<'_>, request: &LocalRequest) -> Self {
-        let node: usize = match request {
-            LocalRequest::Demote(name) => name[1..].parse().expect("nodes are named by number"),
+        let target = match request {
+            LocalRequest::Demote(name) => Target::at_request(name, &cluster.cx),
+            LocalRequest::Call(Call::Change(MemberChange::Remove { name })) => {
+                return Self::Remove(Target::at_request(name, &cluster.cx));
+            }
             LocalRequest::Call(Call::Change(MemberChange::Replace { .. })) => return Self::Replace,
-            _ => return Self::AddOrRemove,
+            _ => return Self::Other,
         };
-        let (checkers, leader) = (&cluster.cx.checkers, cluster.leader());
-        let (id, committed) = (checkers.logs[node].node, checkers.last_committed().index);
+        let leader = cluster.leader();
         let members = leader.and_then(|leader| cluster.raft(leader)).map(Raft::membership);
-        let voters = members.filter(|it| it.is_voter(id)).map_or(0, |it| it.voters.len());
-        let (between, was_leader) = ((committed, committed), leader == Some(node));
-        Self::Demote(Demotion { node, ids: [id; 2], between, was_leader, voters })
+        let voters =
+            members.filter(|it| it.is_voter(target.ids[0])).map_or(0, |it| it.voters.len());
+        Self::Demote(Demotion { target, was_leader: leader == Some(target.node), voters })
     }
 }
 
@@ -80,15 +107,17 @@ impl Changes {
         let change = change.ok_or_else(|| format!("response to unknown request {token}"));
         match *cx.check("answers", change)? {
             _ if !is_done => cx.reached.changes_refused += 1,
-            Change::AddOrRemove => cx.reached.changes_done += 1,
+            Change::Other => cx.reached.changes_done += 1,
+            Change::Remove(target) => {
+                cx.reached.changes_done += 1;
+                self.removals.push(target.at_response(committed, cx));
+            }
             Change::Replace => cx.reached.replaced += 1,
-            Change::Demote(mut demotion) => {
-                demotion.between.1 = cx.checkers.last_committed().index.max(committed);
-                demotion.ids[1] = cx.checkers.logs[demotion.node].node;
+            Change::Demote(demotion) => {
                 cx.coverage.demotions += u64::from(demotion.voters > 0);
                 cx.coverage.leader_demotions += u64::from(demotion.was_leader);
                 cx.coverage.demotions_of_two += u64::from(demotion.voters == 2);
-                self.demotions.push(demotion);
+                self.demotions.push(demotion.target.at_response(committed, cx));
                 return Ok(());
             }
         }
@@ -97,10 +126,16 @@ impl Changes {
         Ok(())
     }
 
-    /// Once all memberships are known, checks that each successful demotion took effect.
+    /// Once all memberships are known, checks that each successful demotion or removal took effect.
     pub(super) fn check(&self, cx: &Context<'_>) -> Step {
-        let check = |it: &Demotion| cx.checkers.members.demoted(it.ids, it.between);
-        cx.checkers.strict("members", self.demotions.iter().try_for_each(check))
+        let members = &cx.checkers.members;
+        for Target { ids, between, .. } in &self.demotions {
+            cx.checkers.strict("members", members.demoted(*ids, *between))?;
+        }
+        for Target { ids, between, .. } in &self.removals {
+            cx.checkers.strict("members", members.removed(*ids, *between))?;
+        }
+        Ok(())
     }
 }
 
