@@ -287,6 +287,42 @@ fn wider_corruption_is_repaired_or_reported_for_good() {
     assert!(lost > 0);
 }
 
+/// A start fills the journal's gaps with placeholders before it records which groups are lost.
+#[test]
+fn a_power_cut_during_the_start_after_corruption_forgets_no_lost_group() {
+    let lost_groups = |disk: &SimDisk| -> Result<Vec<u64>, StoreError> {
+        let run = Run::open(disk, 0, &Model::new())?;
+        let table = lock(&run.writer.logs.table);
+        Ok((1..=GROUPS).filter(|group| table.state(*group).standing == Standing::Lost).collect())
+    };
+    let mut checked = 0;
+    for seed in 0..120 {
+        let disk = SimDisk::new();
+        let mut run = Run::open(&disk, seed, &Model::new()).unwrap();
+        run.rounds(20 + usize::try_from(seed % 30).unwrap()).unwrap();
+        let disk = disk.fork();
+        for page in pages(&disk).iter().filter(|_| run.rng.bool()) {
+            corrupt(&disk, page);
+        }
+        let expected = lost_groups(&disk.fork()).unwrap_or_default();
+        if expected.is_empty() {
+            continue;
+        }
+        checked += 1;
+        for point in 0..1000 {
+            let disk = disk.fork();
+            disk.halt_after(point);
+            if lost_groups(&disk).is_ok() {
+                break;
+            }
+            let disk = disk.fork();
+            disk.crash(|_| Fate::Keep);
+            assert_eq!(lost_groups(&disk).unwrap(), expected, "seed {seed}, point {point}");
+        }
+    }
+    assert!(checked >= 3, "{checked}");
+}
+
 #[test]
 fn reclaiming_passes_a_corrupt_record_and_leaves_a_gap() {
     let (failures, repaired) = reclaim_after(|disk, name, at| _ = disk.flip_bit(name, at, 0));
@@ -335,10 +371,14 @@ fn each_unreadable_record_has_its_own_attempts() {
         disk.break_sector(&name, offset);
     }
     // With this budget, only the first record is tried.
-    while failures < 59 {
+    for _ in 0..500 {
         run.commit(Vec::new()).unwrap();
         failures += u32::from(run.reclaimer.step(&mut run.writer, 1).is_err());
+        if failures == 59 {
+            break;
+        }
     }
+    assert_eq!(failures, 59);
     assert!(run.reclaimer.step(&mut run.writer, 1 << 20).is_err());
 }
 

@@ -110,7 +110,8 @@ fn a_short_journal_refuses_large_writes_first_and_noops_never() {
 fn the_journal_leaves_space_for_snapshots() {
     let disk = SimDisk::new();
     let mut run = Run::with_logs(&disk);
-    while run.append(1, command(LARGE)).is_ok() {}
+    let is_refused = (0..VOLUME / LARGE as u64).any(|_| run.append(1, command(LARGE)).is_err());
+    assert!(is_refused);
     assert!(VOLUME - used(&disk) >= SEGMENT / 2, "{}", used(&disk));
 
     // Once another program has taken that space, the journal gives up some of its own.
@@ -156,9 +157,10 @@ fn a_power_cut_on_a_full_volume_loses_nothing_and_leaves_it_recoverable() {
         run.delete(GROUPS - 1).unwrap();
         run.delete(GROUPS).unwrap();
         disk.halt_after(point);
-        if run.reclaim_while_full(&disk).is_ok() {
-            assert!(point > 100, "{point}");
-            break;
+        match run.reclaim_while_full(&disk) {
+            Ok(()) => return assert!(point > 100, "{point}"),
+            // Only the power cut may fail a step, or this loop would never end.
+            Err(error) => assert!(!matches!(error, StoreError::Full { .. }), "{error}"),
         }
         let disk = disk.fork();
         disk.crash(|_| if run.rng.bool() { Fate::Keep } else { Fate::Drop });
