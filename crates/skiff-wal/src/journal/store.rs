@@ -233,10 +233,15 @@ impl LogReader for GroupReader {
     }
 
     fn missing_data(&self) -> Option<MissingData> {
-        if let Some(missing) = self.watch.missing_data() {
-            return Some(missing);
+        let journal = self.shared.logs.journal.check_present();
+        match self.watch.missing_data() {
+            // The journal still lists the group, so the next start needs its files.
+            Some(MissingData::Directory(error)) if journal.is_ok() => {
+                Some(MissingData::Files(error))
+            }
+            Some(missing) => Some(missing),
+            // Even without the journal's whole directory, the group's own can take a snapshot.
+            None => journal.err().map(MissingData::Files),
         }
-        // Even without the journal's whole directory, the group's own can take a snapshot.
-        self.shared.logs.journal.check_present().err().map(MissingData::Files)
     }
 }

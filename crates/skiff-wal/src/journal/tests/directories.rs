@@ -120,6 +120,10 @@ fn a_group_leaves_another_directory_at_its_path_alone() {
         assert!(is_detached(store.snapshots.save(&meta(9), b"own")), "{replaced}");
         assert!(is_detached(begun.finish(None).map(drop)));
         assert!(is_detached(store.log.reader().check_present()));
+        // Only a group whose whole host is gone may stop without its state.
+        let missing = store.log.reader().missing_data().unwrap();
+        let is_discarded = matches!(missing, skiff_storage::MissingData::Directory(_));
+        assert_eq!(is_discarded, replaced.is_empty());
         assert!(is_detached(store.log.begin_anew(&store.identity).map(drop)));
         assert_eq!(files(), before);
 
