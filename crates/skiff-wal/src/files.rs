@@ -11,7 +11,7 @@ use crate::{
     location::{Alignment, Place, whole_pages},
     quarantine::QUARANTINE,
     segment::{self, BadHeader, FORMAT, RESERVE, SegmentHeader},
-    snapshot, successor, synced, tail_copy,
+    snapshot, start_space, successor, synced, tail_copy,
 };
 
 /// A segment or repair file found in the directory.
@@ -115,7 +115,7 @@ const FIXED_NAMES: [&str; 4] = [identity::NAME, successor::NAME, synced::NAME, t
 
 /// Whether the file is Skiff's, but holds no data of the current node.
 fn is_auxiliary(name: &str) -> bool {
-    name == LOCK || name.starts_with(QUARANTINE) || is_reserve(name)
+    name == LOCK || name == start_space::NAME || name.starts_with(QUARANTINE) || is_reserve(name)
 }
 
 /// Whether the file belongs to the current node: to Skiff or to the state machine. The lock file

@@ -60,7 +60,7 @@ use skiff_storage::{
 };
 
 pub use self::extract::Inspection;
-pub(crate) use self::reserve::is_reserve;
+pub(crate) use self::reserve::{create_reserve_file, is_reserve};
 use self::{
     layout::Layout,
     queue::Queue,

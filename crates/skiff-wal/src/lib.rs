@@ -29,6 +29,7 @@ mod replay;
 mod segment;
 mod segment_starts;
 mod snapshot;
+mod start_space;
 mod store;
 mod successor;
 mod synced;
@@ -46,4 +47,6 @@ pub use reader::Reader;
 pub use record::{RawEntry, Record};
 pub use segment::{FORMAT, SegmentHeader};
 pub use snapshot::{Snapshots, header::FORMAT as SNAPSHOT_FORMAT};
+#[doc(hidden)]
+pub use start_space::NAME as START_SPACE;
 pub use store::DiskPersistence;

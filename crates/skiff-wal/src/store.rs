@@ -23,7 +23,7 @@ use crate::{
     lost::Lost,
     monitor::Monitor,
     reader::Reader,
-    successor,
+    start_space, successor,
 };
 
 /// A storage provider that keeps a node's data in a directory.
@@ -58,10 +58,14 @@ impl<D: Disk> DiskPersistence<D> {
 impl<D: Disk> Persistence for DiskPersistence<D> {
     fn open(&self, opening: &Opening) -> Result<Store, StoreError> {
         let (disk, segment_size) = (self.disk.anew(), self.segment_size);
-        let allocator = Box::new(Preallocator::new(disk.clone())?);
-        let opened = Log::open_with(disk.clone(), opening, options(segment_size)?, allocator);
+        let options = options(segment_size)?;
+        let opened = start_space::lend(&disk, || {
+            let allocator = Box::new(Preallocator::new(disk.clone())?);
+            Log::open_with(disk.clone(), opening, options, allocator)
+        });
         match opened {
             Ok(opened) => {
+                start_space::keep(&disk, segment_size);
                 let log = DiskLog::new(opened.log, opened.recovered, segment_size)?;
                 let snapshots = Arc::new(opened.snapshots);
                 Ok(Store { identity: opened.identity, log: Box::new(log), snapshots })

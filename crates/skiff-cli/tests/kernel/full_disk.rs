@@ -32,7 +32,7 @@ impl Small {
     /// The first of so many nodes has a disk with room for so many segments.
     fn new(count: usize, segments: u64) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
-        let disk = Mounted::tmpfs(&folder.path().join("disk"), segments * SEGMENT + (1 << 20))?;
+        let disk = Mounted::tmpfs(&folder.path().join("disk"), segments * SEGMENT + (3 << 20))?;
         let mut nodes = Nodes::new(count);
         nodes.keep_in(0, disk.path().join("data"));
         (0..count).for_each(|node| nodes.start(node));
@@ -83,7 +83,17 @@ fn node_rejects_writes_on_a_full_disk_and_resumes_when_space_is_freed() {
 fn node_killed_and_restarted_on_a_full_disk_loses_nothing() {
     let Some(mut small) = Small::new(1, 2) else { return };
     let (ballast, _refused) = small.write_until_full(0);
+    for _ in 0..3 {
+        small.nodes.kill(0);
+        small.nodes.start(0);
+        small.nodes.leader();
+        small.nodes.check(&small.history);
+        small.disk.fill_but(0);
+    }
+    // Without its kept space, the node cannot start.
     small.nodes.kill(0);
+    fs::remove_file(small.nodes.dir(0).join("START-SPACE")).unwrap();
+    small.disk.fill_but(0);
     small.nodes.start(0);
     let server = small.nodes.server(0);
     server.hear("no space left");

@@ -57,10 +57,10 @@ impl Mounted {
         found.f_bfree * found.f_frsize
     }
 
-    /// Writes a file that leaves room for so many bytes.
+    /// Writes or extends a file that leaves room for so many bytes.
     pub(crate) fn fill_but(&self, bytes: u64) -> Ballast {
         let path = self.at.join("ballast");
-        let mut file = File::create(&path).unwrap();
+        let mut file = File::options().create(true).append(true).open(&path).unwrap();
         let zeros = vec![0; 1 << 20];
         while let left @ 1.. = self.room().saturating_sub(bytes) {
             let count = usize::try_from(left).unwrap().min(zeros.len());

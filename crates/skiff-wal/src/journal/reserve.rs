@@ -107,7 +107,7 @@ impl<D: Disk> Reserve<D> {
     /// Adds a reserve segment from the volume's free space.
     pub(super) fn grow(&mut self) -> io::Result<()> {
         let name = self.next_name();
-        self.create(&name, self.segment_size)?;
+        create_reserve_file(&self.disk, &name, self.segment_size)?;
         self.add(name);
         Ok(())
     }
@@ -134,7 +134,7 @@ impl<D: Disk> Reserve<D> {
     pub(super) fn create_start_files(&mut self, mut free: u64) -> u64 {
         let size = self.start_file_size();
         while let Some(name) = self.missing_start_files.last() {
-            if free < size || self.create(name, size).is_err() {
+            if free < size || create_reserve_file(&self.disk, name, size).is_err() {
                 break;
             }
             self.missing_start_files.pop();
@@ -145,7 +145,8 @@ impl<D: Disk> Reserve<D> {
 
     pub(super) fn create_ballast(&mut self) {
         if !self.has_ballast {
-            self.has_ballast = self.create(BALLAST, self.ballast_size()).is_ok();
+            self.has_ballast =
+                create_reserve_file(&self.disk, BALLAST, self.ballast_size()).is_ok();
         }
     }
 
@@ -172,18 +173,19 @@ impl<D: Disk> Reserve<D> {
         self.segments.push(name);
         self.next_number += 1;
     }
+}
 
-    fn create(&self, name: &str, size: u64) -> io::Result<()> {
-        let created = self.disk.create(name).and_then(|file| match file.allocate(size) {
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                segment::write_zeros(&file, 0, size)
-            }
-            allocated => allocated,
-        });
-        if created.is_err() {
-            // A partial file would take the last free space.
-            let _best_effort = self.disk.remove(name);
+/// Creates a file that only holds space.
+pub(crate) fn create_reserve_file<D: Disk>(disk: &D, name: &str, size: u64) -> io::Result<()> {
+    let created = disk.create(name).and_then(|file| match file.allocate(size) {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+            segment::write_zeros(&file, 0, size)
         }
-        created
+        allocated => allocated,
+    });
+    if created.is_err() {
+        // A partial file would take the last free space.
+        let _best_effort = disk.remove(name);
     }
+    created
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use skiff_replica::storage::Room;
+use skiff_wal::START_SPACE;
 
 /// The latest measurement. Clones share it.
 #[derive(Clone, Default)]
@@ -20,7 +21,8 @@ impl DataSize {
     /// durable state machine. Subdirectories are not the node's. Blocks.
     pub(super) fn measure(&self, room: &Room) {
         let bytes = fs::read_dir(&room.path).ok().map(|entries| {
-            let files = entries.filter_map(|entry| entry.ok()?.metadata().ok());
+            let with_data = entries.flatten().filter(|entry| entry.file_name() != START_SPACE);
+            let files = with_data.filter_map(|entry| entry.metadata().ok());
             let sizes = files.filter(fs::Metadata::is_file).map(|file| file.len());
             sizes.fold(0, u64::saturating_add).saturating_sub(room.own)
         });
