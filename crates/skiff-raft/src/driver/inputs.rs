@@ -49,6 +49,9 @@ impl Driver {
             Message::TrimLog => self.replica.trim_log(self.now),
             Message::CheckSpace => self.storage.check_space(self.now),
             Message::DiskHung(is_hung) => {
+                self.storage.set_disk_hung(is_hung);
+                // This makes up for the checks that were skipped, also in a sleeping group.
+                self.storage.check_space(self.now);
                 self.replica.set_disk_hung(self.now, is_hung);
                 self.publish_status();
             }

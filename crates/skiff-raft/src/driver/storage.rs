@@ -77,6 +77,8 @@ pub(crate) struct Storage {
     space_checked_at: Option<Instant>,
     /// Whether a check is in flight. It can take long on a network file system.
     is_checking_space: bool,
+    /// Whether the host reports that its disk hangs.
+    is_disk_hung: bool,
     /// The newest snapshot of a running member, which each check looks for.
     watched_snapshot: Option<Position>,
     is_initial_removed: bool,
@@ -114,6 +116,7 @@ impl Storage {
             streams: BackupStreams::default(),
             space_checked_at: None,
             is_checking_space: false,
+            is_disk_hung: false,
             watched_snapshot: None,
             is_initial_removed: false,
             data_size: DataSize::default(),
@@ -320,6 +323,11 @@ impl Storage {
     /// Checks the free space, and that the store's files are still in place and not known to be
     /// corrupt.
     pub(super) fn check_space(&mut self, now: Instant) {
+        // A group checks its files on the thread that it shares with others. A read that hangs there
+        // would keep them all from transferring their leadership.
+        if self.is_disk_hung {
+            return;
+        }
         // A running job may be moving the files, so the check stays due until the lane is idle.
         self.space_checked_at = (!self.is_busy()).then_some(now);
         if self.is_busy() || std::mem::replace(&mut self.is_checking_space, true) {
@@ -353,6 +361,10 @@ impl Storage {
             mailbox.input(Input::Room { room });
         };
         if may_block { self.workers.spawn_blocking(check) } else { check() }
+    }
+
+    pub(super) const fn set_disk_hung(&mut self, is_hung: bool) {
+        self.is_disk_hung = is_hung;
     }
 
     pub(super) const fn is_checking_space(&self) -> bool {
@@ -413,6 +425,16 @@ mod tests {
             Mailbox::new(1).0,
             &NodeMetrics::new("a"),
         )
+    }
+
+    #[tokio::test]
+    async fn no_file_is_checked_while_the_disk_hangs() {
+        let mut storage = storage();
+        for is_hung in [true, false] {
+            storage.set_disk_hung(is_hung);
+            storage.check_space_if_due(Instant(0));
+            assert_eq!(storage.is_checking_space(), !is_hung);
+        }
     }
 
     #[tokio::test]
