@@ -131,8 +131,15 @@ impl<A: Application> Snapshots for Sqlite<A> {
         // A view needs the files in place, and so does a restart from this snapshot.
         let rescued = lock(&self.writer).rescue_if_displaced(&self.file);
         rescued.map_err(|error| self.file.error(error))?;
-        let view = self.view()?;
         let file = Arc::clone(&self.file);
+        if file.check_placement().is_err() {
+            // The whole directory is gone, so only the write connection has the data for a backup.
+            let copy = lock(&self.writer).copy_elsewhere().map_err(|error| file.error(error))?;
+            return Ok(Box::new(move |to| {
+                snapshot::send(copy, to).map_err(|error| io::Error::other(file.error(error)))
+            }));
+        }
+        let view = self.view()?;
         Ok(Box::new(move |to| {
             snapshot::write(&file, view, to).map_err(|error| io::Error::other(file.error(error)))
         }))

@@ -33,6 +33,13 @@ pub(crate) fn write(file: &File, view: View, to: &mut dyn Write) -> Fallible {
     }
     drop(backup);
     drop(view);
+    drop(db);
+    send(copy, to)
+}
+
+/// Checks a complete copy of the database, and writes its content.
+pub(crate) fn send(copy: NamedTempFile, to: &mut dyn Write) -> Fallible {
+    let db = Connection::open(copy.path())?;
     // Pages are copied unparsed, so corruption would spread to the other members.
     let finding: String = db.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
     if finding != "ok" {

@@ -127,6 +127,13 @@ impl Writer {
         self.rescue(file, copy)
     }
 
+    /// Copies the database into the system's temporary directory.
+    pub(crate) fn copy_elsewhere(&self) -> Fallible<NamedTempFile> {
+        let copy = NamedTempFile::new()?;
+        self.connection.backup(MAIN_DB, copy.path(), None::<fn(Progress)>)?;
+        Ok(copy)
+    }
+
     /// The old connection stays open until the new one works, so a failure loses nothing. SQLite
     /// then closes it without touching the new files, because it sees that its own has moved.
     fn rescue(&mut self, file: &File, copy: NamedTempFile) -> Fallible {

@@ -305,3 +305,28 @@ async fn a_database_that_is_displaced_while_in_use_is_rescued() {
         node.stop().await.unwrap();
     }
 }
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_node_whose_directory_is_deleted_can_still_be_backed_up() {
+    use skiff::backup::{Restore, restore};
+
+    let dir = tempdir().unwrap();
+    let node = with_stale_copy(dir.path()).await;
+    node.command("INSERT INTO t VALUES (2)").await.unwrap().unwrap();
+    // The node may create a file while the directory is being emptied.
+    assert!((0..100).any(|_| fs::remove_dir_all(dir.path()).is_ok()));
+    node.watch().wait_for(|status| !status.is_ready()).await.unwrap();
+
+    let other = tempdir().unwrap();
+    let backup = other.path().join("backup");
+    node.backup(&backup).await.unwrap();
+    node.stop().await.unwrap();
+    let restored = other.path().join("restored");
+    let names = Restore { name: "r".to_owned(), address: "r".to_owned(), cluster: None };
+    restore::<Sqlite<Script>>(&backup, &restored, &names).unwrap();
+    let node = start_with_stubs(&restored).await;
+    node.ready().await.unwrap();
+    assert_eq!(state(&node).await, [1, 2]);
+    node.stop().await.unwrap();
+}
