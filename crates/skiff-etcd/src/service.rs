@@ -243,10 +243,17 @@ impl Service {
             Method::Watch => watch::serve(self, user, requests, output).boxed(),
             Method::LeaseKeepAlive => self.keep_alive(user, requests, output).boxed(),
             Method::Observe => {
-                self.observe(user, decode(first(&mut requests).await?)?, output).await?
+                let request = decode(first(&mut requests).await?)?;
+                let responses = self.observe(user, request, output).await?;
+                // The request stream holds the reservation for the observer's copies of the name.
+                let keep_reserved = move |_: &_| {
+                    let _reservation = &requests;
+                };
+                responses.inspect(keep_reserved).boxed()
             }
             Method::RangeStream => {
-                self.range_stream(&user, decode(first(&mut requests).await?)?, output).await?
+                let range = decode(first(&mut requests).await?)?;
+                self.range_stream(&user, range, requests, output).await?
             }
             _ => self.snapshot(&user, output).await?,
         })

@@ -30,6 +30,8 @@ pub(super) struct Meter {
     reserved: Option<OwnedSemaphorePermit>,
     /// The limit on operations, if the request is a transaction.
     max_txn_ops: Option<usize>,
+    /// How many further copies of the message its method makes.
+    copies: usize,
 }
 
 impl Pool {
@@ -40,7 +42,12 @@ impl Pool {
 
 impl Meter {
     pub(super) const fn new(pool: Pool, max_txn_ops: Option<usize>) -> Self {
-        Self { pool, reserved: None, max_txn_ops }
+        Self { pool, reserved: None, max_txn_ops, copies: 0 }
+    }
+
+    pub(super) const fn with_copies(mut self, copies: usize) -> Self {
+        self.copies = copies;
+        self
     }
 
     /// Appends to the call's buffer. The buffer grows in steps, but not beyond `expected` bytes
@@ -68,7 +75,8 @@ impl Meter {
     pub(super) fn admit(&mut self, message: &[u8]) -> Result<(), Error> {
         let decoded = match self.max_txn_ops {
             Some(limit) => operations::decoded_bytes(message, limit)?,
-            None => 0,
+            // A small pool still admits one such request, which then has the pool to itself.
+            None => (self.copies * message.len()).min(self.pool.size.saturating_sub(message.len())),
         };
         self.check_size(decoded)?;
         self.cover(message.len() + decoded)

@@ -75,7 +75,9 @@ impl Uploads {
     pub(super) fn meter(&self, method: Method) -> Meter {
         let pool = if method.has_request_stream() { &self.streams } else { &self.unary };
         let max_txn_ops = (method == Method::Txn).then_some(self.max_txn_ops);
-        Meter::new(pool.clone(), max_txn_ops)
+        // A contender derives both ends of a key range and its own key from the name.
+        let is_contender = matches!(method, Method::Lock | Method::Campaign | Method::Observe);
+        Meter::new(pool.clone(), max_txn_ops).with_copies(if is_contender { 3 } else { 0 })
     }
 }
 

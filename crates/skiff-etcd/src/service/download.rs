@@ -87,10 +87,12 @@ async fn encode_range(
 }
 
 impl Service {
+    /// `requests` holds the memory reservation for the keys of `range`.
     pub(super) async fn range_stream(
         self: Arc<Self>,
         user: &User,
         range: RangeRequest,
+        requests: Messages,
         output: Output,
     ) -> Result<Messages, Error> {
         validate::range(&range)?;
@@ -104,6 +106,7 @@ impl Service {
         store.check_readable(range.revision)?;
         Ok(download(output, |chunks| async move {
             let sent = self.send_range(&store, range, &chunks).await;
+            drop(requests);
             // This may be the last reference to much compacted data.
             spawn_blocking(|| drop(store));
             sent

@@ -7,9 +7,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use tokio::{
-    sync::{Notify, oneshot},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot},
     time::{sleep, timeout},
 };
 
@@ -27,6 +27,9 @@ use crate::{
 
 /// The most renewals of one stream that are in flight.
 const PIPELINE: usize = 256;
+/// The most renewals of all streams that are in flight, besides one for each stream. A renewal stays
+/// in memory until its client reads the response.
+const PIPELINED_MAX: usize = 4 * BATCH_MAX;
 /// The most renewals in one log entry.
 const BATCH_MAX: usize = 8192;
 /// The most renewals that wait for an entry.
@@ -37,13 +40,30 @@ const RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
 type Waiter = oneshot::Sender<Result<LeaseResponse, Error>>;
 
 /// Collects the renewals of all streams into few commands.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Renewals {
     queue: Mutex<Vec<(User, i64, Waiter)>>,
     queued: Notify,
+    pipelined: Arc<Semaphore>,
+}
+
+impl Default for Renewals {
+    fn default() -> Self {
+        let pipelined = Arc::new(Semaphore::new(PIPELINED_MAX));
+        Self { queue: Mutex::default(), queued: Notify::new(), pipelined }
+    }
 }
 
 impl Renewals {
+    /// Waits until a stream may start another renewal. `own` is the stream's single place, so that
+    /// clients that do not read can slow the other streams, but never stop them.
+    async fn place(&self, own: Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+        match Arc::clone(&self.pipelined).try_acquire_owned() {
+            Ok(place) => Some(place),
+            Err(_) => own.acquire_owned().await.ok(),
+        }
+    }
+
     async fn renew(&self, user: User, id: i64) -> Result<LeaseResponse, Error> {
         let (waiter, response) = oneshot::channel();
         match &mut *lock(&self.queue) {
@@ -147,12 +167,22 @@ impl Service {
         requests: Messages,
         output: Output,
     ) -> impl Stream<Item = Result<Bytes, Error>> {
-        let renew = move |request: Result<Bytes, Error>| {
-            let (service, user, output) = (Arc::clone(&self), user.clone(), output.clone());
+        let own = Arc::new(Semaphore::new(1));
+        let service = Arc::clone(&self);
+        let admit = move |request: Result<Bytes, Error>| {
+            let service = Arc::clone(&service);
+            let own = Arc::clone(&own);
             let lease = request.and_then(decode::<LeaseId>);
-            async move { output.one(service.renewals.renew(user, lease?.id).await?).await }
+            async move { (lease, service.renewals.place(own).await) }
         };
-        requests.map(renew).buffered(PIPELINE)
+        let renew = move |(lease, place): (Result<LeaseId, Error>, _)| {
+            let (service, user, output) = (Arc::clone(&self), user.clone(), output.clone());
+            let renewal =
+                async move { output.one(service.renewals.renew(user, lease?.id).await?).await };
+            // A finished renewal keeps its place while it waits in the pipeline.
+            renewal.map(move |response| (response, place))
+        };
+        requests.then(admit).map(renew).buffered(PIPELINE).map(|(response, _place)| response)
     }
 
     pub(super) async fn time_to_live(

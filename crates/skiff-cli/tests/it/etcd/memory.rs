@@ -46,6 +46,8 @@ impl Limited {
     /// A connection on which each call receives `window` bytes, and no more.
     async fn connect(&self, window: u32) -> SendRequest<Bytes> {
         let socket = TcpStream::connect(self.url.trim_start_matches("http://")).await.unwrap();
+        // Otherwise each window of a large request would wait for a delayed acknowledgement.
+        socket.set_nodelay(true).unwrap();
         let mut builder = Builder::new();
         builder.initial_window_size(window).initial_connection_window_size(1 << 30);
         let (requests, driver) = builder.handshake(socket).await.unwrap();
@@ -206,6 +208,58 @@ async fn an_unread_range_stream_holds_only_encoded_chunks() {
 #[ignore = "soak"]
 async fn thousands_of_unread_range_streams_stay_within_the_limit_on_responses() {
     leave_range_streams_unread(4000).await.check("4,000 unread RangeStreams", 256 + 96);
+}
+
+#[tokio::test]
+#[ignore = "soak: all requests must be sent before the first stream times out"]
+async fn an_unread_range_stream_keeps_the_reservation_of_its_request() {
+    let node = Limited::start();
+    let connection = node.connect(16).await;
+    for key in 0..8 {
+        let put = [field(1, &[b'r', key]), field(2, &vec![7; 100_000])].concat();
+        let (response, mut request) = begin(&connection, "/etcdserverpb.KV/Put", GRPC).await;
+        request.send_data(frame(&put).into(), true).unwrap();
+        response.await.unwrap();
+    }
+    let range = Bytes::from(frame(&[field(1, b"r"), field(2, &vec![b's'; 1_400_000])].concat()));
+    let mut unread = Vec::new();
+    let mut refused = 0;
+    // Together they would hold 280 MB.
+    for _ in 0..200 {
+        let (response, mut request) =
+            begin(&connection, "/etcdserverpb.KV/RangeStream", GRPC).await;
+        request.send_data(range.clone(), true).unwrap();
+        let response = response.await.unwrap();
+        refused += u32::from(response.headers().contains_key("grpc-status"));
+        unread.push(response);
+    }
+    assert!(refused > 0);
+}
+
+#[tokio::test]
+async fn unread_renewals_share_one_limit() {
+    let node = Limited::start();
+    let connection = node.connect(0).await;
+    let renewals = Bytes::from(frame(b"\x08\x07").repeat(256));
+    let mut unread = Vec::new();
+    for _ in 0..1000 {
+        let (response, mut request) =
+            begin(&connection, "/etcdserverpb.Lease/LeaseKeepAlive", GRPC).await;
+        request.send_data(renewals.clone(), false).unwrap();
+        unread.push((response.await.unwrap(), request));
+    }
+
+    // A client that reads still gets all its responses.
+    let connection = node.connect(1 << 16).await;
+    let (response, mut request) =
+        begin(&connection, "/etcdserverpb.Lease/LeaseKeepAlive", GRPC).await;
+    request.send_data(renewals.slice(..3 * 7), true).unwrap();
+    let mut body = response.await.unwrap().into_body();
+    while let Some(data) = body.data().await {
+        data.unwrap();
+    }
+    assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
+    node.check("unread renewals", 80);
 }
 
 #[tokio::test]
