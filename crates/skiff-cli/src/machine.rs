@@ -1,7 +1,7 @@
 //! Which state machine a data directory or a backup belongs to.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     path::{Path, PathBuf},
 };
 
@@ -60,9 +60,19 @@ pub(crate) fn missing_state(dir: &Path) -> Option<String> {
         Some(Ok(Opened::At { mark, .. })) if mark.position.index >= index => return None,
         Some(Ok(_)) => format!("is older than entry {index}"),
         Some(Err(_)) => "cannot be read".to_owned(),
+        // Another program may use the same state machine, and only it knows its database's name.
+        None if has_other_database(dir) => return None,
         None => "is missing".to_owned(),
     };
     Some(format!("{}, the only copy of the state in this directory, {problem}", file.display()))
+}
+
+fn has_other_database(dir: &Path) -> bool {
+    let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.any(|entry| {
+        let is_redb = entry.path().extension().is_some_and(|extension| extension == "redb");
+        is_redb && entry.file_name().as_encoded_bytes().starts_with(b"machine-")
+    })
 }
 
 /// The snapshots from newest to oldest; `None` for an unreadable header.

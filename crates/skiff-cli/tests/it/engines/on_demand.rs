@@ -159,6 +159,11 @@ fn a_dry_run_of_a_recovery_promises_no_state_that_is_gone() {
     nodes.kill(0);
 
     dry_run(0, "kept");
+    // Another program's database has a name of its own.
+    let other = dir.join("machine-shard.redb");
+    fs::rename(&file, &other).unwrap();
+    dry_run(0, "kept");
+    fs::rename(&other, &file).unwrap();
     fs::write(&file, stale).unwrap();
     dry_run(1, "is older than entry");
     fs::remove_file(&file).unwrap();
