@@ -3,6 +3,8 @@
 use std::net::TcpListener;
 
 use skiff_tcp::TcpTransport;
+use skiff_test_support::eventually;
+use skiff_transport::Signal;
 
 use crate::support::{Node, RawPeer, bulk, framed, heartbeat, piece, relay::Relay};
 
@@ -12,9 +14,15 @@ fn a_client_passes_through_a_round_robin_balancer() {
     let client = Node::client(TcpTransport::builder());
     let connection = client.dial(&Relay::to(&[&a.address, &b.address, &c.address]).address);
     client.wait_up();
-    for envelope in [heartbeat(1), bulk(2, 1 << 20), piece(3, 10)] {
+    // If the first node is slow to answer, the client may settle on another one.
+    connection.send(heartbeat(1)).unwrap();
+    let received = Signal::Received(heartbeat(1));
+    let node = eventually("a node to receive the heartbeat", || {
+        [&a, &b, &c].into_iter().find(|node| node.told().contains(&received))
+    });
+    for envelope in [bulk(2, 1 << 20), piece(3, 10)] {
         connection.send(envelope.clone()).unwrap();
-        a.wait_received(&envelope);
+        node.wait_received(&envelope);
     }
 }
 
