@@ -142,6 +142,9 @@ impl Snapshots {
     /// an idle node applies no entry that would trigger it.
     fn take_if_due(&mut self, member: &mut Member, cx: &mut Context) {
         self.rescue.advance(member, cx);
+        if self.rescue.is_due() {
+            self.end_older_reads(member, cx);
+        }
         self.schedule.set_stubs_suspended(self.rescue.is_displaced());
         if self.schedule.uses_stubs(&cx.local) {
             return self.take_on_demand(member, cx);
@@ -153,6 +156,21 @@ impl Snapshots {
         }
         if self.schedule.should_reclaim_space(member.submitted(), cx) {
             self.take(false, member, cx);
+        }
+    }
+
+    /// Ends the backups and transfers of older snapshots. A further snapshot would remove their
+    /// files, so it waits for them, and a slow reader could delay it without limit.
+    fn end_older_reads(&mut self, member: &mut Member, cx: &mut Context) {
+        let newest = self.newest().meta.position.index;
+        self.backups.release_before(newest);
+        for TransferStatus { node, position, .. } in self.transfers() {
+            if position.index < newest {
+                let reason = "this node must save its state in a new snapshot; the transfer \
+                              restarts with that snapshot";
+                let ended = self.sender.abort(node, reason.to_owned(), &mut cx.local);
+                self.transfer_ended(ended, Some(member), cx);
+            }
         }
     }
 

@@ -1,6 +1,6 @@
-//! A node that learns of a data faultd or displaced data saves its state, and compacts nothing until then.
+//! A node that learns of corrupt or displaced data saves its state, and compacts nothing until then.
 
-use skiff_replica::{DataFault, Event, Index, Input, Policy, Replica, storage::SnapshotMeta};
+use skiff_replica::{Call, DataFault, Event, Index, Input, Policy, Replica, storage::SnapshotMeta};
 
 use crate::world::{Answer, MS, SECOND, Spec, World, followers};
 
@@ -192,4 +192,20 @@ fn a_replica_that_stops_while_unsaved_describes_the_missing_snapshot() {
     let state = replica.take_final_state().unwrap();
     assert_eq!(state.unsaved.as_deref(), Some("the database was replaced"));
     assert_eq!(state.meta.unwrap().position.index, Index(27));
+}
+
+#[test]
+fn a_backup_of_an_older_snapshot_does_not_delay_the_rescue() {
+    let mut world = alone(Spec::default());
+    for call in [Call::Backup { position: None, offset: 0, bytes_max: 0 }, Call::Snapshot] {
+        let call = world.call("a", call, SECOND);
+        assert!(matches!(world.wait(&call), Answer::Told(_)));
+        add(&mut world, "a", 1);
+    }
+    assert_eq!(newest(&mut world).position.index, Index(28));
+
+    world.report_data_fault("a", DataFault::Log { through: Index(29) });
+    world.run(100 * MS);
+    assert!(!is_unsaved(&mut world));
+    assert_eq!(newest(&mut world).position.index, Index(29));
 }
