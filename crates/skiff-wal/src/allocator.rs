@@ -74,6 +74,14 @@ enum Task {
 
 impl<D: Disk> Preallocator<D> {
     pub(crate) fn new(disk: D) -> Result<Self, StoreError> {
+        Self::preceded_by(disk, || {})
+    }
+
+    /// Calls `prepare` before it creates a segment.
+    pub(crate) fn preceded_by(
+        disk: D,
+        prepare: impl Fn() + Send + 'static,
+    ) -> Result<Self, StoreError> {
         let (tasks, queue) = mpsc::channel();
         let (sender, results) = mpsc::channel();
         let path = disk.path("");
@@ -81,6 +89,7 @@ impl<D: Disk> Preallocator<D> {
             for task in queue {
                 match task {
                     Task::Create(request) => {
+                        prepare();
                         // The receiver is gone only if the store is closing.
                         let _ = sender.send(segment::allocate(&disk, &request));
                     }

@@ -5,6 +5,8 @@
 //! filled. So the directory has one file without data, which such a start deletes and then creates
 //! again. A host has a [larger reserve](crate::journal) for the same purpose.
 
+use std::sync::{Arc, Once};
+
 use skiff_storage::StoreError;
 
 use crate::{
@@ -30,16 +32,32 @@ pub(crate) fn lend<D: Disk, T>(
     }
 }
 
-/// Keeps the space, or as much of it as the volume has. The node runs without it too.
-pub(crate) fn keep<D: Disk>(disk: &D, segment_size: u64) {
-    let kept = disk.open(NAME).and_then(|file| file.size()).unwrap_or(0);
-    let mut size = segment_size / SEGMENT_DIVISOR;
-    if kept >= size {
-        return;
+/// Takes the space back once in a run. Opening a log may request the next segment, whose zeros
+/// would fill the lent space. So the thread that writes them must call [`keep`](Self::keep) too.
+#[derive(Clone)]
+pub(crate) struct StartSpace<D> {
+    disk: D,
+    size: u64,
+    kept: Arc<Once>,
+}
+
+impl<D: Disk> StartSpace<D> {
+    pub(crate) fn new(disk: D, segment_size: u64) -> Self {
+        Self { disk, size: segment_size / SEGMENT_DIVISOR, kept: Arc::new(Once::new()) }
     }
-    let _absent_or_too_small = disk.remove(NAME);
-    // Another program may have taken some of the space while the start used it.
-    while size >= PAGE && create_reserve_file(disk, NAME, size).is_err() {
-        size /= 2;
+
+    /// Keeps the space, or as much of it as the volume has. The node runs without it too.
+    pub(crate) fn keep(&self) {
+        self.kept.call_once(|| {
+            let mut size = self.size;
+            if self.disk.open(NAME).and_then(|file| file.size()).unwrap_or(0) >= size {
+                return;
+            }
+            let _absent_or_too_small = self.disk.remove(NAME);
+            // Another program may have taken some of the space while the start used it.
+            while size >= PAGE && create_reserve_file(&self.disk, NAME, size).is_err() {
+                size /= 2;
+            }
+        });
     }
 }

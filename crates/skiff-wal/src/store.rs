@@ -23,7 +23,8 @@ use crate::{
     lost::Lost,
     monitor::Monitor,
     reader::Reader,
-    start_space, successor,
+    start_space::{self, StartSpace},
+    successor,
 };
 
 /// A storage provider that keeps a node's data in a directory.
@@ -60,12 +61,16 @@ impl<D: Disk> Persistence for DiskPersistence<D> {
         let (disk, segment_size) = (self.disk.anew(), self.segment_size);
         let options = options(segment_size)?;
         let opened = start_space::lend(&disk, || {
-            let allocator = Box::new(Preallocator::new(disk.clone())?);
-            Log::open_with(disk.clone(), opening, options, allocator)
+            let start_space = StartSpace::new(disk.clone(), segment_size);
+            let shared = start_space.clone();
+            let allocator =
+                Box::new(Preallocator::preceded_by(disk.clone(), move || shared.keep())?);
+            let opened = Log::open_with(disk.clone(), opening, options, allocator)?;
+            start_space.keep();
+            Ok(opened)
         });
         match opened {
             Ok(opened) => {
-                start_space::keep(&disk, segment_size);
                 let log = DiskLog::new(opened.log, opened.recovered, segment_size)?;
                 let snapshots = Arc::new(opened.snapshots);
                 Ok(Store { identity: opened.identity, log: Box::new(log), snapshots })

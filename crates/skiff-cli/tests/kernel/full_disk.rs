@@ -89,6 +89,8 @@ fn node_killed_and_restarted_on_a_full_disk_loses_nothing() {
         small.nodes.leader();
         small.nodes.check(&small.history);
         small.disk.fill_but(0);
+        let kept = fs::metadata(small.nodes.dir(0).join("START-SPACE")).unwrap();
+        assert_eq!(kept.len(), SEGMENT / 8);
     }
     // Without its kept space, the node cannot start.
     small.nodes.kill(0);
