@@ -14,6 +14,8 @@ const BATCHES_PER_REPORT: u64 = 7;
 
 #[derive(Debug, Default)]
 pub(crate) struct Rescue {
+    /// Whether the last snapshot that the node started has failed.
+    has_snapshot_failed: bool,
     batches: u64,
     is_displaced: bool,
     /// The last entry that was reported as corrupt.
@@ -50,12 +52,17 @@ impl Rescue {
     }
 
     pub(crate) fn snapshot_started(&mut self, meta: &SnapshotMeta) -> Verdict {
+        self.has_snapshot_failed = false;
         if let Some(unsaved) = &mut self.unsaved {
             unsaved.snapshot = Some(meta.position);
         }
         must(!(meta.is_stub() && self.is_displaced), || {
             format!("the stub at {} stands for displaced files", meta.position)
         })
+    }
+
+    pub(crate) const fn snapshot_failed(&mut self) {
+        self.has_snapshot_failed = true;
     }
 
     /// The node's own snapshot, or one from a peer, has become durable.
@@ -81,7 +88,9 @@ impl Rescue {
     pub(crate) fn settled(&self, raft: &Raft) -> Verdict {
         let base = raft.base().index;
         // The retention check exempts a paused node, so only this check bounds its log.
-        must(!raft.is_compaction_paused(), || "compaction is still paused".to_owned())?;
+        // After a failed snapshot, the delay before the next attempt can outlast the run.
+        let is_resumed = !raft.is_compaction_paused() || self.has_snapshot_failed;
+        must(is_resumed, || "compaction is still paused".to_owned())?;
         must(self.unsaved.is_none(), || "no snapshot has followed the fault".to_owned())?;
         must(self.corrupt <= base, || format!("the corrupt entry {} is still kept", self.corrupt))
     }

@@ -179,6 +179,9 @@ impl Node {
             let verdict = stubs::check(*position, self.store.checkpoint(), process.log.snapshots());
             cx.checkers.strict("snapshots", verdict)?;
         }
+        if let Input::SnapshotTaken { result: Err(_), .. } = &result {
+            cx.checkers.processes[node].rescue.snapshot_failed();
+        }
         if let Some(position) = job.made_durable(&result) {
             self.durable_identity.snapshot_saved(position.index);
             cx.checkers.logs[node].snapshot_saved(position);
