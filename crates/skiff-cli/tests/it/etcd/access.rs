@@ -66,7 +66,8 @@ fn an_imported_store_takes_common_names_only_with_client_cert_auth() {
 
     // A backup passes the rule on, and a snapshot takes it to a new member.
     let (server, _) = site.serve_etcd("--data-dir imported");
-    site.ok("backup later");
+    // The port opens before the node has loaded its state.
+    until(|| site.run("backup later").status.success().then_some(()));
     drop(server);
     site.restore("later", "restored");
     let (_server, url) = site.serve_etcd(&format!("--data-dir restored {FILES}"));
