@@ -141,9 +141,16 @@ impl Snapshots {
     /// Also called on every tick and after every snapshot: a due snapshot may have had to wait, and
     /// an idle node applies no entry that would trigger it.
     fn take_if_due(&mut self, member: &mut Member, cx: &mut Context) {
+        // A new snapshot waits for the readers of older ones, whose files it would remove. A slow
+        // reader must not delay one that saves this node's state, or that a peer waits for.
+        let is_demanded = self.demand.is_wanted();
+        if is_demanded || self.rescue.is_unsaved() {
+            // This precedes the compaction of a corrupt entry, which such a transfer may need.
+            self.end_older_transfers(member, cx);
+        }
         self.rescue.advance(member, cx);
-        if self.rescue.is_due() {
-            self.end_older_reads(member, cx);
+        if is_demanded || self.rescue.is_due() {
+            self.backups.release_before(self.newest().meta.position.index);
         }
         self.schedule.set_stubs_suspended(self.rescue.is_displaced());
         if self.schedule.uses_stubs(&cx.local) {
@@ -159,15 +166,12 @@ impl Snapshots {
         }
     }
 
-    /// Ends the backups and transfers of older snapshots. A further snapshot would remove their
-    /// files, so it waits for them, and a slow reader could delay it without limit.
-    fn end_older_reads(&mut self, member: &mut Member, cx: &mut Context) {
+    /// Ends the transfers of all snapshots but the newest.
+    fn end_older_transfers(&mut self, member: &mut Member, cx: &mut Context) {
         let newest = self.newest().meta.position.index;
-        self.backups.release_before(newest);
         for TransferStatus { node, position, .. } in self.transfers() {
             if position.index < newest {
-                let reason = "this node must save its state in a new snapshot; the transfer \
-                              restarts with that snapshot";
+                let reason = "a newer snapshot is needed at once; the transfer restarts with it";
                 let ended = self.sender.abort(node, reason.to_owned(), &mut cx.local);
                 self.transfer_ended(ended, Some(member), cx);
             }

@@ -108,7 +108,7 @@ impl Rescue {
         self.continue_at = self.is_unsaved().then_some(next);
     }
 
-    fn is_unsaved(&self) -> bool {
+    pub(super) fn is_unsaved(&self) -> bool {
         self.save != Save::Done || self.corrupt.is_some()
     }
 }
