@@ -176,7 +176,9 @@ impl Service {
             async move { (lease, service.renewals.place(own).await) }
         };
         let renew = move |(lease, place): (Result<LeaseId, Error>, _)| {
-            let (service, user, output) = (Arc::clone(&self), user.clone(), output.clone());
+            let service = Arc::clone(&self);
+            let user = user.clone();
+            let output = output.clone();
             let renewal =
                 async move { output.one(service.renewals.renew(user, lease?.id).await?).await };
             // A finished renewal keeps its place while it waits in the pipeline.
