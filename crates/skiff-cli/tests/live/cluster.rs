@@ -9,7 +9,9 @@ use std::{
 };
 
 use rustix::process::Signal;
-use skiff::{ChangeError, Client, Consistency, MemberChange, Status, Tls};
+use skiff::{
+    ChangeError, Client, Consistency, MemberChange, Status, Tls, TransferError, TransferFailure,
+};
 use skiff_kv::{Answer, Command, Kv, Query};
 use tokio::{
     runtime::{self, Runtime},
@@ -141,7 +143,19 @@ impl Cluster {
 
     pub(crate) fn transfer(&self, to: usize) {
         let client = self.client().with_timeout(PATIENCE);
-        self.run(client.transfer_leadership(Some(&name(to)))).unwrap();
+        eventually("a leadership transfer", || {
+            match self.run(client.transfer_leadership(Some(&name(to)))) {
+                // A leader aborts a transfer after one election timeout, which a busy machine can
+                // exceed.
+                Err(TransferError::NotTransferred {
+                    why: why @ (TransferFailure::NotTaken | TransferFailure::Behind),
+                }) => Err(why),
+                result => {
+                    result.unwrap();
+                    Ok(())
+                }
+            }
+        });
     }
 
     /// Has one node asked for a change, which goes on by itself until it is aborted.

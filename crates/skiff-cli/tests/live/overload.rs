@@ -29,6 +29,9 @@ const HELD: usize = 256 << 20;
 const WAVE: usize = 256 << 20;
 const BULK: usize = 64 << 10;
 const COUNT: u64 = (WAVE / BULK) as u64;
+/// A process that stalls for two seconds loses its connection, possibly before its wave has
+/// overloaded the leader. Such a wave proves nothing, so up to this many more follow.
+const SPARE_WAVES: usize = 8;
 
 #[test]
 fn overloaded_leader_rejects_requests_with_bounded_memory() {
@@ -52,7 +55,10 @@ fn flood(waves: usize) {
     cluster.ask_no_more(still);
     cluster.signal(still, Signal::STOP);
     let (mut done, mut busy, mut most) = (0, 0, 0);
-    for wave in 0..waves {
+    for wave in 0..waves + SPARE_WAVES {
+        if wave >= waves && done > 0 && busy > 0 {
+            break;
+        }
         let crowd = Crowd::before(cluster.address(leader));
         (0..COUNT).for_each(|id| crowd.ask(id));
         for number in 0..COUNT {
