@@ -17,6 +17,9 @@ pub(crate) trait Allocator<D: Disk>: Send {
     /// Requests a segment. At most one request is outstanding at a time.
     fn request(&mut self, request: SegmentRequest);
 
+    /// Precedes the request for a segment that no write needs yet.
+    fn prepare_to_look_ahead(&mut self) {}
+
     /// Returns the requested segment, blocking until it is ready.
     fn take(&mut self) -> Result<Segment<D::File>, StoreError>;
 
@@ -68,6 +71,7 @@ pub(crate) struct Preallocator<D: Disk> {
 }
 
 enum Task {
+    Prepare,
     Create(SegmentRequest),
     Remove(Vec<String>),
 }
@@ -77,7 +81,8 @@ impl<D: Disk> Preallocator<D> {
         Self::preceded_by(disk, || {})
     }
 
-    /// Calls `prepare` before it creates a segment.
+    /// Calls `prepare` before it creates a segment ahead of time. A segment that a write waits for
+    /// must not compete with that for space.
     pub(crate) fn preceded_by(
         disk: D,
         prepare: impl Fn() + Send + 'static,
@@ -88,8 +93,8 @@ impl<D: Disk> Preallocator<D> {
         let work = move || {
             for task in queue {
                 match task {
+                    Task::Prepare => prepare(),
                     Task::Create(request) => {
-                        prepare();
                         // The receiver is gone only if the store is closing.
                         let _ = sender.send(segment::allocate(&disk, &request));
                     }
@@ -111,6 +116,10 @@ impl<D: Disk> Preallocator<D> {
 impl<D: Disk> Allocator<D> for Preallocator<D> {
     fn request(&mut self, request: SegmentRequest) {
         self.send(Task::Create(request));
+    }
+
+    fn prepare_to_look_ahead(&mut self) {
+        self.send(Task::Prepare);
     }
 
     fn take(&mut self) -> Result<Segment<D::File>, StoreError> {

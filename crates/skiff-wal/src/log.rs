@@ -300,6 +300,7 @@ impl<D: Disk> Log<D> {
         self.apply_durable_batch(&header);
         self.group.flushed();
         if !self.is_requested && self.offset > self.current.size / 2 {
+            self.allocator.prepare_to_look_ahead();
             self.request_segment(self.options.segment_size());
         }
         Ok(())

@@ -3,10 +3,10 @@
 
 use skiff_core::{Position, Write};
 use skiff_storage::{
-    Identity, InstanceId, LogReader, SnapshotMeta, SnapshotStore, Standing, StoreError,
+    Identity, InstanceId, LogReader, Persistence, SnapshotMeta, SnapshotStore, Standing, StoreError,
 };
 use skiff_wal::{
-    Opened,
+    DiskPersistence, Opened,
     disk::{
         Disk, DiskFile,
         sim::{Fate, SimDisk},
@@ -322,4 +322,26 @@ fn full_disk_during_log_creation_is_recoverable() {
         }
     }
     assert!(refused > 200, "{refused}");
+}
+
+#[test]
+fn a_start_that_needs_a_new_segment_takes_that_before_its_start_space() {
+    const SEGMENT: u64 = 64 << 10;
+    // After one of these numbers of writes, the start's own record no longer fits the segment.
+    for writes in 8..16 {
+        let full = SimDisk::new();
+        let mut opened = open(&full, SEGMENT);
+        for index in 1..=writes {
+            put(&mut opened.log, append(1, index, index + 1));
+        }
+        let with_space = |space| {
+            let disk = full.fork();
+            disk.limit(Some(used(&disk) + space));
+            disk
+        };
+        let mut spaces = (0..2 * SEGMENT).step_by(4_096);
+        let enough = spaces.find(|space| try_open(&with_space(*space), SEGMENT).is_ok()).unwrap();
+        let persistence = DiskPersistence::on(with_space(enough)).segment_size(SEGMENT);
+        assert!(persistence.open(&opening()).is_ok(), "{writes} writes, {enough} bytes free");
+    }
 }
