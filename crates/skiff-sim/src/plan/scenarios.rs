@@ -289,6 +289,8 @@ fn isolated_sleeper(mut draft: Draft) -> Draft {
 /// second seed keeps a long trailing window, so that only a corrupt entry causes a compaction.
 fn data_faults(mut draft: Draft) -> Draft {
     let keep_entries = if draft.random.bool() { 0 } else { 10_000 };
+    // A node keeps a full snapshot for 12 s. Only then could it replace that with a stub.
+    draft.plan.nanos = 16 * SECOND;
     draft.plan.knobs.marks = Some(MarkKnobs { entries: 3, bytes: 1 << 20, idle: 50 * MS });
     draft.plan.knobs.snapshots = Some(SnapshotKnobs {
         entries: 2,
