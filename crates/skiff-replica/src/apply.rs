@@ -5,6 +5,7 @@ mod checkpoints;
 mod clock;
 mod compare;
 mod digests;
+mod environment;
 mod freshness;
 mod retention;
 mod stall;
@@ -19,7 +20,9 @@ use self::{
     backlog::Backlog, checkpoints::Checkpoints, clock::Clock, digests::Digests,
     freshness::Freshness, stall::Unapplied,
 };
-pub(crate) use self::{freshness::REFRESH, retention::Retention, timer::Timer};
+pub(crate) use self::{
+    environment::EnvironmentWriter, freshness::REFRESH, retention::Retention, timer::Timer,
+};
 use crate::{context::Context, error::ReplicaError, local::Local};
 
 #[derive(Debug)]

@@ -53,13 +53,18 @@ pub use input::{Call, CommandMode, Input, LocalCommand, LocalRequest};
 pub use job::{Job, Task};
 pub use lineage::Lineage;
 pub use local::LEAVING_TIMEOUTS;
+#[doc(hidden)]
+pub use machine::Step;
 pub use machine::{
-    Answer, Applier, ApplyError, At, Batch, Checkpoint, DeferredAnswer, Emitted, Emitter, Encoded,
-    ErasedApplier, Incoming, Opened, Queries, Raw, SnapshotWriter, Snapshots, StartedQuery,
-    StateMachine, Stateless, encode_command, read_piece, restore_snapshot, write_snapshot,
+    Answer, Applier, ApplyError, At, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted,
+    Emitter, Encoded, ErasedApplier, Incoming, Opened, Queries, Raw, SnapshotWriter, Snapshots,
+    StartedQuery, StateMachine, Stateless, encode_command, read_piece, restore_snapshot,
+    write_snapshot,
 };
 pub use policy::{Admission, Policy};
 pub use replica::Replica;
+#[doc(hidden)]
+pub use sessions::Environment;
 pub use sessions::{FeedHold, HoldChange, Limits, SessionEntry, SessionId, Sessions};
 pub use settings::{
     CommandCheck, FEATURE_LEVEL, MachineFormat, MarkSettings, Settings, SnapshotSettings, Start,

@@ -14,7 +14,7 @@ mod stateless;
 
 pub use applier::{Applier, ApplyError, StartedQuery};
 pub(crate) use batch::Progress;
-pub use batch::{Answer, Batch};
+pub use batch::{Answer, Batch, Step};
 pub(crate) use checkpoint::Stored;
 pub use checkpoint::{Mark as Checkpoint, Opened};
 pub use chunks::{Incoming, read_piece, restore_snapshot, write_snapshot};
@@ -26,7 +26,7 @@ pub use erased::ErasedApplier;
 use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
 pub(crate) use snapshots::SERDE_CODEC;
-pub use snapshots::{SnapshotWriter, Snapshots};
+pub use snapshots::{DeferredDigest, SnapshotWriter, Snapshots};
 pub use stateless::KeepsNothing as Stateless;
 
 /// A deterministic, replicated state machine (`applyLog` in the 2014 API).
@@ -82,6 +82,11 @@ pub trait StateMachine: Send + Sync + 'static {
     /// [`Batch::emit`], which do not build without it. The node then records the items, and reports
     /// a missing record as a gap. Items must be as deterministic as the state.
     const EMITS: bool = false;
+
+    /// Whether the leader writes its wall clock and the members' versions into the log, for an
+    /// engine such as `skiff-sqlite`. A type that wraps an engine passes the engine's value on. Once
+    /// all members support that, the cluster needs [feature level](crate::FEATURE_LEVEL) 6.
+    const READS_ENVIRONMENT: bool = false;
 
     /// The data version, stored in snapshots and [checkpoints](Checkpoint). Newer data is rejected.
     const VERSION: u32 = 0;

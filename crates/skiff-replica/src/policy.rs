@@ -89,6 +89,9 @@ pub struct Policy {
     pub sleep: bool,
     /// The group's number on its host. It has no effect on the protocol.
     pub group: Option<u64>,
+    /// See [`StateMachine::READS_ENVIRONMENT`]. Internal.
+    #[doc(hidden)]
+    pub writes_environment: bool,
     classify: Option<fn(&Bytes) -> CommandClass>,
     is_extended: Option<fn(&Bytes) -> bool>,
 }
@@ -105,6 +108,7 @@ impl Policy {
     #[must_use]
     pub fn new<M: StateMachine>() -> Self {
         Self {
+            writes_environment: M::READS_ENVIRONMENT,
             classify: Some(classify::<M>),
             is_extended: Some(M::Command::is_extended),
             ..Self::default()

@@ -19,12 +19,12 @@ mod runs;
 mod sleeping;
 
 use bytes::Bytes;
-use skiff_core::{self as core, Fault, Instant, LogTime, Raft, Token};
+use skiff_core::{self as core, Fault, Index, Instant, LogTime, Raft, Token};
 use skiff_storage::{Identity, Standing};
 
 use self::phase::{Exit, Phase};
 use crate::{
-    apply::{Retention, Timer},
+    apply::{EnvironmentWriter, Retention, Timer},
     bootstrap::{Bootstrap, restart},
     context::Context,
     data_fault::FinalState,
@@ -66,6 +66,7 @@ pub struct Replica {
     transfers: Transfers,
     application: Application,
     timer: Timer,
+    environment: EnvironmentWriter,
     retention: Retention,
     pub(crate) snapshots: Snapshots,
     repair_server: RepairServer,
@@ -119,6 +120,7 @@ impl Replica {
             transfers: Transfers::default(),
             application: Application::default(),
             timer: Timer::default(),
+            environment: EnvironmentWriter::default(),
             retention: Retention::default(),
             snapshots: Snapshots::default(),
             repair_server: RepairServer::default(),
@@ -204,6 +206,24 @@ impl Replica {
         self.quota_usage = bytes;
     }
 
+    /// Reports the wall clock, in nanoseconds since the Unix epoch. Call it before the first step,
+    /// and then at intervals. Internal; not a stable API.
+    #[doc(hidden)]
+    pub fn set_wall_clock(&mut self, now: Instant, unix_time: u64) {
+        self.environment.set_wall_clock(now, unix_time);
+    }
+
+    /// Reports the size of the items that the entries up to `index` have emitted, since the last
+    /// report. Internal; not a stable API.
+    #[doc(hidden)]
+    pub fn count_emitted(&mut self, index: Index, bytes: u64) {
+        // The feed's history is compacted with the log, so it acts like padding of the entries.
+        self.snapshots.count_padding(bytes);
+        if let Some(member) = self.phase.member() {
+            member.count_emitted(index, bytes, &mut self.cx.local);
+        }
+    }
+
     /// Runs one step, and the checks that follow every step. `request` is the request that it opens.
     pub(crate) fn advance(
         &mut self,
@@ -237,6 +257,7 @@ impl Replica {
             self.continue_removal();
             self.continue_shutdown();
         }
+        self.write_environment();
         self.timer.run(self.phase.member(), &mut self.cx);
         if let Some(member) = self.phase.member() {
             member.log_time(&self.cx.local);
@@ -245,6 +266,15 @@ impl Replica {
         self.cx.requests.trim();
         if self.cx.local.policy.sleep {
             self.check_sleep();
+        }
+    }
+
+    #[inline]
+    fn write_environment(&mut self) {
+        if self.cx.local.policy.writes_environment
+            && let Some(member) = self.phase.member()
+        {
+            self.environment.run(member, &self.cx);
         }
     }
 

@@ -2,6 +2,7 @@
 //! session table is replicated state: it is the same on every node at the same index.
 
 mod codec;
+mod environment;
 mod holds;
 mod proposal;
 
@@ -11,11 +12,12 @@ use bytes::Bytes;
 use skiff_core::{Entry, Index, LogTime};
 
 pub(crate) use self::proposal::Proposal;
-use self::{holds::Holds, proposal::IDLE_TIMEOUT_MAX};
 pub use self::{
+    environment::Environment,
     holds::{FeedHold, HoldChange},
     proposal::{Limits, SessionEntry},
 };
+use self::{holds::Holds, proposal::IDLE_TIMEOUT_MAX};
 use crate::error::Refused;
 
 /// A session ID, unique within a cluster instance: the index of the entry that opened the session,

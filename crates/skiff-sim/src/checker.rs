@@ -11,6 +11,7 @@ pub(crate) mod durable_identity;
 pub(crate) mod durable_log;
 mod election_safety;
 mod election_timer;
+mod environment;
 mod feed;
 mod holds;
 mod leader_append_only;
@@ -42,7 +43,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Answer, CommitStatus, HoldChange, Index, InstanceId, LogTime, Position, SessionEntry, Term,
+    Answer, CommitStatus, Environment, HoldChange, Index, InstanceId, LogTime, Position,
+    SessionEntry, Term,
     core::{Entry, Membership, Message, NodeId, Payload, Raft, Write},
     storage::Recovered,
 };
@@ -116,6 +118,7 @@ pub(crate) struct Checkers {
     pub(crate) sessions: sessions::Sessions,
     pub(crate) log_times: LogTimes,
     pub(crate) timers: Timers,
+    pub(crate) environments: environment::Environments,
     pub(crate) holds: holds::Holds,
     pub(crate) feed: feed::Feed,
 }
@@ -394,6 +397,10 @@ impl Checkers {
         }
         let verdict = self.log_times.applied(entry);
         self.strict("log_time", verdict)?;
+        if first {
+            let verdict = self.environments.committed(entry);
+            self.strict("environment", verdict)?;
+        }
         match &entry.payload {
             Payload::Command(bytes) if first => self.command_committed(bytes, entry),
             _ => Ok(()),
@@ -425,6 +432,9 @@ impl Checkers {
         self.applied(node, entry, Some(&outcome))?;
         if let Some(change) = HoldChange::decode(bytes) {
             self.holds.applied(entry.index, &change);
+            return Ok(());
+        }
+        if Environment::decode(bytes).is_some() {
             return Ok(());
         }
         let verdict = match SessionEntry::decode(bytes) {

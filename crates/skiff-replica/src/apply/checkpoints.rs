@@ -63,6 +63,19 @@ impl Member {
         }
     }
 
+    /// Counts emitted items, which an engine stores in its batch records until the next checkpoint.
+    pub(crate) fn count_emitted(&mut self, index: Index, bytes: u64, local: &mut Local) {
+        // No later checkpoint may follow, which would clear the count.
+        let covered = self.checkpoints.running.unwrap_or_default().max(self.checkpoints.newest);
+        if !local.settings.marks.kept || index <= covered {
+            return;
+        }
+        self.checkpoints.bytes += bytes;
+        if self.checkpoints.is_due(self.submitted, local) {
+            self.checkpoint(local);
+        }
+    }
+
     pub(crate) fn checkpoint_if_idle(&mut self, local: &mut Local) {
         if self.checkpoints.idle_at.take_if(|at| *at <= local.now).is_some() {
             self.checkpoint(local);

@@ -23,6 +23,7 @@ use crate::{
     local::Local,
     log_io::store_failed,
     machine::Checkpoint,
+    settings::ENVIRONMENT,
     types::GENESIS,
 };
 
@@ -67,9 +68,13 @@ pub(crate) struct Started {
 impl Joining {
     /// Creates a cluster with these voters.
     pub(crate) fn create(members: Vec<(NodeId, Node)>, local: &mut Local) -> Box<Self> {
+        // A later raise would let the first commands precede the first environment entry.
+        let uses_environment = local.policy.writes_environment
+            && members.iter().all(|(_, node)| node.feature_level() >= ENVIRONMENT);
         let membership = Membership {
             voters: members.iter().map(|(id, _)| *id).collect(),
             nodes: members.into_iter().collect(),
+            level: if uses_environment { ENVIRONMENT } else { 0 },
             ..Membership::default()
         };
         let genesis = Genesis {

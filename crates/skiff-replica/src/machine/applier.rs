@@ -8,13 +8,13 @@ use skiff_storage::{InstanceId, SnapshotMeta};
 use thiserror::Error;
 
 use super::{
-    Answer, Batch, Checkpoint, DeferredAnswer, Emitted, Encoded, Opened, Progress, Queries,
-    SnapshotWriter, Snapshots, Stored, chunks::prefix, encode_command,
+    Answer, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted, Encoded, Opened, Progress,
+    Queries, SnapshotWriter, Snapshots, Stored, chunks::prefix, encode_command,
     snapshots::CHECKPOINT_IGNORED,
 };
 use crate::{
     error::{CommandError, Outcome, Refused},
-    sessions::{HoldChange, SessionEntry, Sessions},
+    sessions::{Environment, HoldChange, SessionEntry, Sessions},
     types::{GENESIS, GENESIS_BYTES, MachineError, Malformed, catch},
 };
 
@@ -124,6 +124,16 @@ impl<M: Snapshots> Applier<M> {
         self.ensure_applied(index)?;
         let digest = catch(|| Ok(self.machine.digest()))?;
         Ok(digest.map(|digest| self.sessions.digest(digest)))
+    }
+
+    /// Like [`digest`](Self::digest), for a state machine that [defers](Snapshots::defer_digest)
+    /// it; otherwise `None`. Shared with `skiff`; not a stable API.
+    #[doc(hidden)]
+    pub fn defer_digest(&self, index: Index) -> Result<Option<DeferredDigest>, MachineError> {
+        self.ensure_applied(index)?;
+        let Some(job) = catch(|| Ok(self.machine.defer_digest()))? else { return Ok(None) };
+        let sessions = self.sessions.clone();
+        Ok(Some(Box::new(move || Ok(sessions.digest(catch(job)?)))))
     }
 
     /// Calls [`Snapshots::check_files`]. Shared with `skiff`; not a stable API.
@@ -314,6 +324,10 @@ impl<M: Snapshots> Applier<M> {
             if let Payload::Session(bytes) = &entry.payload {
                 if let Some(change) = HoldChange::decode(bytes) {
                     let _refused = self.sessions.change_hold(index, change);
+                    self.unexecuted.push(index);
+                    continue;
+                }
+                if Environment::decode(bytes).is_some() {
                     self.unexecuted.push(index);
                     continue;
                 }

@@ -1,15 +1,18 @@
 //! Passes commands to a state machine and collects its responses.
 
+mod steps;
+
 use std::{collections::BTreeMap, fmt, mem, slice};
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, Payload, Position, Token};
 use skiff_storage::InstanceId;
 
+pub use self::steps::Step;
 use super::{At, Emitted, Emitter, Encoded, StateMachine, Stored, emit::ItemWriter};
 use crate::{
     error::{Outcome, Refused},
-    sessions::{HoldChange, SessionEntry, SessionId, Sessions, Verdict},
+    sessions::{Environment, HoldChange, SessionEntry, SessionId, Sessions, Verdict},
     types::MachineError,
 };
 
@@ -160,10 +163,16 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     }
 
     #[inline]
-    fn take_command(&mut self) -> Result<Option<(M::Command, At)>, MachineError> {
+    fn ensure_answered(&self) -> Result<(), MachineError> {
         if self.progress.pending.is_some() {
             return Err(MachineError::new("the state machine left a session command unanswered"));
         }
+        Ok(())
+    }
+
+    #[inline]
+    fn take_command(&mut self) -> Result<Option<(M::Command, At)>, MachineError> {
+        self.ensure_answered()?;
         while let Some(entry) = self.entries.next() {
             let command = match &entry.payload {
                 Payload::Command(bytes) => {
@@ -312,6 +321,9 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         if let Some(change) = HoldChange::decode(bytes) {
             let changed = self.sessions.change_hold(entry.index, change);
             return Ok(self.answer_unexecuted(changed.map(|()| Bytes::new())));
+        }
+        if Environment::decode(bytes).is_some() {
+            return Ok(self.answer_unexecuted(Ok(Bytes::new())));
         }
         let time = entry.time;
         let (session, number, command, verdict) = match SessionEntry::decode(bytes)? {

@@ -91,6 +91,10 @@ impl ItemWriter {
         self.0.is_empty()
     }
 
+    pub(super) fn to_emitted(&self) -> Emitted {
+        Emitted(Bytes::copy_from_slice(&self.0))
+    }
+
     pub(super) fn finish(self) -> Emitted {
         Emitted(self.0.into_boxed_slice().into())
     }

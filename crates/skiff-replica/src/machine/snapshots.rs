@@ -28,6 +28,9 @@ thread_local! {
 /// have nearly filled the disk of the data directory.
 pub type SnapshotWriter = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
+/// Computes a [deferred digest](Snapshots::defer_digest) from a point-in-time view of the state.
+pub type DeferredDigest = Box<dyn FnOnce() -> Result<u64, MachineError> + Send>;
+
 /// Reads and verifies all stored data of a state machine.
 type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
 
@@ -131,6 +134,14 @@ pub trait Snapshots: StateMachine {
     /// another thread while commands are applied. The node publishes its digest only if the job
     /// succeeds.
     fn scrub(&self) -> Option<Scrub> {
+        None
+    }
+
+    /// Quickly captures a view of the state, and returns a job that computes the
+    /// [`digest`](StateMachine::digest) from it, on another thread while commands are applied. The
+    /// job replaces the calls of `digest` and [`scrub`](Self::scrub). If it fails, this node takes
+    /// no part in that comparison.
+    fn defer_digest(&self) -> Option<DeferredDigest> {
         None
     }
 }

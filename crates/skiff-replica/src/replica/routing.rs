@@ -217,6 +217,7 @@ impl Replica {
         if let Some(refused) = self.check_command(token, &proposal) {
             return self.refuse_command(token, proposal, refused);
         }
+        self.write_environment();
         let (Some(member), cx) = (self.phase.member(), &mut self.cx) else { return };
         let must_wait = validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local)
             || validation::awaits_quota_usage(&member.raft, &cx.local);

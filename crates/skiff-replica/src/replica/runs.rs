@@ -22,6 +22,7 @@ impl Replica {
         commands: &mut Vec<LocalCommand>,
     ) -> bool {
         self.set_now(now);
+        self.write_environment();
         if self.append_run(first, commands).is_some() {
             commands.clear();
             self.finish_step();

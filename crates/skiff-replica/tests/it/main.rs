@@ -9,6 +9,7 @@ mod backups;
 mod bootstrap;
 mod chaos;
 mod divergence;
+mod environment;
 mod forwarding;
 mod full;
 mod impostors;

@@ -27,4 +27,7 @@ pub enum Feature {
     /// While faults last, every node is told at intervals that an entry is corrupt, or that its
     /// state machine's files are displaced. It must then save its state, although its data is intact.
     DataFaults,
+    /// Leaders write their wall clock into the log, as for a state machine that
+    /// [reads its environment](skiff_replica::StateMachine::READS_ENVIRONMENT).
+    Environment,
 }

@@ -55,6 +55,7 @@ impl Scenario {
         Self { name: "data-faults", make: data_faults },
         Self { name: "stale-demotion", make: stale_demotion },
         Self { name: "retried-removal", make: retried_removal },
+        Self { name: "environment", make: environment },
     ];
 
     /// Looks up a scenario by name.
@@ -306,6 +307,12 @@ fn data_faults(mut draft: Draft) -> Draft {
         .with(Feature::DataFaults)
         .partition(START, Cut::Isolate(Who::Node(2)), 200 * MS)
         .calls(Request::Command)
+}
+
+/// Commands wait for a new leader, which must write its environment first.
+fn environment(draft: Draft) -> Draft {
+    let isolate = Cut::Isolate(LEADER);
+    draft.with(Feature::Environment).calls(Request::Command).partition(START, isolate, LONG)
 }
 
 /// A plan under construction.

@@ -16,7 +16,7 @@ use crate::{
     erased::AnyWorkload,
     failure::{Failure, must},
     hash,
-    plan::{MS, SimPlan},
+    plan::{Feature, MS, SimPlan},
     random::{Streams, mix},
     reached::Reached,
 };
@@ -73,13 +73,15 @@ impl<'w> Context<'w> {
         workload: &'w dyn AnyWorkload,
         tracer: Option<Tracer<'w>>,
     ) -> Self {
+        let mut checkers = Checkers::new(plan.node_count());
+        checkers.environments.are_expected = plan.has(Feature::Environment);
         Self {
             plan,
             workload,
             queue: Queue::new(plan.node_count()),
             network: Network::new(plan),
             random: Streams::new(plan.seed),
-            checkers: Checkers::new(plan.node_count()),
+            checkers,
             reference: Reference::default(),
             reached: Reached::default(),
             coverage: Coverage::default(),

@@ -28,6 +28,9 @@ pub(super) fn content(payload: &Payload) -> String {
             Ok(SessionEntry::Single { command: bytes, .. }) => {
                 format!("{}, in a single-command session", command(&bytes))
             }
+            Err(_) if skiff::Environment::decode(bytes).is_some() => {
+                "wall clock and members' version".to_owned()
+            }
             Err(_) => match skiff::HoldChange::decode(bytes) {
                 Some(change) => format!("change feed hold {:?}", change.name()),
                 None => format!("undecodable session entry, {} bytes", bytes.len()),

@@ -43,6 +43,9 @@ impl SimPlan {
         }
         self.add_snapshots_on_demand();
         self.add_sleep();
+        if one_in(&mut stream(self.seed, 48), 8) {
+            self.features.insert(Feature::Environment);
+        }
         self.calls.sort_by_key(|it| it.at);
     }
 

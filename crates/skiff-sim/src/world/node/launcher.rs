@@ -70,6 +70,7 @@ impl Launcher<'_> {
         policy.snapshots_on_demand =
             settings.marks.kept && (is_drawn || self.plan.has(Feature::SnapshotsOnDemand));
         policy.stream_genesis = policy.snapshots_on_demand;
+        policy.writes_environment |= self.plan.has(Feature::Environment);
         let start = start.or_lost(OnLostData::Mend);
         Replica::with_policy(self.now, settings, policy, start).map_err(|error| error.to_string())
     }

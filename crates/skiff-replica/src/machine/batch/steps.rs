@@ -1,0 +1,72 @@
+//! A finer view of a batch, for an engine that reads [`Environment`] entries and may commit a batch
+//! in several transactions. Internal; not a stable API.
+
+use bytes::Bytes;
+use skiff_core::{Index, Payload};
+
+use super::Batch;
+use crate::{
+    machine::{At, StateMachine, Stored},
+    sessions::Environment,
+    types::MachineError,
+};
+
+/// An entry that the engine must apply.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum Step {
+    /// A command, which needs a response. It is encoded, so that it can be applied again after a
+    /// rollback.
+    Command { encoded: Bytes, at: At },
+    /// Needs no response.
+    Environment { environment: Environment, at: At },
+}
+
+impl<M: StateMachine> Batch<'_, M> {
+    /// Like [`next_command`](Self::next_command), but also returns environment entries.
+    #[doc(hidden)]
+    pub fn next_step(&mut self) -> Result<Option<Step>, MachineError> {
+        if let Some((_, error)) = &self.progress.failed {
+            return Err(error.clone());
+        }
+        self.take_step().map_err(|error| self.fail(error))
+    }
+
+    fn take_step(&mut self) -> Result<Option<Step>, MachineError> {
+        self.ensure_answered()?;
+        while let Some(entry) = self.entries.next() {
+            let (Payload::Command(bytes) | Payload::Session(bytes)) = &entry.payload else {
+                continue;
+            };
+            self.progress.current = entry.index;
+            let at = At::new(self.instance, entry.position(), entry.time);
+            let command = match entry.payload {
+                Payload::Session(_) => self.apply_session_entry(entry, bytes)?,
+                _ => Some(bytes.clone()),
+            };
+            if let Some(encoded) = command {
+                self.progress.taken.push(entry.index);
+                return Ok(Some(Step::Command { encoded, at }));
+            }
+            if let Some(environment) = Environment::decode(bytes) {
+                return Ok(Some(Step::Environment { environment, at }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The [record](Self::stored) of the entries after `after` and up to `last`, whose commands
+    /// must all have their responses. After a restart, they count as a batch of their own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stored_between(&self, after: Index, last: Index) -> Bytes {
+        let range = after.next()..last.next();
+        let executed = &self.progress.executed;
+        let start = executed.partition_point(|(index, _)| *index < range.start);
+        let end = executed.partition_point(|(index, _)| *index < range.end);
+        let answers = executed[start..end].to_vec();
+        let items = self.progress.emitting.range(range);
+        let emitted = items.map(|(index, items)| (*index, items.to_emitted())).collect();
+        Stored { version: M::VERSION, last, answers, emitted }.encode()
+    }
+}
