@@ -104,3 +104,8 @@ pub(crate) fn deadline_after(timeout: Duration) -> Instant {
 pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
+
+/// The wall clock in nanoseconds since the Unix epoch; zero before it.
+pub(crate) fn unix_time() -> u64 {
+    nanos(std::time::UNIX_EPOCH.elapsed().unwrap_or_default())
+}

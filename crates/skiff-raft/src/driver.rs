@@ -44,7 +44,7 @@ use self::{
     ticks::TICK_INTERVAL,
 };
 use crate::{
-    clock::{Clock, nanos},
+    clock::{Clock, nanos, unix_time},
     error::NodeError,
     telemetry::{Telemetry, node_span},
 };
@@ -96,7 +96,7 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(
-        replica: Replica,
+        mut replica: Replica,
         components: Components,
         mailbox: Mailbox,
         clock: Clock,
@@ -105,6 +105,7 @@ impl Driver {
         let Components { network, storage, machine, callers, telemetry, publisher, share } =
             components;
         let now = clock.now();
+        replica.set_wall_clock(now, unix_time());
         Self {
             replica,
             network,
@@ -279,6 +280,8 @@ impl Driver {
             Input::Room { .. } => {
                 self.storage.space_checked();
                 self.machine.check_files();
+                // An engine's usage can fall without a command, which the quota might refuse.
+                self.replica.set_quota_usage(self.publisher.quota_usage());
                 self.save_history_if_due();
             }
             Input::Cancel { token } => drop(self.callers.remove(*token)),

@@ -10,6 +10,7 @@ mod driver;
 mod error;
 mod host;
 mod hosting;
+mod interrupt;
 mod mux;
 mod node;
 mod options;
@@ -28,6 +29,8 @@ pub use compat::{Fate, KeepsNothing, Mark, Taken, Why};
 pub use condition::{Condition, Impact};
 pub use error::{HostError, NodeError, StartError};
 pub use host::{Host, HostBuilder};
+#[doc(hidden)]
+pub use interrupt::Interrupt;
 pub use node::{
     Builder, Changes, Cursor, Events, Feed, FeedError, FeedItem, Idle, IntoAddress, Leadership,
     Node, Session, Submitted, Watch,
@@ -37,15 +40,15 @@ pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
     Admission, At, Batch, ChangeError, ChangeRejection, Checkpoint, CommandError, CommitStatus,
-    Comparison, Consistency, DeferredAnswer, Emitted, Emitter, Encoded, EntryPosition, Event,
-    FEATURE_LEVEL, HoldChange, Index, InstanceId, Leader, LogTime, MachineError, MachineErrorKind,
-    Malformed, MemberChange, NoSnapshot, Opened, Outcome, Queries, Raw, ReadError, Refusal,
-    ReplicaError, SessionAsk, SessionEntry, SessionId, Sessions, SnapshotError, SnapshotWriter,
-    Snapshots, Standing, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError,
-    Waiting,
+    Comparison, Consistency, DeferredAnswer, DeferredDigest, Emitted, Emitter, Encoded,
+    EntryPosition, Event, FEATURE_LEVEL, HoldChange, Index, InstanceId, Leader, LogTime,
+    MachineError, MachineErrorKind, Malformed, MemberChange, NoSnapshot, Opened, Outcome, Queries,
+    Raw, ReadError, Refusal, ReplicaError, SessionAsk, SessionEntry, SessionId, Sessions,
+    SnapshotError, SnapshotWriter, Snapshots, Standing, State, StateMachine, Stateless,
+    TakenSnapshot, Term, TransferError, Waiting,
 };
 #[doc(hidden)]
-pub use skiff_replica::{StartError as ReplicaStartError, check_machine};
+pub use skiff_replica::{Environment, StartError as ReplicaStartError, Step, check_machine};
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;
 #[cfg(feature = "tls")]

@@ -55,6 +55,7 @@ impl Driver {
                 self.replica.set_disk_hung(self.now, is_hung);
                 self.publish_status();
             }
+            Message::Emitted { index, bytes } => self.replica.count_emitted(index, bytes),
             Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
             Message::Feed(result) => self.replica.feed_task_done(self.now, *result),
             Message::Barrier(reply) => drop(reply),

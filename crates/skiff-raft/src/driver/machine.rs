@@ -54,6 +54,7 @@ use super::{
 use crate::{
     clock::{Clock, Hold, nanos},
     error::NodeError,
+    interrupt::Interrupt,
     options::Options,
     telemetry::{EventBus, NodeMetrics},
     threads::{self, ExitWait},
@@ -87,6 +88,7 @@ struct Teardown {
     /// Whether the state machine stores its own data. Its files are then released.
     is_durable: bool,
     is_abandoned: Arc<AtomicBool>,
+    interrupt: Interrupt,
     applied: Arc<AppliedLog>,
     /// Keeps the store open until the history is saved for the last time.
     _feed: Option<Arc<dyn FeedStore>>,
@@ -112,6 +114,7 @@ impl Teardown {
 impl Drop for Teardown {
     fn drop(&mut self) {
         self.is_abandoned.store(true, Ordering::Relaxed);
+        self.interrupt.stop();
         self.applied.close();
         if self.is_durable {
             self.slot.close();
@@ -165,7 +168,9 @@ impl MachineLane {
             applied.history.require();
         }
         let files = Arc::<FileCheck>::default();
+        let interrupt = Interrupt::default();
         let spawn = {
+            let interrupt = interrupt.clone();
             let files = Arc::clone(&files);
             let (mailbox, wakeups) = (mailbox.clone(), Wakeups::new(relay.flatten()));
             let (is_abandoned, applied) = (Arc::clone(&is_abandoned), Arc::clone(&applied));
@@ -177,11 +182,13 @@ impl MachineLane {
             move |machine| {
                 let task = MachineTask {
                     is_abandoned,
+                    interrupt,
                     applied,
                     timer: Ok(None),
                     holds: None,
                     runs_timers,
                     emits,
+                    unreported_items: 0,
                     queries,
                     files,
                     wakeups,
@@ -219,6 +226,7 @@ impl MachineLane {
             slot,
             is_durable: machine_type.is_durable,
             is_abandoned,
+            interrupt,
             applied,
             _feed: Some(storage.feed()),
         };
@@ -315,6 +323,7 @@ impl MachineLane {
         last: Option<FinalSnapshot>,
     ) -> impl Future<Output = Result<(), NodeError>> {
         let Self { task, teardown, thread, clock, .. } = self;
+        teardown.interrupt.stop();
         let hold = thread.as_ref().and_then(|_| clock.hold(now));
         thread.into_iter().for_each(ExitWait::skip);
         async move {
@@ -366,6 +375,7 @@ mod tests {
                 slot: MachineSlot::new(None),
                 is_durable: false,
                 is_abandoned: Arc::default(),
+                interrupt: Interrupt::default(),
                 applied: Arc::default(),
                 _feed: None,
             },

@@ -150,6 +150,11 @@ pub(crate) enum Message {
     CheckSpace,
     /// Whether the host's disk has stopped completing writes.
     DiskHung(bool),
+    /// The state machine has emitted items of this size, up to this entry.
+    Emitted {
+        index: Index,
+        bytes: u64,
+    },
     FeedHolds(Vec<FeedHold>),
     Feed(Box<skiff_replica::FeedResult>),
     /// Dropped when the driver has handled all earlier messages.

@@ -6,7 +6,7 @@ use skiff_replica::{Event, Index, Instant};
 
 use super::Driver;
 use crate::{
-    clock::nanos,
+    clock::{nanos, unix_time},
     status::{MILLISECOND, Status},
 };
 
@@ -38,6 +38,7 @@ impl Driver {
         if falls_dormant || self.now.since(self.ticked_at) >= self.interval {
             (self.ticked_at, self.is_resting) = (self.now, is_dormant);
             self.network.transport().tick(self.now);
+            self.report_wall_clock();
             if let Some(given) = self.machine.check_slow(self.now, self.slow_apply) {
                 let applied = self.replica.status().core.map_or(Index::ZERO, |core| core.applied);
                 self.emit(Event::SlowMachine { applied, given });
@@ -63,6 +64,16 @@ impl Driver {
             NEVER
         } else {
             self.ticked_at.after(self.interval).min(self.network.due())
+        }
+    }
+
+    fn report_wall_clock(&mut self) {
+        // `self.now` is too old after a slow step, and the difference would count as drift.
+        let now = self.clock.now();
+        let unix_time = unix_time();
+        // A paused clock has not moved meanwhile. The date then follows it, and not the real one.
+        if self.clock.now() != now {
+            self.replica.set_wall_clock(now, unix_time);
         }
     }
 

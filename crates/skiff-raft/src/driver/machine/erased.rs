@@ -5,8 +5,8 @@ use std::{any::Any, sync::Arc, vec};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Answer, Applier, ApplyError, Encoded, ErasedApplier, Index, MachineError, Outcome, Refused,
-    Settings, Snapshots, StartedQuery, Token,
+    Answer, Applier, ApplyError, DeferredDigest, Encoded, ErasedApplier, Index, MachineError,
+    Outcome, Refused, Settings, Snapshots, StartedQuery, Token,
     core::{Config, Run},
     is_remote,
 };
@@ -60,6 +60,7 @@ impl MachineType {
 pub(crate) trait Machine: ErasedApplier {
     fn apply(&mut self, apply: &Committed) -> Applied;
     fn scrub(&self) -> Option<Scrub>;
+    fn defer_digest(&self, index: Index) -> Result<Option<DeferredDigest>, MachineError>;
     fn snapshot_version(&self) -> u32;
     fn check_files(&self) -> Result<(), MachineError>;
 }
@@ -82,6 +83,10 @@ impl<M: Snapshots> Machine for Applier<M> {
 
     fn scrub(&self) -> Option<Scrub> {
         self.machine().scrub()
+    }
+
+    fn defer_digest(&self, index: Index) -> Result<Option<DeferredDigest>, MachineError> {
+        Self::defer_digest(self, index)
     }
 
     fn snapshot_version(&self) -> u32 {

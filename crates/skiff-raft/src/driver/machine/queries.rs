@@ -6,10 +6,10 @@
 use std::{collections::VecDeque, time::Instant};
 
 use bytes::Bytes;
-use skiff_replica::{DeferredAnswer, Refused, Token};
+use skiff_replica::{DeferredAnswer, Outcome, Refused, Token};
 use tokio::task::JoinSet;
 
-use crate::{clock::Hold, driver::workers::Workers};
+use crate::{clock::Hold, driver::workers::Workers, interrupt::Interrupt};
 
 /// The limits for the queries that wait for a thread.
 const WAITING_MAX: usize = 1024;
@@ -22,6 +22,21 @@ pub(crate) struct Query {
     pub(crate) token: Token,
     pub(crate) bytes: Bytes,
     pub(crate) until: Instant,
+}
+
+/// Lets an engine end the job at its client's deadline, or when the node stops.
+pub(super) fn interruptible(
+    job: DeferredAnswer<Answer>,
+    interrupt: Interrupt,
+) -> DeferredAnswer<Answer> {
+    Box::new(move || {
+        let answer = interrupt.during(job);
+        // An error would blame the query, and a query that ignores errors has a partial answer.
+        if interrupt.is_due() {
+            return Err(Refused::Timeout { outcome: Outcome::NotApplied, position: None });
+        }
+        answer
+    })
 }
 
 pub(super) struct DeferredQueries {

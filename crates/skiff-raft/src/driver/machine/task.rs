@@ -13,8 +13,9 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
-    ApplyError, Checkpoint, Event, FeedHold, Index, Input, MachineError, MachineErrorKind, NotKept,
-    Outcome, Position, Refused, SessionEntry, Sessions, StartedQuery, Token,
+    ApplyError, Checkpoint, Emitted, Environment, Event, FeedHold, Index, Input, MachineError,
+    MachineErrorKind, NotKept, Outcome, Position, Refused, SessionEntry, Sessions, StartedQuery,
+    Token,
     core::{NodeId, Payload},
     is_remote,
     storage::{FeedStore, LogReader, SnapshotMeta, SnapshotStore},
@@ -30,7 +31,7 @@ use super::{
     erased::{Applied, Committed, Hooks, Machine, SharedMachine, Waiting},
     file_check::FileCheck,
     pool::Pool,
-    queries::{DeferredQueries, Query},
+    queries::{DeferredQueries, Query, interruptible},
     space_guard::guarded,
 };
 use crate::{
@@ -43,6 +44,7 @@ use crate::{
         wakeups::Wakeups,
         workers::Workers,
     },
+    interrupt::Interrupt,
     telemetry::{EventBus, Since},
     threads,
 };
@@ -56,6 +58,9 @@ const LARGE_RESPONSE: usize = 32 << 10;
 const TIME_SLICE: Duration = Duration::from_millis(1);
 /// A batch above this size ends the time slice: it gains nothing from merging with the next.
 const LARGE_BATCH: usize = 256 << 10;
+
+/// Emitted items are reported in steps of this size, so that they rarely wake the driver.
+const EMITTED_REPORT_BYTES: u64 = 256 << 10;
 
 /// The state machine's task. Its result is that of the last checkpoint.
 pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
@@ -97,12 +102,16 @@ pub(crate) struct MachineTask {
     pub(super) timer: Timer,
     pub(super) runs_timers: bool,
     pub(super) emits: bool,
+    /// The size of the emitted items that the driver has not been told about.
+    pub(super) unreported_items: u64,
     /// The feed holds that the driver has been given.
     pub(super) holds: Option<Vec<FeedHold>>,
     pub(super) queries: DeferredQueries,
     pub(super) files: Arc<FileCheck>,
     /// Set when the node has ended. The remaining jobs are then dropped.
     pub(super) is_abandoned: Arc<AtomicBool>,
+    /// Ends an engine's waits and queries when the node stops.
+    pub(super) interrupt: Interrupt,
     pub(super) wakeups: Wakeups,
     /// Results that go to the driver with the next flush.
     pub(super) results: Vec<Message>,
@@ -177,7 +186,7 @@ impl MachineTask {
         let machine = Arc::clone(&self.machine);
         self.state_replaced(&*machine.write().await);
         let mut last = Ok(());
-        let (mut scrubbing, mut slice) = (None, None);
+        let (mut digesting, mut slice) = (None, None);
         while let Some((one, mut hold)) = self.next(&mut work).await
             && !self.is_abandoned.load(Ordering::Relaxed)
         {
@@ -207,9 +216,11 @@ impl MachineTask {
                     streams.open(view, *meta, self.mailbox.clone());
                 }
                 Work::CheckFiles => {
-                    self.files.run_requested(&*self.machine.read().await, &self.mailbox);
+                    let machine = self.machine.read().await;
+                    self.files.run_requested(&*machine, &self.mailbox);
+                    self.applied.record_usage(machine.quota_usage());
                 }
-                Work::Digest { index } => self.digest(index, &mut scrubbing).await,
+                Work::Digest { index } => self.digest(index, &mut digesting).await,
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
                 Work::Query(query) => self.answer(query, &mut hold).await,
                 Work::Respond { token, result } => self.respond(token, result).await,
@@ -263,15 +274,16 @@ impl MachineTask {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let began = Instant::now();
         let (applied, machine, apply) = if self.offloads(&apply) {
-            match tokio::task::spawn_blocking(move || (machine.apply(&apply), machine, apply)).await
-            {
+            let interrupt = self.interrupt.clone();
+            let work = move || (interrupt.during(|| machine.apply(&apply)), machine, apply);
+            match tokio::task::spawn_blocking(work).await {
                 Ok(done) => done,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime is shutting down and did not apply the batch, so no other may follow.
                 Err(_) => return self.is_abandoned.store(true, Ordering::Relaxed),
             }
         } else {
-            (machine.apply(&apply), machine, apply)
+            (self.interrupt.during(|| machine.apply(&apply)), machine, apply)
         };
         let Applied { result, mut responses, answers } = applied;
         let result = result.map_err(|error| self.blame_timer(error, &apply));
@@ -285,6 +297,7 @@ impl MachineTask {
                 machine.unexecuted(),
                 machine.emitted(),
             );
+            self.report_emitted(machine.emitted());
         }
         self.report_holds(machine.sessions().feed_holds());
         let timer = self.timer_of(&*machine);
@@ -385,6 +398,18 @@ impl MachineTask {
         }
     }
 
+    /// Items take disk space until a checkpoint and a compaction, so they bring both forward.
+    fn report_emitted(&mut self, emitted: &[(Index, Emitted)]) {
+        let bytes: usize = emitted.iter().map(|(_, items)| items.0.len()).sum();
+        self.unreported_items += bytes as u64;
+        if let Some(&(index, _)) = emitted.last()
+            && self.unreported_items >= EMITTED_REPORT_BYTES
+        {
+            let bytes = mem::take(&mut self.unreported_items);
+            self.results.push(Message::Emitted { index, bytes });
+        }
+    }
+
     /// Passes changed holds on. The result of the job may start a compaction, so they precede it.
     fn report_holds(&mut self, holds: &[FeedHold]) {
         if self.holds.as_deref() != Some(holds) {
@@ -418,8 +443,11 @@ impl MachineTask {
         if !self.events.has_subscribers() {
             return;
         }
-        let is_command =
-            |payload: &Payload| matches!(payload, Payload::Command(_) | Payload::Session(_));
+        let is_command = |payload: &Payload| match payload {
+            Payload::Command(_) => true,
+            Payload::Session(bytes) => Environment::decode(bytes).is_none(),
+            _ => false,
+        };
         for entry in apply.entries.iter().filter(|entry| is_command(&entry.payload)) {
             self.events.send(Event::AppliedLog(entry.index));
         }
@@ -434,7 +462,7 @@ impl MachineTask {
 
     async fn restore(&mut self, content: &Bytes, mark: Checkpoint) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
-        let result = machine.restore(content, mark);
+        let result = self.interrupt.during(|| machine.restore(content, mark));
         self.state_replaced(&*machine);
         drop(machine);
         let result = result.map_err(|error| error.to_string());
@@ -445,8 +473,9 @@ impl MachineTask {
     async fn restore_snapshot(&mut self, position: Position, node: NodeId) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let Some(store) = self.store.upgrade() else { return };
+        let interrupt = self.interrupt.clone();
         let restored = tokio::task::spawn_blocking(move || {
-            (machine.restore_snapshot(&*store, position, node), machine)
+            (interrupt.during(|| machine.restore_snapshot(&*store, position, node)), machine)
         });
         let result = match restored.await {
             Ok((result, machine)) => {
@@ -468,7 +497,10 @@ impl MachineTask {
             let reason = "the feed history cannot be saved; free disk space before the next start";
             return if self.emits { Ok(()) } else { Err(reason.to_owned()) };
         }
-        let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
+        let mut machine = self.machine.write().await;
+        let result = self.interrupt.during(|| machine.checkpoint(mark));
+        drop(machine);
+        let result = result.map_err(|error| error.to_string());
         if let Err(reason) = &result {
             // Log it here: during shutdown the replica no longer receives the result.
             tracing::error!(target: "skiff::machine_task", %reason, %position,
@@ -516,29 +548,33 @@ impl MachineTask {
         }
     }
 
-    /// Computes a digest on a blocking thread, while reads continue and commands wait. A scrub
-    /// delays only the result. `scrubbing` is the latest scrub, which the next one waits for.
-    async fn digest(&self, index: Index, scrubbing: &mut Option<JoinHandle<()>>) {
+    /// Computes a digest on a blocking thread, while reads continue and commands wait. A scrub or a
+    /// deferred digest delays only the result. `latest` is the last of those, which the next one
+    /// waits for.
+    async fn digest(&self, index: Index, latest: &mut Option<JoinHandle<()>>) {
         let machine = Arc::clone(&self.machine).read_owned().await;
-        match blocking(move || Ok((machine.digest(index)?, machine.scrub()))).await {
-            Ok((digest, Some(scrub))) => {
-                let (previous, mailbox) = (scrubbing.take(), self.mailbox.clone());
-                *scrubbing = Some(self.workers.spawn(async move {
-                    if let Some(previous) = previous {
-                        let _ended = previous.await;
-                    }
-                    if mailbox.is_closed() {
-                        return;
-                    }
-                    let result = blocking(scrub).await.map(|()| digest);
-                    mailbox.input(Input::Digested { index, result });
-                }));
+        let job = match blocking(move || start_digest(&*machine, index)).await {
+            Ok(StartedDigest::Deferred(job)) => job,
+            Ok(StartedDigest::Computed(digest)) => {
+                return self.mailbox.input(Input::Digested { index, result: Ok(digest) });
             }
-            result => {
-                let result = result.map(|(digest, _)| digest);
-                self.mailbox.input(Input::Digested { index, result });
+            Err(reason) => {
+                return self.mailbox.input(Input::Digested { index, result: Err(reason) });
             }
-        }
+        };
+        let previous = latest.take();
+        let mailbox = self.mailbox.clone();
+        let interrupt = self.interrupt.clone();
+        *latest = Some(self.workers.spawn(async move {
+            if let Some(previous) = previous {
+                let _ended = previous.await;
+            }
+            if mailbox.is_closed() {
+                return;
+            }
+            let result = blocking(move || interrupt.during(job)).await;
+            mailbox.input(Input::Digested { index, result });
+        }));
     }
 
     async fn answer(&mut self, query: Query, hold: &mut Option<Hold>) {
@@ -553,10 +589,13 @@ impl MachineTask {
         };
         let result = match started {
             Ok(StartedQuery::Answered(answer)) => Ok(answer),
-            Ok(StartedQuery::Deferred(job)) => match self.queries.start(query, job, hold.take()) {
-                Ok(()) => return,
-                Err(busy) => Err(busy),
-            },
+            Ok(StartedQuery::Deferred(job)) => {
+                let job = interruptible(job, self.interrupt.until(query.until));
+                match self.queries.start(query, job, hold.take()) {
+                    Ok(()) => return,
+                    Err(busy) => Err(busy),
+                }
+            }
             Err(refused) => Err(refused),
         };
         self.respond(token, result).await;
@@ -572,6 +611,22 @@ impl MachineTask {
             let _dropped = taken.await;
         }
     }
+}
+
+enum StartedDigest {
+    Computed(Option<u64>),
+    Deferred(Box<dyn FnOnce() -> Result<Option<u64>, MachineError> + Send>),
+}
+
+fn start_digest(machine: &dyn Machine, index: Index) -> Result<StartedDigest, MachineError> {
+    if let Some(job) = machine.defer_digest(index)? {
+        return Ok(StartedDigest::Deferred(Box::new(move || job().map(Some))));
+    }
+    let digest = machine.digest(index)?;
+    Ok(match machine.scrub() {
+        Some(scrub) => StartedDigest::Deferred(Box::new(move || scrub().map(|()| digest))),
+        None => StartedDigest::Computed(digest),
+    })
 }
 
 async fn blocking<T: Send + 'static>(
