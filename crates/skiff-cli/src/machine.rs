@@ -47,6 +47,11 @@ pub(crate) fn only_copy(dir: &Path) -> Option<impl FnOnce() -> Result<RedbKv, Ma
     is_needed.then_some(move || RedbKv::open(file))
 }
 
+/// Whether the newest snapshot in `dir` is a stub.
+pub(crate) fn has_stub(dir: &Path) -> bool {
+    snapshots(dir).next().flatten().is_some_and(|meta| meta.is_stub())
+}
+
 /// Describes the problem if the newest snapshot is a stub of the key-value store, and the database
 /// does not hold its state. Reads the whole database, and changes nothing.
 pub(crate) fn missing_state(dir: &Path) -> Option<String> {

@@ -14,7 +14,8 @@
 //! ```
 //!
 //! All calls block. A state machine that stores data outside the directory must start empty
-//! afterwards; the node rebuilds it. With snapshots on demand, use [`Plan::execute_with`].
+//! afterwards; the node rebuilds it. With snapshots on demand, the state machine's files must be in
+//! the directory; otherwise use [`Plan::execute_with`].
 
 mod export;
 mod stub;
@@ -28,6 +29,7 @@ use std::{
 use skiff_replica::{
     Index, InstanceId, Lineage, MachineError, Position, Snapshots, Standing,
     core::{Membership, NodeId, Payload},
+    heir_of,
     storage::StoreError,
 };
 use skiff_wal::{
@@ -282,17 +284,24 @@ impl Plan {
     ///
     /// The caller must ensure that the old instance has no quorum and will not regain one.
     ///
+    /// With [snapshots on demand](crate::Builder::snapshots_on_demand), the state machine's files
+    /// stay in place, and the node continues with them. They are not read, so skipping an entry that
+    /// they already contain does not undo it.
+    ///
     /// # Errors
     ///
     /// If a node uses the directory, the directory has changed, or the disk fails.
-    /// [`RecoverError::NeedsMachine`] if the directory has no full snapshot.
+    /// [`RecoverError::NeedsMachine`] if the directory has no full snapshot, and either no
+    /// `machine-*` file or an incomplete log.
     pub fn execute(&self) -> Result<Recovered, RecoverError> {
         let (locked, survivor) = self.lock()?;
-        require_full_snapshot(&survivor, &self.recovery.dir)?;
+        if !can_keep_machine(&survivor) {
+            require_full_snapshot(&survivor, &self.recovery.dir)?;
+        }
         self.recover(&locked, &survivor)
     }
 
-    /// Like [`execute`](Self::execute), but also for a node with
+    /// Like [`execute`](Self::execute), but for any node with
     /// [snapshots on demand](crate::Builder::snapshots_on_demand). Once the directory is locked,
     /// `open` opens the node's own state machine, which is only read. All that it has applied is
     /// kept, even beyond a corrupt log.
@@ -351,11 +360,17 @@ impl Plan {
         survivor: &Survivor,
     ) -> Result<Recovered, RecoverError> {
         let instance = Lineage::of(self.instance).recovered(random_u128()?);
+        let node = match survivor.identity() {
+            Some(identity) if survivor.snapshot().info().meta.is_stub() => {
+                heir_of(identity.node, self.instance, instance)
+            }
+            _ => NodeId(random_u128()?),
+        };
         let member = Restore {
             cluster: self.cluster.clone(),
             name: self.id.clone(),
             address: self.address.clone(),
-            node: NodeId(random_u128()?),
+            node,
             instance,
             options: Options {
                 segment_size: Options::SEGMENT_SIZE,
@@ -441,6 +456,18 @@ pub fn clear_lost_mark(dir: &Path) -> Result<bool, RecoverError> {
 pub fn clear_superseded_mark(dir: &Path) -> Result<bool, RecoverError> {
     read(dir)?;
     Ok(lock(dir)?.clear_superseded_mark()?)
+}
+
+/// Whether the recovered node can start from the state machine's present files. They may contain
+/// any entry of the log, so none may be missing.
+fn can_keep_machine(survivor: &Survivor) -> bool {
+    let mut last = survivor.snapshot().info().meta.position;
+    let Ok(corruption) = survivor.entries(|entry| {
+        last = entry.position();
+        Ok::<(), Infallible>(())
+    });
+    let is_complete = corruption.is_empty() && survivor.log_end().index <= last.index;
+    is_complete && survivor.identity().is_some() && survivor.has_machine_files()
 }
 
 fn require_full_snapshot(survivor: &Survivor, dir: &Path) -> Result<(), RecoverError> {

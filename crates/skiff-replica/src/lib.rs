@@ -52,6 +52,8 @@ pub use event::{Event, Refusal};
 pub use input::{Call, CommandMode, Input, LocalCommand, LocalRequest};
 pub use job::{Job, Task};
 pub use lineage::Lineage;
+#[doc(hidden)]
+pub use lineage::{heir_of, inherit};
 pub use local::LEAVING_TIMEOUTS;
 #[doc(hidden)]
 pub use machine::Step;

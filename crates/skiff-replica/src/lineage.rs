@@ -14,9 +14,10 @@
 //! the family alone, so a recovered instance replays its predecessor's log with the same results.
 //! A restored instance gets a new family, whose lower 32 bits are its predecessor's upper 32.
 
+use skiff_core::NodeId;
 use skiff_storage::InstanceId;
 
-use crate::policy::Admission;
+use crate::{machine::Opened, policy::Admission};
 
 /// Distinguishes a tagged ID from a purely random one.
 const TAG: u128 = 0x5c1f_f1d0;
@@ -83,6 +84,12 @@ impl Lineage {
         self.family == other.family
     }
 
+    /// Whether recoveries led from `other` to this instance, and not the other way.
+    const fn continues(self, other: Self) -> bool {
+        let is_later = self.is_later_than(other) || self.generation == GENERATION_MAX;
+        self.shares_log_with(other) && is_later
+    }
+
     /// Whether this instance began without another instance's data.
     pub(crate) const fn is_initial(self) -> bool {
         self.generation == 0
@@ -95,13 +102,35 @@ impl Lineage {
     }
 }
 
+/// The ID of a recovered node that keeps its state machine's files. Their checkpoint names the old
+/// node and instance, and cannot be changed without the state machine. So the new ID is derived from
+/// those, and no other node's files match it. Internal; not a stable API.
+#[doc(hidden)]
+#[must_use]
+pub const fn heir_of(node: NodeId, old: InstanceId, new: InstanceId) -> NodeId {
+    NodeId(node.0 ^ old.0 ^ new.0)
+}
+
+/// Gives a checkpoint to this node, if the node is [the heir](heir_of) of the checkpoint's owner.
+/// Internal; not a stable API.
+#[doc(hidden)]
+pub fn inherit(machine: &mut Opened, instance: InstanceId, node: NodeId) {
+    if let Opened::At { mark, .. } = machine
+        && Lineage::of(instance).continues(Lineage::of(mark.instance))
+        && heir_of(mark.node, mark.instance, instance) == node
+    {
+        mark.instance = instance;
+        mark.node = node;
+    }
+}
+
 const fn family(id: u128) -> u128 {
     (id >> 64 ^ id) & u64::MAX as u128
 }
 
 #[cfg(test)]
 mod tests {
-    use skiff_core::{LogTime, Position};
+    use skiff_core::{LogTime, Membership, Position};
 
     use super::*;
     use crate::At;
@@ -128,6 +157,26 @@ mod tests {
         assert!(!restored.supersedes(unrelated) && !old.supersedes(restored));
         let recovered_twice = Lineage::of(Lineage::of(old.recovered(1)).recovered(2));
         assert!(!recovered_twice.supersedes(restored));
+    }
+
+    #[test]
+    fn only_the_heir_of_a_node_inherits_its_checkpoint() {
+        let old = InstanceId(RANDOM[0]);
+        let new = Lineage::of(old).recovered(RANDOM[1]);
+        let owner = |instance, node| {
+            let mark =
+                crate::Checkpoint::new(old, NodeId(7), Position::ZERO, Membership::default());
+            let mut machine = Opened::At { mark: mark.into(), stored: Vec::new() };
+            inherit(&mut machine, instance, node);
+            let Opened::At { mark, .. } = machine else { panic!("it had a checkpoint") };
+            mark.instance
+        };
+        assert_eq!(owner(new, heir_of(NodeId(7), old, new)), new);
+        assert_eq!(owner(new, heir_of(NodeId(8), old, new)), old);
+        assert_eq!(owner(new, NodeId(7)), old);
+        assert!(!Lineage::of(old).continues(Lineage::of(new)));
+        let restored = Lineage::of(old).restored(RANDOM[1]);
+        assert_eq!(owner(restored, heir_of(NodeId(7), old, restored)), old);
     }
 
     #[test]

@@ -32,6 +32,7 @@ use crate::{
     event::Event,
     input::{Input, LocalRequest},
     job::Job,
+    lineage::inherit,
     local::Local,
     log_io::LogIo,
     membership::{
@@ -106,7 +107,10 @@ impl Replica {
         if start.identity.standing == Standing::Member {
             start.base_snapshot()?;
         }
-        let Start { identity, log, snapshot, genesis, founders, remarks, machine } = start;
+        let Start { identity, log, snapshot, genesis, founders, remarks, mut machine } = start;
+        if let Some(instance) = identity.instance {
+            inherit(&mut machine, instance, identity.node);
+        }
         restart::check_version(&machine, settings.machine.version)?;
         let (standing, name) = (identity.standing, identity.name.clone());
         let mut local = Local::new(now, settings, policy, identity);

@@ -110,7 +110,7 @@ impl Files {
 
 const LOCK: &str = "LOCK";
 /// The file name prefix of the state machine's own files.
-const MACHINE_PREFIX: &str = "machine-";
+pub(crate) const MACHINE_PREFIX: &str = "machine-";
 const FIXED_NAMES: [&str; 4] = [identity::NAME, successor::NAME, synced::NAME, tail_copy::NAME];
 
 /// Whether the file is Skiff's, but holds no data of the current node.

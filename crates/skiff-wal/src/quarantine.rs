@@ -44,10 +44,19 @@ pub(crate) fn begin<D: Disk>(
 
 /// Renames Skiff's and the state machine's files. Returns the prefix of the new names.
 pub(crate) fn finish<D: Disk>(disk: &D, number: u64) -> Result<String, StoreError> {
+    finish_except(disk, number, |_| false)
+}
+
+/// Like [`finish`], but leaves the files in place for which `stays` holds.
+pub(crate) fn finish_except<D: Disk>(
+    disk: &D,
+    number: u64,
+    stays: impl Fn(&str) -> bool,
+) -> Result<String, StoreError> {
     let done = || {
         let mut names = disk.list()?;
         names.sort_unstable();
-        names.retain(|name| files::holds_node_data(name) && name != identity::NAME);
+        names.retain(|name| files::holds_node_data(name) && name != identity::NAME && !stays(name));
         for file in &names {
             disk.rename(file, &name(number, file))?;
         }

@@ -21,7 +21,7 @@ use crate::{
     error::Failure,
     filesystem::KeepOwner,
     group_copy::GroupCopy,
-    machine::{Machine, database_file, missing_state, only_copy},
+    machine::{Machine, database_file, has_stub, missing_state, only_copy},
     output::{self, NextSteps, Progress},
 };
 
@@ -122,6 +122,15 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
         output::note(format_args!(
             "all writes in {} are kept too; move that file away to recover without it",
             database.display()
+        ));
+    }
+    if !uses_database && args.group.is_none() && has_stub(dir) {
+        output::note(format_args!(
+            "only the state machine's files ({}) have the state, and this program cannot check \
+             them. The recovered node continues with them, so copy them first, and keep the other \
+             members' directories until it has started. --skip does not undo an entry that they \
+             already contain",
+            dir.join("machine-*").display()
         ));
     }
     let leader = if args.force { None } else { live_leader(&plan, &args).await? };

@@ -5,6 +5,7 @@ use std::path::Path;
 use skiff_replica::{
     Applier, Apply, Index, MachineError, Opened, SnapshotWriter, Snapshots, Term,
     core::{Entry, Payload},
+    inherit,
     storage::{SnapshotMeta, StoreError},
     write_snapshot,
 };
@@ -51,7 +52,11 @@ impl<M: Snapshots> State<M> {
     ) -> Result<Self, RecoverError> {
         let base = &survivor.snapshot().info().meta;
         let machine = open().map_err(|error| unusable(error.reason))?;
-        let Opened::At { mark, .. } = machine.opened_at() else {
+        let mut opened = machine.opened_at();
+        if let Some(identity) = survivor.identity() {
+            inherit(&mut opened, base.instance, identity.node);
+        }
+        let Opened::At { mark, .. } = opened else {
             return Err(unusable("it is empty"));
         };
         if mark.instance != base.instance || base.machine_codec() != M::CODEC {

@@ -9,7 +9,8 @@ use super::{
     joining::{Joining, Started, create_core},
 };
 use crate::{
-    apply::MachineStart, error::StartError, local::Local, machine::Opened, stored::Stored,
+    apply::MachineStart, error::StartError, lineage::inherit, local::Local, machine::Opened,
+    stored::Stored,
 };
 
 #[derive(Debug)]
@@ -97,8 +98,9 @@ pub fn check_machine(
     log: &Recovered,
     meta: &SnapshotMeta,
     node: NodeId,
-    machine: Opened,
+    mut machine: Opened,
 ) -> Result<(), StartError> {
+    inherit(&mut machine, meta.instance, node);
     let position = machine_position(&machine, meta.instance, node)?;
     let snapshot = SnapshotInfo { meta: meta.clone(), ..SnapshotInfo::default() };
     // The checks do not read it.

@@ -3,22 +3,24 @@
 //! 1. The new files are written under staged names. A crash leaves the directory as it was.
 //! 2. `IDENTITY` is backed up and replaced by the new identity, marked as lost. From here on no
 //!    node serves from the directory, and a second run continues the recovery.
-//! 3. The original files are quarantined. Moving the report to join them records that.
+//! 3. The original files are quarantined, except the state machine's if the new snapshot is a stub.
+//!    Moving the report to join them records that.
 //! 4. The staged files get their real names, `IDENTITY` last.
 
 use std::{fmt, io, mem, sync::Arc};
 
 use skiff_core::{HardState, Index, Payload, Position, Write};
-use skiff_storage::{Identity, Standing, StoreError};
+use skiff_storage::{Identity, SnapshotSource, Standing, StoreError};
 
-use super::{Restore, Survivor, restore::create_member, staging::Staging};
+use super::{Backup, Restore, Survivor, restore::create_member, staging::Staging};
 use crate::{
     directory::Directory,
     disk::{self, Disk, files::FileDisk},
+    files::MACHINE_PREFIX,
     identity::{self, IdentityFile},
     log::Log,
     quarantine::{self, QUARANTINE},
-    snapshot::Snapshots,
+    snapshot::{self, Snapshots},
     successor,
 };
 
@@ -107,7 +109,10 @@ impl<D: Disk> LockedDirectory<D> {
         let staged = staged.map_err(|error| self.failed(error))?;
         let has_originals = staged.iter().any(|name| name == REPORT);
         if has_originals {
-            quarantine::finish(disk, number)?;
+            // A stub stands for the state machine's files.
+            let keeps_machine = has_stub(&staging, &staged)?;
+            let stays = |name: &str| keeps_machine && name.starts_with(MACHINE_PREFIX);
+            quarantine::finish_except(disk, number, stays)?;
         }
         let publish = || {
             if has_originals {
@@ -173,6 +178,13 @@ pub fn is_recovery_interrupted<D: Disk>(disk: &D) -> bool {
         (Ok(Some(current)), Ok(Some(staged))) => current.log == staged.log,
         _ => false,
     }
+}
+
+fn has_stub<D: Disk>(staging: &Staging<D>, names: &[String]) -> Result<bool, StoreError> {
+    let Some(name) = names.iter().find(|name| snapshot::Name::parse(name).is_some()) else {
+        return Ok(false);
+    };
+    Ok(Backup::of(staging.clone(), name)?.info().meta.is_stub())
 }
 
 /// Writes the new directory under staged names. Returns its identity.

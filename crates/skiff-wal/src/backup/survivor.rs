@@ -8,7 +8,7 @@ use skiff_storage::{Identity, SnapshotSource, StoreError};
 use super::Backup;
 use crate::{
     disk::{Disk, files::FileDisk},
-    files::Files,
+    files::{Files, MACHINE_PREFIX},
     inspect::{Inspection, Part, Survey},
 };
 
@@ -22,6 +22,7 @@ pub struct Survivor<D: Disk = FileDisk> {
     log_error: Option<String>,
     /// The end of the newest snapshot, intact or not.
     newest: Index,
+    has_machine_files: bool,
 }
 
 impl<D: Disk> fmt::Debug for Survivor<D> {
@@ -46,6 +47,8 @@ impl<D: Disk> Survivor<D> {
         if instance.is_none() && files.snapshots.is_empty() {
             return Ok(None);
         }
+        let names = disk.list().map_err(|error| StoreError::io("list", disk.path(""), error))?;
+        let has_machine_files = names.iter().any(|name| name.starts_with(MACHINE_PREFIX));
         let log_error = inspection.examine().err().map(|error| error.to_string());
         files.snapshots.sort_unstable();
         let newest = files.snapshots.last().map_or(Index::ZERO, |name| name.position().index);
@@ -61,6 +64,7 @@ impl<D: Disk> Survivor<D> {
                     survey: inspection.survey(),
                     log_error,
                     newest,
+                    has_machine_files,
                     corruption,
                 }));
             }
@@ -72,6 +76,12 @@ impl<D: Disk> Survivor<D> {
     /// The directory's owner, if `IDENTITY` is readable.
     pub const fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
+    }
+
+    /// Whether the directory has files of the state machine. Internal; not a stable API.
+    #[doc(hidden)]
+    pub const fn has_machine_files(&self) -> bool {
+        self.has_machine_files
     }
 
     /// The verified snapshot.
