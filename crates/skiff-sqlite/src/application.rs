@@ -2,15 +2,20 @@
 
 use std::ops::Deref;
 
-use rusqlite::{Connection, Error, ErrorCode, Result};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use rusqlite::{Connection, Error, Result, ffi};
+use serde::{Serialize, de::DeserializeOwned};
 use skiff::{At, Bytes, Emitted, Encoded, LogTime};
+
+use crate::migration::Migration;
+
+/// The default of [`Application::step_limit`].
+pub const DEFAULT_STEP_LIMIT: u64 = 500_000_000;
 
 /// The schema, commands and queries of a replicated database. All state is in the database.
 pub trait Application: 'static {
     /// The command type.
     type Command: Encoded;
-    /// The result of a command that was not [rejected](Rejection).
+    /// The result of a command that was not [rejected](crate::Rejection).
     type Response: Serialize + DeserializeOwned + Send + 'static;
     /// The query type.
     type Query: Encoded + Clone;
@@ -23,33 +28,71 @@ pub trait Application: 'static {
     /// See [`StateMachine::VERSION`](skiff::StateMachine::VERSION).
     const VERSION: u32 = 0;
 
-    /// Applies a command, atomically and deterministically.
+    /// The steps from older schemas to that of [`VERSION`](Self::VERSION). Each runs at one index of
+    /// the log, once all members have its version. Until then `apply` and `query` see the older
+    /// schema; [`schema_version`](crate::schema_version) tells which.
+    const MIGRATIONS: &'static [Migration] = &[];
+
+    /// Applies a command atomically. After a rollback, a node may call it again for the same
+    /// command, so it must have no effect outside the database.
     ///
     /// # Errors
     ///
-    /// Pass every error on with `?`. One that is a [`Rejection`] undoes the command and becomes its
-    /// response. Any other may be a local failure, so it stops the node.
+    /// Pass every error on with `?`. One that all nodes share undoes the command and becomes its
+    /// [`Rejection`](crate::Rejection). A local fault stops the node, and a full disk makes it wait.
     fn apply(db: &mut Transaction<'_>, command: Self::Command, at: At) -> Result<Self::Response>;
 
-    /// Answers a client's query from a [`View`](crate::View), while commands continue.
+    /// Answers a client's query from a [`View`](crate::View), while commands continue. Its
+    /// statements are interrupted at the client's deadline, and when the node stops.
     ///
     /// # Errors
     ///
     /// An error fails only this query, unless it shows that the database is corrupt.
     fn query(db: &Connection, query: Self::Query) -> Result<Self::Answer>;
 
-    /// Migrates a database of the older version `from`, in one transaction, when it is opened or
-    /// restored. Foreign keys are checked at the end, and their actions do not run. See
-    /// [`StateMachine::upgrade`](skiff::StateMachine::upgrade).
-    fn upgrade(db: &Connection, from: u32) -> Result<()> {
-        let _ = (db, from);
+    /// Registers functions and collations. It is called for every new connection. Those that
+    /// commands or the schema use must give the same results on all nodes.
+    ///
+    /// # Errors
+    ///
+    /// An error fails the start of the node, or the query that needs the connection.
+    fn configure(db: &Connection) -> Result<()> {
+        let _ = db;
         Ok(())
     }
 
-    /// See [`StateMachine::required_version`](skiff::StateMachine::required_version).
+    /// Converts a database of the older version `from`, in one transaction, when it is opened or
+    /// restored. Foreign keys are checked at the end, and their actions do not run.
+    ///
+    /// Each node does this at another index, so replicas diverge unless the change commutes with
+    /// every command. With [`MIGRATIONS`](Self::MIGRATIONS), it is called only for data that is
+    /// older than the first of those, and must produce the version at which they start. Keep it for
+    /// the versions that are already deployed, because new members replay their log.
+    #[deprecated(since = "0.1.2", note = "add further versions to `MIGRATIONS`")]
+    fn upgrade(db: &Connection, from: u32) -> Result<()> {
+        let _ = db;
+        if Self::MIGRATIONS.is_empty() {
+            return Ok(());
+        }
+        let problem = format!(
+            "the data has version {from}, for which `Application::MIGRATIONS` has no step: put the \
+             older migrations back"
+        );
+        Err(Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_ERROR), Some(problem)))
+    }
+
+    /// See [`StateMachine::required_version`](skiff::StateMachine::required_version). The command is
+    /// also rejected while the schema is older than this version.
     fn required_version(command: &Self::Command) -> u32 {
         let _ = command;
         0
+    }
+
+    /// The most instructions of SQLite's virtual machine that a command may execute, to the nearest
+    /// thousand. It decides the command's result, so change it only for commands that are new.
+    fn step_limit(command: &Self::Command) -> u64 {
+        let _ = command;
+        DEFAULT_STEP_LIMIT
     }
 
     /// See [`StateMachine::frees_space`](skiff::StateMachine::frees_space).
@@ -65,7 +108,8 @@ pub trait Application: 'static {
         Ok(None)
     }
 
-    /// See [`StateMachine::digest`](skiff::StateMachine::digest). No command is applied meanwhile.
+    /// Replaces the default [digest](skiff::StateMachine::digest), which covers the rows of all
+    /// tables. It reads a view, while commands continue. `None` selects the default.
     fn digest(db: &Connection) -> Result<Option<u64>> {
         let _ = db;
         Ok(None)
@@ -75,22 +119,34 @@ pub trait Application: 'static {
 /// The database as one command sees it. It dereferences to a [`Connection`].
 #[derive(Debug)]
 pub struct Transaction<'a> {
-    pub(crate) connection: &'a Connection,
+    connection: &'a Connection,
     pub(crate) items: Vec<Bytes>,
     /// Their size, as [`Emitted::BYTES_MAX`] counts it.
-    pub(crate) bytes: usize,
+    bytes: usize,
+    pub(crate) retries_migration: bool,
 }
 
-impl Transaction<'_> {
+impl<'a> Transaction<'a> {
+    pub(crate) const fn new(connection: &'a Connection) -> Self {
+        Self { connection, items: Vec::new(), bytes: 0, retries_migration: false }
+    }
+
+    /// Has a [migration](Migration) that failed run again right after this command, unless the
+    /// command is rejected. Call it from the command that corrects the data.
+    pub const fn retry_migration(&mut self) {
+        self.retries_migration = true;
+    }
+
     /// Adds an item to this command in the [feed](skiff::Feed), unless the command is rejected.
     ///
     /// # Errors
     ///
     /// If the item cannot be encoded, or the items exceed [`Emitted::BYTES_MAX`]. That is a
-    /// [`Rejection::InvalidValue`].
+    /// [`Rejection::InvalidValue`](crate::Rejection::InvalidValue).
     pub fn emit(&mut self, item: &impl Encoded) -> Result<()> {
         let item = item.encode().map_err(|error| Error::ToSqlConversionFailure(error.into()))?;
-        let (bytes, limit) = (self.bytes + size_of::<u32>() + item.len(), Emitted::BYTES_MAX);
+        let bytes = self.bytes + size_of::<u32>() + item.len();
+        let limit = Emitted::BYTES_MAX;
         if bytes > limit {
             let reason = format!("items of {bytes} bytes exceed {limit}: split the command");
             return Err(Error::ToSqlConversionFailure(reason.into()));
@@ -106,43 +162,5 @@ impl Deref for Transaction<'_> {
 
     fn deref(&self) -> &Connection {
         self.connection
-    }
-}
-
-/// The response to a command that failed in the same way on every node. It had no effect.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
-pub enum Rejection {
-    /// A statement violated a constraint, or a trigger raised an error.
-    #[error("{0}")]
-    Constraint(String),
-    /// A statement that must return a row returned none.
-    #[error("no row matches")]
-    NotFound,
-    /// A value has the wrong type or is too large, or a statement returned several instead of one.
-    #[error("invalid value: {0}")]
-    InvalidValue(String),
-}
-
-impl Rejection {
-    /// Returns the error itself if it can depend on more than the state and the command.
-    pub(crate) fn of(error: Error) -> Result<Self> {
-        match (&error, error.sqlite_error_code()) {
-            (_, Some(ErrorCode::ConstraintViolation)) => Ok(Self::Constraint(error.to_string())),
-            (Error::QueryReturnedNoRows, _) => Ok(Self::NotFound),
-            (
-                Error::ToSqlConversionFailure(_)
-                | Error::IntegralValueOutOfRange(..)
-                | Error::FromSqlConversionFailure(..)
-                | Error::Utf8Error(..)
-                | Error::QueryReturnedMoreThanOneRow
-                | Error::InvalidColumnType(..),
-                _,
-            )
-            | (_, Some(ErrorCode::TooBig | ErrorCode::TypeMismatch)) => {
-                Ok(Self::InvalidValue(error.to_string()))
-            }
-            _ => Err(error),
-        }
     }
 }

@@ -1,71 +1,77 @@
-//! The database's file: its read connections, its temporary copies and its errors.
+//! The database's file: its connections, its temporary copies and its errors.
 
 use std::{
-    error::Error,
     ffi::OsString,
     fmt, fs, io,
-    ops::Deref,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use rusqlite::{Connection, ErrorCode, OpenFlags};
+use rusqlite::{Connection, OpenFlags};
 use skiff::MachineError;
 use tempfile::NamedTempFile;
 
-use crate::placement::{self, Placement};
+use crate::{
+    failure::{Failure, Fallible},
+    pages::Pages,
+    placement::{self, Placement},
+    readers::Readers,
+    sys::Db,
+    writer::Writer,
+};
 
-/// The most read connections that stay open while unused.
-const IDLE_MAX: usize = 8;
-
-/// Any failure, until [`File::error`] has classified it.
-pub(crate) type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 pub(crate) type Report = Box<dyn FnOnce(MachineError) + Send>;
+/// [`Application::configure`](crate::Application::configure).
+pub(crate) type Configure = fn(&Connection) -> rusqlite::Result<()>;
 
 pub(crate) struct File {
     path: PathBuf,
-    readers: Mutex<Readers>,
+    configure: Configure,
+    pub(crate) readers: Readers,
     report: Mutex<Option<Report>>,
 }
 
-/// Locked while a connection is opened, so that it never sees files that are being replaced.
-#[derive(Default)]
-struct Readers {
-    /// The files that the write connection and the idle ones have open; `None` until then.
-    placement: Option<Placement>,
-    /// Counts the write connections. A view from the time of an earlier one is not reused.
-    generation: u64,
-    idle: Vec<Connection>,
-}
-
-impl Readers {
-    fn check_placement(&self) -> io::Result<()> {
-        self.placement.as_ref().map_or(Ok(()), Placement::check)
-    }
-}
-
 impl File {
-    pub(crate) fn new(path: &Path) -> io::Result<Arc<Self>> {
+    pub(crate) fn new(path: &Path, configure: Configure) -> io::Result<Arc<Self>> {
         let path = std::path::absolute(path)?;
-        Ok(Arc::new(Self { path, readers: Mutex::default(), report: Mutex::default() }))
+        Ok(Arc::new(Self {
+            path,
+            configure,
+            readers: Readers::default(),
+            report: Mutex::default(),
+        }))
     }
 
-    /// Runs `open`, which opens the write connection, and records the files that it has opened.
-    pub(crate) fn reopen<T>(&self, open: impl FnOnce(&Path) -> Fallible<T>) -> Fallible<T> {
-        let mut readers = lock(&self.readers);
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Opens a connection to the database, or to the copy of it at `path`.
+    pub(crate) fn connect(&self, path: &Path, flags: OpenFlags, pages: Arc<Pages>) -> Fallible<Db> {
+        let db = Db::open(path, flags, pages, self.directory().join(self.copy_prefix()))?;
+        (self.configure)(&db)?;
+        Ok(db)
+    }
+
+    /// Runs `open`, which opens the write connection, and lets readers use the files that it has
+    /// opened. No reader can connect meanwhile, so none sees files that are being replaced.
+    pub(crate) fn reopen(&self, open: impl FnOnce(&Path) -> Fallible<Writer>) -> Fallible<Writer> {
+        let mut pool = self.readers.pool();
         let writer = open(&self.path)?;
-        readers.placement = Some(Placement::of(&self.path)?);
-        readers.generation += 1;
-        readers.idle.clear();
+        pool.switch_to(Placement::of(&self.path)?, Arc::clone(writer.db.pages()));
         Ok(writer)
     }
 
     pub(crate) fn check_placement(&self) -> io::Result<()> {
-        lock(&self.readers).check_placement()
+        self.readers.pool().placement().map_or(Ok(()), Placement::check)
     }
 
     pub(crate) fn needs_rescue(&self) -> bool {
-        lock(&self.readers).placement.as_ref().is_some_and(Placement::needs_rescue)
+        self.readers.pool().placement().is_some_and(Placement::needs_rescue)
+    }
+
+    pub(crate) fn close_idle(&self) {
+        self.readers.pool().close_idle();
     }
 
     /// Creates the file, for its owner only, and deletes the copies that a crash has left.
@@ -93,46 +99,27 @@ impl File {
         placement::sync_directory(&self.path)
     }
 
-    pub(crate) fn view(self: &Arc<Self>) -> Fallible<View> {
-        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let mut readers = lock(&self.readers);
-        let connection = if let Some(idle) = readers.idle.pop() {
-            idle
-        } else {
-            // A connection to other files would answer with stale data.
-            readers.check_placement()?;
-            let connection = Connection::open_with_flags(&self.path, flags)?;
-            // The first read opens the write-ahead log.
-            connection.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
-            connection
-        };
-        let generation = readers.generation;
-        drop(readers);
-        connection.prepare_cached("BEGIN")?.execute([])?;
-        // A transaction's first read fixes the state that it sees.
-        connection.prepare_cached("SELECT 1 FROM skiff_state")?.exists([])?;
-        Ok(View { connection: Some(connection), file: Arc::downgrade(self), generation })
-    }
-
-    pub(crate) fn close_idle(&self) {
-        lock(&self.readers).idle.clear();
-    }
-
     pub(crate) fn on_corruption(&self, report: Report) {
         *lock(&self.report) = Some(report);
     }
 
     /// Names the file in an error, and stops the node if the error shows corruption.
-    pub(crate) fn error(&self, error: impl Into<Box<dyn Error>>) -> MachineError {
-        let (error, path) = (error.into(), self.path.display());
-        let code = error.downcast_ref().and_then(rusqlite::Error::sqlite_error_code);
-        if !matches!(code, Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase)) {
-            return MachineError::new(format!("{path}: {error}"));
-        }
-        let remedy = "check the disk, move the file and its -wal file away, and restart the node, \
-                      which rebuilds them from its snapshot and log, or with snapshots on demand \
-                      from another member or a backup; keep both files until that has succeeded";
-        let error = MachineError::corruption(path, error, remedy);
+    pub(crate) fn error(&self, failure: impl Into<Failure>) -> MachineError {
+        let failure = failure.into();
+        let path = self.path.display();
+        let remedy = match failure {
+            Failure::Changed(_) => {
+                "check the disk and restart the node, which replaces the file from its snapshot \
+                 and log, or from another member; without either, restore a backup"
+            }
+            Failure::Malformed(_) => {
+                "check the disk, move the file and its -wal file away, and restart the node, \
+                 which rebuilds them from its snapshot and log, or with snapshots on demand \
+                 from another member or a backup; keep both files until that has succeeded"
+            }
+            _ => return MachineError::new(format!("{path}: {failure}")),
+        };
+        let error = MachineError::corruption(path, failure, remedy);
         if let Some(report) = lock(&self.report).take() {
             report(error.clone());
         }
@@ -153,36 +140,6 @@ impl File {
 impl fmt::Debug for File {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.path.fmt(f)
-    }
-}
-
-/// A read-only [`Connection`] that shows the database as it was when the view was
-/// [taken](crate::Sqlite::view). SQLite's write-ahead log grows until the view is dropped.
-#[derive(Debug)]
-pub struct View {
-    connection: Option<Connection>,
-    file: Weak<File>,
-    generation: u64,
-}
-
-impl Deref for View {
-    type Target = Connection;
-
-    fn deref(&self) -> &Connection {
-        self.connection.as_ref().expect("only `drop` takes the connection")
-    }
-}
-
-impl Drop for View {
-    fn drop(&mut self) {
-        let ended = self.connection.take().filter(|it| it.execute_batch("ROLLBACK").is_ok());
-        if let Some(file) = self.file.upgrade() {
-            let mut readers = lock(&file.readers);
-            if readers.generation == self.generation {
-                readers.idle.extend(ended);
-                readers.idle.truncate(IDLE_MAX);
-            }
-        }
     }
 }
 

@@ -1,13 +1,30 @@
 #![doc = include_str!("../README.md")]
 
 mod application;
+mod batch;
+mod catalog;
+mod digest;
+mod failure;
 mod file;
 mod machine;
+mod migration;
+mod pages;
 mod placement;
+mod readers;
+mod rejection;
+mod sandbox;
+mod schema;
+mod seal;
 mod snapshot;
+mod space;
+#[expect(unsafe_code, reason = "rusqlite has no safe interface to SQLite's virtual file system")]
+mod sys;
 mod writer;
 
-pub use application::{Application, Rejection, Transaction};
-pub use file::View;
+pub use application::{Application, DEFAULT_STEP_LIMIT, Transaction};
+pub use catalog::{migration_failure, schema_version};
 pub use machine::Sqlite;
+pub use migration::Migration;
+pub use readers::View;
+pub use rejection::Rejection;
 pub use rusqlite;

@@ -1,51 +1,77 @@
 //! Implements the state machine traits for an [`Application`].
 
 use std::{
-    error::Error,
     fmt,
     io::{self, Read},
     marker::PhantomData,
+    mem,
     panic::resume_unwind,
     path::Path,
     sync::{Arc, Mutex},
 };
 
-use rusqlite::Connection;
+use rusqlite::ErrorCode;
 use skiff::{
-    Batch, Bytes, Checkpoint, DeferredAnswer, LogTime, MachineError, Opened, Queries, Raw,
+    Batch, Checkpoint, DeferredAnswer, DeferredDigest, LogTime, MachineError, Opened, Queries,
     SnapshotWriter, Snapshots, StateMachine,
 };
+use tempfile::NamedTempFile;
 
 use crate::{
-    application::{Application, Rejection, Transaction},
-    file::{Fallible, File, Report, View, lock},
+    application::Application,
+    batch, digest,
+    failure::{Failure, Fallible},
+    file::{File, Report, lock},
+    migration,
+    readers::{Purpose, View},
+    rejection::Rejection,
+    sandbox::Conditions,
     snapshot,
     writer::Writer,
 };
 
 /// A durable state machine that runs an [`Application`] on an SQLite database.
 pub struct Sqlite<A> {
-    /// Dropped first, so that the writer is the last connection and removes the write-ahead log.
-    file: Arc<File>,
-    writer: Mutex<Writer>,
+    database: Arc<Database>,
     opened: Opened,
     application: PhantomData<fn() -> A>,
 }
 
+/// Shared with the queries that wait for the write-ahead log to restart.
+struct Database {
+    file: Arc<File>,
+    /// An error if the database was corrupt when it was opened, or is closed. A corrupt one counts
+    /// as empty, so the node restores a snapshot. Its files stay untouched until then.
+    writer: Mutex<Result<Writer, MachineError>>,
+}
+
 impl<A: Application> Sqlite<A> {
-    /// Opens or creates the database. Call it from
+    /// Opens or creates the database, and reads all of it to verify it. Call it from
     /// [`state_machine_with`](skiff::Builder::state_machine_with), with a file in the data
     /// directory whose name begins with `machine-`.
     ///
+    /// A corrupt database opens as an empty one that serves nothing, until the node has replaced it
+    /// from a snapshot.
+    ///
     /// # Errors
     ///
-    /// If the file is not a database or has a newer version, or the schema or the upgrade fails.
+    /// If the file is not a database, has a newer version or lacks a part of the schema, if the
+    /// schema or the upgrade fails, or if the list of migrations is invalid.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, MachineError> {
-        let file = File::new(path.as_ref())?;
+        let file = File::new(path.as_ref(), A::configure)?;
+        migration::validate::<A>().map_err(|failure| file.error(failure))?;
         file.prepare().map_err(|error| file.error(error))?;
-        let writer = file.reopen(Writer::open).map_err(|error| file.error(error))?;
-        let opened = writer.load::<A>().map_err(|error| file.error(error))?;
-        Ok(Self { file, writer: Mutex::new(writer), opened, application: PhantomData })
+        let mut opened = Opened::Empty;
+        let writer = match file.reopen(|path| Writer::open(&file, path)) {
+            Ok(mut writer) => {
+                opened = writer.load::<A>().map_err(|failure| file.error(failure))?;
+                Ok(writer)
+            }
+            Err(failure) if is_replaceable(&failure) => Err(report_corrupt(&file, &failure)),
+            Err(failure) => return Err(file.error(failure)),
+        };
+        let database = Arc::new(Database { file, writer: Mutex::new(writer) });
+        Ok(Self { database, opened, application: PhantomData })
     }
 
     /// Takes a view of the current state. Return it from [`Node::read`](skiff::Node::read) to run
@@ -55,44 +81,105 @@ impl<A: Application> Sqlite<A> {
     ///
     /// If the file cannot be read.
     pub fn view(&self) -> Result<View, MachineError> {
-        self.file.view().map_err(|error| self.file.error(error))
-    }
-
-    fn apply_all(db: &Connection, mut batch: Batch<'_, Self>) -> Fallible<Bytes> {
-        let run = |sql| db.prepare_cached(sql)?.execute([]);
-        while let Some((command, at)) = batch.next_command()? {
-            // `last_insert_rowid()` and `changes()` must not depend on restarts or batches.
-            run("REPLACE INTO temp.skiff_reset (rowid) VALUES (0)")?;
-            run("SAVEPOINT skiff_command")?;
-            let mut transaction = Transaction { connection: db, items: Vec::new(), bytes: 0 };
-            let response = match A::apply(&mut transaction, command, at) {
-                Ok(response) => Ok(response),
-                Err(error) => Err(Rejection::of(error)?),
-            };
-            if db.is_autocommit() {
-                let cause = response
-                    .as_ref()
-                    .err()
-                    .map_or_else(|| "no error returned".into(), ToString::to_string);
-                Err(format!(
-                    "a command ended the transaction ({cause}): `apply` must return its errors, check \
-                     the input of SQL functions, and use neither COMMIT nor ROLLBACK"
-                ))?;
-            }
-            if response.is_ok() {
-                transaction.items.into_iter().for_each(|item| batch.emit(&Raw(item)));
-            } else {
-                run("ROLLBACK TO skiff_command")?;
-            }
-            run("RELEASE skiff_command")?;
-            batch.respond(response);
-        }
-        Ok(batch.stored()?)
+        self.database.view(Purpose::Other)
     }
 
     fn start_query(&self, query: A::Query) -> DeferredAnswer<A::Answer> {
-        let (view, file) = (or_unwind(&self.file, self.file.view()), Arc::clone(&self.file));
-        Box::new(move || or_unwind(&file, A::query(&view, query)))
+        let database = Arc::clone(&self.database);
+        let must_drain = database.file.readers.must_drain();
+        let view = (!must_drain).then(|| or_unwind(database.view(Purpose::Query)));
+        Box::new(move || {
+            let view = view.unwrap_or_else(|| or_unwind(database.view_after_draining()));
+            let answer = view.read(|db| A::query(db, query));
+            or_unwind(answer.map_err(|failure| database.file.error(failure)))
+        })
+    }
+
+    fn start_digest(&self) -> Result<DeferredDigest, MachineError> {
+        let view = self.view()?;
+        let file = Arc::clone(&self.database.file);
+        Ok(Box::new(move || {
+            let digest = view.read(|db| A::digest(db)?.map_or_else(|| digest::of(db), Ok));
+            digest.map_err(|failure| file.error(failure))
+        }))
+    }
+}
+
+/// A file that is no database at all is more likely a wrong path than a corrupt one.
+fn is_replaceable(failure: &Failure) -> bool {
+    match failure {
+        Failure::Changed(_) => true,
+        Failure::Malformed(error) => error.sqlite_error_code() != Some(ErrorCode::NotADatabase),
+        _ => false,
+    }
+}
+
+fn report_corrupt(file: &File, failure: &Failure) -> MachineError {
+    let remedy = "the node replaces the file from its snapshot and log, or from another member; \
+                  without either, restore a backup; if you changed the file on purpose, run \
+                  `DROP TABLE skiff_seal` in it";
+    let error = MachineError::corruption(file.path().display(), failure, remedy);
+    tracing::error!(target: "skiff::sqlite", "{error}");
+    error
+}
+
+impl Database {
+    fn write<T>(&self, write: impl FnOnce(&mut Writer) -> Fallible<T>) -> Result<T, MachineError> {
+        let mut writer = lock(&self.writer);
+        let writer = writer.as_mut().map_err(|error| error.clone())?;
+        write(writer).map_err(|failure| self.file.error(failure))
+    }
+
+    fn view(&self, purpose: Purpose) -> Result<View, MachineError> {
+        if self.file.readers.pool().placement().is_none() {
+            // There is no write connection, and this gives the reason.
+            self.write(|_| Ok(()))?;
+        }
+        View::open(&self.file, purpose).map_err(|failure| self.file.error(failure))
+    }
+
+    /// The view is newer than the query, which every consistency level allows.
+    fn view_after_draining(&self) -> Result<View, MachineError> {
+        self.file.readers.drain();
+        // The writer's lock keeps the view from showing a part of a batch.
+        self.write(|writer| {
+            if self.file.readers.must_drain() {
+                writer.release_log()?;
+            }
+            View::open(&self.file, Purpose::Query)
+        })
+    }
+
+    fn replace(&self, copy: NamedTempFile) -> Result<(), MachineError> {
+        let mut writer = lock(&self.writer);
+        let replaced = match mem::replace(&mut *writer, Err(closed())) {
+            Ok(old) => old.replace(&self.file, copy),
+            Err(_) => Writer::install(&self.file, copy),
+        };
+        *writer = replaced.map_err(|failure| self.file.error(failure));
+        writer.as_ref().map(drop).map_err(Clone::clone)
+    }
+
+    /// Lets a file that cannot return its free pages do so, by replacing it with a copy.
+    fn compact_if_due(&self) -> Result<(), MachineError> {
+        let copy = self.write(|writer| {
+            // With an open view, the copy would take the slow way through the write-ahead log.
+            let is_possible = self.file.check_placement().is_ok() && self.file.readers.are_idle();
+            if !writer.space.needs_compaction() || !is_possible {
+                return Ok(None);
+            }
+            match writer.compact_copy(&self.file) {
+                Ok(copy) => Ok(Some(copy)),
+                Err(corrupt @ (Failure::Changed(_) | Failure::Malformed(_))) => Err(corrupt),
+                Err(failure) => {
+                    writer.space.compaction_failed();
+                    tracing::warn!(target: "skiff::sqlite", %failure,
+                        "cannot compact the database; it is tried again after a later command");
+                    Ok(None)
+                }
+            }
+        })?;
+        copy.map_or(Ok(()), |copy| self.replace(copy))
     }
 }
 
@@ -101,9 +188,14 @@ impl<A: Application> StateMachine for Sqlite<A> {
     type Response = Result<A::Response, Rejection>;
     const VERSION: u32 = A::VERSION;
     const EMITS: bool = true;
+    const READS_ENVIRONMENT: bool = true;
 
     fn required_version(command: &A::Command) -> u32 {
         A::required_version(command)
+    }
+
+    fn quota_usage(&self) -> u64 {
+        self.database.write(|writer| Ok(writer.usage())).unwrap_or(0)
     }
 
     fn frees_space(command: &A::Command) -> bool {
@@ -111,11 +203,19 @@ impl<A: Application> StateMachine for Sqlite<A> {
     }
 
     fn digest(&self) -> Option<u64> {
-        or_unwind(&self.file, A::digest(lock(&self.writer).connection()))
+        Some(or_unwind(self.start_digest().and_then(|job| job())))
     }
 
     fn timer(&self) -> Option<(LogTime, A::Command)> {
-        or_unwind(&self.file, A::timer(lock(&self.writer).connection()))
+        let mut writer = lock(&self.database.writer);
+        let Writer { db, sandbox, .. } = writer.as_mut().ok()?;
+        let conditions = Conditions { only_observes: true, ..Conditions::default() };
+        let (timer, observed) = sandbox.run(db, conditions, || A::timer(db));
+        if observed.denied.is_some() {
+            // A command would find the statement in the cache, and so bypass the sandbox.
+            db.flush_prepared_statement_cache();
+        }
+        or_unwind(timer.map_err(|error| self.database.file.error(error)))
     }
 }
 
@@ -123,18 +223,22 @@ impl<A: Application> Snapshots for Sqlite<A> {
     const CODEC: &'static str = "sqlite";
 
     fn apply_batch(&mut self, batch: Batch<'_, Self>) -> Result<(), MachineError> {
-        let applied = lock(&self.writer).batch(batch.last().index, |db| Self::apply_all(db, batch));
-        applied.map_err(|error| self.file.error(error))
+        self.database.write(|writer| {
+            let applied = batch::apply(writer, batch);
+            if applied.is_err() {
+                let _hidden_by_the_first_error = writer.rollback();
+            }
+            applied
+        })
     }
 
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
+        let file = Arc::clone(&self.database.file);
         // A view needs the files in place, and so does a restart from this snapshot.
-        let rescued = lock(&self.writer).rescue_if_displaced(&self.file);
-        rescued.map_err(|error| self.file.error(error))?;
-        let file = Arc::clone(&self.file);
+        self.database.write(|writer| writer.rescue_if_displaced(&file))?;
         if file.check_placement().is_err() {
             // The whole directory is gone, so only the write connection has the data for a backup.
-            let copy = lock(&self.writer).copy_elsewhere().map_err(|error| file.error(error))?;
+            let copy = self.database.write(|writer| writer.copy_elsewhere())?;
             return Ok(Box::new(move |to| {
                 snapshot::send(copy, to).map_err(|error| io::Error::other(file.error(error)))
             }));
@@ -145,15 +249,21 @@ impl<A: Application> Snapshots for Sqlite<A> {
         }))
     }
 
+    /// Members with an older program can restore the database until it is migrated.
+    fn snapshot_version(&self) -> u32 {
+        self.database.write(|writer| Ok(writer.catalog.version)).unwrap_or(A::VERSION)
+    }
+
     fn restore(
         &mut self,
         from: &mut dyn Read,
         _: u32,
         checkpoint: Checkpoint,
     ) -> Result<(), MachineError> {
-        snapshot::read::<A>(&self.file, from, &checkpoint)
-            .and_then(|copy| lock(&self.writer).replace(&self.file, copy))
-            .map_err(|error| self.file.error(error))
+        let file = &self.database.file;
+        let copy =
+            snapshot::read::<A>(file, from, &checkpoint).map_err(|error| file.error(error))?;
+        self.database.replace(copy)
     }
 
     fn opened_at(&self) -> Opened {
@@ -161,15 +271,41 @@ impl<A: Application> Snapshots for Sqlite<A> {
     }
 
     fn checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), MachineError> {
-        lock(&self.writer).checkpoint(&checkpoint).map_err(|error| self.file.error(error))
+        self.database.write(|writer| writer.checkpoint(&checkpoint))?;
+        // No view can be taken during this call, so the file may be replaced.
+        self.database.compact_if_due()
     }
 
+    /// This is the only call that a node makes at intervals, so it also returns unused space.
     fn check_files(&self) -> Result<(), MachineError> {
-        self.file.check_placement().map_err(|error| self.file.error(error))
+        let file = &self.database.file;
+        file.check_placement().map_err(|error| file.error(error))?;
+        // `write` reports corruption, which stops the node. The next call retries anything else.
+        let _reported = self.database.write(|writer| {
+            // The application's own views have no other way to report it.
+            if writer.db.pages().has_mismatch() {
+                return Err(Failure::of_code(rusqlite::ffi::SQLITE_IOERR_DATA));
+            }
+            writer.reclaim()
+        });
+        Ok(())
     }
 
     fn on_corruption(&mut self, report: Report) {
-        self.file.on_corruption(report);
+        self.database.file.on_corruption(report);
+    }
+
+    fn defer_digest(&self) -> Option<DeferredDigest> {
+        // Digests that overlap without a break would let the write-ahead log grow for ever.
+        let job = if self.database.file.readers.pool().is_log_oversized() {
+            Err(MachineError::new(
+                "SQLite's write-ahead log is over its limit: compare again when the views, \
+                 snapshots and earlier comparisons have ended",
+            ))
+        } else {
+            self.start_digest()
+        };
+        Some(Box::new(move || job?()))
     }
 }
 
@@ -186,13 +322,25 @@ impl<A: Application> Queries for Sqlite<A> {
     }
 }
 
-impl<A> fmt::Debug for Sqlite<A> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Sqlite").field(&self.file).finish()
+impl<A> Drop for Sqlite<A> {
+    fn drop(&mut self) {
+        // The writer closes last, so that it removes the write-ahead log.
+        self.database.file.readers.pool().close();
+        *lock(&self.database.writer) = Err(closed());
     }
 }
 
+impl<A> fmt::Debug for Sqlite<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Sqlite").field(&self.database.file).finish()
+    }
+}
+
+fn closed() -> MachineError {
+    MachineError::new("the database is closed")
+}
+
 /// Passes an error to the node from a method that cannot return one.
-fn or_unwind<T>(file: &File, result: Result<T, impl Into<Box<dyn Error>>>) -> T {
-    result.unwrap_or_else(|error| resume_unwind(Box::new(file.error(error))))
+fn or_unwind<T>(result: Result<T, MachineError>) -> T {
+    result.unwrap_or_else(|error| resume_unwind(Box::new(error)))
 }

@@ -1,18 +1,20 @@
 //! Snapshots, whose content is an SQLite database file.
 
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 
 use rusqlite::{
-    Connection, Error,
+    Connection,
     backup::{Backup, StepResult},
-    ffi,
 };
 use skiff::Checkpoint;
 use tempfile::NamedTempFile;
 
 use crate::{
     application::Application,
-    file::{Fallible, File, View},
+    failure::{Failure, Fallible, is_full},
+    file::File,
+    readers::View,
+    space::Wait,
     writer::Writer,
 };
 
@@ -29,7 +31,7 @@ pub(crate) fn write(file: &File, view: View, to: &mut dyn Write) -> Fallible {
     while backup.step(STEP_PAGES)? != StepResult::Done {
         copy.as_file().sync_data()?;
         // Fails once the node no longer wants the snapshot.
-        to.flush()?;
+        to.flush().map_err(Failure::Io)?;
     }
     drop(backup);
     drop(view);
@@ -37,35 +39,49 @@ pub(crate) fn write(file: &File, view: View, to: &mut dyn Write) -> Fallible {
     send(copy, to)
 }
 
-/// Checks a complete copy of the database, and writes its content.
+/// Writes the content of a complete copy. Each of its pages was verified when it was copied.
 pub(crate) fn send(copy: NamedTempFile, to: &mut dyn Write) -> Fallible {
-    let db = Connection::open(copy.path())?;
-    // Pages are copied unparsed, so corruption would spread to the other members.
-    let finding: String = db.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
-    if finding != "ok" {
-        Err(Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CORRUPT), Some(finding)))?;
-    }
-    drop(db);
-    io::copy(&mut BufReader::with_capacity(CHUNK_BYTES, copy), to)?;
+    io::copy(&mut BufReader::with_capacity(CHUNK_BYTES, copy), to).map_err(Failure::Io)?;
     Ok(())
 }
 
-/// Returns a database of the current version, with the snapshot's data and this checkpoint.
+/// Returns a database that this program can use, with the snapshot's data and this checkpoint.
 pub(crate) fn read<A: Application>(
     file: &File,
     from: &mut dyn Read,
     checkpoint: &Checkpoint,
 ) -> Fallible<NamedTempFile> {
-    let copy = file.create_copy()?;
-    let mut to = BufWriter::with_capacity(CHUNK_BYTES, copy.as_file());
-    while io::copy(&mut from.take(STEP_BYTES), &mut to)? > 0 {
-        to.flush()?;
+    let copy = Wait::for_space(|| Ok(file.create_copy()?))?;
+    let mut chunk = Vec::new();
+    while from.take(STEP_BYTES).read_to_end(&mut chunk)? > 0 {
+        write_waiting_for_space(&copy, &chunk)?;
         copy.as_file().sync_data()?;
+        chunk.clear();
     }
-    drop(to);
-    let writer = Writer::open(copy.path())?;
+    match prepare::<A>(file, &copy, checkpoint) {
+        // The error must not blame the node's own database.
+        Err(Failure::Changed(_) | Failure::Malformed(_)) => Err(Failure::CorruptSnapshot),
+        prepared => prepared.map(|()| copy),
+    }
+}
+
+fn prepare<A: Application>(file: &File, copy: &NamedTempFile, checkpoint: &Checkpoint) -> Fallible {
+    let mut writer = Wait::for_space(|| Writer::open(file, copy.path()))?;
     writer.checkpoint(checkpoint)?;
     writer.load::<A>()?;
-    writer.merge_log()?;
-    Ok(copy)
+    Wait::for_space(|| writer.merge_log())
+}
+
+fn write_waiting_for_space(mut to: &NamedTempFile, mut bytes: &[u8]) -> Fallible {
+    let mut wait = Wait::default();
+    while !bytes.is_empty() {
+        match to.write(bytes) {
+            Ok(0) => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
+            Ok(written) => bytes = &bytes[written..],
+            Err(error) if is_full(&error) => wait.pause()?,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }

@@ -1,6 +1,9 @@
-//! The write connection, and the tables that hold the database's position in the log.
+//! The write connection: its transactions, and the state that it caches.
+
+mod replace;
 
 use std::{
+    io,
     path::Path,
     sync::{
         Arc,
@@ -8,14 +11,19 @@ use std::{
     },
 };
 
-use rusqlite::{Connection, MAIN_DB, backup::Progress};
-use skiff::{Bytes, Checkpoint, Index, Opened};
-use tempfile::NamedTempFile;
+use rusqlite::{Connection, OpenFlags, config::DbConfig};
+use skiff::{Checkpoint, Opened};
 
 use crate::{
     application::Application,
-    file::{Fallible, File},
-    placement,
+    catalog::{self, Catalog},
+    failure::{Failure, Fallible},
+    file::File,
+    pages::{Layout, Pages},
+    sandbox::Sandbox,
+    seal::{self, Seal},
+    space::{self, Size, Space, Wait},
+    sys::Db,
 };
 
 /// Skiff's log makes commands durable, so only a checkpoint needs a sync.
@@ -24,165 +32,302 @@ const SETTINGS: &str = "
     PRAGMA synchronous = NORMAL;
     PRAGMA foreign_keys = ON;
     PRAGMA fullfsync = ON;
-    PRAGMA journal_size_limit = 67108864;
-    CREATE TEMP TABLE skiff_reset (unused);";
+    PRAGMA journal_size_limit = 8388608;
+    CREATE TEMP TABLE skiff_reset (id INTEGER PRIMARY KEY);
+    CREATE TEMP TABLE skiff_probe (id REFERENCES skiff_reset DEFERRABLE INITIALLY DEFERRED);";
 
-const TABLES: &str = "
-    CREATE TABLE skiff_state (version INTEGER PRIMARY KEY, checkpoint BLOB);
-    CREATE TABLE skiff_batches (last INTEGER PRIMARY KEY, record BLOB NOT NULL);";
+const COMMIT: &str = "/* skiff */ COMMIT";
+
+/// Whether the schema has a virtual table.
+const FIND_VIRTUAL: &str = "SELECT 1 FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0";
+/// Whether any table may have a deferred foreign key.
+const FIND_DEFERRED: &str = "SELECT 1 FROM main.sqlite_schema WHERE sql LIKE '%DEFERRED%'";
 
 #[derive(Debug)]
 pub(crate) struct Writer {
-    connection: Connection,
+    pub(crate) db: Db,
+    pub(crate) sandbox: Sandbox,
+    /// As of the last [`reset`](Self::reset).
+    pub(crate) catalog: Catalog,
+    pub(crate) space: Space,
+    /// Saves a scan of the schema in each transaction.
+    seal: Option<Seal>,
+    /// SQLite's counter of schema changes, as of the last reset.
+    schema_cookie: i64,
+    may_have_deferred_keys: bool,
+    pub(crate) has_virtual_tables: bool,
+    /// A rollback leaves stale statistics, and stale caches in virtual tables.
+    needs_reset: bool,
     /// SQLite ends a transaction after some errors. Without this veto, an application that ignores
     /// one would commit its next statement without a log position.
     may_commit: Arc<AtomicBool>,
 }
 
 impl Writer {
-    pub(crate) fn open(path: &Path) -> Fallible<Self> {
-        let mut connection = Connection::open(path)?;
-        connection.execute_batch(SETTINGS)?;
-        connection.set_prepared_statement_cache_capacity(128);
-        let may_commit = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&may_commit);
-        connection.commit_hook(Some(move || !flag.load(Relaxed)))?;
-        // The first read creates the log.
-        connection.query_row("PRAGMA main.schema_version", [], |_| Ok(()))?;
-        Ok(Self { connection, may_commit })
+    /// Opens the database at `path`, which is `file` or a copy of it, and reads all of it to verify
+    /// its seal.
+    pub(crate) fn open(file: &File, path: &Path) -> Fallible<Self> {
+        let writer = Self::open_unverified(file, path)?;
+        Seal::read(&writer.db, None)?.verify(&writer.db, writer.space.size)?;
+        writer.finish_opening()
     }
 
-    pub(crate) const fn connection(&self) -> &Connection {
-        &self.connection
+    /// Opens a copy whose pages SQLite has rearranged, and seals it again.
+    fn open_rearranged(file: &File, path: &Path) -> Fallible<Self> {
+        let mut writer = Self::open_unverified(file, path)?.finish_opening()?;
+        writer.transaction(|_| Ok(()))?;
+        Ok(writer)
+    }
+
+    fn open_unverified(file: &File, path: &Path) -> Fallible<Self> {
+        let writer = Self::connect(file, path, Arc::default())?;
+        let frame_count = space::checkpoint(&writer.db, space::CheckpointMode::NOOP)?.frames;
+        let layout = Layout {
+            page_bytes: writer.space.page_bytes,
+            page_count: writer.space.size.pages,
+            frame_count,
+        };
+        let read = |part, offset, buffer: &mut [u8]| writer.db.read_file(part, offset, buffer);
+        writer.db.pages().load(layout, read)?;
+        Ok(writer)
+    }
+
+    fn connect(file: &File, path: &Path, pages: Arc<Pages>) -> Fallible<Self> {
+        let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let mut db = file.connect(path, flags, pages)?;
+        // Closing would otherwise move a foreign write-ahead log into an intact file.
+        db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+        if Size::of(&db)?.pages == 0 {
+            // Only an empty file can change this without a copy.
+            db.execute_batch("PRAGMA auto_vacuum = INCREMENTAL")?;
+        }
+        db.execute_batch(SETTINGS)?;
+        db.set_prepared_statement_cache_capacity(128);
+        let may_commit = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&may_commit);
+        db.commit_hook(Some(move || !flag.load(Relaxed)))?;
+        let sandbox = Sandbox::install(&mut db)?;
+        // This is also the first read, which creates the write-ahead log.
+        let space = Space::of(&db)?;
+        Ok(Self {
+            db,
+            sandbox,
+            catalog: Catalog::default(),
+            space,
+            seal: None,
+            schema_cookie: 0,
+            may_have_deferred_keys: false,
+            has_virtual_tables: false,
+            needs_reset: false,
+            may_commit,
+        })
+    }
+
+    fn finish_opening(mut self) -> Fallible<Self> {
+        self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false)?;
+        self.reset()?;
+        Ok(self)
     }
 
     /// Creates or upgrades the tables, and returns the position of the data.
-    pub(crate) fn load<A: Application>(&self) -> Fallible<Opened> {
-        // Otherwise an upgrade that rebuilds a table would delete the rows that refer to it.
-        self.connection.execute_batch("PRAGMA foreign_keys = OFF")?;
-        let opened = self.durably(|db| {
-            if !db.table_exists(None::<&str>, "skiff_state")? {
-                // Existing data belongs to no instance, so a node must adopt it or refuse it.
-                let has_data = db.prepare("SELECT 1 FROM sqlite_schema")?.exists([])?;
-                let foreign = has_data.then(|| Checkpoint::default().encode());
-                db.execute_batch(if has_data { "" } else { A::SCHEMA })?;
-                db.execute_batch(TABLES)?;
-                db.execute(
-                    "INSERT INTO skiff_state VALUES (?, ?)",
-                    (A::VERSION, foreign.as_deref()),
-                )?;
-            }
-            let (version, checkpoint): (u32, Option<Vec<u8>>) =
-                db.query_row("SELECT * FROM skiff_state", [], |row| row.try_into())?;
-            if version > A::VERSION {
-                let known = A::VERSION;
-                Err(format!(
-                    "the data has version {version}, but this program has {known}: upgrade it"
-                ))?;
-            } else if version < A::VERSION {
-                A::upgrade(db, version)?;
-                if db.prepare("PRAGMA foreign_key_check")?.exists([])? {
-                    Err(format!("the upgrade from version {version} violates a foreign key"))?;
-                }
-                db.execute("UPDATE skiff_state SET version = ?", [A::VERSION])?;
-            }
-            let Some(checkpoint) = checkpoint else { return Ok(Opened::Empty) };
-            let mark = Box::new(Checkpoint::decode(&checkpoint)?.with_version(A::VERSION));
-            let mut batches = db.prepare("SELECT record FROM skiff_batches ORDER BY last")?;
-            let stored = batches.query_map([], |row| row.get::<_, Vec<u8>>(0).map(Bytes::from))?;
-            Ok(Opened::At { mark, stored: stored.collect::<Result<_, _>>()? })
+    pub(crate) fn load<A: Application>(&mut self) -> Fallible<Opened> {
+        self.without_foreign_keys(|writer| {
+            writer.durably(|db| {
+                space::vacuum_only_on_request(db)?;
+                catalog::prepare::<A>(db)
+            })
         })?;
-        self.connection.execute_batch("PRAGMA foreign_keys = ON")?;
-        Ok(opened)
+        self.reset()?;
+        catalog::position(&self.db, A::VERSION)
     }
 
-    /// Runs `apply` in a transaction, and adds the batch record that it returns.
-    pub(crate) fn batch(
-        &self,
-        last: Index,
-        apply: impl FnOnce(&Connection) -> Fallible<Bytes>,
-    ) -> Fallible {
-        self.atomically(|db| {
-            let record = apply(db)?;
-            db.prepare_cached("INSERT INTO skiff_batches VALUES (?, ?)")?
-                .execute((last.0, &*record))?;
-            Ok(())
-        })
+    /// Gives the connection the state of a new one, which is the same on every node: no prepared
+    /// statements, no open virtual tables, and the schema and statistics as they are stored.
+    pub(crate) fn reset(&mut self) -> Fallible {
+        self.db.flush_prepared_statement_cache();
+        // Without spilling, the seal could not see a transaction's pages.
+        self.db.execute_batch("PRAGMA writable_schema = RESET; PRAGMA cache_spill = ON")?;
+        self.needs_reset = false;
+        self.has_virtual_tables = self.db.prepare(FIND_VIRTUAL)?.exists([])?;
+        self.may_have_deferred_keys = self.db.prepare(FIND_DEFERRED)?.exists([])?;
+        self.catalog = Catalog::read(&self.db)?;
+        self.schema_cookie = seal::schema_cookie(&self.db)?;
+        if self.catalog.rules.is_some() {
+            self.sandbox.enforce_rules(&self.db)?;
+        }
+        Ok(())
     }
 
-    pub(crate) fn checkpoint(&self, checkpoint: &Checkpoint) -> Fallible {
-        self.durably(|db| {
-            db.execute("UPDATE skiff_state SET checkpoint = ?", [&*checkpoint.encode()])?;
-            Ok(db.execute_batch("DELETE FROM skiff_batches")?)
-        })
+    pub(crate) fn has_schema_changed(&self) -> Fallible<bool> {
+        Ok(seal::schema_cookie(&self.db)? != self.schema_cookie)
     }
 
-    /// Puts displaced files back, from the data that only this connection still has.
-    pub(crate) fn rescue_if_displaced(&mut self, file: &File) -> Fallible {
-        if !file.needs_rescue() {
+    pub(crate) fn checkpoint(&mut self, checkpoint: &Checkpoint) -> Fallible {
+        self.durably(|db| catalog::set_checkpoint(db, checkpoint))
+    }
+
+    /// Runs one of Skiff's statements. The comment at their start keeps a command from finding them
+    /// in the cache, where they would bypass the sandbox.
+    pub(crate) fn execute(&self, statement: &'static str) -> Fallible {
+        self.db.prepare_cached(statement)?.execute([])?;
+        Ok(())
+    }
+
+    /// Keeps `last_insert_rowid()` and `changes()` from depending on restarts or batches.
+    pub(crate) fn forget_last_changes(&self) -> Fallible {
+        if self.catalog.rules.is_none() {
+            // In release 0.1.1, `changes()` started at one.
+            return self.execute("/* skiff */ REPLACE INTO temp.skiff_reset (rowid) VALUES (0)");
+        }
+        self.db.clear_last_row_id();
+        self.execute("/* skiff */ DELETE FROM skiff_seal WHERE false")
+    }
+
+    /// Makes full-text indexes write their pending changes, which they do at any savepoint.
+    pub(crate) fn flush_virtual_tables(&self) -> rusqlite::Result<()> {
+        self.db.prepare_cached("/* skiff */ SAVEPOINT skiff_flush")?.execute([])?;
+        self.db.prepare_cached("/* skiff */ RELEASE skiff_flush")?.execute([])?;
+        Ok(())
+    }
+
+    /// Whether the open transaction violates a deferred foreign key. `may_be_new` tells whether the
+    /// schema may have gained one since the last reset.
+    ///
+    /// SQLite counts violations until the commit. A command that repairs an older violation can make
+    /// that count negative, which would fail the commit, or hide a later command's violation. Only a
+    /// positive count can be read, so a probe adds one to find a negative count.
+    pub(crate) fn violates_deferred_key(&self, may_be_new: bool) -> Fallible<bool> {
+        if self.db.counts_key_violations() {
+            return Ok(true);
+        }
+        if self.may_have_deferred_keys || may_be_new {
+            self.execute("/* skiff */ INSERT INTO temp.skiff_probe VALUES (1)")?;
+            let was_negative = !self.db.counts_key_violations();
+            self.execute("/* skiff */ DELETE FROM temp.skiff_probe")?;
+            if was_negative {
+                self.forget_key_violations()?;
+            }
+        }
+        Ok(false)
+    }
+
+    pub(crate) fn forget_key_violations(&self) -> Fallible {
+        Ok(self.db.execute_batch("PRAGMA defer_foreign_keys = OFF")?)
+    }
+
+    pub(crate) fn begin(&mut self) -> Fallible {
+        if self.needs_reset {
+            self.reset()?;
+        }
+        self.db.pages().begin();
+        self.execute("/* skiff */ BEGIN IMMEDIATE")
+    }
+
+    /// Does nothing if SQLite has already ended the transaction.
+    pub(crate) fn rollback(&mut self) -> Fallible {
+        // The next change of the schema would reuse the cookie of a discarded one.
+        self.seal = None;
+        self.needs_reset = true;
+        if !self.db.is_autocommit() {
+            self.execute("/* skiff */ ROLLBACK")?;
+        }
+        self.db.pages().begin();
+        Ok(())
+    }
+
+    /// Seals and commits the transaction. After [`Failure::Full`], nothing is committed.
+    pub(crate) fn commit(&mut self) -> Fallible {
+        let seal = Seal::read(&self.db, self.seal)?;
+        self.seal = Some(seal);
+        if seal.has_late_writers {
+            seal.write_pending(&self.db)?;
+            self.commit_unsealed()?;
+        } else if self.commit_sealed(seal)? {
             return Ok(());
         }
-        let copy = file.create_copy()?;
-        self.connection.backup(MAIN_DB, copy.path(), None::<fn(Progress)>)?;
-        self.rescue(file, copy)
+        // A virtual table may have written during the commit, so the seal needs another one.
+        let resealed = self.waiting_for_space(|writer| {
+            writer.begin()?;
+            writer.commit_sealed(seal)
+        });
+        match resealed {
+            Ok(_) => Ok(()),
+            // The caller would apply the committed transaction again.
+            Err(full @ Failure::Full) => Err(Failure::Io(io::Error::other(full.to_string()))),
+            Err(failure) => Err(failure),
+        }
     }
 
-    /// Copies the database into the system's temporary directory.
-    pub(crate) fn copy_elsewhere(&self) -> Fallible<NamedTempFile> {
-        let copy = NamedTempFile::new()?;
-        self.connection.backup(MAIN_DB, copy.path(), None::<fn(Progress)>)?;
-        Ok(copy)
+    /// Returns whether the seal matches the committed state.
+    fn commit_sealed(&mut self, seal: Seal) -> Fallible<bool> {
+        let size = Size::of(&self.db)?;
+        let checksum = seal.write(&self.db, size)?;
+        self.committing(|| self.execute(COMMIT))?;
+        self.committed(size);
+        Ok(checksum == seal.compute(&self.db, size))
     }
 
-    /// The old connection stays open until the new one works, so a failure loses nothing. SQLite
-    /// then closes it without touching the new files, because it sees that its own has moved.
-    fn rescue(&mut self, file: &File, copy: NamedTempFile) -> Fallible {
-        *self = file.reopen(|path| {
-            placement::rescue(path, copy)?;
-            Self::open(path)
-        })?;
+    fn commit_unsealed(&mut self) -> Fallible {
+        self.committing(|| self.execute(COMMIT))?;
+        self.committed(Size::of(&self.db)?);
         Ok(())
     }
 
-    /// Moves the write-ahead log into the file. Fails while another connection is open.
-    pub(crate) fn merge_log(&self) -> rusqlite::Result<()> {
-        self.committing(|| self.connection.execute_batch("PRAGMA journal_mode = DELETE"))
+    fn committed(&mut self, size: Size) {
+        self.space.size = size;
+        self.db.pages().commit(size.pages);
     }
 
-    /// Atomically and durably replaces the database.
-    pub(crate) fn replace(&mut self, file: &File, copy: NamedTempFile) -> Fallible {
-        if file.needs_rescue() {
-            return self.rescue(file, copy);
+    /// Runs `write` in a transaction.
+    pub(crate) fn transaction(&mut self, write: impl FnOnce(&Connection) -> Fallible) -> Fallible {
+        self.begin()?;
+        let result = write(&self.db)
+            .and_then(|()| Ok(self.flush_virtual_tables()?))
+            .and_then(|()| self.commit());
+        if result.is_err() {
+            self.rollback()?;
         }
-        file.close_idle();
-        if self.merge_log().is_ok() {
-            self.connection = Connection::open_in_memory()?;
-            file.replace(copy)?;
-        } else {
-            // A view still reads the file, so the pages take the slower way through its log.
-            self.connection.execute_batch("PRAGMA synchronous = FULL")?;
-            self.connection.restore(MAIN_DB, copy.path(), None::<fn(Progress)>)?;
-        }
-        *self = file.reopen(Self::open)?;
-        Ok(())
+        result
     }
 
-    fn durably<T>(&self, write: impl FnOnce(&Connection) -> Fallible<T>) -> Fallible<T> {
-        self.connection.execute_batch("PRAGMA synchronous = FULL")?;
-        let value = self.atomically(write)?;
-        self.connection.execute_batch("PRAGMA synchronous = NORMAL")?;
+    fn durably(&mut self, write: impl Fn(&Connection) -> Fallible) -> Fallible {
+        self.db.execute_batch("PRAGMA synchronous = FULL")?;
+        self.waiting_for_space(|writer| writer.transaction(&write))?;
+        Ok(self.db.execute_batch("PRAGMA synchronous = NORMAL")?)
+    }
+
+    /// With foreign keys, rebuilding a table would delete the rows that refer to it. The setting
+    /// cannot change inside a transaction.
+    pub(crate) fn without_foreign_keys<T>(
+        &mut self,
+        run: impl FnOnce(&mut Self) -> Fallible<T>,
+    ) -> Fallible<T> {
+        self.db.execute_batch("PRAGMA foreign_keys = OFF")?;
+        let value = run(self)?;
+        self.db.execute_batch("PRAGMA foreign_keys = ON")?;
         Ok(value)
     }
 
-    fn atomically<T>(&self, write: impl FnOnce(&Connection) -> Fallible<T>) -> Fallible<T> {
-        let behaviour = rusqlite::TransactionBehavior::Immediate;
-        let transaction = rusqlite::Transaction::new_unchecked(&self.connection, behaviour)?;
-        let value = write(&transaction)?;
-        self.committing(|| transaction.commit())?;
-        Ok(value)
+    /// Repeats `attempt` for as long as it finds the disk full, or until the node stops. Each failed
+    /// attempt is rolled back, which returns its space to Skiff's log.
+    pub(crate) fn waiting_for_space<T>(
+        &mut self,
+        mut attempt: impl FnMut(&mut Self) -> Fallible<T>,
+    ) -> Fallible<T> {
+        let mut wait = Wait::default();
+        loop {
+            match attempt(self) {
+                Err(Failure::Full) => {
+                    self.rollback()?;
+                    self.release_log()?;
+                    wait.pause()?;
+                }
+                result => return result,
+            }
+        }
     }
 
-    fn committing<T>(&self, commit: impl FnOnce() -> T) -> T {
+    pub(crate) fn committing<T>(&self, commit: impl FnOnce() -> T) -> T {
         self.may_commit.store(true, Relaxed);
         let result = commit();
         self.may_commit.store(false, Relaxed);

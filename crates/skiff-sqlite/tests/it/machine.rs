@@ -3,11 +3,13 @@ use std::{fs, path::Path};
 use skiff::{At, Builder, Checkpoint, Consistency, Cursor, Index, Node, Opened, Snapshots};
 use skiff_sqlite::{
     Application, Rejection, Sqlite, Transaction,
-    rusqlite::{Connection, Result},
+    rusqlite::{Connection, Error, Result, ffi},
 };
 use tempfile::tempdir;
 
 const FILE: &str = "machine-test.db";
+/// The statement that fails as if the node had no memory left.
+const OUT_OF_MEMORY: &str = "out of memory";
 
 /// Runs and emits the statements of a command. It ignores the error of one that starts with `-`.
 struct Script<const VERSION: u32 = 0>;
@@ -24,6 +26,10 @@ impl<const VERSION: u32> Application for Script<VERSION> {
         for sql in script.split("; ") {
             db.emit(&sql.to_owned())?;
             match sql.strip_prefix('-') {
+                None if sql == OUT_OF_MEMORY => {
+                    let code = ffi::Error::new(ffi::SQLITE_NOMEM);
+                    return Err(Error::SqliteFailure(code, Some(sql.to_owned())));
+                }
                 Some(sql) => drop(db.execute_batch(sql)),
                 None if sql.starts_with("SELECT") => db.query_row(sql, [], |_| Ok(()))?,
                 None => db.execute_batch(sql)?,
@@ -97,22 +103,29 @@ async fn a_rejected_command_changes_and_emits_nothing() {
 
 #[tokio::test]
 async fn a_local_failure_stops_the_node_and_stores_nothing() {
-    for (script, reason) in [
-        ("PRAGMA max_page_count = 1; CREATE TABLE u (n)", "full"),
-        (
-            "-INSERT OR ROLLBACK INTO t VALUES (1); -INSERT INTO t VALUES (3)",
-            "ended the transaction",
-        ),
-        ("COMMIT", "ended the transaction"),
+    let dir = tempdir().unwrap();
+    let node = builder(dir.path()).start().await.unwrap();
+    node.command("INSERT INTO t VALUES (1)").await.unwrap().unwrap();
+    node.command(format!("INSERT INTO t VALUES (2); {OUT_OF_MEMORY}")).await.unwrap_err();
+    let error = node.stopped().await.unwrap_err().to_string();
+    assert!(error.contains(OUT_OF_MEMORY) && error.contains(FILE), "{error}");
+    assert_eq!(rows(&Connection::open(dir.path().join(FILE)).unwrap()), [1]);
+}
+
+#[tokio::test]
+async fn a_command_that_ends_its_transaction_is_rejected_and_stores_nothing() {
+    let dir = tempdir().unwrap();
+    let node = builder(dir.path()).start().await.unwrap();
+    node.command("INSERT INTO t VALUES (1)").await.unwrap().unwrap();
+    for script in [
+        "PRAGMA max_page_count = 1; CREATE TABLE u (n)",
+        "-INSERT OR ROLLBACK INTO t VALUES (1); -INSERT INTO t VALUES (3)",
+        "COMMIT",
     ] {
-        let dir = tempdir().unwrap();
-        let node = builder(dir.path()).start().await.unwrap();
-        node.command("INSERT INTO t VALUES (1)").await.unwrap().unwrap();
-        node.command(format!("INSERT INTO t VALUES (2); {script}")).await.unwrap_err();
-        let error = node.stopped().await.unwrap_err().to_string();
-        assert!(error.contains(reason) && error.contains(FILE), "{error}");
-        assert_eq!(rows(&Connection::open(dir.path().join(FILE)).unwrap()), [1]);
+        node.command(format!("INSERT INTO t VALUES (2); {script}")).await.unwrap().unwrap_err();
+        assert_eq!(state(&node).await, [1]);
     }
+    node.stop().await.unwrap();
 }
 
 #[tokio::test]
@@ -195,7 +208,7 @@ fn a_malformed_page_does_not_reach_a_snapshot() {
     let mut content = fs::read(existing(&file, 7)).unwrap();
     content[4096..].fill(0xff);
     fs::write(&file, content).unwrap();
-    let error = snapshot(&file).unwrap_err().to_string();
+    let error = Sqlite::<Script>::open(&file).unwrap().snapshot().err().unwrap().to_string();
     assert!(error.starts_with("corrupt data in "), "{error}");
 }
 

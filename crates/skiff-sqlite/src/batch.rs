@@ -1,0 +1,283 @@
+//! Applies a batch, so that no command's result depends on the others in it.
+//!
+//! For speed, the commands of a batch share one transaction, and each runs in a savepoint. Batches
+//! differ between nodes, and so do the caches of their connections. Usually that is invisible. When
+//! it might not be, the command is applied *alone*: in a transaction of its own, on a connection that
+//! was [reset](Writer::reset). That result is the same on every node. A command runs alone if
+//!
+//! - SQLite rolled the whole transaction back, as it does for `INSERT OR ROLLBACK`,
+//! - it came anywhere near its step limit, because caches change the count a little,
+//! - it may have got a random row ID, or
+//! - the disk is full, because a savepoint needs a second copy of each changed page.
+//!
+//! For example, the third of five commands raises `ROLLBACK`. The first two are applied again and
+//! committed with a batch record of their own. The third runs alone and is rejected. The last two
+//! share a new transaction. So no command is repeated more than once.
+
+mod attempt;
+
+use std::{mem, slice};
+
+use skiff::{At, Batch, Bytes, Encoded, Environment, Index, Raw, Step};
+
+use self::attempt::{
+    Accepted, Attempt, Command, Mode, alone, attempt_command, attempt_migration, in_savepoint,
+};
+use crate::{
+    application::Application,
+    catalog,
+    failure::{Failure, Fallible},
+    machine::Sqlite,
+    migration::{self, Migration},
+    space::Wait,
+    writer::Writer,
+};
+
+pub(crate) fn apply<A: Application>(writer: &mut Writer, batch: Batch<'_, Sqlite<A>>) -> Fallible {
+    let mut run =
+        Run { writer, batch, accepted: Vec::new(), committed: Index::ZERO, is_dirty: false };
+    // A crash may have followed the command that asked for a migration.
+    run.migrate_if_due()?;
+    while let Some(step) = run.batch.next_step()? {
+        match step {
+            Step::Environment { environment, at } => {
+                run.apply_environment(environment, at)?;
+                run.migrate_if_due()?;
+                // A restart must not apply this entry again on top of a later one.
+                run.is_dirty = true;
+            }
+            Step::Command { encoded, at } => {
+                run.migrate_before_rules(&encoded, at)?;
+                run.apply_command(Command { encoded, at })?;
+                run.migrate_if_due()?;
+            }
+        }
+    }
+    let last = run.batch.last().index;
+    if run.committed < last {
+        run.commit(last)?;
+    }
+    run.writer.limit_log()
+}
+
+struct Run<'w, 'b, A: Application> {
+    writer: &'w mut Writer,
+    batch: Batch<'b, Sqlite<A>>,
+    /// The commands that took effect since the last commit, in case they must be applied again.
+    accepted: Vec<Command>,
+    /// The last entry of the batch that has a committed record.
+    committed: Index,
+    /// Whether an entry has been applied since that record.
+    is_dirty: bool,
+}
+
+impl<A: Application> Run<'_, '_, A> {
+    fn apply_command(&mut self, command: Command) -> Fallible {
+        let index = command.at.index;
+        let (attempt, was_alone) = match self.try_shared(&command)? {
+            Some(attempt) => (attempt, false),
+            None => {
+                self.writer.rollback()?;
+                self.commit_before(index)?;
+                let run = |writer: &mut Writer| attempt_command::<A>(writer, &command, Mode::Alone);
+                (alone(self.writer, run)?, true)
+            }
+        };
+
+        let is_rejected = attempt.result.is_err();
+        let mut needs_reset = attempt.observed.changes_statistics;
+        let response = attempt.result.map(|Accepted { response, items, retries_migration }| {
+            needs_reset |= retries_migration;
+            for item in items {
+                self.batch.emit(&Raw(item));
+            }
+            self.accepted.push(command);
+            response
+        });
+        self.batch.respond(response);
+        self.is_dirty = true;
+
+        // A node that restarts loads the schema and the statistics afresh, so all nodes must.
+        if attempt.observed.may_change_schema {
+            needs_reset |= is_rejected || self.writer.has_schema_changed()?;
+        }
+        if needs_reset || was_alone {
+            self.commit(index)?;
+        }
+        if needs_reset {
+            self.writer.reset()?;
+        }
+        Ok(())
+    }
+
+    /// Applies a command in the batch's transaction. `None` if it must run alone.
+    fn try_shared(
+        &mut self,
+        command: &Command,
+    ) -> Fallible<Option<Attempt<Accepted<A::Response>>>> {
+        let writer = &mut *self.writer;
+        let attempt =
+            in_savepoint(writer, |writer| attempt_command::<A>(writer, command, Mode::Shared));
+        match attempt {
+            Ok(attempt) => {
+                let observed = &attempt.observed;
+                let is_doubtful = observed.was_rolled_back
+                    || observed.exceeds_step_limit
+                    || observed.doubtful_row_ids.is_some();
+                Ok((!is_doubtful).then_some(attempt))
+            }
+            Err(Failure::Full) => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    fn apply_environment(&mut self, environment: Environment, at: At) -> Fallible {
+        if environment.machine_version > A::VERSION {
+            let reached = environment.machine_version;
+            return Err(Failure::NewerCluster { reached, known: A::VERSION });
+        }
+        self.commit_before(at.index)?;
+        // This needs no batch record, because a restart may apply it again.
+        self.writer.waiting_for_space(|writer| {
+            writer.transaction(|db| catalog::set_environment(db, environment, at))
+        })?;
+        self.writer.reset()
+    }
+
+    /// Runs the migrations that all members have. The entry that made them due is committed, so no
+    /// transaction is open then.
+    fn migrate_if_due(&mut self) -> Fallible {
+        while let Some(rules) = &self.writer.catalog.rules
+            && rules.failure.is_none()
+            && let Some(step) = migration::next::<A>(self.writer.catalog.version, rules.target)
+        {
+            self.migrate(step, rules.trigger)?;
+        }
+        Ok(())
+    }
+
+    /// Without the rules, only a command can show that all members have a version. In a log of
+    /// release 0.1.1, it also shows that all of them had upgraded their data.
+    fn migrate_before_rules(&mut self, encoded: &Bytes, at: At) -> Fallible {
+        if self.writer.catalog.rules.is_some() || self.writer.catalog.version == A::VERSION {
+            return Ok(());
+        }
+        let required = A::required_version(&A::Command::decode(encoded)?);
+        while let Some(step) = migration::next::<A>(self.writer.catalog.version, required) {
+            self.commit_before(at.index)?;
+            if !self.migrate(step, at)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the migration succeeded.
+    fn migrate(&mut self, step: &Migration, at: At) -> Fallible<bool> {
+        self.writer.without_foreign_keys(|writer| migrate(writer, step, at))?;
+        self.writer.reset()?;
+        Ok(self.writer.catalog.version == step.to)
+    }
+
+    fn commit_before(&mut self, index: Index) -> Fallible {
+        if self.is_dirty { self.commit(index.prev()) } else { Ok(()) }
+    }
+
+    /// Commits the accepted commands, with the record of the entries up to `last`.
+    fn commit(&mut self, last: Index) -> Fallible {
+        let accepted = mem::take(&mut self.accepted);
+        if accepted.len() > 1 {
+            match self.try_commit(&accepted, last) {
+                Err(Failure::Full) => self.writer.rollback()?,
+                committed => return committed,
+            }
+        }
+        // The commands may fit one by one, because the write-ahead log can restart between them.
+        let (earlier, final_one) = accepted.split_at(accepted.len().saturating_sub(1));
+        for command in earlier {
+            self.commit_when_possible(slice::from_ref(command), command.at.index)?;
+        }
+        self.commit_when_possible(final_one, last)
+    }
+
+    fn commit_when_possible(&mut self, commands: &[Command], last: Index) -> Fallible {
+        Wait::for_space(|| {
+            let committed = self.try_commit(commands, last);
+            if let Err(Failure::Full) = committed {
+                self.writer.rollback()?;
+                self.writer.release_log()?;
+            }
+            committed
+        })
+    }
+
+    /// If the transaction of `commands` is lost, it applies them again.
+    fn try_commit(&mut self, commands: &[Command], last: Index) -> Fallible {
+        let writer = &mut *self.writer;
+        if writer.db.is_autocommit() {
+            writer.begin()?;
+            apply_again::<A>(writer, commands)?;
+        }
+        accept_old_key_violations(writer, last)?;
+        catalog::add_batch(&writer.db, last, &self.batch.stored_between(self.committed, last))?;
+        writer.commit()?;
+        self.committed = last;
+        self.is_dirty = false;
+        Ok(())
+    }
+}
+
+/// Repeats the accepted commands after a rollback, in the open transaction.
+fn apply_again<A: Application>(writer: &mut Writer, commands: &[Command]) -> Fallible {
+    for command in commands {
+        let again = |writer: &mut Writer| attempt_command::<A>(writer, command, Mode::Again);
+        // A single command may have run alone because its savepoint did not fit on the disk.
+        let attempt = if commands.len() == 1 { again(writer) } else { in_savepoint(writer, again) };
+        if let Err(rejection) = attempt?.result {
+            return Err(Failure::NotDeterministic { index: command.at.index, rejection });
+        }
+    }
+    Ok(())
+}
+
+/// Release 0.1.1 checked deferred keys once for each batch, so it may have acknowledged a command
+/// that violates one. Until the rules apply, only accepting it gives the same rows on all nodes.
+fn accept_old_key_violations(writer: &Writer, last: Index) -> Fallible {
+    if writer.catalog.rules.is_none() && writer.violates_deferred_key(false)? {
+        tracing::warn!(target: "skiff::sqlite", index = last.0,
+            "a command up to this index violates a deferred foreign key; such commands are \
+             rejected only once all members run Skiff 0.1.2");
+        writer.forget_key_violations()?;
+    }
+    Ok(())
+}
+
+/// Commits either the migration or the reason why it fails.
+fn migrate(writer: &mut Writer, step: &Migration, at: At) -> Fallible {
+    let Migration { from, to, .. } = *step;
+    let failure = writer.waiting_for_space(|writer| {
+        let outcome = alone(writer, |writer| attempt_migration(writer, step, at))?;
+        let failure = outcome.result.err().map(|rejection| {
+            format!("the migration from version {from} to {to} failed: {rejection}")
+        });
+        match &failure {
+            None => catalog::set_version(&writer.db, to)?,
+            Some(failure) => {
+                writer.begin()?;
+                if writer.catalog.rules.is_some() {
+                    catalog::set_migration_failure(&writer.db, failure)?;
+                }
+            }
+        }
+        writer.commit()?;
+        Ok(failure)
+    })?;
+    let index = at.index.0;
+    match failure {
+        None => tracing::info!(target: "skiff::sqlite", index, from, to, "migrated the schema"),
+        Some(reason) => tracing::error!(target: "skiff::sqlite", index, ?reason,
+            "a migration failed, so the old schema keeps serving; correct the data in a command \
+             that calls `retry_migration`, or release a version with another migration"),
+    }
+    Ok(())
+}

@@ -1,0 +1,243 @@
+//! Runs a command or a migration once in the sandbox, and decides whether it is rejected.
+
+use rusqlite::{Connection, ffi};
+use skiff::{At, Bytes, Encoded};
+
+use crate::{
+    application::{Application, Transaction},
+    catalog,
+    failure::Fallible,
+    migration::{self, Migration},
+    rejection::Rejection,
+    sandbox::{Conditions, Observed},
+    writer::Writer,
+};
+
+/// Caches change a count by less than this, plus half of the count: each prepared statement carries
+/// up to a thousand uncounted steps, and a virtual table reads its settings when it is first used.
+const STEP_MARGIN: u64 = 1_000_000;
+
+/// The same text as SQLite's for an immediate foreign key.
+const KEY_VIOLATED: &str = "FOREIGN KEY constraint failed";
+
+pub(super) struct Command {
+    pub(super) encoded: Bytes,
+    pub(super) at: At,
+}
+
+/// How a command is applied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Shared,
+    Alone,
+    /// Its result is known, and only its changes are needed.
+    Again,
+}
+
+/// The result of applying a command or a migration once.
+pub(super) struct Attempt<T> {
+    pub(super) result: Result<T, Rejection>,
+    pub(super) observed: Observed,
+}
+
+/// The effects of an accepted command outside the application's tables.
+pub(super) struct Accepted<R> {
+    pub(super) response: R,
+    pub(super) items: Vec<Bytes>,
+    pub(super) retries_migration: bool,
+}
+
+/// Runs an attempt in the shared transaction, and undoes it if it is rejected.
+pub(super) fn in_savepoint<T>(
+    writer: &mut Writer,
+    attempt: impl FnOnce(&mut Writer) -> Fallible<Attempt<T>>,
+) -> Fallible<Attempt<T>> {
+    if writer.db.is_autocommit() {
+        writer.begin()?;
+    }
+    writer.execute("/* skiff */ SAVEPOINT skiff_command")?;
+    let attempt = attempt(writer)?;
+    if attempt.observed.was_rolled_back {
+        return Ok(attempt);
+    }
+    if attempt.result.is_err() {
+        writer.execute("/* skiff */ ROLLBACK TO skiff_command")?;
+    }
+    writer.execute("/* skiff */ RELEASE skiff_command")?;
+    Ok(attempt)
+}
+
+/// Runs an attempt in a new transaction, which stays open unless the attempt is rejected.
+pub(super) fn alone<T>(
+    writer: &mut Writer,
+    attempt: impl Fn(&mut Writer) -> Fallible<Attempt<T>>,
+) -> Fallible<Attempt<T>> {
+    let once = |writer: &mut Writer| {
+        // This also has the connection reset.
+        writer.rollback()?;
+        writer.begin()?;
+        attempt(writer)
+    };
+    writer.waiting_for_space(|writer| {
+        let mut attempt = once(writer)?;
+        // SQLite does not tell whether it chose a row ID at random, but it would not do so twice.
+        if let Some(first) = attempt.observed.doubtful_row_ids {
+            attempt = once(writer)?;
+            if attempt.observed.doubtful_row_ids != Some(first) {
+                let what =
+                    "a random row ID, which SQLite picks in a table that has the largest one";
+                attempt.result = Err(Rejection::Forbidden(what.to_owned()));
+            }
+        }
+        if attempt.result.is_err() {
+            writer.rollback()?;
+        }
+        Ok(attempt)
+    })
+}
+
+pub(super) fn attempt_command<A: Application>(
+    writer: &mut Writer,
+    Command { encoded, at }: &Command,
+    mode: Mode,
+) -> Fallible<Attempt<Accepted<A::Response>>> {
+    let command = A::Command::decode(encoded)?;
+    if let Some(rejection) = check_schema(writer, A::required_version(&command).min(A::VERSION)) {
+        return Ok(Attempt { result: Err(rejection), observed: Observed::default() });
+    }
+    let limit = A::step_limit(&command);
+    let step_limit = match mode {
+        Mode::Shared => Some(limit.saturating_sub(STEP_MARGIN) / 2),
+        Mode::Alone => Some(limit),
+        Mode::Again => None,
+    };
+    if mode == Mode::Shared && step_limit == Some(0) && writer.catalog.rules.is_some() {
+        // Even a count of zero would not prove that the command stays within so low a limit.
+        let observed = Observed { exceeds_step_limit: true, ..Observed::default() };
+        return Ok(Attempt { result: Err(Rejection::StepLimit(limit)), observed });
+    }
+
+    let attempt = attempt(writer, *at, step_limit, |db| {
+        let mut transaction = Transaction::new(db);
+        let response = A::apply(&mut transaction, command, *at)?;
+        let Transaction { items, retries_migration, .. } = transaction;
+        Ok(Accepted { response, items, retries_migration })
+    })?;
+    let retries_migration = attempt.result.as_ref().is_ok_and(|it| it.retries_migration);
+    if retries_migration && writer.catalog.rules.is_some() {
+        catalog::retry_migration(&writer.db, *at)?;
+    }
+    Ok(attempt)
+}
+
+fn check_schema(writer: &Writer, required: u32) -> Option<Rejection> {
+    let version = writer.catalog.version;
+    if required <= version {
+        return None;
+    }
+    let failure = writer.catalog.rules.as_ref().and_then(|rules| rules.failure.as_deref());
+    let reason = failure.unwrap_or("its migration has not succeeded yet");
+    Some(Rejection::NotMigrated(format!(
+        "the command requires version {required}, but the schema has version {version}: {reason}"
+    )))
+}
+
+/// Runs the application's code once, in the open transaction. It does not undo a rejected attempt.
+fn attempt<T>(
+    writer: &mut Writer,
+    at: At,
+    step_limit: Option<u64>,
+    code: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+) -> Fallible<Attempt<T>> {
+    writer.forget_last_changes()?;
+    let rules = writer.catalog.rules.as_ref();
+    let conditions = Conditions {
+        time: rules.map(|rules| rules.time_of(at)),
+        seed: at.random,
+        step_limit: rules.and(step_limit),
+        only_observes: false,
+    };
+    let has_rules = rules.is_some();
+    let db = &writer.db;
+    let _earlier = db.take_fault();
+    let (result, mut observed) = writer.sandbox.run(db, conditions, || code(db));
+    // The application may have ignored the error, or SQLite may have disguised it.
+    if let Some(fault) = db.take_fault() {
+        return Err(fault);
+    }
+
+    if observed.defers_keys && !has_rules {
+        // The setting would otherwise last for the rest of the batch.
+        writer.forget_key_violations()?;
+    }
+
+    // After a random row ID or an interruption, the result itself could differ between nodes.
+    let result = if observed.stores_largest_row_id {
+        let what = format!("the row ID {}, after which SQLite picks row IDs at random", i64::MAX);
+        Err(Rejection::Forbidden(what))
+    } else if observed.exceeds_step_limit {
+        Err(Rejection::StepLimit(step_limit.unwrap_or(0)))
+    } else {
+        match result {
+            Ok(_) if observed.was_rolled_back => Err(Rejection::Sql(
+                "an error rolled the command back, but `apply` ignored that error".to_owned(),
+            )),
+            Ok(value) => Ok(value),
+            Err(error) => Err(reject(error, observed.denied.take(), has_rules)?),
+        }
+    };
+    let result = match result {
+        Ok(value) => finish(writer, &observed)?.map(|()| value),
+        rejected => rejected,
+    };
+    Ok(Attempt { result, observed })
+}
+
+/// Does the work that SQLite would otherwise leave for a later command or the commit.
+fn finish(writer: &Writer, observed: &Observed) -> Fallible<Result<(), Rejection>> {
+    let has_rules = writer.catalog.rules.is_some();
+    if writer.has_virtual_tables || observed.may_change_schema {
+        let flushed = writer.flush_virtual_tables();
+        if let Some(fault) = writer.db.take_fault() {
+            return Err(fault);
+        }
+        if let Err(error) = flushed {
+            return Ok(Err(reject(error, None, has_rules)?));
+        }
+    }
+    if has_rules && writer.violates_deferred_key(observed.may_change_schema)? {
+        return Ok(Err(Rejection::Constraint(KEY_VIOLATED.to_owned())));
+    }
+    Ok(Ok(()))
+}
+
+/// Fails if the error may be a local one.
+fn reject(error: rusqlite::Error, denied: Option<String>, is_sealed: bool) -> Fallible<Rejection> {
+    // With verified pages, this shows a full-text index that commands have given wrong content.
+    if is_sealed && error.sqlite_extended_error_code() == Some(ffi::SQLITE_CORRUPT_VTAB) {
+        return Ok(Rejection::Sql(error.to_string()));
+    }
+    Ok(match (Rejection::of(error)?, denied) {
+        (Rejection::Sql(_), Some(what)) => Rejection::Forbidden(what),
+        (rejection, _) => rejection,
+    })
+}
+
+pub(super) fn attempt_migration(
+    writer: &mut Writer,
+    step: &Migration,
+    at: At,
+) -> Fallible<Attempt<()>> {
+    let mut attempt = attempt(writer, at, Some(migration::STEP_LIMIT), |db| step.run(db))?;
+    if attempt.result.is_ok() {
+        attempt.result = match migration::violated_table(&writer.db) {
+            Ok(None) => Ok(()),
+            Ok(Some(table)) => Err(Rejection::Constraint(format!("{KEY_VIOLATED}: {table}"))),
+            Err(error) => match writer.db.take_fault() {
+                Some(fault) => return Err(fault),
+                None => Err(reject(error, None, true)?),
+            },
+        };
+    }
+    Ok(attempt)
+}

@@ -1,0 +1,216 @@
+//! Skiff's own tables in the database.
+//!
+//! | Table | Content |
+//! |---|---|
+//! | `skiff_state` | The schema's version, and the last checkpoint |
+//! | `skiff_batches` | The record of each batch since that checkpoint |
+//! | `skiff_rules` | The latest environment entry, and why a migration has failed |
+//! | `skiff_seal` | The [checksum](crate::seal) of the database |
+//!
+//! The last two are created by the first environment entry. The leader appends that entry only once
+//! no member runs release 0.1.1, which would neither follow the [rules](crate::sandbox) nor update
+//! the seal.
+
+use rusqlite::{Connection, Result};
+use skiff::{At, Bytes, Checkpoint, Environment, Index, LogTime, Opened};
+
+use crate::{
+    application::Application,
+    failure::{Failure, Fallible},
+    migration, schema, seal,
+};
+
+/// The last two are temporary tables of the write connection.
+pub(crate) const OWN_TABLES: [&str; 6] =
+    ["skiff_state", "skiff_batches", "skiff_rules", "skiff_seal", "skiff_reset", "skiff_probe"];
+
+const FIRST_TABLES: &str = "
+    CREATE TABLE skiff_state (version INTEGER PRIMARY KEY, checkpoint BLOB);
+    CREATE TABLE skiff_batches (last INTEGER PRIMARY KEY, record BLOB NOT NULL);";
+
+const RULES_TABLE: &str = "
+    CREATE TABLE IF NOT EXISTS skiff_rules (
+        id INTEGER PRIMARY KEY, origin INTEGER NOT NULL, target INTEGER NOT NULL, failure TEXT,
+        log_index INTEGER, log_time INTEGER, random INTEGER)";
+
+const NANOS_PER_MS: u64 = 1_000_000;
+
+/// The version of the schema that this connection sees. During a rolling upgrade it is lower than
+/// [`Application::VERSION`], until the [migration](crate::Migration) has run.
+///
+/// # Errors
+///
+/// If the database cannot be read.
+pub fn schema_version(db: &Connection) -> Result<u32> {
+    db.prepare_cached("SELECT version FROM main.skiff_state")?.query_row([], |row| row.get(0))
+}
+
+/// The reason why the last [migration](crate::Migration) has failed, if it has.
+///
+/// # Errors
+///
+/// If the database cannot be read.
+pub fn migration_failure(db: &Connection) -> Result<Option<String>> {
+    Ok(Rules::read(db)?.and_then(|rules| rules.failure))
+}
+
+/// The replicated part of the tables, which each command needs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Catalog {
+    pub(crate) version: u32,
+    /// `None` before the first environment entry. Commands then run as in release 0.1.1.
+    pub(crate) rules: Option<Rules>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Rules {
+    /// The wall clock at log time zero, in milliseconds since the Unix epoch.
+    origin: i64,
+    /// The version that all members have reached.
+    pub(crate) target: u32,
+    pub(crate) failure: Option<String>,
+    /// The entry that made a migration due. A crash may delay the migration, but must not change
+    /// its time or its random numbers.
+    pub(crate) trigger: At,
+}
+
+impl Catalog {
+    pub(crate) fn read(db: &Connection) -> Fallible<Self> {
+        if !has_table(db, "skiff_state")? {
+            return Ok(Self::default());
+        }
+        Ok(Self { version: schema_version(db)?, rules: Rules::read(db)? })
+    }
+}
+
+impl Rules {
+    fn read(db: &Connection) -> Result<Option<Self>> {
+        if !has_table(db, "skiff_rules")? {
+            return Ok(None);
+        }
+        db.query_row("SELECT * FROM main.skiff_rules", [], |row| {
+            let mut trigger = At::default();
+            trigger.index = Index(row.get("log_index")?);
+            trigger.time = LogTime(row.get("log_time")?);
+            trigger.random = row.get::<_, i64>("random")?.cast_unsigned();
+            Ok(Some(Self {
+                origin: row.get("origin")?,
+                target: row.get("target")?,
+                failure: row.get("failure")?,
+                trigger,
+            }))
+        })
+    }
+
+    /// The date of an entry, in milliseconds since the Unix epoch.
+    pub(crate) const fn time_of(&self, at: At) -> i64 {
+        self.origin + milliseconds(at.time.0)
+    }
+}
+
+/// Creates or upgrades the tables of a database that is being opened, in the caller's transaction.
+pub(crate) fn prepare<A: Application>(db: &Connection) -> Fallible {
+    if !has_table(db, "skiff_state")? {
+        create::<A>(db)?;
+    }
+    let found = schema_version(db)?;
+    if found > A::VERSION {
+        return Err(Failure::NewerData { found, known: A::VERSION });
+    }
+    let first = migration::first_version::<A>();
+    if found < first {
+        #[expect(deprecated, reason = "programs that implement it keep working")]
+        A::upgrade(db, found)?;
+        if let Some(table) = migration::violated_table(db)? {
+            return Err(Failure::UpgradeViolatesKey { from: found, table });
+        }
+        set_version(db, first)?;
+    }
+    // An operator drops the seal to have a database accepted that was changed on purpose.
+    if has_table(db, "skiff_rules")? && !has_table(db, "skiff_seal")? {
+        db.execute_batch(seal::TABLE)?;
+    }
+    Ok(())
+}
+
+fn create<A: Application>(db: &Connection) -> Fallible {
+    let has_data = db.prepare("SELECT 1 FROM main.sqlite_schema")?.exists([])?;
+    let mut checkpoint = None;
+    if has_data {
+        schema::check::<A>(db)?;
+        // Existing data belongs to no instance, so a node must adopt it or refuse it.
+        checkpoint = Some(Checkpoint::default().encode());
+    } else {
+        db.execute_batch(A::SCHEMA)?;
+    }
+    db.execute_batch(FIRST_TABLES)?;
+    db.execute("INSERT INTO skiff_state VALUES (?, ?)", (A::VERSION, checkpoint.as_deref()))?;
+    Ok(())
+}
+
+/// The position of the data in the log. `version` is the program's.
+pub(crate) fn position(db: &Connection, version: u32) -> Fallible<Opened> {
+    let checkpoint: Option<Vec<u8>> =
+        db.query_row("SELECT checkpoint FROM skiff_state", [], |row| row.get(0))?;
+    let Some(checkpoint) = checkpoint else { return Ok(Opened::Empty) };
+    let mark = Box::new(Checkpoint::decode(&checkpoint)?.with_version(version));
+    let mut batches = db.prepare("SELECT record FROM skiff_batches ORDER BY last")?;
+    let stored = batches.query_map([], |row| row.get::<_, Vec<u8>>(0).map(Bytes::from))?;
+    Ok(Opened::At { mark, stored: stored.collect::<Result<_>>()? })
+}
+
+pub(crate) fn add_batch(db: &Connection, last: Index, record: &[u8]) -> Fallible {
+    let mut insert = db.prepare_cached("/* skiff */ INSERT INTO skiff_batches VALUES (?, ?)")?;
+    insert.execute((last.0, record))?;
+    Ok(())
+}
+
+pub(crate) fn set_checkpoint(db: &Connection, checkpoint: &Checkpoint) -> Fallible {
+    db.execute("UPDATE skiff_state SET checkpoint = ?", [&*checkpoint.encode()])?;
+    Ok(db.execute_batch("DELETE FROM skiff_batches")?)
+}
+
+pub(crate) fn set_version(db: &Connection, version: u32) -> Fallible {
+    db.execute("UPDATE skiff_state SET version = ?", [version])?;
+    Ok(())
+}
+
+/// Applies an environment entry. Applying it twice does no harm.
+pub(crate) fn set_environment(db: &Connection, environment: Environment, at: At) -> Fallible {
+    db.execute_batch(RULES_TABLE)?;
+    db.execute_batch(seal::TABLE)?;
+    let origin = milliseconds(environment.unix_time) - milliseconds(at.time.0);
+    // Only a new version tries a failed migration again. Every leader appends an entry, and a slow
+    // migration could otherwise cause the next election itself.
+    db.execute(
+        "INSERT INTO skiff_rules (id, origin, target) VALUES (0, ?1, ?2) ON CONFLICT DO UPDATE
+         SET origin = ?1, target = ?2, failure = iif(?2 > target, NULL, failure)",
+        (origin, environment.machine_version),
+    )?;
+    set_trigger(db, at)
+}
+
+/// Makes a migration that has failed due again.
+pub(crate) fn retry_migration(db: &Connection, at: At) -> Fallible {
+    db.execute("UPDATE skiff_rules SET failure = NULL", [])?;
+    set_trigger(db, at)
+}
+
+fn set_trigger(db: &Connection, at: At) -> Fallible {
+    let update = "UPDATE skiff_rules SET log_index = ?, log_time = ?, random = ?";
+    db.execute(update, (at.index.0, at.time.0, at.random.cast_signed()))?;
+    Ok(())
+}
+
+pub(crate) fn set_migration_failure(db: &Connection, failure: &str) -> Fallible {
+    db.execute("UPDATE skiff_rules SET failure = ?", [failure])?;
+    Ok(())
+}
+
+pub(crate) fn has_table(db: &Connection, name: &str) -> Result<bool> {
+    db.prepare("SELECT 1 FROM main.sqlite_schema WHERE type = 'table' AND name = ?")?.exists([name])
+}
+
+const fn milliseconds(nanos: u64) -> i64 {
+    (nanos / NANOS_PER_MS).cast_signed()
+}

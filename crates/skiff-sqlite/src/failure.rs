@@ -1,0 +1,94 @@
+//! The failures of one node, as opposed to the [rejections](crate::Rejection) of all nodes.
+
+use std::io;
+
+use rusqlite::{ErrorCode, ffi};
+use skiff::{Index, MachineError, Malformed};
+
+use crate::rejection::Rejection;
+
+pub(crate) type Fallible<T = ()> = Result<T, Failure>;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error("the disk is full: free some space, or enlarge the volume")]
+    Full,
+    /// The content differs from what was written. The next start finds that too.
+    #[error("{0}")]
+    Changed(&'static str),
+    /// SQLite cannot parse a page, whose checksum may be right.
+    #[error("{0}")]
+    Malformed(rusqlite::Error),
+    #[error(
+        "the snapshot does not match its checksum or is malformed: take it from another member, or restore \
+         another backup"
+    )]
+    CorruptSnapshot,
+    #[error("{0}")]
+    Sqlite(rusqlite::Error),
+    #[error("{0}")]
+    Io(io::Error),
+    #[error("{0}")]
+    Machine(#[from] MachineError),
+    #[error("{0}")]
+    Undecodable(#[from] Malformed),
+    #[error(
+        "the data has version {found}, but this program has {known}: upgrade it, or restore an \
+         older backup"
+    )]
+    NewerData { found: u32, known: u32 },
+    #[error(
+        "all members have reached version {reached}, but this program has {known}, so it may lack \
+         a migration: upgrade it"
+    )]
+    NewerCluster { reached: u32, known: u32 },
+    #[error("the upgrade from version {from} violates a foreign key of the table `{table}`")]
+    UpgradeViolatesKey { from: u32, table: String },
+    #[error("`Application::MIGRATIONS` is invalid: {0}")]
+    InvalidMigrations(String),
+    #[error(
+        "the existing database lacks {0}, which `Application::SCHEMA` has: bring it to the \
+         current schema before you adopt it"
+    )]
+    SchemaDiffers(String),
+    #[error(
+        "the command at index {index} succeeded, but failed when it was applied again ({rejection}): `apply` must \
+         depend only on the database, the command and `At`"
+    )]
+    NotDeterministic { index: Index, rejection: Rejection },
+}
+
+impl Failure {
+    /// The failure for one of SQLite's extended result codes.
+    pub(crate) fn of_code(code: i32) -> Self {
+        rusqlite::Error::SqliteFailure(ffi::Error::new(code), None).into()
+    }
+}
+
+impl From<rusqlite::Error> for Failure {
+    fn from(error: rusqlite::Error) -> Self {
+        match error.sqlite_extended_error_code() {
+            Some(ffi::SQLITE_IOERR_DATA) => {
+                return Self::Changed("a page does not match its checksum");
+            }
+            // Commands can give a full-text index wrong content. A restore would not repair that.
+            Some(ffi::SQLITE_CORRUPT_VTAB) => return Self::Sqlite(error),
+            _ => {}
+        }
+        match error.sqlite_error_code() {
+            Some(ErrorCode::DiskFull) => Self::Full,
+            Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => Self::Malformed(error),
+            _ => Self::Sqlite(error),
+        }
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        if is_full(&error) { Self::Full } else { Self::Io(error) }
+    }
+}
+
+pub(crate) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}

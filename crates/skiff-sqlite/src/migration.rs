@@ -1,0 +1,93 @@
+//! The steps between the versions of a schema.
+
+use rusqlite::{Connection, Result};
+
+use crate::{
+    application::{Application, DEFAULT_STEP_LIMIT},
+    failure::{Failure, Fallible},
+};
+
+/// A migration rewrites whole tables, so it may do this much more work than a command.
+pub(crate) const STEP_LIMIT: u64 = 100 * DEFAULT_STEP_LIMIT;
+
+/// A step from one version of the schema to a later one, for [`Application::MIGRATIONS`].
+///
+/// A migration runs in one transaction, under the same rules as a command. Foreign keys are checked
+/// at its end, and their actions do not run, so it can rebuild a table. If it fails, the schema
+/// stays as it was, and [`migration_failure`](crate::migration_failure) says why.
+///
+/// New members replay the log, so never change or remove a migration that has run, even if it
+/// failed. To replace a failed step from 1 to 2, add one from 1 to 3. Of several steps from a
+/// version, the cluster takes the longest that all members have.
+#[derive(Clone, Copy, Debug)]
+pub struct Migration {
+    pub(crate) from: u32,
+    pub(crate) to: u32,
+    body: Body,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Body {
+    Sql(&'static str),
+    Function(fn(&Connection) -> Result<()>),
+}
+
+impl Migration {
+    /// A migration that executes these statements. They may be empty, for a version that keeps the
+    /// schema.
+    #[must_use]
+    pub const fn sql(from: u32, to: u32, statements: &'static str) -> Self {
+        Self { from, to, body: Body::Sql(statements) }
+    }
+
+    /// A migration that calls this function.
+    #[must_use]
+    pub const fn function(from: u32, to: u32, migrate: fn(&Connection) -> Result<()>) -> Self {
+        Self { from, to, body: Body::Function(migrate) }
+    }
+
+    pub(crate) fn run(&self, db: &Connection) -> Result<()> {
+        match self.body {
+            Body::Sql(statements) => db.execute_batch(statements),
+            Body::Function(migrate) => migrate(db),
+        }
+    }
+}
+
+/// The version from which the log drives the schema. Older data passes through `upgrade`.
+pub(crate) fn first_version<A: Application>() -> u32 {
+    A::MIGRATIONS.iter().map(|step| step.from).min().unwrap_or(A::VERSION)
+}
+
+/// The step to take from `version`, if all members have reached `target`.
+pub(crate) fn next<A: Application>(version: u32, target: u32) -> Option<&'static Migration> {
+    let possible = A::MIGRATIONS.iter().filter(|step| step.from == version && step.to <= target);
+    possible.max_by_key(|step| step.to)
+}
+
+/// Checks that every version has a way to the current one. A mistake must show when the first node
+/// is upgraded, and not after the last.
+pub(crate) fn validate<A: Application>() -> Fallible {
+    let current = A::VERSION;
+    for (position, &Migration { from, to, .. }) in A::MIGRATIONS.iter().enumerate() {
+        let is_same = |other: &Migration| other.from == from && other.to == to;
+        let problem = if from >= to {
+            format!("the step from {from} to {to} does not raise the version")
+        } else if to > current {
+            format!("a step leads to {to}, but `VERSION` is {current}: raise `VERSION`")
+        } else if A::MIGRATIONS[..position].iter().any(is_same) {
+            format!("there are two steps from {from} to {to}: remove one")
+        } else if to < current && next::<A>(to, current).is_none() {
+            format!("no step leads from {to} towards {current}: add one, which may be empty")
+        } else {
+            continue;
+        };
+        return Err(Failure::InvalidMigrations(problem));
+    }
+    Ok(())
+}
+
+/// A table with a row that violates a foreign key. All nodes name the same one.
+pub(crate) fn violated_table(db: &Connection) -> Result<Option<String>> {
+    db.query_row(r#"SELECT min("table") FROM pragma_foreign_key_check"#, [], |row| row.get(0))
+}

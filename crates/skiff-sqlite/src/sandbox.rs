@@ -1,0 +1,361 @@
+//! Makes a command's statements deterministic, and limits their work.
+//!
+//! | Source of divergence | Remedy |
+//! |---|---|
+//! | The clock | The [file system](crate::sys) supplies the entry's time |
+//! | The time zone | A conversion fails |
+//! | `random()`, `randomblob()` | Replaced by functions of `At::random` |
+//! | Functions that describe the connection or the build | Replaced by functions that fail |
+//! | Pragmas, temporary objects, attached files, the file's layout | Denied by the [policy] |
+//! | Row IDs, which are random once a table has the largest | That row ID is refused |
+//!
+//! These rules change results, so they apply only from the first environment entry on. The hooks
+//! share one [`State`], and do nothing while Skiff runs its own statements.
+
+mod policy;
+
+use std::sync::{Arc, Mutex};
+
+use rusqlite::{
+    Connection, Error, ErrorCode, Result,
+    config::DbConfig,
+    ffi,
+    functions::FunctionFlags,
+    hooks::{Action, AuthAction, AuthContext, Authorization},
+    types::ValueRef,
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use self::policy::Verdict;
+use crate::{
+    file::lock,
+    schema::quoted,
+    sys::{Db, without_local_time},
+};
+
+/// SQLite calls the progress handler after this many steps.
+const TICK_STEPS: u16 = 1_000;
+
+/// SQLite starts each statement's count at zero, so short statements would otherwise be free.
+const STATEMENT_STEPS: u64 = 50;
+
+/// Finds an application's table `X_content` beside a full-text table `X` with external content.
+const FIND_LOOKALIKE: &str = "
+    SELECT 1 FROM main.sqlite_schema AS search JOIN main.sqlite_schema AS other
+    WHERE search.type = 'table' AND search.rootpage = 0
+    AND lower(replace(search.sql, ' ', '')) GLOB '*content=*'
+    AND lower(other.name) = lower(search.name) || '_content'";
+
+/// SQLite's default limit for the length of a value.
+const BLOB_BYTES_MAX: i64 = 1_000_000_000;
+
+/// The functions that no command may call, with their numbers of arguments.
+const LOCAL_FUNCTIONS: [(&str, i32); 11] = [
+    ("fts3_tokenizer", 1),
+    ("fts3_tokenizer", 2),
+    // Its result begins with random bytes of the connection.
+    ("fts5_locale", 2),
+    ("fts5_source_id", 0),
+    ("load_extension", 1),
+    ("load_extension", 2),
+    ("sqlite_compileoption_get", 1),
+    ("sqlite_compileoption_used", 1),
+    ("sqlite_source_id", 0),
+    ("sqlite_version", 0),
+    ("total_changes", 0),
+];
+
+#[derive(Debug)]
+pub(crate) struct Sandbox(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    has_rules: bool,
+    /// The tables that had the largest row ID before the rules forbade it.
+    saturated: Vec<String>,
+    /// Present while the application's code runs.
+    call: Option<Call>,
+}
+
+/// The inputs of one call of the application.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Conditions {
+    /// Milliseconds since the Unix epoch; `None` for the system's time.
+    pub(crate) time: Option<i64>,
+    pub(crate) seed: u64,
+    pub(crate) step_limit: Option<u64>,
+    /// The result need not be deterministic, so what the rules forbid is only recorded.
+    pub(crate) only_observes: bool,
+}
+
+#[derive(Debug, Default)]
+struct Call {
+    conditions: Conditions,
+    steps: u64,
+    draws: u64,
+    moves_root_page: bool,
+    observed: Observed,
+}
+
+/// The actions of one call of the application.
+#[derive(Debug, Default)]
+pub(crate) struct Observed {
+    /// The last thing that made a statement fail because it is forbidden.
+    pub(crate) denied: Option<String>,
+    /// A hook cannot fail a statement, so the command must be rejected afterwards.
+    pub(crate) stores_largest_row_id: bool,
+    /// A hash of the row IDs that were inserted into saturated tables, and may be random.
+    pub(crate) doubtful_row_ids: Option<u64>,
+    pub(crate) exceeds_step_limit: bool,
+    /// The schema or the query planner's statistics may have changed.
+    pub(crate) may_change_schema: bool,
+    pub(crate) changes_statistics: bool,
+    /// An error has ended the transaction. A savepoint of the application may have begun another.
+    pub(crate) was_rolled_back: bool,
+    pub(crate) defers_keys: bool,
+}
+
+/// Ends a call also after a panic, so that the rollback is not denied.
+struct Running<'a>(&'a Sandbox, &'a Db);
+
+impl Sandbox {
+    pub(crate) fn install(db: &mut Db) -> Result<Self> {
+        let state = Arc::new(Mutex::new(State::default()));
+
+        let shared = Arc::clone(&state);
+        db.authorizer(Some(move |context: AuthContext<'_>| lock(&shared).authorize(&context)))?;
+
+        let shared = Arc::clone(&state);
+        db.progress_handler(TICK_STEPS.into(), Some(move || lock(&shared).tick()))?;
+
+        let shared = Arc::clone(&state);
+        db.update_hook(Some(move |action, _: &str, table: &str, row_id| {
+            lock(&shared).row_changed(action, table, row_id);
+        }))?;
+
+        let shared = Arc::clone(&state);
+        db.rollback_hook(Some(move || {
+            if let Some(call) = &mut lock(&shared).call {
+                call.observed.was_rolled_back = true;
+            }
+        }))?;
+        Ok(Self(state))
+    }
+
+    /// Puts the rules into force, or checks the tables again after a change of the schema.
+    pub(crate) fn enforce_rules(&self, db: &Connection) -> Result<()> {
+        let had_rules = lock(&self.0).has_rules;
+        if !had_rules {
+            self.replace_functions(db)?;
+        }
+        // This protects the shadow tables of virtual tables, which SQLite recognises by name alone.
+        let has_lookalike = db.prepare(FIND_LOOKALIKE)?.exists([])?;
+        db.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, !has_lookalike)?;
+        // Under the rules, no further table can get the largest row ID.
+        let may_be_saturated = !had_rules || !lock(&self.0).saturated.is_empty();
+        let saturated = if may_be_saturated { saturated_tables(db)? } else { Vec::new() };
+        let mut state = lock(&self.0);
+        state.has_rules = true;
+        state.saturated = saturated;
+        Ok(())
+    }
+
+    /// Runs the application's code.
+    pub(crate) fn run<T>(
+        &self,
+        db: &Db,
+        conditions: Conditions,
+        code: impl FnOnce() -> T,
+    ) -> (T, Observed) {
+        let has_rules = {
+            let mut state = lock(&self.0);
+            state.call = Some(Call { conditions, ..Call::default() });
+            state.has_rules && !conditions.only_observes
+        };
+        let _running = Running(self, db);
+        db.set_time(conditions.time);
+        let (value, uses_local_time) =
+            if has_rules { without_local_time(code) } else { (code(), false) };
+        let mut observed = lock(&self.0).call.take().unwrap_or_default().observed;
+        if uses_local_time {
+            observed.denied = Some("the modifier `localtime` or `utc`".to_owned());
+        }
+        (value, observed)
+    }
+
+    fn replace_functions(&self, db: &Connection) -> Result<()> {
+        // Like the originals, they may be used in defaults and triggers, but not in indexes.
+        let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
+
+        let state = Arc::clone(&self.0);
+        db.create_scalar_function("random", 0, flags, move |_| {
+            // As in SQLite, the result is never the one number for which `abs` fails.
+            Ok(lock(&state).draw().cast_signed().max(-i64::MAX))
+        })?;
+
+        let state = Arc::clone(&self.0);
+        db.create_scalar_function("randomblob", 1, flags, move |context| {
+            let length = blob_length(context.get_raw(0))?;
+            let mut state = lock(&state);
+            let mut blob = Vec::with_capacity(length + size_of::<u64>());
+            while blob.len() < length {
+                blob.extend(state.draw().to_le_bytes());
+            }
+            blob.truncate(length);
+            Ok(blob)
+        })?;
+
+        // The authorizer would miss a call in a column's default.
+        for (name, arguments) in LOCAL_FUNCTIONS {
+            let state = Arc::clone(&self.0);
+            db.create_scalar_function(name, arguments, flags, move |_| -> Result<bool> {
+                let what = format!("the function `{name}`");
+                let message = format!("a command must not use {what}");
+                if let Some(call) = &mut lock(&state).call {
+                    call.observed.denied = Some(what);
+                }
+                Err(Error::UserFunctionError(message.into()))
+            })?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        let Self(sandbox, db) = self;
+        lock(&sandbox.0).call = None;
+        db.set_time(None);
+    }
+}
+
+impl State {
+    fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
+        let Some(call) = &mut self.call else { return Authorization::Allow };
+        let verdict = if self.has_rules {
+            policy::of(context, call.moves_root_page)
+        } else {
+            policy::of_transaction(&context.action)
+        };
+        call.moves_root_page = matches!(
+            context.action,
+            AuthAction::Update { table_name: "sqlite_master", column_name: "rootpage" }
+        );
+        match context.action {
+            AuthAction::Pragma { pragma_name, .. } => {
+                call.observed.defers_keys |= pragma_name.eq_ignore_ascii_case("defer_foreign_keys");
+            }
+            AuthAction::Analyze { .. } => call.observed.changes_statistics = true,
+            AuthAction::Insert { table_name }
+            | AuthAction::Update { table_name, .. }
+            | AuthAction::Delete { table_name } => {
+                call.observed.may_change_schema |= table_name == "sqlite_master";
+                call.observed.changes_statistics |= table_name.starts_with("sqlite_stat");
+            }
+            _ => {}
+        }
+        let is_statement = matches!(
+            context.action,
+            AuthAction::Select
+                | AuthAction::Insert { .. }
+                | AuthAction::Update { .. }
+                | AuthAction::Delete { .. }
+        );
+        if is_statement && call.count_steps(STATEMENT_STEPS) {
+            return Authorization::Deny;
+        }
+        match verdict {
+            Verdict::Allow => Authorization::Allow,
+            Verdict::Ignore => Authorization::Ignore,
+            Verdict::Forbid(what) => {
+                call.observed.denied = Some(what);
+                if call.conditions.only_observes {
+                    Authorization::Allow
+                } else {
+                    Authorization::Deny
+                }
+            }
+        }
+    }
+
+    /// Returns whether to interrupt the statement.
+    fn tick(&mut self) -> bool {
+        self.call.as_mut().is_some_and(|call| call.count_steps(TICK_STEPS.into()))
+    }
+
+    fn row_changed(&mut self, action: Action, table: &str, row_id: i64) {
+        let Some(call) = self.call.as_mut().filter(|_| self.has_rules) else { return };
+        if action == Action::SQLITE_DELETE {
+            return;
+        }
+        let is_largest = row_id == i64::MAX;
+        // The command may have renamed a saturated table.
+        let may_be_renamed = call.observed.may_change_schema && !self.saturated.is_empty();
+        let is_saturated = self.saturated.iter().any(|name| name == table);
+        call.observed.stores_largest_row_id |= is_largest && !is_saturated;
+        // A command that stores the largest ID must run alone too, because the list may be stale.
+        let is_insert = action == Action::SQLITE_INSERT;
+        if (is_saturated || may_be_renamed) && (is_insert || is_largest) {
+            let earlier = call.observed.doubtful_row_ids.unwrap_or(0);
+            call.observed.doubtful_row_ids =
+                Some(xxh3_64_with_seed(&row_id.to_le_bytes(), earlier));
+        }
+    }
+
+    /// The next number of the call's sequence. Stored rows depend on it, so it must never change.
+    fn draw(&mut self) -> u64 {
+        let Some(call) = &mut self.call else { return 0 };
+        call.draws += 1;
+        xxh3_64_with_seed(&call.draws.to_le_bytes(), call.conditions.seed)
+    }
+}
+
+impl Call {
+    /// Returns whether the call has now exceeded its limit.
+    fn count_steps(&mut self, steps: u64) -> bool {
+        self.steps += steps;
+        let limit = self.conditions.step_limit;
+        self.observed.exceeds_step_limit = limit.is_some_and(|limit| self.steps > limit);
+        self.observed.exceeds_step_limit
+    }
+}
+
+/// The argument of `randomblob`, which SQLite converts to an integer of at least one.
+fn blob_length(argument: ValueRef<'_>) -> Result<usize> {
+    #[expect(clippy::cast_possible_truncation, reason = "SQLite truncates too")]
+    let length = match argument {
+        ValueRef::Null => 0,
+        ValueRef::Integer(integer) => integer,
+        ValueRef::Real(real) => real as i64,
+        ValueRef::Text(text) | ValueRef::Blob(text) => {
+            String::from_utf8_lossy(text).trim().parse().unwrap_or(0)
+        }
+    };
+    let too_big = || Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_TOOBIG), None);
+    if length > BLOB_BYTES_MAX {
+        return Err(too_big());
+    }
+    usize::try_from(length.max(1)).map_err(|_| too_big())
+}
+
+fn saturated_tables(db: &Connection) -> Result<Vec<String>> {
+    let select = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0";
+    let mut select = db.prepare(select)?;
+    let mut saturated = Vec::new();
+    for table in select.query_map([], |row| row.get::<_, String>(0))? {
+        let table = table?;
+        let find = format!("SELECT 1 FROM main.{} WHERE _rowid_ = {}", quoted(&table), i64::MAX);
+        match db.prepare(&find) {
+            Ok(mut find) => {
+                if find.exists([])? {
+                    saturated.push(table);
+                }
+            }
+            // The table has no row IDs.
+            Err(Error::SqlInputError { .. }) => {}
+            Err(error) if error.sqlite_error_code() == Some(ErrorCode::Unknown) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(saturated)
+}

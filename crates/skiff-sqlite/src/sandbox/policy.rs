@@ -1,0 +1,113 @@
+//! Decides which actions a command's statements may take. SQLite asks while it compiles them.
+
+use rusqlite::{
+    ffi,
+    hooks::{AuthAction, AuthContext, TransactionOperation},
+};
+
+use crate::catalog::OWN_TABLES;
+
+/// The savepoint around each command.
+const SAVEPOINT: &str = "skiff_command";
+
+/// These only describe the schema. `ALTER TABLE` itself needs `quick_check`.
+const PRAGMAS_WITH_ARGUMENT: [&str; 7] = [
+    "foreign_key_list",
+    "index_info",
+    "index_list",
+    "index_xinfo",
+    "quick_check",
+    "table_info",
+    "table_xinfo",
+];
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Allow,
+    /// The action has no effect.
+    Ignore,
+    /// The text completes "a command must not use".
+    Forbid(String),
+}
+
+/// Ending the transaction would commit half a batch, so this applies even before the rules do.
+pub(super) fn of_transaction(action: &AuthAction<'_>) -> Verdict {
+    match action {
+        AuthAction::Transaction { operation } => Verdict::Forbid(
+            match operation {
+                TransactionOperation::Begin => "`BEGIN`",
+                TransactionOperation::Rollback => "`ROLLBACK`",
+                _ => "`COMMIT`",
+            }
+            .to_owned(),
+        ),
+        AuthAction::Savepoint { savepoint_name, .. }
+            if savepoint_name.eq_ignore_ascii_case(SAVEPOINT) =>
+        {
+            Verdict::Forbid(format!("the savepoint `{SAVEPOINT}`"))
+        }
+        _ => Verdict::Allow,
+    }
+}
+
+/// `moves_root_page` tells whether the previous action was an update of `sqlite_schema.rootpage`.
+pub(super) fn of(context: &AuthContext<'_>, moves_root_page: bool) -> Verdict {
+    match context.action {
+        AuthAction::Pragma { pragma_name, pragma_value } => {
+            of_pragma(pragma_name, pragma_value, context.database_name.is_some())
+        }
+        // SQLite reports a name that is not a literal as unknown.
+        AuthAction::Attach { .. } | AuthAction::Unknown { code: ffi::SQLITE_ATTACH, .. } => {
+            Verdict::Forbid("`ATTACH`".to_owned())
+        }
+        // Every way to create a temporary object inserts a row into that database's schema.
+        AuthAction::Insert { .. } if context.database_name == Some("temp") => {
+            Verdict::Forbid("a temporary table, index, view or trigger".to_owned())
+        }
+        // The layout of the file differs between nodes. `DROP` reads it for its own update.
+        AuthAction::Read { table_name: "sqlite_master", column_name: "rootpage" }
+            if !moves_root_page =>
+        {
+            Verdict::Forbid("the column `sqlite_schema.rootpage`".to_owned())
+        }
+        AuthAction::Read { table_name: name, .. }
+        | AuthAction::CreateVtable { module_name: name, .. }
+            if name.eq_ignore_ascii_case("dbstat") =>
+        {
+            Verdict::Forbid("the virtual table `dbstat`".to_owned())
+        }
+        // These are replicated.
+        AuthAction::Read { table_name: "skiff_state", column_name: "version" }
+        | AuthAction::Read { table_name: "skiff_rules", .. } => Verdict::Allow,
+        AuthAction::Analyze { table_name } if is_own(table_name) => Verdict::Ignore,
+        AuthAction::Read { table_name, .. }
+        | AuthAction::Insert { table_name }
+        | AuthAction::Update { table_name, .. }
+        | AuthAction::Delete { table_name }
+        | AuthAction::DropTable { table_name }
+        | AuthAction::AlterTable { table_name, .. }
+        | AuthAction::CreateIndex { table_name, .. }
+        | AuthAction::CreateTrigger { table_name, .. }
+            if is_own(table_name) =>
+        {
+            Verdict::Forbid(format!("Skiff's table `{table_name}`"))
+        }
+        _ => of_transaction(&context.action),
+    }
+}
+
+fn of_pragma(name: &str, argument: Option<&str>, names_database: bool) -> Verdict {
+    let name = name.to_ascii_lowercase();
+    match (name.as_str(), argument) {
+        // FTS5 asks whether another connection has written, and takes no answer as "no".
+        ("data_version", None) if names_database => Verdict::Ignore,
+        // Virtual tables ask for these, which are the same on all nodes.
+        ("page_size" | "encoding", None) => Verdict::Allow,
+        (name, Some(_)) if PRAGMAS_WITH_ARGUMENT.contains(&name) => Verdict::Allow,
+        _ => Verdict::Forbid(format!("`PRAGMA {name}`")),
+    }
+}
+
+fn is_own(table: &str) -> bool {
+    OWN_TABLES.iter().any(|own| own.eq_ignore_ascii_case(table))
+}

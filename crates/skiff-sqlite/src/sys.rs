@@ -1,0 +1,144 @@
+//! The calls of SQLite's C interface that rusqlite does not wrap. All of the crate's `unsafe` code
+//! is in this module.
+
+mod local_time;
+mod vfs;
+
+use std::{
+    ffi::c_int,
+    ops::{Deref, DerefMut},
+    path::{Path, PathBuf},
+    ptr,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
+
+use rusqlite::{
+    Connection, OpenFlags, ffi,
+    hooks::{Action, AuthContext, Authorization},
+};
+
+pub(crate) use self::local_time::without_local_time;
+use self::vfs::{Context, Vfs};
+use crate::{
+    failure::{Failure, Fallible},
+    pages::{Pages, Part},
+};
+
+/// The Unix epoch, in milliseconds since the start of the Julian period.
+const UNIX_EPOCH_JULIAN_MS: i64 = 210_866_760_000_000;
+
+/// A connection that reaches its files through a [virtual file system](vfs) of its own.
+pub(crate) struct Db {
+    /// Declared first, because it must be closed before its file system is freed.
+    connection: Connection,
+    vfs: Vfs,
+}
+
+impl Db {
+    /// Temporary files get names that begin with `temporary_prefix`.
+    pub(crate) fn open(
+        path: &Path,
+        flags: OpenFlags,
+        pages: Arc<Pages>,
+        temporary_prefix: PathBuf,
+    ) -> Fallible<Self> {
+        let vfs = Vfs::register(Context::new(pages, temporary_prefix))?;
+        let connection = Connection::open_with_flags_and_vfs(path, flags, vfs.name())?;
+        Ok(Self { connection, vfs })
+    }
+
+    pub(crate) fn pages(&self) -> &Arc<Pages> {
+        &self.vfs.context().pages
+    }
+
+    /// Sets the time that SQL sees, in milliseconds since the Unix epoch. `None`: the system's.
+    pub(crate) fn set_time(&self, unix_ms: Option<i64>) {
+        let julian_ms = unix_ms.map_or(0, |ms| ms.saturating_add(UNIX_EPOCH_JULIAN_MS));
+        self.vfs.context().julian_ms.store(julian_ms, Relaxed);
+    }
+
+    /// Takes the last failure of a file operation. It shows an error that the application ignored,
+    /// and tells a full disk from an exhausted `AUTOINCREMENT`, which SQLite reports alike.
+    pub(crate) fn take_fault(&self) -> Option<Failure> {
+        let code = self.vfs.context().fault.swap(ffi::SQLITE_OK, Relaxed);
+        (code != ffi::SQLITE_OK).then(|| Failure::of_code(code))
+    }
+
+    /// Whether SQLite's count of violated deferred foreign keys is above zero.
+    pub(crate) fn counts_key_violations(&self) -> bool {
+        let mut current = 0;
+        let mut highest = 0;
+        // SAFETY: the handle is open, and both results point to local variables.
+        unsafe {
+            let status = ffi::SQLITE_DBSTATUS_DEFERRED_FKS;
+            ffi::sqlite3_db_status(self.handle(), status, &raw mut current, &raw mut highest, 0);
+        }
+        current != 0
+    }
+
+    pub(crate) fn clear_last_row_id(&self) {
+        // SAFETY: the handle is open.
+        unsafe { ffi::sqlite3_set_last_insert_rowid(self.handle(), 0) };
+    }
+
+    /// Reads from the connection's own file descriptor, and fills the buffer with zeros beyond the
+    /// end. Closing a second descriptor would release the process's locks on the file.
+    pub(crate) fn read_file(&self, part: Part, offset: u64, buffer: &mut [u8]) -> Fallible {
+        let operation = match part {
+            Part::Database => ffi::SQLITE_FCNTL_FILE_POINTER,
+            Part::Log => ffi::SQLITE_FCNTL_JOURNAL_POINTER,
+        };
+        let misuse = || Failure::of_code(ffi::SQLITE_MISUSE);
+        let length = c_int::try_from(buffer.len()).map_err(|_| misuse())?;
+        let offset = i64::try_from(offset).map_err(|_| misuse())?;
+        let mut file: *mut ffi::sqlite3_file = ptr::null_mut();
+        // SAFETY: the handle is open, and both operations store one file pointer. That file stays
+        // open while this thread borrows the connection, and the buffer has `length` bytes.
+        let code = unsafe {
+            let result = (&raw mut file).cast();
+            ffi::sqlite3_file_control(self.handle(), c"main".as_ptr(), operation, result);
+            let methods = file.as_ref().and_then(|file| file.pMethods.as_ref());
+            let read = methods.and_then(|methods| methods.xRead).ok_or_else(misuse)?;
+            read(file, buffer.as_mut_ptr().cast(), length, offset)
+        };
+        match code {
+            ffi::SQLITE_OK | ffi::SQLITE_IOERR_SHORT_READ => Ok(()),
+            code => Err(Failure::of_code(code)),
+        }
+    }
+}
+
+impl Drop for Db {
+    /// Closing a connection frees its hooks first, and then rolls an open transaction back, which
+    /// would call them. A panic in `apply` leaves such a transaction.
+    fn drop(&mut self) {
+        let connection = &mut self.connection;
+        // These fail only for a connection that rusqlite does not own.
+        let _owned = connection.rollback_hook(None::<fn()>);
+        let _owned = connection.commit_hook(None::<fn() -> bool>);
+        let _owned = connection.update_hook(None::<fn(Action, &str, &str, i64)>);
+        let _owned = connection.progress_handler(0, None::<fn() -> bool>);
+        let _owned = connection.authorizer(None::<fn(AuthContext<'_>) -> Authorization>);
+    }
+}
+
+impl Deref for Db {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.connection
+    }
+}
+
+/// For setting hooks. The connection must not be replaced or moved out.
+impl DerefMut for Db {
+    fn deref_mut(&mut self) -> &mut Connection {
+        &mut self.connection
+    }
+}
+
+impl std::fmt::Debug for Db {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.connection.fmt(f)
+    }
+}
