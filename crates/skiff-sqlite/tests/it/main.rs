@@ -1,7 +1,15 @@
-//! The state machine on single nodes, and the example as a cluster of processes.
+//! The state machine by itself, on single nodes and in clusters, and the examples as processes.
 
 #![allow(clippy::unwrap_used, reason = "a test's helpers may panic")]
 
+mod cluster;
+mod harness;
+
+mod determinism;
+mod limits;
 mod machine;
+mod migrations;
 #[cfg(unix)]
 mod queue;
+mod recovery;
+mod rejections;

@@ -31,6 +31,18 @@ async fn an_sqlite_database_opens() {
 }
 
 #[tokio::test]
+async fn an_sqlite_log_replays_to_the_same_rows() {
+    for release in releases_since("e54399b") {
+        let root = unpack(release, "sqlite");
+        let dir = root.path().join("a");
+        for suffix in ["", "-wal", "-shm"] {
+            fs::remove_file(dir.join(format!("{DATABASE}{suffix}"))).unwrap();
+        }
+        assert_rows_and_insert(&dir, COMMANDS).await;
+    }
+}
+
+#[tokio::test]
 async fn an_sqlite_backup_restores() {
     for release in releases_since("e54399b") {
         let root = unpack(release, "sqlite");
