@@ -29,4 +29,5 @@ mod kills;
 mod locked;
 mod memory;
 mod slow_disk;
+mod sqlite;
 mod write_back;

@@ -5,6 +5,7 @@
 mod cluster;
 mod harness;
 
+mod corruption;
 mod determinism;
 mod limits;
 mod machine;
@@ -13,3 +14,4 @@ mod migrations;
 mod queue;
 mod recovery;
 mod rejections;
+mod space;

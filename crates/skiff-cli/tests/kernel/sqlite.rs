@@ -1,0 +1,134 @@
+//! An SQLite state machine on a small volume.
+
+use std::time::Duration;
+
+use skiff::{At, CommandError, Consistency, Node};
+use skiff_sqlite::{
+    Application, Sqlite, Transaction,
+    rusqlite::{Connection, Result},
+};
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+use crate::{
+    common::{PATIENCE, eventually_async, such_that},
+    mounted::Mounted,
+};
+
+const MIB: u64 = 1 << 20;
+const INSERT: &str = "INSERT INTO t (v) VALUES (zeroblob(1000000))";
+/// Rewrites every row.
+const UPDATE: &str = "UPDATE t SET v = zeroblob(length(v) + 1)";
+
+struct Sql;
+
+impl Application for Sql {
+    type Command = String;
+    type Response = ();
+    type Query = ();
+    type Answer = u64;
+    const SCHEMA: &str = "CREATE TABLE t (id INTEGER PRIMARY KEY, v)";
+
+    fn apply(db: &mut Transaction<'_>, sql: String, _: At) -> Result<()> {
+        db.execute_batch(&sql)
+    }
+
+    fn query(db: &Connection, (): ()) -> Result<u64> {
+        db.query_row("SELECT coalesce(sum(length(v)), 0) FROM t", [], |row| row.get(0))
+    }
+
+    fn frees_space(sql: &String) -> bool {
+        sql.starts_with("DELETE")
+    }
+}
+
+struct Volume {
+    disk: Mounted,
+    /// Outlives the mount in it.
+    _folder: TempDir,
+}
+
+impl Volume {
+    fn new() -> Option<Self> {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = Mounted::tmpfs(&folder.path().join("disk"), 200 * MIB)?;
+        Some(Self { disk, _folder: folder })
+    }
+
+    async fn start(&self) -> Node<Sqlite<Sql>> {
+        let dir = self.disk.path().join("data");
+        let file = dir.join("machine-test.db");
+        let node = Node::builder().state_machine_with(|| Sqlite::open(file)).data_dir(dir);
+        let node = node.snapshots_on_demand(true).command_timeout(PATIENCE);
+        node.bootstrap().start().await.unwrap()
+    }
+}
+
+async fn stored(node: &Node<Sqlite<Sql>>) -> u64 {
+    let view = node.read(Consistency::Linearizable, Sqlite::view).await.unwrap().unwrap();
+    Sql::query(&view, ()).unwrap()
+}
+
+async fn write(node: &Node<Sqlite<Sql>>, sql: &str) {
+    eventually_async(sql, async || node.command(sql).await).await.unwrap();
+}
+
+/// Repeats a command, as large in the log as in the database, until the node has no space for it.
+async fn write_until_full(node: &Node<Sqlite<Sql>>, sql: &str) {
+    let padded = format!("{sql} -- {}", "x".repeat(900_000));
+    for _ in 0..400 {
+        match node.command(padded.as_str()).await {
+            Ok(response) => response.unwrap(),
+            Err(CommandError::Full { .. }) => return,
+            Err(error) => panic!("{error}"),
+        }
+    }
+    panic!("the volume never filled");
+}
+
+#[tokio::test]
+async fn deleting_rows_frees_a_full_volume() {
+    let Some(volume) = Volume::new() else { return };
+    let node = volume.start().await;
+    write_until_full(&node, INSERT).await;
+    write(&node, "DELETE FROM t").await;
+    let freed = async || such_that(volume.disk.room(), |room| *room > 100 * MIB);
+    eventually_async("free space", freed).await;
+    write(&node, INSERT).await;
+    assert_eq!(stored(&node).await, 1_000_000);
+    node.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn closing_the_view_that_filled_a_volume_frees_it() {
+    let Some(volume) = Volume::new() else { return };
+    let node = volume.start().await;
+    write(&node, INSERT).await;
+    let view = node.read(Consistency::Local, Sqlite::view).await.unwrap().unwrap();
+    write_until_full(&node, UPDATE).await;
+    drop(view);
+    let freed = async || such_that(volume.disk.room(), |room| *room > 100 * MIB);
+    eventually_async("free space", freed).await;
+    write(&node, INSERT).await;
+    node.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_command_that_exceeds_the_free_space_waits_for_it_also_across_a_restart() {
+    let Some(volume) = Volume::new() else { return };
+    let node = volume.start().await;
+    for _ in 0..50 {
+        write(&node, INSERT).await;
+    }
+    let ballast = volume.disk.fill_but(40 * MIB);
+    assert!(timeout(Duration::from_secs(2), node.command(UPDATE)).await.is_err());
+    let error = node.stop().await.unwrap_err().to_string();
+    assert!(error.contains("the disk is full"), "{error}");
+
+    let node = volume.start().await;
+    assert!(timeout(Duration::from_secs(2), node.stopped()).await.is_err());
+    ballast.remove();
+    node.replayed().await.unwrap();
+    assert_eq!(stored(&node).await, 50 * 1_000_001);
+    node.stop().await.unwrap();
+}
