@@ -7,6 +7,7 @@ mod harness;
 
 mod corruption;
 mod determinism;
+mod generated;
 mod limits;
 mod machine;
 mod migrations;
