@@ -1,5 +1,6 @@
 //! Measures disk, memory, slow queries and a new member with a large database on three processes.
-//! Runs on Linux, in `TMPDIR`, which needs eight times the size: `cargo bench -p skiff-sqlite -- MIB`.
+//! Runs on Linux, in `TMPDIR`, which needs eight times the size:
+//! `cargo bench -p skiff-sqlite --bench large_state -- MIB`.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark may panic")]
 
