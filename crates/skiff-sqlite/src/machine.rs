@@ -10,7 +10,6 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use rusqlite::ErrorCode;
 use skiff::{
     Batch, Checkpoint, DeferredAnswer, DeferredDigest, LogTime, MachineError, Opened, Queries,
     SnapshotWriter, Snapshots, StateMachine,
@@ -50,12 +49,12 @@ impl<A: Application> Sqlite<A> {
     /// [`state_machine_with`](skiff::Builder::state_machine_with), with a file in the data
     /// directory whose name begins with `machine-`.
     ///
-    /// A corrupt database opens as an empty one that serves nothing, until the node has replaced it
-    /// from a snapshot.
+    /// A file that is corrupt, or no database at all, opens as an empty state machine that serves
+    /// nothing, until the node has replaced it from a snapshot. It cannot start a new cluster.
     ///
     /// # Errors
     ///
-    /// If the file is not a database, has a newer version or lacks a part of the schema, if the
+    /// If the file cannot be read, has a newer version or lacks a part of the schema, if the
     /// schema or the upgrade fails, or if the list of migrations is invalid.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, MachineError> {
         let file = File::new(path.as_ref(), A::configure)?;
@@ -67,7 +66,9 @@ impl<A: Application> Sqlite<A> {
                 opened = writer.load::<A>().map_err(|failure| file.error(failure))?;
                 Ok(writer)
             }
-            Err(failure) if is_replaceable(&failure) => Err(report_corrupt(&file, &failure)),
+            Err(corrupt @ (Failure::Changed(_) | Failure::Malformed(_))) => {
+                Err(report_corrupt(&file, &corrupt))
+            }
             Err(failure) => return Err(file.error(failure)),
         };
         let database = Arc::new(Database { file, writer: Mutex::new(writer) });
@@ -102,15 +103,6 @@ impl<A: Application> Sqlite<A> {
             let digest = view.read(|db| A::digest(db)?.map_or_else(|| digest::of(db), Ok));
             digest.map_err(|failure| file.error(failure))
         }))
-    }
-}
-
-/// A file that is no database at all is more likely a wrong path than a corrupt one.
-fn is_replaceable(failure: &Failure) -> bool {
-    match failure {
-        Failure::Changed(_) => true,
-        Failure::Malformed(error) => error.sqlite_error_code() != Some(ErrorCode::NotADatabase),
-        _ => false,
     }
 }
 

@@ -62,6 +62,14 @@ fn a_changed_value_is_found_at_the_start() {
 }
 
 #[test]
+fn a_file_without_its_first_page_is_replaced_too() {
+    let dir = stopped(&Log::of(&[BALANCE]));
+    let mut database = fs::File::options().write(true).open(file(dir.path(), "")).unwrap();
+    database.write_all(&[0; 4096]).unwrap();
+    assert_corrupt(dir);
+}
+
+#[test]
 fn a_changed_schema_is_found_at_the_start() {
     let dir = stopped(&Log::of(&["CREATE TABLE d (v DEFAULT 'balance 100')"]));
     flip(&file(dir.path(), ""));
