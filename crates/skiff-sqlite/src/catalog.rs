@@ -184,7 +184,7 @@ pub(crate) fn set_environment(db: &Connection, environment: Environment, at: At)
     // migration could otherwise cause the next election itself.
     db.execute(
         "INSERT INTO skiff_rules (id, origin, target) VALUES (0, ?1, ?2) ON CONFLICT DO UPDATE
-         SET origin = ?1, target = ?2, failure = iif(?2 > target, NULL, failure)",
+         SET origin = ?1, target = ?2, failure = CASE WHEN ?2 <= target THEN failure END",
         (origin, environment.machine_version),
     )?;
     set_trigger(db, at)

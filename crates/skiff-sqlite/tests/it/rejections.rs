@@ -25,7 +25,7 @@ fn errors_of_functions_indexes_and_syntax_are_rejections() {
     assert_rejected(&indexed, "INSERT INTO j VALUES ('{bad')", "malformed JSON");
     let search = ["CREATE VIRTUAL TABLE f USING fts5(body)"];
     assert_rejected(&search, "SELECT * FROM f WHERE f MATCH 'don''t'", "fts5: syntax error");
-    assert_rejected(&[], "SELEC 1", "syntax error");
+    assert_rejected(&[], "SELECT FROM", "syntax error");
     assert_rejected(&[], "SELECT * FROM missing", "no such table");
     assert_rejected(&[], "SELECT abs(-9223372036854775807 - 1)", "integer overflow");
     assert_rejected(&[], "SELECT zeroblob(2000000000)", "too big");
