@@ -180,6 +180,10 @@ impl MachineLane {
             let queries = DeferredQueries::new(options.max_deferred_queries, workers.clone());
             let feed = Arc::downgrade(&storage.feed());
             move |machine| {
+                // The thread's first reports wake the driver. While a wake-up from another thread is
+                // in progress, the driver's timer cannot schedule it, so a paused clock would skip
+                // to the application's timeouts.
+                let start_hold = own_thread.as_ref().and_then(|_| clock.hold(clock.now()));
                 let task = MachineTask {
                     is_abandoned,
                     interrupt,
@@ -204,6 +208,7 @@ impl MachineLane {
                     feed,
                     snapshots,
                     workers,
+                    start_hold,
                 };
                 task.spawn(queue, own_thread)
             }

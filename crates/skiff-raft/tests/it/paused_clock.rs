@@ -1,9 +1,20 @@
 //! An in-process cluster follows a paused tokio clock.
 
-use std::time::Duration;
+use std::{
+    io::Read,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use skiff::{Node, transport::MemoryNetwork};
-use tokio::time::{Instant, advance, sleep};
+use skiff::{
+    At, Checkpoint, MachineError, Node, Opened, SnapshotWriter, Snapshots, StateMachine,
+    disk::{DiskPersistence, disk::sim::SimDisk},
+    transport::MemoryNetwork,
+};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, advance, sleep},
+};
 
 use crate::common::{Counter, leader, soon, start, three};
 
@@ -60,4 +71,64 @@ async fn a_listening_node_serves_and_stops_under_a_paused_clock() {
     node.ready_within(Duration::from_secs(5)).await.unwrap();
     assert_eq!(node.command(1).await.unwrap(), 1);
     node.stop().await.unwrap();
+}
+
+/// A durable state machine whose thread starts slowly.
+struct SlowStart {
+    checkpoint: Arc<Mutex<Option<Checkpoint>>>,
+    /// Receives the paused clock's time once the thread has started.
+    report: Option<oneshot::Sender<Instant>>,
+}
+
+impl StateMachine for SlowStart {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, (): (), _: At) {}
+}
+
+impl Snapshots for SlowStart {
+    fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
+        Ok(Box::new(|_| Ok(())))
+    }
+
+    fn restore(&mut self, _: &mut dyn Read, _: u32, at: Checkpoint) -> Result<(), MachineError> {
+        self.checkpoint(at)
+    }
+
+    fn checkpoint(&mut self, at: Checkpoint) -> Result<(), MachineError> {
+        *self.checkpoint.lock().unwrap() = Some(at);
+        Ok(())
+    }
+
+    fn opened_at(&self) -> Opened {
+        match self.checkpoint.lock().unwrap().clone() {
+            Some(mark) => Opened::At { mark: Box::new(mark), stored: Vec::new() },
+            None => Opened::Empty,
+        }
+    }
+
+    /// This is the first call on the state machine's thread.
+    fn on_corruption(&mut self, _: Box<dyn FnOnce(MachineError) + Send>) {
+        std::thread::sleep(Duration::from_millis(200));
+        self.report.take().unwrap().send(Instant::now()).unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_clock_stands_still_while_the_thread_of_a_state_machine_starts() {
+    let disk = SimDisk::new();
+    let checkpoint = Arc::default();
+    // The second start has nothing to restore or apply, so no job holds the clock.
+    for start in ["first", "second"] {
+        let (report, started_at) = oneshot::channel();
+        let machine = SlowStart { checkpoint: Arc::clone(&checkpoint), report: Some(report) };
+        let builder = Node::builder().state_machine(machine).id("a").bootstrap();
+        let builder = builder.persistence(DiskPersistence::on(disk.clone()));
+        let began = Instant::now();
+        let node = builder.transport(MemoryNetwork::new().transport()).start().await.unwrap();
+        assert_eq!(started_at.await.unwrap() - began, Duration::ZERO, "at the {start} start");
+        node.command(()).await.unwrap();
+        node.stop().await.unwrap();
+    }
 }

@@ -129,6 +129,8 @@ pub(crate) struct MachineTask {
     pub(super) feed: Weak<dyn FeedStore>,
     pub(super) snapshots: mpsc::UnboundedSender<SnapshotWork>,
     pub(super) workers: Workers,
+    /// Holds a paused clock until the state machine's thread has made its first reports.
+    pub(super) start_hold: Option<Hold>,
 }
 
 impl MachineTask {
@@ -185,6 +187,7 @@ impl MachineTask {
         self.stop_on_corruption().await;
         let machine = Arc::clone(&self.machine);
         self.state_replaced(&*machine.write().await);
+        self.start_hold = None;
         let mut last = Ok(());
         let (mut digesting, mut slice) = (None, None);
         while let Some((one, mut hold)) = self.next(&mut work).await
