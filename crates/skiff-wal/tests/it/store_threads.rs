@@ -109,7 +109,8 @@ fn writes_acknowledged_before_a_store_failure_are_durable() {
     }
 }
 
-/// A disk that blocks the creation of a segment until a write has failed.
+/// A disk on which zeroing a part of an existing segment fails. It blocks the creation of a segment
+/// until that has happened.
 #[derive(Clone, Debug)]
 struct SlowDisk {
     disk: SimDisk,
@@ -126,7 +127,11 @@ struct Work {
 }
 
 #[derive(Debug)]
-struct SlowFile(SimFile, Arc<Work>);
+struct SlowFile {
+    file: SimFile,
+    is_existing_segment: bool,
+    work: Arc<Work>,
+}
 
 struct SlowLock(Arc<Work>, #[allow(dead_code, reason = "held")] SimLock);
 
@@ -151,7 +156,11 @@ impl Disk for SlowDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<SlowFile> {
-        Ok(SlowFile(self.disk.open(name)?, Arc::clone(&self.work)))
+        Ok(SlowFile {
+            file: self.disk.open(name)?,
+            is_existing_segment: name.starts_with("log-"),
+            work: Arc::clone(&self.work),
+        })
     }
 
     fn create(&self, name: &str) -> io::Result<SlowFile> {
@@ -167,7 +176,11 @@ impl Disk for SlowDisk {
             self.work.is_creating.store(false, Ordering::SeqCst);
             self.work.has_created.store(true, Ordering::SeqCst);
         }
-        Ok(SlowFile(self.disk.create(name)?, Arc::clone(&self.work)))
+        Ok(SlowFile {
+            file: self.disk.create(name)?,
+            is_existing_segment: false,
+            work: Arc::clone(&self.work),
+        })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -189,24 +202,25 @@ impl Disk for SlowDisk {
 
 impl DiskFile for SlowFile {
     fn size(&self) -> io::Result<u64> {
-        self.0.size()
+        self.file.size()
     }
 
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<usize> {
-        self.0.read_at(into, at)
+        self.file.read_at(into, at)
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
-        let written = self.0.write_at(bytes, at);
-        if written.is_err() {
-            *self.1.has_failed.lock().unwrap() = true;
-            self.1.failure.notify_all();
+        // Selected by content. Two threads write during an open, so their order is not fixed.
+        if self.is_existing_segment && bytes.iter().all(|byte| *byte == 0) {
+            *self.work.has_failed.lock().unwrap() = true;
+            self.work.failure.notify_all();
+            return Err(io::Error::other("injected fault"));
         }
-        written
+        self.file.write_at(bytes, at)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync()
+        self.file.sync()
     }
 }
 
@@ -223,9 +237,6 @@ fn directory_lock_is_held_until_background_work_ends() {
     assert!(try_put(&mut opened.log, large).is_err());
     drop(opened);
     disk.crash(|write| write.tear(512, |part| part > 0));
-    // Fail the zeroing. It follows writes to TAIL (two), SYNCED, the last batch, IDENTITY and the
-    // open marker.
-    disk.fail_write(7);
     let work = Arc::<Work>::default();
     let slow = SlowDisk { disk, work: Arc::clone(&work) };
     let error = DiskPersistence::on(slow).segment_size(32 << 10).open(&opening()).unwrap_err();
