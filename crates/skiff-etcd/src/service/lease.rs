@@ -102,7 +102,9 @@ async fn permitted(backend: &Backend, queue: Vec<(User, i64, Waiter)>) -> Vec<(i
         let store = store.as_ref().map_err(Error::clone)?;
         Ok(store.auth().grants(user)?.lease(Action::Write, store.leases(), id)?)
     };
-    let (store, mut permitted, mut doubtful) = (backend.local().await, Vec::new(), Vec::new());
+    let store = backend.local().await;
+    let mut permitted = Vec::new();
+    let mut doubtful = Vec::new();
     for (user, id, waiter) in queue {
         match check(&store, &user, id) {
             Ok(()) => permitted.push((id, waiter)),
@@ -127,7 +129,8 @@ async fn permitted(backend: &Backend, queue: Vec<(User, i64, Waiter)>) -> Vec<(i
 async fn renew_all(backend: &Backend, leases: &[i64]) -> Result<Outcome, Error> {
     let attempts = async {
         loop {
-            let (term, mut statuses) = (backend.node.term(), backend.node.watch());
+            let term = backend.node.term();
+            let mut statuses = backend.node.watch();
             let command = Kind::Renew(proto::Renewals { leases: leases.to_vec() });
             tokio::select! {
                 biased;
@@ -149,7 +152,8 @@ impl Service {
         request: LeaseGrantRequest,
     ) -> Result<LeaseResponse, Error> {
         let outcome = self.backend.execute(user, Kind::Grant(request)).await?;
-        let (id, ttl) = (outcome.lease, outcome.ttls.first().copied().unwrap_or(0));
+        let id = outcome.lease;
+        let ttl = outcome.ttls.first().copied().unwrap_or(0);
         Ok(LeaseResponse { header: self.backend.header(outcome.revision), id, ttl })
     }
 
@@ -217,7 +221,8 @@ impl Service {
         let header = self.backend.header(store.revision());
         let user = user.clone();
         self.respond(store, output, move |reader| {
-            let (all, grants) = (reader.store().leases(), reader.store().auth().grants(&user)?);
+            let all = reader.store().leases();
+            let grants = reader.store().auth().grants(&user)?;
             let leases = all.by_expiry().map(|id| {
                 grants.lease(Action::Read, all, id)?;
                 reader.spend(1).map(|()| LeaseId { id })
