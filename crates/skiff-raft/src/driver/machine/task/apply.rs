@@ -1,0 +1,197 @@
+//! Applies a batch, answers its callers, and tells the driver what the batch has changed.
+
+use std::{
+    mem,
+    sync::{Arc, PoisonError, atomic::Ordering},
+    time::Instant,
+};
+
+use skiff_replica::{
+    ApplyError, Emitted, Environment, Event, FeedHold, Index, Input, MachineErrorKind, Outcome,
+    Refused, SessionEntry, Sessions, core::Payload, is_remote,
+};
+
+use super::MachineTask;
+use crate::{
+    driver::{
+        callers::{BatchWaiters, Caller},
+        machine::erased::{Applied, Committed, Machine, Waiting},
+        mailbox::{Message, Timer},
+    },
+    telemetry::Since,
+};
+
+/// Emitted items are reported in steps of this size, so that they rarely wake the driver.
+const EMITTED_REPORT_BYTES: u64 = 256 << 10;
+
+impl MachineTask {
+    pub(super) async fn apply(&mut self, apply: Committed, callers: Option<&BatchWaiters>) {
+        let mut machine = Arc::clone(&self.machine).write_owned().await;
+        let began = Instant::now();
+        let (applied, machine, apply) = if self.offloads(&apply) {
+            let interrupt = self.interrupt.clone();
+            let work = move || (interrupt.during(|| machine.apply(&apply)), machine, apply);
+            match tokio::task::spawn_blocking(work).await {
+                Ok(done) => done,
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The runtime is shutting down and did not apply the batch, so no other may follow.
+                Err(_) => return self.is_abandoned.store(true, Ordering::Relaxed),
+            }
+        } else {
+            (self.interrupt.during(|| machine.apply(&apply)), machine, apply)
+        };
+        let Applied { result, mut responses, answers } = applied;
+        let result = result.map_err(|error| self.blame_timer(error, &apply));
+        self.measure(machine.sessions());
+        let mut is_save_due = false;
+        if result.is_ok() {
+            self.applied.record_usage(machine.quota_usage());
+            self.applied.record_index(machine.applied());
+            is_save_due = self.applied.history.record_batch(
+                &apply.entries,
+                machine.unexecuted(),
+                machine.emitted(),
+            );
+            self.report_emitted(machine.emitted());
+        }
+        self.report_holds(machine.sessions().feed_holds());
+        let timer = self.timer_of(&*machine);
+        drop(machine);
+        self.report_timer(timer);
+        self.latency.record(Since(began));
+        // Before any response, so that its caller finds the command applied in the node's status.
+        if let Ok(index) = result {
+            self.emit_applied(&apply);
+            self.mailbox.applied(index);
+            self.applied.notify();
+        }
+        let callers = callers.map(|all| all.lock().unwrap_or_else(PoisonError::into_inner));
+        let callers = callers.map(|mut all| mem::take(&mut *all)).unwrap_or_default();
+        self.done.increment(if result.is_ok() { callers.len() as u64 } else { 0 });
+        let mut waiting = Waiting { tokens: &apply.tokens, callers: callers.into_iter() };
+        let mut answers = answers.into_iter().filter(|one| one.token.is_some()).peekable();
+        loop {
+            if let Some(responses) = &mut responses {
+                responses.send_local(&mut waiting, &mut self.wakeups);
+            }
+            let Some(&(_, token)) = waiting.tokens.split_off_first() else { break };
+            if let Some(result) = responses.as_mut().and_then(|all| all.encode_next(token)) {
+                self.respond(token, result).await;
+            } else if let Some(answer) = answers.next_if(|one| one.token == Some(token)) {
+                if is_remote(token) {
+                    self.respond(token, answer.result).await;
+                } else if let Some(Caller::Session(reply)) = waiting.take_caller(token) {
+                    self.wakeups.push(reply.send(answer.result.map_err(Into::into)));
+                }
+            }
+        }
+        if let Err(ApplyError { index, reason }) = result {
+            for (_, waiter) in waiting.callers {
+                let error = Refused::Stopped { outcome: Outcome::Unknown, position: None };
+                self.wakeups.push(waiter.refuse(error));
+            }
+            self.results.push(Message::Input(Input::MachineFailed { index, reason }));
+        }
+        if is_save_due {
+            self.save_history().await;
+        }
+    }
+
+    /// Whether a batch has a command that must be applied on a blocking thread.
+    fn offloads(&self, apply: &Committed) -> bool {
+        let Some(offload) = &self.hooks.offload else { return false };
+        apply.entries.iter().any(|entry| match &entry.payload {
+            Payload::Command(command) => offload(command),
+            Payload::Session(bytes) => match SessionEntry::decode(bytes) {
+                Ok(
+                    SessionEntry::Command { command, .. } | SessionEntry::Single { command, .. },
+                ) => offload(&command),
+                _ => false,
+            },
+            _ => false,
+        })
+    }
+
+    fn timer_of(&self, machine: &dyn Machine) -> Timer {
+        if self.runs_timers { machine.timer() } else { Ok(None) }
+    }
+
+    /// Adds the remedy if the failed entry is the command of the timer from before its batch.
+    fn blame_timer(&self, mut error: ApplyError, apply: &Committed) -> ApplyError {
+        if let Ok(Some((due, command))) = &self.timer
+            && let Some(entry) = apply.entries.iter().find(|entry| entry.index == error.index)
+            && *due <= entry.time
+            && matches!(&entry.payload, Payload::Command(failed) if failed == command)
+            && MachineErrorKind::of(&error.reason) != MachineErrorKind::Corruption
+        {
+            error.reason.push_str(
+                " (the entry came from the state machine's timer, which fires again after a skip \
+                 unless the node is started with `Builder::timers(false)` or --no-timers)",
+            );
+        }
+        error
+    }
+
+    /// Passes a changed timer on. The driver must have it before the result of the job.
+    fn report_timer(&mut self, timer: Timer) {
+        if timer != self.timer {
+            self.timer = timer.clone();
+            self.mailbox.put(Message::Timer(Box::new(timer)));
+        }
+    }
+
+    /// Items take disk space until a checkpoint and a compaction, so they bring both forward.
+    fn report_emitted(&mut self, emitted: &[(Index, Emitted)]) {
+        let bytes: usize = emitted.iter().map(|(_, items)| items.0.len()).sum();
+        self.unreported_items += bytes as u64;
+        if let Some(&(index, _)) = emitted.last()
+            && self.unreported_items >= EMITTED_REPORT_BYTES
+        {
+            let bytes = mem::take(&mut self.unreported_items);
+            self.results.push(Message::Emitted { index, bytes });
+        }
+    }
+
+    /// Passes changed holds on. The result of the job may start a compaction, so they precede it.
+    fn report_holds(&mut self, holds: &[FeedHold]) {
+        if self.holds.as_deref() != Some(holds) {
+            self.holds = Some(holds.to_vec());
+            if !holds.is_empty() {
+                // The consumer may resume on this node.
+                self.applied.history.require();
+            }
+            self.mailbox.put(Message::FeedHolds(holds.to_vec()));
+        }
+    }
+
+    /// Publishes a state that was opened or restored. The state machine is locked for writing.
+    pub(super) fn state_replaced(&mut self, machine: &dyn Machine) {
+        self.applied.record_usage(machine.quota_usage());
+        self.applied.record_index(machine.applied());
+        self.applied.history.record_state(machine.sessions_at());
+        self.applied.notify();
+        self.report_timer(self.timer_of(machine));
+        self.report_holds(machine.sessions().feed_holds());
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
+    fn measure(&self, sessions: &Sessions) {
+        let [count, bytes] = &self.sessions;
+        count.set(sessions.len() as f64);
+        bytes.set(sessions.bytes() as f64);
+    }
+
+    fn emit_applied(&self, apply: &Committed) {
+        if !self.events.has_subscribers() {
+            return;
+        }
+        let is_command = |payload: &Payload| match payload {
+            Payload::Command(_) => true,
+            Payload::Session(bytes) => Environment::decode(bytes).is_none(),
+            _ => false,
+        };
+        for entry in apply.entries.iter().filter(|entry| is_command(&entry.payload)) {
+            self.events.send(Event::AppliedLog(entry.index));
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The jobs that store or replace the state: checkpoints, snapshots, restores and the feed's history.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use skiff_replica::{
+    Checkpoint, Input, NotKept, Position,
+    core::NodeId,
+    storage::{LogReader, SnapshotMeta},
+};
+
+use super::MachineTask;
+use crate::driver::{
+    machine::space_guard::guarded,
+    storage::{BackupStreams, SnapshotWork},
+};
+
+impl MachineTask {
+    pub(super) async fn capture(&self, log: &Arc<dyn LogReader>) {
+        let guard = |view| guarded(view, log, &self.mailbox, false);
+        let result = self.machine.read().await.capture_prefix(&guard);
+        let result = result.map_err(|error| error.to_string());
+        self.mailbox.input(Input::Captured { result });
+    }
+
+    pub(super) async fn restore(&mut self, content: &Bytes, mark: Checkpoint) {
+        let mut machine = Arc::clone(&self.machine).write_owned().await;
+        let result = self.interrupt.during(|| machine.restore(content, mark));
+        self.state_replaced(&*machine);
+        drop(machine);
+        let result = result.map_err(|error| error.to_string());
+        self.mailbox.input(Input::Restored { result });
+    }
+
+    /// Restores from the snapshot store on a blocking thread, because a snapshot may be large.
+    pub(super) async fn restore_snapshot(&mut self, position: Position, node: NodeId) {
+        let mut machine = Arc::clone(&self.machine).write_owned().await;
+        let Some(store) = self.store.upgrade() else { return };
+        let interrupt = self.interrupt.clone();
+        let restored = tokio::task::spawn_blocking(move || {
+            (interrupt.during(|| machine.restore_snapshot(&*store, position, node)), machine)
+        });
+        let result = match restored.await {
+            Ok((result, machine)) => {
+                self.state_replaced(&*machine);
+                result.map_err(|error| error.to_string())
+            }
+            Err(error) => Err(format!("restoring the snapshot panicked: {error}")),
+        };
+        self.mailbox.input(Input::Restored { result });
+    }
+
+    /// Makes the state machine's data durable. Blocks this task or thread.
+    pub(super) async fn checkpoint(&self, mark: Checkpoint, is_final: bool) -> Result<(), String> {
+        let position = mark.position;
+        let Some(save_history) = self.history_saver() else { return Ok(()) };
+        save_history();
+        if is_final && self.applied.history.has_save_failed() {
+            // A restart recovers the history from the batch records, which a checkpoint deletes.
+            let reason = "the feed history cannot be saved; free disk space before the next start";
+            return if self.emits { Ok(()) } else { Err(reason.to_owned()) };
+        }
+        let mut machine = self.machine.write().await;
+        let result = self.interrupt.during(|| machine.checkpoint(mark));
+        drop(machine);
+        let result = result.map_err(|error| error.to_string());
+        if let Err(reason) = &result {
+            // Log it here: during shutdown the replica no longer receives the result.
+            tracing::error!(target: "skiff::machine_task", %reason, %position,
+                "state machine checkpoint failed");
+        }
+        // Before the result, which allows a compaction.
+        self.files.run(&*self.machine.read().await, &self.mailbox);
+        self.mailbox.input(Input::Checkpointed { position, result: result.clone() });
+        result
+    }
+
+    /// Captures a view of the state, and passes it to the snapshot task to be written.
+    pub(super) async fn take_snapshot(
+        &self,
+        mut meta: Box<SnapshotMeta>,
+        log: &Arc<dyn LogReader>,
+        removes_stubs: bool,
+    ) {
+        let position = meta.position;
+        let machine = self.machine.read().await;
+        if !meta.is_stub() {
+            meta.machine_version = machine.snapshot_version();
+        }
+        let view = machine.view_for(&meta);
+        // A stub fails for displaced files, and an engine may put them back for a full snapshot.
+        self.files.run(&*machine, &self.mailbox);
+        match view {
+            Ok(view) => {
+                let Some(save_history) = self.history_saver() else { return };
+                let view = guarded(
+                    Box::new(move |to| {
+                        save_history();
+                        view(to)
+                    }),
+                    log,
+                    &self.mailbox,
+                    true,
+                );
+                let _ended = self.snapshots.send(SnapshotWork::Write { meta, view, removes_stubs });
+            }
+            Err(error) => {
+                let result = Err(NotKept { recoverable: true, reason: error.to_string() });
+                self.mailbox.input(Input::SnapshotTaken { position, result });
+            }
+        }
+    }
+
+    /// Offers a view of the state to the backups that wait for it, without storing it.
+    pub(super) async fn stream_snapshot(
+        &self,
+        mut meta: SnapshotMeta,
+        log: &Arc<dyn LogReader>,
+        streams: BackupStreams,
+    ) {
+        let machine = self.machine.read().await;
+        meta.machine_version = machine.snapshot_version();
+        let index = meta.position.index;
+        let open_view = || {
+            let view = machine.view(index).map_err(|error| error.reason)?;
+            let view = guarded(view, log, &self.mailbox, false);
+            Ok(self.workers.track_view(view))
+        };
+        streams.open(open_view, meta, self.mailbox.clone());
+    }
+
+    pub(super) async fn save_history(&mut self) {
+        if let Some(save) = self.history_saver() {
+            self.flush();
+            let _cancelled = tokio::task::spawn_blocking(self.workers.track(save)).await;
+        }
+    }
+
+    /// The blocking job that makes the feed's history durable; `None` once the node has ended.
+    fn history_saver(&self) -> Option<impl FnOnce() + use<>> {
+        let applied = Arc::clone(&self.applied);
+        let store = self.feed.upgrade()?;
+        Some(move || applied.history.save(&*store))
+    }
+}
