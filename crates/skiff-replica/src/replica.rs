@@ -228,6 +228,18 @@ impl Replica {
         }
     }
 
+    /// Answers the [`Job::Checkpoint`] at `index`, which the driver has left out. The replica
+    /// requests another one later. Internal; not a stable API.
+    #[doc(hidden)]
+    pub fn checkpoint_postponed(&mut self, now: Instant, index: Index) {
+        self.advance(now, None, |replica| {
+            if let Some(member) = replica.phase.member() {
+                member.checkpoint_postponed(index, &replica.cx.local);
+            }
+            Ok(())
+        });
+    }
+
     /// Runs one step, and the checks that follow every step. `request` is the request that it opens.
     pub(crate) fn advance(
         &mut self,

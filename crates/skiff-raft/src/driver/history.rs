@@ -25,6 +25,9 @@ use self::segment::{Owner, Segment};
 const SEGMENT_BYTES: u64 = 1 << 20;
 /// While the store fails, the oldest segments beyond this size are dropped.
 const UNSAVED_BYTES_MAX: u64 = 32 << 20;
+/// Unsaved history up to this size may delay a checkpoint. With more, the items themselves may be
+/// what fills the disk, and only a checkpoint removes them from the state machine's files.
+const AWAITED_BYTES_MAX: u64 = 2 * SEGMENT_BYTES;
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
@@ -65,6 +68,8 @@ struct State {
     /// Whether a segment is complete, or the log was compacted, since the last save.
     is_save_due: bool,
     has_save_failed: bool,
+    /// Whether a full disk was the cause.
+    lacks_space: bool,
 }
 
 #[derive(Debug, Default)]
@@ -162,18 +167,21 @@ impl History {
 
     /// Makes the history durable, and removes that of compacted entries. Blocks.
     ///
-    /// A failure must not prevent a checkpoint or a snapshot, which is what frees a full disk. The
+    /// A failure is not returned, because a checkpoint or a snapshot is what frees a full disk. The
     /// history then stays in memory for the next attempt.
     pub(super) fn save(&self, store: &dyn FeedStore) {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         self.state().is_save_due = false;
         let trimmed = self.trim(store, &mut writer);
         let result = self.write(store, &mut writer).and(trimmed);
-        let was_failing = mem::replace(&mut self.state().has_save_failed, result.is_err());
+        let mut state = self.state();
+        state.lacks_space = matches!(result, Err(StoreError::Full { .. }));
+        let was_failing = mem::replace(&mut state.has_save_failed, result.is_err());
+        drop(state);
         let Err(error) = result else { return };
         if !was_failing {
             tracing::warn!(target: "skiff::feed", %error,
-                "cannot save the feed history; until that succeeds, a restart leaves a gap in \
+                "cannot save the feed history; until that succeeds, a restart may leave a gap in \
                  this node's feed");
         }
         let mut state = self.state();
@@ -185,6 +193,12 @@ impl History {
 
     pub(super) fn has_save_failed(&self) -> bool {
         self.state().has_save_failed
+    }
+
+    /// Whether a small part of the history is only in memory, because the disk is full.
+    pub(super) fn awaits_space(&self) -> bool {
+        let state = self.state();
+        state.lacks_space && state.bytes() <= AWAITED_BYTES_MAX
     }
 
     /// Whether a save is due or has failed, and no other is running.

@@ -56,6 +56,9 @@ impl Driver {
                 self.publish_status();
             }
             Message::Emitted { index, bytes } => self.replica.count_emitted(index, bytes),
+            Message::CheckpointPostponed(index) => {
+                self.replica.checkpoint_postponed(self.now, index);
+            }
             Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
             Message::Feed(result) => self.replica.feed_task_done(self.now, *result),
             Message::Barrier(reply) => drop(reply),

@@ -190,6 +190,7 @@ impl MachineLane {
                     applied,
                     timer: Ok(None),
                     holds: None,
+                    is_checkpoint_postponed: false,
                     runs_timers,
                     emits,
                     unreported_items: 0,

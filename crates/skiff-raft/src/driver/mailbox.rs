@@ -155,6 +155,8 @@ pub(crate) enum Message {
         index: Index,
         bytes: u64,
     },
+    /// The state machine's task has left out the checkpoint at this index.
+    CheckpointPostponed(Index),
     FeedHolds(Vec<FeedHold>),
     Feed(Box<skiff_replica::FeedResult>),
     /// Dropped when the driver has handled all earlier messages.

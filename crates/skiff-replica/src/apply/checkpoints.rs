@@ -115,6 +115,15 @@ impl Member {
         Some(Box::new(Checkpoint::new(local.instance(), local.id(), position, membership)))
     }
 
+    /// The driver has left the checkpoint out. It is due again after a pause, also on an idle node.
+    pub(crate) fn checkpoint_postponed(&mut self, index: Index, local: &Local) {
+        let state = &mut self.checkpoints;
+        if state.running.take_if(|running| *running == index).is_some() {
+            state.bytes += state.running_bytes;
+        }
+        state.idle_at = Some(local.now.after(local.timeouts.snapshot_retry));
+    }
+
     pub(crate) fn checkpointed(
         &mut self,
         Position { index, .. }: Position,
@@ -146,6 +155,21 @@ impl Member {
 mod tests {
     use super::*;
     use crate::testing::{commit, context, jobs, member};
+
+    #[test]
+    fn a_postponed_checkpoint_starts_again_without_a_further_entry() {
+        let mut cx = context();
+        let mut member = member();
+        cx.local.settings.marks.kept = true;
+        commit(&mut member, &mut cx);
+        member.checkpoint(&mut cx.local);
+        jobs(&mut cx);
+
+        member.checkpoint_postponed(member.submitted(), &cx.local);
+        cx.local.now = member.checkpoint_deadline().unwrap();
+        member.checkpoint_if_idle(&mut cx.local);
+        assert!(matches!(&jobs(&mut cx)[..], [Job::Checkpoint { .. }]));
+    }
 
     #[test]
     fn one_checkpoint_runs_at_a_time() {

@@ -7,15 +7,24 @@
 
 use skiff_replica::{DataFault, Index, Position, core::Raft, storage::SnapshotMeta};
 
-use crate::failure::{Verdict, must};
+use crate::{
+    failure::{Verdict, must},
+    world::ELECTION_TIMEOUT,
+};
 
 /// A process gets a report after this many batches.
 const BATCHES_PER_REPORT: u64 = 7;
+/// The time within which a node retries its first failed snapshot. It is twice the node's delay,
+/// because clocks drift and processes pause.
+const RETRY_WITHIN: u64 = 20 * ELECTION_TIMEOUT;
+/// Each further failure doubles that time, this often.
+const DOUBLINGS_MAX: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(crate) struct Rescue {
-    /// Whether the last snapshot that the node started has failed.
-    has_snapshot_failed: bool,
+    /// If the last snapshot that the node started has failed, the latest time for the next one.
+    retry_by: Option<u64>,
+    failed_snapshots: u32,
     batches: u64,
     is_displaced: bool,
     /// The last entry that was reported as corrupt.
@@ -52,7 +61,7 @@ impl Rescue {
     }
 
     pub(crate) fn snapshot_started(&mut self, meta: &SnapshotMeta) -> Verdict {
-        self.has_snapshot_failed = false;
+        self.retry_by = None;
         if let Some(unsaved) = &mut self.unsaved {
             unsaved.snapshot = Some(meta.position);
         }
@@ -61,8 +70,9 @@ impl Rescue {
         })
     }
 
-    pub(crate) const fn snapshot_failed(&mut self) {
-        self.has_snapshot_failed = true;
+    pub(crate) fn snapshot_failed(&mut self, now: u64) {
+        self.retry_by = Some(now + (RETRY_WITHIN << self.failed_snapshots.min(DOUBLINGS_MAX)));
+        self.failed_snapshots += 1;
     }
 
     /// The node's own snapshot, or one from a peer, has become durable.
@@ -85,11 +95,12 @@ impl Rescue {
     }
 
     /// Checks that the rescue has ended on a node that has settled after the faults.
-    pub(crate) fn settled(&self, raft: &Raft) -> Verdict {
+    pub(crate) fn settled(&self, raft: &Raft, now: u64) -> Verdict {
         let base = raft.base().index;
         // The retention check exempts a paused node, so only this check bounds its log.
         // After a failed snapshot, the delay before the next attempt can outlast the run.
-        let is_resumed = !raft.is_compaction_paused() || self.has_snapshot_failed;
+        let awaits_retry = self.retry_by.is_some_and(|latest| now <= latest);
+        let is_resumed = !raft.is_compaction_paused() || awaits_retry;
         must(is_resumed, || "compaction is still paused".to_owned())?;
         must(self.unsaved.is_none(), || "no snapshot has followed the fault".to_owned())?;
         must(self.corrupt <= base, || format!("the corrupt entry {} is still kept", self.corrupt))

@@ -30,4 +30,7 @@ pub enum Feature {
     /// Leaders write their wall clock into the log, as for a state machine that
     /// [reads its environment](skiff_replica::StateMachine::READS_ENVIRONMENT).
     Environment,
+    /// While faults last, nodes leave out every second checkpoint, as they do on a full disk for the
+    /// sake of a held feed.
+    PostponedCheckpoints,
 }

@@ -56,6 +56,7 @@ impl Scenario {
         Self { name: "stale-demotion", make: stale_demotion },
         Self { name: "retried-removal", make: retried_removal },
         Self { name: "environment", make: environment },
+        Self { name: "postponed-checkpoints", make: postponed_checkpoints },
     ];
 
     /// Looks up a scenario by name.
@@ -292,6 +293,20 @@ fn data_faults(mut draft: Draft) -> Draft {
     let keep_entries = if draft.random.bool() { 0 } else { 10_000 };
     // A node keeps a full snapshot for 12 s. Only then could it replace that with a stub.
     draft.plan.nanos = 16 * SECOND;
+    compacting_often(draft, keep_entries)
+        .with(Feature::SnapshotsOnDemand)
+        .with(Feature::DataFaults)
+        .partition(START, Cut::Isolate(Who::Node(2)), 200 * MS)
+        .calls(Request::Command)
+}
+
+/// Snapshots get ahead of the checkpoints, so that only those hold the compaction back.
+fn postponed_checkpoints(draft: Draft) -> Draft {
+    compacting_often(draft, 0).with(Feature::PostponedCheckpoints).calls(Request::Command)
+}
+
+/// A durable state machine, with a checkpoint and a snapshot after every few entries.
+fn compacting_often(mut draft: Draft, keep_entries: u64) -> Draft {
     draft.plan.knobs.marks = Some(MarkKnobs { entries: 3, bytes: 1 << 20, idle: 50 * MS });
     draft.plan.knobs.snapshots = Some(SnapshotKnobs {
         entries: 2,
@@ -303,10 +318,6 @@ fn data_faults(mut draft: Draft) -> Draft {
         rate: None,
     });
     draft
-        .with(Feature::SnapshotsOnDemand)
-        .with(Feature::DataFaults)
-        .partition(START, Cut::Isolate(Who::Node(2)), 200 * MS)
-        .calls(Request::Command)
 }
 
 /// Commands wait for a new leader, which must write its environment first.

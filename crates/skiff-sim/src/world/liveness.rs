@@ -122,7 +122,7 @@ impl Liveness {
             for node in &self.conditions.healthy {
                 let Some(raft) = cluster.raft(*node) else { continue };
                 let checkers = &cluster.cx.checkers;
-                let verdict = checkers.processes[*node].rescue.settled(raft);
+                let verdict = checkers.processes[*node].rescue.settled(raft, cluster.cx.now());
                 checkers.strict("rescue", verdict)?;
             }
             clients.check_changes(&cluster.cx)?;

@@ -106,6 +106,8 @@ pub(crate) struct MachineTask {
     pub(super) unreported_items: u64,
     /// The feed holds that the driver has been given.
     pub(super) holds: Option<Vec<FeedHold>>,
+    /// Whether the last checkpoint was left out.
+    pub(super) is_checkpoint_postponed: bool,
     pub(super) queries: DeferredQueries,
     pub(super) files: Arc<FileCheck>,
     /// Set when the node has ended. The remaining jobs are then dropped.

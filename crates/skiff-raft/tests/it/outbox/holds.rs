@@ -244,10 +244,9 @@ async fn the_history_is_saved_when_space_returns() {
         builder.checkpoint_after(u64::MAX, u64::MAX, Duration::from_secs(1))
     })
     .await;
-    node.hold_feed("outbox", Cursor::START).await.unwrap();
     send(&node, 1..=4).await.unwrap();
     disk.limit(Some(0));
-    // The checkpoint deletes the batch records, so that the items are only in memory.
+    // Without a hold, the checkpoint deletes the batch records, so the items are only in memory.
     eventually("a checkpoint", async || Engine::is_checkpointed(&disk)).await;
     disk.limit(None);
     eventually("the history", async || {
@@ -259,6 +258,30 @@ async fn the_history_is_saved_when_space_returns() {
         commands.is_ok_and(|commands| commands == [1, 2, 3, 4])
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_history_survives_a_restart_while_the_disk_is_full() {
+    let disk = SimDisk::new();
+    let node = start_with::<Engine>(&disk, |builder| {
+        let idle = Duration::from_secs(1);
+        builder.snapshots_on_demand(true).checkpoint_after(u64::MAX, u64::MAX, idle)
+    })
+    .await;
+    node.hold_feed("outbox", Cursor::START).await.unwrap();
+    send(&node, 1..=4).await.unwrap();
+    disk.limit(Some(0));
+    // Long enough for several checkpoints, and for the stub that a full node attempts.
+    tokio::time::sleep(Duration::from_secs(10)).await;
+
+    let killed = disk.fork();
+    killed.kill();
+    killed.limit(None);
+    let restarted = super::start::<Engine>(&killed).await;
+    assert_eq!(consume(&restarted, Cursor::START).await.unwrap(), [1, 2, 3, 4]);
+
+    disk.limit(None);
+    eventually("the checkpoint", async || Engine::is_checkpointed(&disk)).await;
 }
 
 #[tokio::test(start_paused = true)]

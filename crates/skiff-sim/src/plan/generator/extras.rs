@@ -46,6 +46,9 @@ impl SimPlan {
         if one_in(&mut stream(self.seed, 48), 8) {
             self.features.insert(Feature::Environment);
         }
+        if self.knobs.marks.is_some() && one_in(&mut stream(self.seed, 49), 8) {
+            self.features.insert(Feature::PostponedCheckpoints);
+        }
         self.calls.sort_by_key(|it| it.at);
     }
 

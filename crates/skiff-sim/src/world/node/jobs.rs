@@ -180,7 +180,8 @@ impl Node {
             cx.checkers.strict("snapshots", verdict)?;
         }
         if let Input::SnapshotTaken { result: Err(_), .. } = &result {
-            cx.checkers.processes[node].rescue.snapshot_failed();
+            let now = cx.now();
+            cx.checkers.processes[node].rescue.snapshot_failed(now);
         }
         if let Some(position) = job.made_durable(&result) {
             self.durable_identity.snapshot_saved(position.index);

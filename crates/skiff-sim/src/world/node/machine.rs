@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use skiff_replica::{
-    Apply, Index, Input, Instant, Job, LogTime, MachineError, Position, Refused, Replica, Token,
+    Apply, Index, Input, Instant, Job, LogTime, MachineError, NotKept, Position, Refused, Replica,
+    Token,
     core::{Entry, NodeId, Payload},
     is_remote,
     storage::{SnapshotMeta, SnapshotStore},
@@ -34,6 +35,8 @@ pub(crate) struct Machine {
     timer: Timer,
     /// The entry at which the state had diverged, if a snapshot replaced it after the core stopped.
     diverged_at_exit: Option<Index>,
+    /// Whether the last checkpoint was left out.
+    is_checkpoint_postponed: bool,
 }
 
 /// The parts of its node that a state machine job uses.
@@ -47,7 +50,14 @@ pub(super) struct Host<'h> {
 
 impl Machine {
     pub(super) fn new(node: usize, applier: Box<dyn AnyApplier>) -> Self {
-        Self { node, applier, jobs: VecDeque::new(), timer: None, diverged_at_exit: None }
+        Self {
+            node,
+            applier,
+            jobs: VecDeque::new(),
+            timer: None,
+            diverged_at_exit: None,
+            is_checkpoint_postponed: false,
+        }
     }
 
     pub(crate) fn applier(&self) -> &dyn AnyApplier {
@@ -94,9 +104,36 @@ impl Machine {
     /// Completes the first queued job, and schedules the next.
     pub(super) fn finish_job(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>) -> Step {
         let Some(job) = self.take_job() else { return Ok(()) };
-        self.execute(cx, host, job)?;
+        if !self.postpone(cx, host, &job) {
+            self.execute(cx, host, job)?;
+        }
         self.schedule(cx, !self.jobs.is_empty());
         Ok(())
+    }
+
+    /// Leaves out a checkpoint, or the stub that would stand for it. Returns whether it did.
+    fn postpone(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>, job: &Job) -> bool {
+        match job {
+            Job::Checkpoint { mark } => {
+                let may_postpone =
+                    cx.plan.has(Feature::PostponedCheckpoints) && cx.is_fault_phase();
+                self.is_checkpoint_postponed = may_postpone && !self.is_checkpoint_postponed;
+                if self.is_checkpoint_postponed {
+                    host.replica.checkpoint_postponed(host.now, mark.position.index);
+                }
+                self.is_checkpoint_postponed
+            }
+            Job::TakeSnapshot { meta } if meta.is_stub() && self.is_checkpoint_postponed => {
+                let now = cx.now();
+                cx.checkers.processes[self.node].rescue.snapshot_failed(now);
+                let reason = "its checkpoint is postponed".to_owned();
+                let result = Err(NotKept { recoverable: true, reason });
+                host.replica
+                    .step(host.now, Input::SnapshotTaken { position: meta.position, result });
+                true
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn execute(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>, job: Job) -> Step {

@@ -12,6 +12,7 @@ use skiff_replica::{
 use super::MachineTask;
 use crate::driver::{
     machine::space_guard::guarded,
+    mailbox::Message,
     storage::{BackupStreams, SnapshotWork},
 };
 
@@ -51,7 +52,11 @@ impl MachineTask {
     }
 
     /// Makes the state machine's data durable. Blocks this task or thread.
-    pub(super) async fn checkpoint(&self, mark: Checkpoint, is_final: bool) -> Result<(), String> {
+    pub(super) async fn checkpoint(
+        &mut self,
+        mark: Checkpoint,
+        is_final: bool,
+    ) -> Result<(), String> {
         let position = mark.position;
         let Some(save_history) = self.history_saver() else { return Ok(()) };
         save_history();
@@ -59,6 +64,13 @@ impl MachineTask {
             // A restart recovers the history from the batch records, which a checkpoint deletes.
             let reason = "the feed history cannot be saved; free disk space before the next start";
             return if self.emits { Ok(()) } else { Err(reason.to_owned()) };
+        }
+        // For the same reason, a held feed outlasts a restart on a full disk only without it.
+        let is_held = self.holds.as_ref().is_some_and(|holds| !holds.is_empty());
+        self.is_checkpoint_postponed = is_held && self.applied.history.awaits_space();
+        if self.is_checkpoint_postponed {
+            self.mailbox.put(Message::CheckpointPostponed(position.index));
+            return Ok(());
         }
         let mut machine = self.machine.write().await;
         let result = self.interrupt.during(|| machine.checkpoint(mark));
@@ -105,7 +117,12 @@ impl MachineTask {
                 let _ended = self.snapshots.send(SnapshotWork::Write { meta, view, removes_stubs });
             }
             Err(error) => {
-                let result = Err(NotKept { recoverable: true, reason: error.to_string() });
+                let reason = if meta.is_stub() && self.is_checkpoint_postponed {
+                    "the disk has no space for the history of a held feed; free some".to_owned()
+                } else {
+                    error.to_string()
+                };
+                let result = Err(NotKept { recoverable: true, reason });
                 self.mailbox.input(Input::SnapshotTaken { position, result });
             }
         }
