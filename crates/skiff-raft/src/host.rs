@@ -19,6 +19,7 @@ mod front;
 mod monitor;
 mod periodic;
 mod space;
+mod sweep;
 mod trim;
 mod watchdog;
 

@@ -15,7 +15,7 @@ use skiff_replica::{
 use skiff_wal::journal::Journal;
 use tokio::{runtime::Handle, sync::watch, task::spawn_blocking};
 
-use super::{Host, front, monitor, space, watchdog};
+use super::{Host, front, monitor, space, sweep, watchdog};
 use crate::{
     driver::{machine::Pool, share::Budgets, turns::Turns},
     error::{HostError, StartError},
@@ -174,6 +174,7 @@ impl HostBuilder {
         host.mux.listen(local, front::of(&host))?;
         monitor::spawn(&host);
         space::spawn(&host);
+        sweep::spawn(&host);
         watchdog::spawn(&host);
         Ok(Host(host))
     }

@@ -1,6 +1,9 @@
-//! Corruption that the journal finds while it reclaims space.
+//! Corruption in the data of a sleeping group, which reads nothing itself.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use serde::{Deserialize, Serialize};
 use skiff::{At, Consistency, StateMachine};
@@ -60,4 +63,33 @@ async fn a_sleeping_sole_voter_saves_its_state_when_reclaiming_finds_a_corrupt_e
     let host = site.builder(0).start().await.unwrap();
     let victim = alone(host.group(1).state_machine(Count::default())).await;
     assert_eq!(victim.read(Consistency::Linearizable, |count| count.0).await, Ok(21));
+}
+
+#[tokio::test]
+async fn sleeping_groups_replace_their_deleted_snapshots() {
+    let site = Site::new();
+    let host = site.builder(0).start().await.unwrap();
+    let mut nodes = Vec::new();
+    // More groups than the host checks at once.
+    for group in 1..=12 {
+        let node = alone(host.group(group).state_machine(Count::default())).await;
+        node.command("one".to_owned()).await.unwrap();
+        node.snapshot().await.unwrap();
+        nodes.push(node);
+    }
+    settled(&host).await;
+    let snapshots = |group: u64| -> Vec<PathBuf> {
+        let files = fs::read_dir(site.dir.path().join(format!("a/groups/{group}"))).unwrap();
+        let is_snapshot =
+            |file: &fs::DirEntry| file.file_name().to_string_lossy().starts_with("snapshot-");
+        files.flatten().filter(is_snapshot).map(|file| file.path()).collect()
+    };
+    for group in 1..=12 {
+        snapshots(group).iter().for_each(|path| fs::remove_file(path).unwrap());
+    }
+
+    let all_have_one = async || (1..=12).all(|group| !snapshots(group).is_empty());
+    Wait::within(PATIENCE).eventually_async("new snapshots", all_have_one).await;
+    settled(&host).await;
+    host.stop().await.unwrap();
 }

@@ -1,0 +1,33 @@
+//! Has the groups check their files in turn.
+//!
+//! An awake group checks every second that its snapshot and its state machine's files are in place. A
+//! sleeping group has no timer, so a crash could lose its state long after such a file was deleted.
+//! The check does not end the group's sleep, and a fixed rate keeps an idle host cheap.
+
+use std::{sync::Arc, time::Duration};
+
+use super::periodic;
+use crate::{driver::mailbox::Message, hosting::Hosting, threads::lock};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const GROUPS_PER_INTERVAL: usize = 10;
+
+pub(super) fn spawn(host: &Arc<Hosting>) {
+    let mut next = 0;
+    periodic::spawn(host, move |host| {
+        next = check_from(host, next);
+        INTERVAL
+    });
+}
+
+/// Asks the groups from the number `first` on. Returns the number at which to continue.
+fn check_from(host: &Hosting, first: u64) -> u64 {
+    let register = lock(&host.register);
+    let mut groups = register.groups.range(first..);
+    for (_, running) in groups.by_ref().take(GROUPS_PER_INTERVAL) {
+        if let Some(running) = running {
+            running.stopper.mailbox.put(Message::CheckSpace);
+        }
+    }
+    groups.next().map_or(0, |(group, _)| *group)
+}
