@@ -17,6 +17,7 @@ mod options;
 mod random;
 pub mod recover;
 mod response;
+mod space_wait;
 mod startup;
 mod status;
 mod telemetry;
@@ -55,6 +56,8 @@ pub use skiff_tcp as tcp;
 pub use skiff_tcp::tls::{self, Tls};
 pub use skiff_tcp::{Address, AddressError};
 pub use skiff_wal as disk;
+#[doc(hidden)]
+pub use space_wait::SpaceWait;
 pub use status::{
     FeedHoldStatus, GroupStatus, HostStatus, LogWrite, MemberRole, MemberStatus, NodeStanding,
     PeerStatus, Role, SnapshotTransfer, Status,

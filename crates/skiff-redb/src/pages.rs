@@ -11,7 +11,7 @@ use std::{
 };
 
 use redb::{BackendError, StorageBackend, backends::FileBackend};
-use skiff::MachineError;
+use skiff::{MachineError, SpaceWait};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::health::Health;
@@ -71,6 +71,24 @@ impl Pages {
         })
     }
 
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.health.check().map_err(io::Error::other)?;
+        let mut hashes = self.hashes();
+        let slots = slots(&mut hashes, overlapped(offset, data.len())?);
+        // A failed write leaves any content, and redb writes the page again before it reads it.
+        slots.fill(UNKNOWN);
+        self.file.write(offset, data)?;
+        slots.iter_mut().zip(hashes_of(offset, data)).for_each(|(slot, hash)| *slot = hash);
+        Ok(())
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.health.check().map_err(io::Error::other)?;
+        let mut hashes = self.hashes();
+        hashes.truncate(overlapped(length, 0)?.start);
+        self.file.set_len(length)
+    }
+
     /// Compares the pages read at `offset` with their hashes, and fills in the unknown hashes.
     fn verify(&self, offset: u64, bytes: &[u8], hashes: &mut [u64]) -> Result<(), MachineError> {
         for (number, (found, expected)) in hashes_of(offset, bytes).zip(hashes).enumerate() {
@@ -118,6 +136,18 @@ impl Pages {
     }
 }
 
+/// Repeats a change of the file while the disk is full, until the node stops. redb must not see the
+/// error earlier, because it refuses every operation after one.
+fn waiting_for_space(mut change: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    let mut wait = SpaceWait::default();
+    loop {
+        match change() {
+            Err(error) if SpaceWait::is_full(&error) && wait.pause() => {}
+            result => return result,
+        }
+    }
+}
+
 /// The handle that redb owns.
 pub(crate) struct Backend(pub(crate) Arc<Pages>);
 
@@ -143,21 +173,11 @@ impl StorageBackend for Backend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.health.check().map_err(io::Error::other)?;
-        let mut hashes = self.0.hashes();
-        let slots = slots(&mut hashes, overlapped(offset, data.len())?);
-        // A failed write leaves any content, and redb writes the page again before it reads it.
-        slots.fill(UNKNOWN);
-        self.0.file.write(offset, data)?;
-        slots.iter_mut().zip(hashes_of(offset, data)).for_each(|(slot, hash)| *slot = hash);
-        Ok(())
+        waiting_for_space(|| self.0.write(offset, data))
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.health.check().map_err(io::Error::other)?;
-        let mut hashes = self.0.hashes();
-        hashes.truncate(overlapped(length, 0)?.start);
-        self.0.file.set_len(length)
+        waiting_for_space(|| self.0.set_len(length))
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -29,7 +29,7 @@ use crate::{
     failure::{Failure, Fallible},
     machine::Sqlite,
     migration::{self, Migration},
-    space::Wait,
+    space::wait_for_space,
     writer::Writer,
 };
 
@@ -201,7 +201,7 @@ impl<A: Application> Run<'_, '_, A> {
     }
 
     fn commit_when_possible(&mut self, commands: &[Command], last: Index) -> Fallible {
-        Wait::for_space(|| {
+        wait_for_space(|| {
             let committed = self.try_commit(commands, last);
             if let Err(Failure::Full) = committed {
                 self.writer.rollback()?;

@@ -3,7 +3,7 @@
 use std::io;
 
 use rusqlite::{ErrorCode, ffi};
-use skiff::{Index, MachineError, Malformed};
+use skiff::{Index, MachineError, Malformed, SpaceWait};
 
 use crate::rejection::Rejection;
 
@@ -85,10 +85,6 @@ impl From<rusqlite::Error> for Failure {
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        if is_full(&error) { Self::Full } else { Self::Io(error) }
+        if SpaceWait::is_full(&error) { Self::Full } else { Self::Io(error) }
     }
-}
-
-pub(crate) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -6,15 +6,15 @@ use rusqlite::{
     Connection,
     backup::{Backup, StepResult},
 };
-use skiff::Checkpoint;
+use skiff::{Checkpoint, SpaceWait};
 use tempfile::NamedTempFile;
 
 use crate::{
     application::Application,
-    failure::{Failure, Fallible, is_full},
+    failure::{Failure, Fallible},
     file::File,
     readers::View,
-    space::Wait,
+    space::wait_for_space,
     writer::Writer,
 };
 
@@ -51,7 +51,7 @@ pub(crate) fn read<A: Application>(
     from: &mut dyn Read,
     checkpoint: &Checkpoint,
 ) -> Fallible<NamedTempFile> {
-    let copy = Wait::for_space(|| Ok(file.create_copy()?))?;
+    let copy = wait_for_space(|| Ok(file.create_copy()?))?;
     let mut chunk = Vec::new();
     while from.take(STEP_BYTES).read_to_end(&mut chunk)? > 0 {
         write_waiting_for_space(&copy, &chunk)?;
@@ -66,19 +66,19 @@ pub(crate) fn read<A: Application>(
 }
 
 fn prepare<A: Application>(file: &File, copy: &NamedTempFile, checkpoint: &Checkpoint) -> Fallible {
-    let mut writer = Wait::for_space(|| Writer::open(file, copy.path()))?;
+    let mut writer = wait_for_space(|| Writer::open(file, copy.path()))?;
     writer.checkpoint(checkpoint)?;
     writer.load::<A>()?;
-    Wait::for_space(|| writer.merge_log())
+    wait_for_space(|| writer.merge_log())
 }
 
 fn write_waiting_for_space(mut to: &NamedTempFile, mut bytes: &[u8]) -> Fallible {
-    let mut wait = Wait::default();
+    let mut wait = SpaceWait::default();
     while !bytes.is_empty() {
         match to.write(bytes) {
             Ok(0) => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
             Ok(written) => bytes = &bytes[written..],
-            Err(error) if is_full(&error) => wait.pause()?,
+            Err(error) if SpaceWait::is_full(&error) && wait.pause() => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error.into()),
         }

@@ -8,13 +8,13 @@
 //! writer waits briefly for that moment, and [new queries](crate::readers) wait for the running ones.
 
 use std::{
-    fs, thread,
+    fs,
     time::{Duration, Instant},
 };
 
 pub(crate) use rusqlite::wal::CheckpointMode;
 use rusqlite::{Connection, ErrorCode, MAIN_DB};
-use skiff::Interrupt;
+use skiff::SpaceWait;
 
 use crate::{
     failure::{Failure, Fallible},
@@ -41,9 +41,6 @@ const COMPACTION_RETRY: Duration = Duration::from_secs(10);
 /// The values of `PRAGMA auto_vacuum`.
 const NEVER_VACUUMS: i64 = 0;
 const VACUUMS_AT_COMMIT: i64 = 1;
-
-const PAUSE_FIRST: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Size {
@@ -208,40 +205,13 @@ fn vacuum_mode(db: &Connection) -> Fallible<i64> {
     Ok(db.query_row("PRAGMA main.auto_vacuum", [], |row| row.get(0))?)
 }
 
-/// The pauses between the attempts to write to a full disk.
-#[derive(Debug, Default)]
-pub(crate) struct Wait {
-    /// Zero for the first, because the failed attempt's own space may have been in the way.
-    next: Duration,
-}
-
-impl Wait {
-    /// Repeats `attempt` for as long as it finds the disk full.
-    pub(crate) fn for_space<T>(mut attempt: impl FnMut() -> Fallible<T>) -> Fallible<T> {
-        let mut wait = Self::default();
-        loop {
-            match attempt() {
-                Err(Failure::Full) => wait.pause()?,
-                result => return result,
-            }
+/// Repeats `attempt` for as long as it finds the disk full, or until the node stops.
+pub(crate) fn wait_for_space<T>(mut attempt: impl FnMut() -> Fallible<T>) -> Fallible<T> {
+    let mut wait = SpaceWait::default();
+    loop {
+        match attempt() {
+            Err(Failure::Full) if wait.pause() => {}
+            result => return result,
         }
-    }
-
-    /// Fails if the node is stopping, or if the caller is no node, which nothing would stop.
-    pub(crate) fn pause(&mut self) -> Fallible {
-        let interrupt = Interrupt::current().ok_or(Failure::Full)?;
-        if self.next == PAUSE_FIRST {
-            tracing::warn!(target: "skiff::sqlite",
-                "the disk is full, so the database waits; free some space, or enlarge the volume");
-        }
-        let began = Instant::now();
-        while began.elapsed() < self.next {
-            if interrupt.is_due() {
-                return Err(Failure::Full);
-            }
-            thread::sleep(PAUSE_FIRST);
-        }
-        self.next = (2 * self.next).clamp(PAUSE_FIRST, PAUSE_MAX);
-        Ok(())
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     pages::{Layout, Pages},
     sandbox::Sandbox,
     seal::{self, Seal},
-    space::{self, Size, Space, Wait},
+    space::{self, Size, Space},
     sys::Db,
 };
 
@@ -314,17 +314,14 @@ impl Writer {
         &mut self,
         mut attempt: impl FnMut(&mut Self) -> Fallible<T>,
     ) -> Fallible<T> {
-        let mut wait = Wait::default();
-        loop {
-            match attempt(self) {
-                Err(Failure::Full) => {
-                    self.rollback()?;
-                    self.release_log()?;
-                    wait.pause()?;
-                }
-                result => return result,
+        space::wait_for_space(|| {
+            let result = attempt(self);
+            if let Err(Failure::Full) = result {
+                self.rollback()?;
+                self.release_log()?;
             }
-        }
+            result
+        })
     }
 
     pub(crate) fn committing<T>(&self, commit: impl FnOnce() -> T) -> T {

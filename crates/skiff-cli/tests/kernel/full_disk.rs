@@ -7,7 +7,7 @@ use skiff::{Client, CommandError, Outcome};
 use skiff_kv::{Command, Kv};
 
 use crate::{
-    common::{PATIENCE, Server, eventually_async, free_address, path, said, skiff},
+    common::{PATIENCE, Server, eventually, eventually_async, free_address, path, said, skiff},
     history::History,
     mounted::{Ballast, Mounted, PAGE},
     nodes::Nodes,
@@ -139,7 +139,7 @@ fn a_full_copy_on_write_disk_refuses_writes_and_keeps_its_node() {
     assert!(matches!(refused, CommandError::Full { .. }), "{refused}");
     // The first refusal may rest on an estimate. The node reports only a measured shortage.
     let mut number = 400;
-    skiff_test_support::eventually("a measurement of the full disk", || {
+    eventually("a measurement of the full disk", || {
         number += 1;
         let _stored_or_refused = nodes.put(&history, &format!("key-{number}"));
         nodes.server(0).all_said().iter().any(|line| line.contains("no space left for the log"))
@@ -186,9 +186,9 @@ fn goes_on(mut small: Small, room: u64) {
     assert!(fs::exists(small.nodes.dir(0)).unwrap());
 }
 
-/// An engine with a file of its own can find no room where the log still has some, and ends its node.
+/// An engine with a file of its own can find no space although the log still has some.
 #[test]
-fn node_whose_engine_ran_out_of_space_restarts_when_space_is_freed() {
+fn node_whose_engine_ran_out_of_space_continues_when_space_is_freed() {
     let folder = tempfile::tempdir().unwrap();
     let Some(disk) = Mounted::tmpfs(&folder.path().join("disk"), 160 << 20) else { return };
     let (data, address) = (disk.path().join("data"), free_address());
@@ -203,6 +203,15 @@ fn node_whose_engine_ran_out_of_space_restarts_when_space_is_freed() {
     }
     // Within the time after which what was put is made durable in the engine.
     let ballast = disk.fill_but(0);
+    server.hear("the disk is full, so the database waits");
+    ballast.remove();
+    eventually("a write", || ask(&["put", "key-8", "v"]).status.success());
+    drop(server);
+
+    // A database that is rebuilt needs space before the node runs.
+    fs::remove_file(data.join("machine-kv.redb")).unwrap();
+    let ballast = disk.fill_but(0);
+    let mut server = Server::start(&args);
     server.hear("free some space and the node will restart automatically");
     ballast.remove();
     server.hear("leads in term 3");

@@ -5,7 +5,9 @@ mod soak;
 
 use std::time::Duration;
 
-use skiff::{CommandError, Consistency, Host};
+use skiff::{CommandError, Consistency, Host, Queries};
+use skiff_kv::{Answer, Command, Query};
+use skiff_redb::RedbKv;
 use skiff_test_support::{PATIENCE, eventually_async};
 use tempfile::TempDir;
 
@@ -45,6 +47,33 @@ async fn a_host_starts_on_a_full_volume_and_writes_when_space_returns() {
     for node in &site.nodes {
         write(node, 2).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redb_group_waits_for_the_space_of_its_checkpoint() {
+    let Some(volume) = Volume::tmpfs(96 * MEBI) else { return };
+    let host = Host::builder().listen("127.0.0.1:0").data_dir(volume.data_dir());
+    let host = host.start().await.unwrap();
+    let file = host.group_dir(1).unwrap().join("machine-kv.redb");
+    let group = host.group(1).state_machine_with(|| RedbKv::open(file));
+    let group = group.checkpoint_after(u64::MAX, u64::MAX, Duration::from_secs(1));
+    let node = group.bootstrap().start().await.unwrap();
+    let put = async |key: u8| {
+        let put = async || node.command(Command::put(key.to_string(), vec![key; 500_000])).await;
+        eventually_async("a write", put).await;
+    };
+    for key in 0..8 {
+        put(key).await;
+    }
+    volume.fill();
+    let stopped = tokio::time::timeout(Duration::from_secs(3), node.stopped()).await;
+    assert!(stopped.is_err(), "{stopped:?}");
+
+    volume.free();
+    put(8).await;
+    let count = node.read(Consistency::Linearizable, |kv| kv.query(Query::Len)).await;
+    assert_eq!(count, Ok(Answer::Len(9)));
+    host.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -24,9 +24,10 @@ use std::{
 };
 
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods, sqlite3_vfs};
+use skiff::SpaceWait;
 
 use crate::{
-    failure::{Failure, Fallible, is_full},
+    failure::{Failure, Fallible},
     pages::{Pages, Part},
 };
 
@@ -90,7 +91,7 @@ impl Context {
 
     /// Records the result of an operation that needs space. Call it before `errno` can change.
     fn record_allocation(&self, code: c_int) -> c_int {
-        if code != ffi::SQLITE_OK && is_full(&io::Error::last_os_error()) {
+        if code != ffi::SQLITE_OK && SpaceWait::is_full(&io::Error::last_os_error()) {
             return self.record(ffi::SQLITE_FULL);
         }
         self.record(code)
@@ -116,7 +117,8 @@ impl Context {
     /// Records a failed open. SQLite retries it read-only, which hides the original cause.
     fn record_open(&self, code: c_int) -> c_int {
         let probe = self.temporary_prefix.parent().map(tempfile::tempfile_in);
-        let has_no_space = probe.is_some_and(|probe| probe.is_err_and(|error| is_full(&error)));
+        let has_no_space =
+            probe.is_some_and(|probe| probe.is_err_and(|error| SpaceWait::is_full(&error)));
         self.record(if has_no_space { ffi::SQLITE_FULL } else { code })
     }
 

@@ -10,7 +10,7 @@ use crate::{
     failure::Fallible,
     file::File,
     placement,
-    space::{Size, Wait},
+    space::{Size, wait_for_space},
 };
 
 impl Writer {
@@ -62,7 +62,7 @@ impl Writer {
         if self.merge_log().is_ok() {
             drop(self);
             file.replace(copy)?;
-            return Wait::for_space(|| file.reopen(|path| Self::open(file, path)));
+            return wait_for_space(|| file.reopen(|path| Self::open(file, path)));
         }
         // A view still reads the file, so the pages take the slower way through its log.
         self.db.execute_batch("PRAGMA synchronous = FULL")?;
