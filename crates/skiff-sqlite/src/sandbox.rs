@@ -7,6 +7,7 @@
 //! | `random()`, `randomblob()` | Replaced by functions of `At::random` |
 //! | Functions that describe the connection or the build | Replaced by functions that fail |
 //! | Pragmas, temporary objects, attached files, the file's layout | Denied by the [policy] |
+//! | `EXPLAIN`, which shows that layout too | The command is rejected afterwards |
 //! | Row IDs, which are random once a table has the largest | That row ID is refused |
 //!
 //! These rules change results, so they apply only from the first environment entry on. The hooks
@@ -104,6 +105,7 @@ pub(crate) struct Observed {
     pub(crate) denied: Option<String>,
     /// A hook cannot fail a statement, so the command must be rejected afterwards.
     pub(crate) stores_largest_row_id: bool,
+    pub(crate) explains: bool,
     /// A hash of the row IDs that were inserted into saturated tables, and may be random.
     pub(crate) doubtful_row_ids: Option<u64>,
     pub(crate) exceeds_step_limit: bool,
@@ -139,6 +141,7 @@ impl Sandbox {
                 call.observed.was_rolled_back = true;
             }
         }))?;
+        db.watch_explain();
         Ok(Self(state))
     }
 
@@ -177,6 +180,7 @@ impl Sandbox {
         let (value, uses_local_time) =
             if has_rules { without_local_time(code) } else { (code(), false) };
         let mut observed = lock(&self.0).call.take().unwrap_or_default().observed;
+        observed.explains = db.take_explained() && has_rules;
         if uses_local_time {
             observed.denied = Some("the modifier `localtime` or `utc`".to_owned());
         }

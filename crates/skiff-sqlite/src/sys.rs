@@ -5,11 +5,14 @@ mod local_time;
 mod vfs;
 
 use std::{
-    ffi::c_int,
+    ffi::{c_int, c_uint, c_void},
     ops::{Deref, DerefMut},
     path::{Path, PathBuf},
     ptr,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use rusqlite::{
@@ -64,6 +67,20 @@ impl Db {
         (code != ffi::SQLITE_OK).then(|| Failure::of_code(code))
     }
 
+    /// Makes the connection notice `EXPLAIN`, which neither the authorizer nor another hook sees.
+    pub(crate) fn watch_explain(&self) {
+        let flag = ptr::from_ref(&self.vfs.context().has_explained).cast_mut().cast();
+        // SAFETY: the handle is open, and the flag outlives it, since the file system does.
+        unsafe {
+            ffi::sqlite3_trace_v2(self.handle(), ffi::SQLITE_TRACE_PROFILE, Some(ended), flag);
+        }
+    }
+
+    /// Whether an `EXPLAIN` statement has ended since the last call.
+    pub(crate) fn take_explained(&self) -> bool {
+        self.vfs.context().has_explained.swap(false, Relaxed)
+    }
+
     /// Whether SQLite's count of violated deferred foreign keys is above zero.
     pub(crate) fn counts_key_violations(&self) -> bool {
         let mut current = 0;
@@ -106,6 +123,22 @@ impl Db {
             code => Err(Failure::of_code(code)),
         }
     }
+}
+
+/// SQLite calls this when a statement that has run is done, reset or finalized.
+unsafe extern "C" fn ended(
+    _: c_uint,
+    flag: *mut c_void,
+    statement: *mut c_void,
+    _: *mut c_void,
+) -> c_int {
+    // SAFETY: `watch_explain` passed the flag, and for this event SQLite passes a live statement.
+    unsafe {
+        if ffi::sqlite3_stmt_isexplain(statement.cast()) != 0 {
+            (*flag.cast::<AtomicBool>()).store(true, Relaxed);
+        }
+    }
+    ffi::SQLITE_OK
 }
 
 impl Drop for Db {

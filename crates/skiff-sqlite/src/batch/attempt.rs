@@ -171,8 +171,10 @@ fn attempt<T>(
         writer.forget_key_violations()?;
     }
 
-    // After a random row ID or an interruption, the result itself could differ between nodes.
-    let result = if observed.stores_largest_row_id {
+    // After any of these, the result itself could differ between nodes.
+    let result = if observed.explains {
+        Err(Rejection::Forbidden("`EXPLAIN`".to_owned()))
+    } else if observed.stores_largest_row_id {
         let what = format!("the row ID {}, after which SQLite picks row IDs at random", i64::MAX);
         Err(Rejection::Forbidden(what))
     } else if observed.exceeds_step_limit {

@@ -57,6 +57,8 @@ fn state_of_the_connection_or_the_node_is_rejected_by_name() {
         ("ATTACH ':mem' || 'ory:' AS other", "ATTACH"),
         ("SELECT count(*) FROM dbstat", "dbstat"),
         ("SELECT rootpage FROM sqlite_schema", "rootpage"),
+        ("EXPLAIN SELECT * FROM t", "EXPLAIN"),
+        ("EXPLAIN QUERY PLAN SELECT * FROM t", "EXPLAIN"),
         ("SELECT count(*) FROM skiff_batches", "skiff_batches"),
         ("DROP TABLE skiff_seal", "skiff_seal"),
     ] {
