@@ -1,8 +1,8 @@
 //! Copies and replaces the whole database.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
-use rusqlite::{MAIN_DB, backup::Progress};
+use rusqlite::{Connection, MAIN_DB, backup::Progress};
 use tempfile::NamedTempFile;
 
 use super::Writer;
@@ -85,7 +85,25 @@ impl Writer {
             // Unlike a plain `VACUUM`, this keeps hidden row IDs, which must be equal on all nodes.
             self.db.execute("VACUUM INTO CAST(? AS TEXT)", [path])
         })?;
+        keep_schema_order(&self.db, copy.path())?;
         Self::open_rearranged(file, copy.path())?.merge_log()?;
         Ok(copy)
     }
+}
+
+/// Gives the rows of the copy's `sqlite_schema` their original row IDs. `VACUUM` sorts those rows by
+/// kind, and a command that reads them would then see another order than on the other nodes.
+fn keep_schema_order(original: &Connection, copy: &Path) -> Fallible {
+    let copy = Connection::open(copy)?;
+    // The negative IDs make room for the original ones.
+    copy.execute_batch(
+        "PRAGMA writable_schema = ON; BEGIN; UPDATE sqlite_schema SET rowid = -rowid",
+    )?;
+    let mut select = original.prepare("SELECT rowid, type, name FROM main.sqlite_schema")?;
+    let mut rows = select.query([])?;
+    while let Some(row) = rows.next()? {
+        let values: (i64, String, String) = row.try_into()?;
+        copy.execute("UPDATE sqlite_schema SET rowid = ? WHERE type = ? AND name = ?", values)?;
+    }
+    Ok(copy.execute_batch("COMMIT")?)
 }

@@ -47,6 +47,8 @@ fn adopted_files_shrink_too_and_keep_their_hidden_row_ids() {
         Connection::open(file(dir.path(), "")).unwrap().execute_batch(&schema).unwrap();
         let mut replica = <Replica>::open(dir);
         let mut log = Log::of(&[
+            // A copy would put the table first, and close the gap in the schema's row IDs.
+            "CREATE TABLE gap (n);\nCREATE INDEX by_id ON t (id);\nDROP TABLE gap",
             "CREATE TABLE hidden (n)",
             "INSERT INTO hidden (rowid, n) VALUES (7, 1), (70, 2)",
             &fill(60, 100_000),
@@ -54,6 +56,8 @@ fn adopted_files_shrink_too_and_keep_their_hidden_row_ids() {
         ]);
         replica.apply(&log, 1);
         let before = dump(&replica.machine().view().unwrap());
+        let schema_rows = "SELECT rowid, name FROM sqlite_schema";
+        let schema_before = replica.query(schema_rows);
         replica.checkpoint();
         eventually("a smaller file", || {
             replica.machine().check_files().unwrap();
@@ -62,6 +66,7 @@ fn adopted_files_shrink_too_and_keep_their_hidden_row_ids() {
 
         let mut replica = <Replica>::open(replica.killed());
         assert!(dump(&replica.machine().view().unwrap()) == before, "{settings}");
+        assert_eq!(replica.query(schema_rows), schema_before, "{settings}");
         log.push("INSERT INTO hidden VALUES (3) RETURNING rowid");
         assert_eq!(replica.apply(&log, 1), [Ok(vec!["71".to_owned()])]);
     }
