@@ -6,6 +6,7 @@ mod catalog;
 mod digest;
 mod failure;
 mod file;
+mod header;
 mod machine;
 mod migration;
 mod pages;

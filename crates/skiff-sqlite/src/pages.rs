@@ -130,6 +130,12 @@ impl Pages {
         is_intact
     }
 
+    /// Whether the database file has the committed content of page 1.
+    pub(crate) fn is_first_page_current(&self) -> bool {
+        let table = self.read();
+        table.stored.first() == table.committed.first()
+    }
+
     /// Whether any connection has read a changed page.
     pub(crate) fn has_mismatch(&self) -> bool {
         self.read().has_mismatch

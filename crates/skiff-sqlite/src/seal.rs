@@ -3,13 +3,14 @@
 //! Every transaction stores a checksum of the whole database in the table `skiff_seal`. Opening the
 //! database computes that checksum again. It differs if a page has changed, but also if the pages
 //! come from different times: from an older file beside a newer write-ahead log, or from a file that
-//! lost its log in the middle of a checkpoint. An older state that is complete passes, and the node
-//! then applies the missing entries.
+//! lost its log in the middle of a checkpoint. A database that is merely old, with all its pages
+//! from one commit, matches its seal. The node then applies the missing entries.
 //!
 //! The seal is part of the transaction, so it needs no sync of its own, and snapshots and backups
 //! carry it. To compute it before the commit, the writer flushes its changed pages to the log, where
 //! [`Pages`](crate::pages::Pages) sees them. Two pages cannot be covered that way: the seal's own,
-//! and page 1. The seal covers the schema and the number of free pages in place of page 1.
+//! and page 1. The seal covers the schema and the number of free pages in place of page 1, and
+//! the [header](crate::header) has checks of its own.
 //!
 //! FTS3 and FTS4 may write during the commit itself. With such a table, a transaction commits with
 //! a [pending](PENDING) seal, and a second one completes it.
@@ -27,6 +28,9 @@ use crate::{
 pub(crate) const TABLE: &str = "
     CREATE TABLE IF NOT EXISTS skiff_seal (id INTEGER PRIMARY KEY, checksum INTEGER NOT NULL);
     INSERT OR IGNORE INTO skiff_seal VALUES (0, 0);";
+
+/// Checking this table also follows the header's pointer to the free pages, which is not sealed.
+const SCHEMA_TABLE: &str = "sqlite_schema";
 
 /// Stands for a checksum that the next transaction supplies.
 const PENDING: i64 = 0;
@@ -92,7 +96,7 @@ impl Seal {
         let Some(expected) = self.compute(db, size) else { return check_structure(db) };
         let select = "SELECT checksum FROM skiff_seal";
         match db.query_row(select, [], |row| Ok(row.get::<_, i64>(0).ok())).optional()?.flatten() {
-            Some(stored) if stored == expected => Ok(()),
+            Some(stored) if stored == expected => check_table(db, SCHEMA_TABLE),
             Some(PENDING) if self.has_late_writers => check_structure(db),
             _ => Err(Failure::Changed(
                 "a page has changed, or the file and its -wal file do not belong together",
@@ -122,7 +126,9 @@ pub(crate) fn schema_cookie(db: &Connection) -> Fallible<i64> {
 fn check_structure(db: &Connection) -> Fallible {
     let select = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0";
     let mut select = db.prepare(select)?;
-    let tables: Vec<String> = select.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
+    let mut tables: Vec<String> =
+        select.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
+    tables.push(SCHEMA_TABLE.to_owned());
     // A constraint that depends on the time may no longer hold, which is no corruption.
     db.execute_batch("PRAGMA ignore_check_constraints = ON")?;
     let checked = tables.iter().try_for_each(|table| check_table(db, table));

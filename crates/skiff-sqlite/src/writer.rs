@@ -19,6 +19,7 @@ use crate::{
     catalog::{self, Catalog},
     failure::{Failure, Fallible},
     file::File,
+    header,
     pages::{Layout, Pages},
     sandbox::Sandbox,
     seal::{self, Seal},
@@ -67,8 +68,12 @@ impl Writer {
     /// Opens the database at `path`, which is `file` or a copy of it, and reads all of it to verify
     /// its seal.
     pub(crate) fn open(file: &File, path: &Path) -> Fallible<Self> {
-        let writer = Self::open_unverified(file, path)?;
+        let writer = match Self::open_unverified(file, path) {
+            Err(Failure::Sqlite(_)) if header::names_unknown_format(path) => Err(header::CHANGED),
+            opened => opened,
+        }?;
         Seal::read(&writer.db, None)?.verify(&writer.db, writer.space.size)?;
+        header::check(&writer.db)?;
         writer.finish_opening()
     }
 

@@ -7,13 +7,14 @@ use std::{
 };
 
 use skiff::{Consistency, MachineErrorKind, Opened, Snapshots};
+use skiff_replica::Applier;
 use skiff_sqlite::{Sqlite, rusqlite::Connection};
 use skiff_test_support::{eventually_async, such_that};
 use tempfile::{TempDir, tempdir};
 
 use crate::{
     cluster::{Cluster, builder, run, view},
-    harness::{Log, Replica, file, fill, query, series},
+    harness::{Log, Replica, Sql, file, fill, query, series},
 };
 
 const BALANCE: &str = "INSERT INTO t VALUES (0, 'balance 100')";
@@ -67,6 +68,34 @@ fn a_file_without_its_first_page_is_replaced_too() {
     let mut database = fs::File::options().write(true).open(file(dir.path(), "")).unwrap();
     database.write_all(&[0; 4096]).unwrap();
     assert_corrupt(dir);
+}
+
+#[test]
+fn a_changed_header_is_found_or_has_no_effect() {
+    let mut log = Log::of(&[BALANCE, &fill(40, 4000), "DELETE FROM t WHERE id % 2 = 1"]);
+    let intact = fs::read(file(stopped(&log).path(), "")).unwrap();
+    // This takes the free pages, to which the header points.
+    log.push(fill(30, 4000).as_str());
+    log.push("CREATE TABLE later (n)");
+    let expected = <Replica>::open(stopped(&log)).digest();
+
+    for offset in 0..100 {
+        for bit in [1, 2, 4] {
+            let mut content = intact.clone();
+            content[offset] ^= bit;
+            let dir = tempdir().unwrap();
+            fs::write(file(dir.path(), ""), content).unwrap();
+            let context = format!("bit {bit} of byte {offset}");
+            let machine = Sqlite::<Sql>::open(file(dir.path(), "")).expect(&context);
+            if machine.opened_at() == Opened::Empty {
+                continue;
+            }
+            let mut replica = Replica { applier: Applier::new(machine), dir };
+            replica.try_apply(&log, usize::MAX).expect(&context);
+            assert_eq!(replica.digest(), expected, "{context}");
+            assert_eq!(replica.query("PRAGMA integrity_check"), ["ok"], "{context}");
+        }
+    }
 }
 
 #[test]
