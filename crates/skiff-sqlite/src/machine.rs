@@ -92,7 +92,11 @@ impl<A: Application> Sqlite<A> {
         Box::new(move || {
             let view = view.unwrap_or_else(|| or_unwind(database.view_after_draining()));
             let answer = view.read(|db| A::query(db, query));
-            or_unwind(answer.map_err(|failure| database.file.error(failure)))
+            or_unwind(answer.map_err(|failure| match failure {
+                // The client's own statement has failed, which says nothing about the file.
+                Failure::Sqlite(error) => MachineError::new(error),
+                failure => database.file.error(failure),
+            }))
         })
     }
 

@@ -1,10 +1,13 @@
 //! Whatever fails on every node is a rejection of one command, whichever batch that is in.
 
-use skiff::{Encoded, SessionEntry, SessionId};
+use skiff::{Consistency, Encoded, SessionEntry, SessionId};
 use skiff_replica::{Limits, core::Payload};
 use skiff_sqlite::Rejection;
 
-use crate::harness::{Command, Log, Replica, agreed, response_to, series};
+use crate::{
+    cluster::Cluster,
+    harness::{Command, FILE, Log, Replica, agreed, response_to, series},
+};
 
 const DEFERRED: [&str; 2] = [
     "CREATE TABLE parent (id INTEGER PRIMARY KEY)",
@@ -143,4 +146,14 @@ fn before_the_rules_a_command_defers_only_its_own_keys() {
     log.push("PRAGMA defer_foreign_keys = ON");
     log.push("INSERT INTO child VALUES (7)");
     assert!(matches!(agreed(&log).0[2], Err(Rejection::Constraint(_))));
+}
+
+#[tokio::test]
+async fn the_error_of_a_query_names_its_cause_and_not_the_servers_file() {
+    let cluster = Cluster::start().await;
+    let query = "SELECT * FROM absent".to_owned();
+    let error = cluster.client.query(Consistency::Linearizable, query).await.unwrap_err();
+    let error = error.to_string();
+    assert!(error.contains("no such table: absent") && !error.contains(FILE), "{error}");
+    cluster.finish::<0>().await;
 }
