@@ -1,6 +1,6 @@
 //! Lets the commands for a node's data directory work on one group of a host.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use skiff::{
     Standing,
@@ -70,6 +70,11 @@ impl GroupCopy {
         }
         Journal::open(dir, &self.host.opening()).map_err(Failure::store)
     }
+}
+
+/// The directory with the snapshots and the state machine's files of a host's group.
+pub(crate) fn group_dir(host: &Path, group: u64) -> PathBuf {
+    host.join("groups").join(group.to_string())
 }
 
 fn require_stopped(dir: &Path) -> Result<(), Failure> {

@@ -20,7 +20,7 @@ use crate::{
     connect,
     error::Failure,
     filesystem::KeepOwner,
-    group_copy::GroupCopy,
+    group_copy::{GroupCopy, group_dir},
     machine::{Machine, database_file, has_stub, missing_state, only_copy},
     output::{self, NextSteps, Progress},
 };
@@ -124,13 +124,14 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
             database.display()
         ));
     }
-    if !uses_database && args.group.is_none() && has_stub(dir) {
+    if !uses_database && has_stub(dir) {
+        let files_dir = args.group.map_or_else(|| args.dir.clone(), |it| group_dir(&args.dir, it));
         output::note(format_args!(
             "only the state machine's files ({}) have the state, and this program cannot check \
              them. The recovered node continues with them, so copy them first, and keep the other \
              members' directories until it has started. --skip does not undo an entry that they \
              already contain",
-            dir.join("machine-*").display()
+            files_dir.join("machine-*").display()
         ));
     }
     let leader = if args.force { None } else { live_leader(&plan, &args).await? };

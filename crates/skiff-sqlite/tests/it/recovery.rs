@@ -1,12 +1,13 @@
 //! A recovery without the application's code, as `skiff recover` does it.
 
-use skiff::recover::Recovery;
+use skiff::{Host, disk::journal::Inspection, recover::Recovery};
+use skiff_sqlite::Sqlite;
 use skiff_test_support::{PATIENCE, free_address};
 use tempfile::tempdir;
 
 use crate::{
     cluster::{builder, run, view},
-    harness::{Log, PANIC, Replica, query},
+    harness::{FILE, Log, PANIC, Replica, Sql, query},
 };
 
 #[tokio::test]
@@ -44,6 +45,46 @@ async fn an_entry_is_skipped_although_only_the_database_has_the_state() {
     assert_eq!(query(&*view(&joiner).await, "SELECT count(*) FROM t"), ["20"]);
     joiner.stop().await.unwrap();
     node.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_entry_is_skipped_in_a_group_of_a_host() {
+    let dir = tempdir().unwrap();
+    let host_dir = dir.path().join("host");
+    let address = free_address();
+    let start_host = async || {
+        Host::builder().id("a").listen(&address).data_dir(&host_dir).start().await.unwrap()
+    };
+    let start_group = async |host: &Host| {
+        let file = host.group_dir(7).unwrap().join(FILE);
+        let group = host.group(7).state_machine_with(|| Sqlite::<Sql>::open(file));
+        let group = group.snapshots_on_demand(true).snapshot_after(Some(3), None).log_keep(0, 0);
+        group.command_timeout(PATIENCE).bootstrap().start().await.unwrap()
+    };
+    let host = start_host().await;
+    let node = start_group(&host).await;
+    for _ in 0..10 {
+        run(&node, "INSERT INTO t (v) VALUES (random())").await;
+    }
+    node.watch().wait_for(|status| status.first > 5).await.unwrap();
+    let rows = query(&*view(&node).await, "SELECT * FROM t");
+    node.command(PANIC).await.unwrap_err();
+    node.stop().await.unwrap_err();
+    let _failed_with_its_group = host.stop().await;
+
+    // `skiff recover --group` takes the same way through a copy.
+    let copy = dir.path().join("copy");
+    Inspection::of(&host_dir).unwrap().unwrap().extract(7, &copy).unwrap();
+    let last = Recovery::new(&copy).plan().unwrap().last.index;
+    Recovery::new(&copy).skip(last).plan().unwrap().execute().unwrap();
+    let host = start_host().await;
+    host.force_delete(7).await.unwrap();
+    host.import(7, &copy).await.unwrap();
+
+    let node = start_group(&host).await;
+    assert_eq!(query(&*view(&node).await, "SELECT * FROM t"), rows);
+    run(&node, "INSERT INTO t (v) VALUES (1)").await;
+    host.stop().await.unwrap();
 }
 
 /// The panic leaves a transaction open. Valgrind shows whether closing it touches a freed hook.

@@ -21,7 +21,7 @@ use super::{
     describe,
     files::{self, Effect, Findings, Problem, Verified},
 };
-use crate::{error::Failure, platform};
+use crate::{error::Failure, group_copy::group_dir, platform};
 
 /// Limit on rescans of a directory in use while waiting for two scans to agree.
 const MAX_RESCANS: usize = 8;
@@ -110,7 +110,7 @@ impl Diagnosis {
             return;
         }
         // Messages must name a group's own files, and not their temporary copies.
-        let group_dir = self.host.as_ref().map(|(host, group)| files::group_dir(host, *group));
+        let group_dir = self.host.as_ref().map(|(host, group)| group_dir(host, *group));
         let original = group_dir.as_ref().and_then(|dir| inspect(dir).ok());
         let member = files::Member {
             dir: group_dir.as_ref().unwrap_or(&self.dir),

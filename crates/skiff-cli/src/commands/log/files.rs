@@ -85,11 +85,6 @@ impl Problem {
     }
 }
 
-/// The directory with the snapshots and the state machine's files of a host's group.
-pub(super) fn group_dir(host: &Path, group: u64) -> PathBuf {
-    host.join("groups").join(group.to_string())
-}
-
 /// Checks that the newest snapshot is intact, and that a member's log continues from it.
 pub(super) fn check_newest_snapshot(
     label: &Path,

@@ -10,6 +10,7 @@ use super::files::{self, Findings, Problem};
 use crate::{
     commands::hosts::list,
     error::Failure,
+    group_copy::group_dir,
     output::{self, escaped, text::count},
 };
 
@@ -71,7 +72,7 @@ impl Report {
             if stored.standing != Standing::Member {
                 continue;
             }
-            let findings = check_files(&files::group_dir(dir, group), &log, is_in_use, began);
+            let findings = check_files(&group_dir(dir, group), &log, is_in_use, began);
             if let Some(problem) = findings.problem {
                 report.corrupt.insert(group, problem);
             }
