@@ -311,8 +311,14 @@ impl Parts {
         let timeout = stop_timeout(&options, machine.0.machine_type().is_durable);
         let (status, watched) = watch::channel(Status::of(&replica));
         let calls = metrics.local.clone();
-        let network =
-            Network::new(transport, options.max_client_queue_bytes, mailbox.clone(), &metrics);
+        let intake = budgets.map(|it| it.intake.clone()).unwrap_or_default();
+        let network = Network::new(
+            transport,
+            options.max_client_queue_bytes,
+            intake,
+            mailbox.clone(),
+            &metrics,
+        );
         let storage = Storage::new(store, blocking, snapshots, clock, mailbox.clone(), &metrics);
         let (workers, remaining) = (storage.workers().watch(), storage.workers().watch());
         let relay = application.filter(|_| host.is_none()).map(Relay::spawn);

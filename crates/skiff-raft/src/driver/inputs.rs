@@ -2,7 +2,10 @@
 
 use std::{mem, time::Duration};
 
-use skiff_replica::{self as replica, Call, Input, LocalCommand, Token, transport::Signal};
+use skiff_replica::{
+    self as replica, Call, Input, LinkId, LocalCommand, Token,
+    transport::{Envelope, Signal},
+};
 
 use super::{
     Driver,
@@ -33,10 +36,10 @@ impl Driver {
     pub(super) fn handle(&mut self, message: Message) {
         match message {
             Message::Input(Input::Signal { link, signal: Signal::Received(envelope) }) => {
-                if let Some(input) = self.network.receive(link, envelope, self.now, &self.replica) {
-                    self.replica.step(self.now, input);
-                }
+                self.receive(link, envelope);
             }
+            Message::FromClient(message) => self.receive(message.link, message.envelope),
+            Message::ClientTooFast(link) => self.network.cut_off(link, &self.replica),
             Message::Input(stop @ (Input::Stop | Input::Leave)) if self.storage.is_busy() => {
                 self.deferred_stops.push(stop);
             }
@@ -72,6 +75,12 @@ impl Driver {
                 self.publish_status();
             }
             Message::Accepted(connection) => self.network.accept(connection),
+        }
+    }
+
+    fn receive(&mut self, link: LinkId, envelope: Envelope) {
+        if let Some(input) = self.network.receive(link, envelope, self.now, &self.replica) {
+            self.replica.step(self.now, input);
         }
     }
 

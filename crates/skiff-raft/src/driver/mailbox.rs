@@ -16,7 +16,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use skiff_replica::{
-    CommandError, CommandMode, DataFault, FeedHold, HoldChange, Index, Input, LogTime,
+    CommandError, CommandMode, DataFault, FeedHold, HoldChange, Index, Input, LinkId, LogTime,
     MachineError, Outcome, ReadError, Refused,
     core::Entry,
     storage::StoreError,
@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 use super::{
     feed_copy::Chunk,
     history::Window,
+    network::ClientMessage,
     reply::{CommandReply, Reply},
     wakeups::Wakeup,
 };
@@ -133,6 +134,9 @@ impl Request {
 pub(crate) enum Message {
     Input(Input),
     Accepted(Arc<dyn Connection>),
+    FromClient(Box<ClientMessage>),
+    /// The further messages of this connection are dropped, because too many wait here.
+    ClientTooFast(LinkId),
     /// Why the store's files are gone; `None` if they are in place.
     Detached(Option<String>),
     /// A finding about the log, the newest snapshot or the state machine's files.
@@ -327,17 +331,26 @@ pub(crate) struct Receiver {
 impl Receiver {
     /// Whether the only news, if any, are connections that went up or down.
     pub(crate) fn has_only_link_changes(&self) -> bool {
-        self.has_only(|signal| !matches!(signal, Signal::Received(_)))
+        self.has_only(|message| {
+            matches!(
+                message,
+                Message::Input(Input::Signal { signal: Signal::Up | Signal::Down(_), .. })
+            )
+        })
     }
 
     /// Whether envelopes have arrived or connections gone up, and nothing else.
     pub(crate) fn has_only_traffic(&self) -> bool {
-        !self.is_empty() && self.has_only(|signal| !matches!(signal, Signal::Down(_)))
+        let is_traffic = |message: &Message| match message {
+            Message::Input(Input::Signal { signal, .. }) => !matches!(signal, Signal::Down(_)),
+            Message::FromClient(_) => true,
+            _ => false,
+        };
+        !self.is_empty() && self.has_only(is_traffic)
     }
 
-    fn has_only(&self, holds: fn(&Signal) -> bool) -> bool {
-        let is_such = |message: &Message| matches!(message, Message::Input(Input::Signal { signal, .. }) if holds(signal));
-        self.requests.is_empty() && self.messages.iter().all(is_such)
+    fn has_only(&self, holds: fn(&Message) -> bool) -> bool {
+        self.requests.is_empty() && self.messages.iter().all(holds)
     }
 
     /// Waits for anything but connections that go up or down.

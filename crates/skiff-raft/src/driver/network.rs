@@ -3,6 +3,7 @@
 mod backlog;
 mod client_queues;
 mod forwarding;
+mod intake;
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -14,10 +15,12 @@ use skiff_replica::{
 };
 use tracing::{Span, debug, warn};
 
+pub(crate) use self::intake::{ClientMessage, Intake};
 use self::{
     backlog::{Backlog, size_of},
     client_queues::{ClientQueues, Decision},
     forwarding::Forwarding,
+    intake::LinkIntake,
 };
 use super::mailbox::Mailbox;
 use crate::telemetry::{NodeMetrics, RequestCounters, node_span};
@@ -62,6 +65,7 @@ pub(crate) struct Network {
     backlog: Backlog,
     forwarding: Forwarding,
     clients: ClientQueues,
+    intake: Intake,
     mailbox: Mailbox,
     requests: RequestCounters,
     queue_full: Counter,
@@ -72,6 +76,7 @@ impl Network {
     pub(crate) fn new(
         transport: Arc<dyn Transport>,
         client_budget: usize,
+        intake: Intake,
         mailbox: Mailbox,
         metrics: &NodeMetrics,
     ) -> Self {
@@ -82,6 +87,7 @@ impl Network {
             backlog: Backlog::default(),
             forwarding: Forwarding::default(),
             clients: ClientQueues::new(client_budget),
+            intake,
             mailbox,
             requests: metrics.remote.clone(),
             queue_full: metrics.queue_full.clone(),
@@ -116,7 +122,12 @@ impl Network {
 
     fn listen(&mut self, link: LinkId, connection: Arc<dyn Connection>) {
         let mailbox = self.mailbox.clone();
-        let inbox = Inbox::new(move |signal| mailbox.input(Input::Signal { link, signal }));
+        let intake = LinkIntake::new(link, self.intake.clone());
+        let inbox = Inbox::new(move |signal| {
+            if let Some(message) = intake.admit(signal) {
+                mailbox.put(message);
+            }
+        });
         self.links.insert(link, Arc::clone(&connection));
         connection.listen(inbox);
     }
@@ -291,7 +302,19 @@ impl Network {
 
     /// Disconnects a client that does not read its responses, so that its requests fail at once.
     fn evict(&mut self, link: LinkId, node: &impl LocalNode) {
-        let reason = "the client reads its responses too slowly";
+        self.disconnect(link, "the client reads its responses too slowly", node);
+    }
+
+    /// Disconnects a client whose messages are being dropped, unless it is gone already.
+    pub(super) fn cut_off(&mut self, link: LinkId, node: &impl LocalNode) {
+        if self.links.contains_key(&link) {
+            let reason = "clients send requests faster than this node handles them; limit the \
+                          requests that each has in flight";
+            self.disconnect(link, reason, node);
+        }
+    }
+
+    fn disconnect(&mut self, link: LinkId, reason: &str, node: &impl LocalNode) {
         warn!(target: TARGET, parent: &node.span(), %link, "closing a connection: {reason}");
         self.close(link);
         self.mailbox.input(Input::Signal { link, signal: Signal::Down(reason.to_owned()) });
@@ -369,8 +392,13 @@ mod tests {
 
     fn network() -> (Network, Arc<Socket>) {
         let transport = Arc::new(MemoryNetwork::new().transport());
-        let mut network =
-            Network::new(transport, 1 << 20, Mailbox::new(1).0, &NodeMetrics::new("a"));
+        let mut network = Network::new(
+            transport,
+            1 << 20,
+            Intake::default(),
+            Mailbox::new(1).0,
+            &NodeMetrics::new("a"),
+        );
         let socket = Arc::new(Socket::default());
         network.accept(Arc::clone(&socket) as _);
         (network, socket)

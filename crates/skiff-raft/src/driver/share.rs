@@ -15,7 +15,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{machine::Pool, turns::Turns};
+use super::{machine::Pool, network::Intake, turns::Turns};
+use crate::GroupStatus;
 
 /// This many groups may start, campaign, or wake for a change of their connections in each interval.
 const PACE_GROUPS: usize = 16;
@@ -37,7 +38,8 @@ pub(crate) struct Budgets {
     pub(crate) pool: Arc<Pool>,
     pub(crate) snapshots: Arc<Semaphore>,
     pub(super) feed_reads: Arc<Semaphore>,
-    /// A group has published a status since the host last looked.
+    pub(crate) intake: Intake,
+    /// A group's status has changed since the host last looked.
     pub(crate) has_changed: AtomicBool,
     /// The warnings of all groups since then.
     pub(crate) warnings: AtomicUsize,
@@ -62,6 +64,7 @@ impl Budgets {
             pool,
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
             feed_reads: Arc::new(Semaphore::new(FEED_READS_MAX)),
+            intake: Intake::default(),
             has_changed: AtomicBool::new(true),
             warnings: AtomicUsize::new(0),
             thread,
@@ -115,11 +118,29 @@ pub(crate) struct Share {
     is_writing: bool,
     /// The group's part of the host's `held_bytes`.
     held_bytes: u64,
+    /// The part of the last status that the host reports.
+    published: GroupStatus,
 }
 
 impl Share {
-    pub(crate) const fn new(budgets: Arc<Budgets>, memory: usize) -> Self {
-        Self { budgets, memory, last: Index::ZERO, is_writing: false, held_bytes: 0 }
+    pub(crate) fn new(budgets: Arc<Budgets>, memory: usize) -> Self {
+        Self {
+            budgets,
+            memory,
+            last: Index::ZERO,
+            is_writing: false,
+            held_bytes: 0,
+            published: GroupStatus::default(),
+        }
+    }
+
+    /// Has the host count its groups again if that could give a new result. An idle host would
+    /// otherwise do so after each check of a sleeping group's files.
+    pub(super) fn status_published(&mut self, status: GroupStatus) {
+        if status != self.published {
+            self.published = status;
+            self.budgets.has_changed.store(true, Relaxed);
+        }
     }
 
     /// The size of each of the group's queues. The groups that write get equal parts, so the

@@ -1,11 +1,12 @@
 //! The driver's periodic work, and the status that it publishes then and with each event.
 
-use std::{mem, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{mem, time::Duration};
 
 use skiff_replica::{Event, Index, Instant};
 
 use super::Driver;
 use crate::{
+    GroupStatus,
     clock::{nanos, unix_time},
     status::{MILLISECOND, Status},
 };
@@ -120,10 +121,11 @@ impl Driver {
             (self.network.transport().counts(), self.machine.batches_in_flight());
         let status = self.status(with_process);
         let is_joining = status.leader.is_some() && !status.is_ready();
+        let summary = self.replica.group().map(|group| GroupStatus::of(group, &status));
         self.telemetry.publish(&self.replica, status, &counts, self.mailbox.queued(), batches);
-        if let Some(share) = &self.share {
+        if let Some((share, summary)) = self.share.as_mut().zip(summary) {
             self.interval = nanos(if is_joining { TICK_INTERVAL } else { GROUP_TICK_INTERVAL });
-            share.budgets.has_changed.store(true, Relaxed);
+            share.status_published(summary);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use skiff::{
-    At, Encoded, Node, Snapshots, StateMachine,
+    At, Encoded, Node, Raw, Snapshots, StateMachine,
     core::NodeId,
     transport::{
         Ask, Body, Connection, Envelope, Hello, Inbox, MemoryNetwork, MemoryTransport, NotSent,
@@ -111,5 +111,24 @@ async fn client_that_reads_no_responses_is_disconnected() {
     };
     let asked = soon("the end of the connection", ends).await;
     assert!(asked > ROOM as u64, "{asked} asked: more wait than have room on their way");
+    node.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_client_that_sends_faster_than_the_node_handles_is_disconnected() {
+    let network = MemoryNetwork::with_limit(usize::MAX);
+    let node = alone(Counter::default(), &network).await;
+    let client = Client::of(&network);
+    client.ask(1, &1_i64).unwrap();
+    common::until(&node, |status| status.applied > 2).await;
+
+    // The node runs on this thread, so it handles none of these until the loop has ended.
+    let command = Raw(vec![0; 1 << 20].into());
+    for id in 2..400 {
+        client.ask(id, &command).unwrap();
+    }
+    let is_closed = async || client.ask(400, &1_i64) == Err(NotSent::Down);
+    common::eventually("the disconnection", is_closed).await;
+    node.command(1).await.unwrap();
     node.stop().await.unwrap();
 }
