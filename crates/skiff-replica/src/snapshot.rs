@@ -204,7 +204,7 @@ impl Snapshots {
             return cx.local.push(Job::TakeSnapshot { meta });
         }
         self.rescue.snapshot_started();
-        // A checkpoint without space stops the node, so the snapshot must not take it first.
+        // A checkpoint without space stalls or stops the node, so the snapshot must not take it first.
         if !self.schedule.can_store(cx.space()) {
             member.checkpoint_all(&mut cx.local);
         }

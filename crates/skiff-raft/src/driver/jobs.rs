@@ -108,7 +108,8 @@ impl Driver {
                 self.submit(Work::RestoreSnapshot { position, node });
             }
             Job::Checkpoint { mark } => {
-                self.submit(Work::Checkpoint { mark, is_final: task.is_final });
+                let keeps_feed = self.replica.keeps_feed();
+                self.submit(Work::Checkpoint { mark, is_final: task.is_final, keeps_feed });
             }
             Job::Digest { index } => self.submit(Work::Digest { index }),
             Job::CloseMachine { index, reason } => {

@@ -210,7 +210,7 @@ async fn spoil_snapshots(node: &Node<Counter>, dir: &Path) {
         newest.is_some_and(|(_, meta)| meta.is_ok_and(|meta| meta.position.index >= index))
     };
     fs::remove_file(newest_snapshot(dir)).unwrap();
-    // A sleeping group checks its files when it wakes.
+    // An awake group checks its files every second.
     let is_saved = async || {
         let _wakes = node.command(0).await;
         is_replaced().await

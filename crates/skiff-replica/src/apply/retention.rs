@@ -75,6 +75,10 @@ impl Retention {
         self.freeable
     }
 
+    pub(crate) const fn keeps_feed(&self) -> bool {
+        self.kept.is_some()
+    }
+
     pub(crate) const fn set_others(&mut self, others: OtherHolds) {
         self.others = others;
     }

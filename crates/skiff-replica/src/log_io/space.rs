@@ -175,7 +175,7 @@ impl Space {
         self.machine_cache = Some(uncheckpointed.saturating_mul(MACHINE_AMPLIFICATION));
     }
 
-    /// A durable state machine stops the node if it runs out of space. So even a small disk must
+    /// A durable state machine stalls or stops the node if it runs out of space. So even a small disk must
     /// hold its cache, after the log has taken another segment.
     fn watermark(&self, room: &Room, reserve: u64) -> u64 {
         let watermark = watermark(room, reserve);
