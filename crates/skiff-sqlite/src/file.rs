@@ -8,7 +8,10 @@ use std::{
 };
 
 use rusqlite::{Connection, OpenFlags};
-use skiff::MachineError;
+use skiff::{
+    MachineError,
+    disk::disk::{Disk, files::FileDisk},
+};
 use tempfile::NamedTempFile;
 
 use crate::{
@@ -19,6 +22,9 @@ use crate::{
     sys::Db,
     writer::Writer,
 };
+
+/// With less free space, a node may be unable to save its feed's history or a stub.
+const FREE_BYTES_MIN: u64 = 2 << 20;
 
 pub(crate) type Report = Box<dyn FnOnce(MachineError) + Send>;
 /// [`Application::configure`](crate::Application::configure).
@@ -68,6 +74,11 @@ impl File {
 
     pub(crate) fn needs_rescue(&self) -> bool {
         self.readers.pool().placement().is_some_and(Placement::needs_rescue)
+    }
+
+    pub(crate) fn is_volume_full(&self) -> bool {
+        let space = FileDisk::new(self.directory()).space().ok().flatten();
+        space.is_some_and(|space| space.free < FREE_BYTES_MIN)
     }
 
     pub(crate) fn close_idle(&self) {

@@ -282,7 +282,7 @@ impl<A: Application> Snapshots for Sqlite<A> {
             if writer.db.pages().has_mismatch() {
                 return Err(Failure::of_code(rusqlite::ffi::SQLITE_IOERR_DATA));
             }
-            writer.reclaim()
+            writer.reclaim(file)
         });
         Ok(())
     }

@@ -18,6 +18,7 @@ use skiff::SpaceWait;
 
 use crate::{
     failure::{Failure, Fallible},
+    file::File,
     writer::Writer,
 };
 
@@ -135,10 +136,12 @@ impl Writer {
     }
 
     /// Returns some unused space to the volume. Call it at intervals.
-    pub(crate) fn reclaim(&mut self) -> Fallible {
+    pub(crate) fn reclaim(&mut self, file: &File) -> Fallible {
         // The file also has the pages of rejected commands, which the committed size leaves out.
         let log = self.db.path().and_then(|path| fs::metadata(format!("{path}-wal")).ok());
-        if log.map_or(0, |log| log.len()).max(self.db.pages().log_bytes()) > LOG_LIMIT {
+        let log_bytes = log.map_or(0, |log| log.len()).max(self.db.pages().log_bytes());
+        // A full node accepts no command that would need, and so release, the log's space.
+        if log_bytes > LOG_LIMIT || (log_bytes > 0 && file.is_volume_full()) {
             self.release_log()?;
         }
         let began = Instant::now();

@@ -114,6 +114,22 @@ async fn closing_the_view_that_filled_a_volume_frees_it() {
 }
 
 #[tokio::test]
+async fn an_idle_write_ahead_log_leaves_a_full_volume() {
+    let Some(volume) = Volume::new() else { return };
+    let node = volume.start().await;
+    write(&node, INSERT).await;
+    for _ in 0..6 {
+        write(&node, UPDATE).await;
+    }
+    let log = volume.disk.path().join("data/machine-test.db-wal");
+    let log_bytes = || log.metadata().unwrap().len();
+    assert!(log_bytes() > 2 * MIB);
+    let _ballast = volume.disk.fill_but(0);
+    eventually_async("a smaller log", async || such_that(log_bytes(), |it| *it < MIB)).await;
+    node.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_command_that_exceeds_the_free_space_waits_for_it_also_across_a_restart() {
     let Some(volume) = Volume::new() else { return };
     let node = volume.start().await;
