@@ -35,6 +35,9 @@ const IDLE_MAX: usize = 8;
 const INTERRUPT_STEPS: i32 = 1_000;
 /// A waiting query checks its deadline at this interval.
 const WAIT_INTERVAL: Duration = Duration::from_millis(20);
+/// The settings that SQLite keeps for the whole process.
+const PROCESS_PRAGMAS: [&str; 4] =
+    ["data_store_directory", "hard_heap_limit", "soft_heap_limit", "temp_store_directory"];
 
 #[derive(Default)]
 pub(crate) struct Readers {
@@ -146,11 +149,22 @@ impl Pool {
         let is_tainted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&is_tainted);
         db.authorizer(Some(move |context: AuthContext<'_>| {
+            if changes_process(&context) {
+                return Authorization::Deny;
+            }
             flag.fetch_or(taints(&context), Relaxed);
             Authorization::Allow
         }))?;
         Ok(Reader { db, is_tainted })
     }
+}
+
+/// Whether an action would also affect the write connection, and the other databases of the process.
+fn changes_process(context: &AuthContext<'_>) -> bool {
+    let AuthAction::Pragma { pragma_name, pragma_value: Some(_) } = context.action else {
+        return false;
+    };
+    PROCESS_PRAGMAS.iter().any(|name| name.eq_ignore_ascii_case(pragma_name))
 }
 
 /// Whether an action can outlast the view's transaction, which undoes temporary objects too.

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use skiff_sqlite::{Rejection, rusqlite::Connection};
+use skiff_sqlite::{
+    Rejection,
+    rusqlite::{Connection, ErrorCode},
+};
 
 use crate::harness::{Log, Replica, agreed, query, response_to};
 
@@ -172,6 +175,17 @@ fn a_view_leaves_nothing_for_the_next() {
     ] {
         replica.query(sql);
         assert_eq!(replica.query(observe), ["1", "2", "0"], "{sql}");
+    }
+}
+
+#[test]
+fn a_view_cannot_change_the_settings_of_the_whole_process() {
+    let replica = <Replica>::new();
+    let view = replica.machine().view().unwrap();
+    // These values would do no harm to the other tests.
+    for sql in ["PRAGMA hard_heap_limit = 0", "PRAGMA Temp_Store_Directory = ''"] {
+        let error = view.execute_batch(sql).unwrap_err();
+        assert_eq!(error.sqlite_error_code(), Some(ErrorCode::AuthorizationForStatementDenied));
     }
 }
 
