@@ -24,6 +24,8 @@ pub(crate) enum Failure {
          another backup"
     )]
     CorruptSnapshot,
+    #[error("SQLite's compacted copy differs from the database, which therefore keeps its size")]
+    CopyDiffers,
     #[error("{0}")]
     Sqlite(rusqlite::Error),
     #[error("{0}")]

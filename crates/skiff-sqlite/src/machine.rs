@@ -21,7 +21,7 @@ use crate::{
     batch, digest,
     failure::{Failure, Fallible},
     file::{File, Report, lock},
-    migration,
+    header, migration,
     readers::{Purpose, View},
     rejection::Rejection,
     sandbox::Conditions,
@@ -161,7 +161,10 @@ impl Database {
         let copy = self.write(|writer| {
             // With an open view, the copy would take the slow way through the write-ahead log.
             let is_possible = self.file.check_placement().is_ok() && self.file.readers.are_idle();
-            if !writer.space.needs_compaction() || !is_possible {
+            if !writer.space.needs_compaction()
+                || !is_possible
+                || !header::has_current_format(&writer.db)?
+            {
                 return Ok(None);
             }
             match writer.compact_copy(&self.file) {

@@ -1,5 +1,6 @@
 //! The write connection: its transactions, and the state that it caches.
 
+mod compact;
 mod replace;
 
 use std::{

@@ -64,6 +64,9 @@ impl Writer {
             file.replace(copy)?;
             return wait_for_space(|| file.reopen(|path| Self::open(file, path)));
         }
+        if !self.has_layout_of(copy.path())? {
+            return Self::install(file, copy);
+        }
         // A view still reads the file, so the pages take the slower way through its log.
         self.db.execute_batch("PRAGMA synchronous = FULL")?;
         self.waiting_for_space(|writer| {
@@ -76,34 +79,10 @@ impl Writer {
         file.reopen(|path| Self::connect(file, path, pages)?.finish_opening())
     }
 
-    /// Returns a copy without free pages, which can return them in future.
-    pub(crate) fn compact_copy(&self, file: &File) -> Fallible<NamedTempFile> {
-        let copy = file.create_copy()?;
-        let path = copy.path().as_os_str().as_encoded_bytes();
-        self.committing(|| {
-            self.db.execute_batch("PRAGMA auto_vacuum = INCREMENTAL")?;
-            // Unlike a plain `VACUUM`, this keeps hidden row IDs, which must be equal on all nodes.
-            self.db.execute("VACUUM INTO CAST(? AS TEXT)", [path])
-        })?;
-        keep_schema_order(&self.db, copy.path())?;
-        Self::open_rearranged(file, copy.path())?.merge_log()?;
-        Ok(copy)
+    /// Whether SQLite can restore `copy` into this database while a view is open.
+    fn has_layout_of(&self, copy: &Path) -> Fallible<bool> {
+        let select = "SELECT concat(page_size, encoding) FROM pragma_page_size, pragma_encoding";
+        let layout = |db: &Connection| db.query_row(select, [], |row| row.get::<_, String>(0));
+        Ok(layout(&self.db)? == layout(&Connection::open(copy)?)?)
     }
-}
-
-/// Gives the rows of the copy's `sqlite_schema` their original row IDs. `VACUUM` sorts those rows by
-/// kind, and a command that reads them would then see another order than on the other nodes.
-fn keep_schema_order(original: &Connection, copy: &Path) -> Fallible {
-    let copy = Connection::open(copy)?;
-    // The negative IDs make room for the original ones.
-    copy.execute_batch(
-        "PRAGMA writable_schema = ON; BEGIN; UPDATE sqlite_schema SET rowid = -rowid",
-    )?;
-    let mut select = original.prepare("SELECT rowid, type, name FROM main.sqlite_schema")?;
-    let mut rows = select.query([])?;
-    while let Some(row) = rows.next()? {
-        let values: (i64, String, String) = row.try_into()?;
-        copy.execute("UPDATE sqlite_schema SET rowid = ? WHERE type = ? AND name = ?", values)?;
-    }
-    Ok(copy.execute_batch("COMMIT")?)
 }

@@ -300,3 +300,19 @@ async fn a_corrupt_database_is_not_adopted_as_an_empty_one() {
     let error = builder::<0>(dir.path()).adopt_state().init().await.unwrap_err().to_string();
     assert!(error.contains("corrupt data"), "{error}");
 }
+
+#[test]
+fn a_snapshot_with_another_layout_is_restored_while_a_view_is_open() {
+    for settings in ["page_size = 65536", "encoding = 'UTF-16le'"] {
+        let mut adopted = <Replica>::adopting(settings);
+        adopted.apply(&Log::of(&[BALANCE]), 1);
+
+        let mut member = <Replica>::new();
+        let view = member.machine().view().unwrap();
+        member.restore(&adopted.snapshot().unwrap());
+        assert_eq!(query(&view, "SELECT count(*) FROM t"), ["0"]);
+        drop(view);
+        assert_eq!(member.query("SELECT v FROM t"), ["balance 100"], "{settings}");
+        assert_eq!(<Replica>::open(member.killed()).digest(), adopted.digest(), "{settings}");
+    }
+}

@@ -18,12 +18,16 @@ use crate::{
 
 /// The commands of one cluster's life.
 const ROUND: usize = 400;
+/// Frees enough pages that a node with an adopted file replaces it by a compacted copy.
+const BALLAST: &str = "CREATE TABLE ballast AS SELECT zeroblob(3000000);\nDROP TABLE ballast";
 
 /// One node's way through the log.
 struct Course<'l> {
     log: &'l Log,
     rng: Rng,
     batch_max: usize,
+    /// A batch that ends after this many commands is followed by a checkpoint.
+    checkpoint_after: usize,
     responses: Vec<Response>,
 }
 
@@ -41,6 +45,9 @@ impl Course<'_> {
                     &self.log.0[applied.max(failed.saturating_sub(3))..failed]
                 )
             }));
+            if self.responses.len() == self.checkpoint_after {
+                replica.checkpoint();
+            }
             if applied + count == end {
                 return replica;
             }
@@ -79,6 +86,8 @@ fn agree_on(statements: usize) {
         let mut log = Log::new();
         let mut commands = generator.setup();
         commands.resize_with(ROUND, || generator.command());
+        let ballast = rng.usize(ROUND / 4..ROUND);
+        commands[ballast] = BALLAST.into();
         let migration = rng.usize(ROUND / 2..ROUND);
         for (number, command) in commands.iter().enumerate() {
             if number == migration {
@@ -88,15 +97,25 @@ fn agree_on(statements: usize) {
         }
 
         let nodes = [1, 7, 100].map(|batch_max| {
-            let mut course =
-                Course { log: &log, rng: rng.fork(), batch_max, responses: Vec::new() };
-            let old = course.follow(<Replica>::new(), rng.usize(2..migration));
+            let mut course = Course {
+                log: &log,
+                rng: rng.fork(),
+                batch_max,
+                checkpoint_after: ballast + 1,
+                responses: Vec::new(),
+            };
+            let empty = match batch_max {
+                1 => <Replica>::adopting("auto_vacuum = NONE"),
+                _ => Replica::new(),
+            };
+            let old = course.follow(empty, rng.usize(2..migration));
             let new = course.follow(Replica::<1>::open(old.stop()), log.0.len());
             (course.responses, new)
         });
         let (responses, first) = &nodes[0];
         let rows = dump(&first.machine().view().unwrap());
         assert_eq!(schema_version(&first.machine().view().unwrap()), Ok(1));
+        assert_eq!(first.query("PRAGMA auto_vacuum"), ["2"], "the file was not compacted");
         for (other_responses, other) in &nodes[1..] {
             assert_eq!(other_responses.len(), ROUND);
             for (number, command) in commands.iter().enumerate() {

@@ -199,6 +199,14 @@ impl<const VERSION: u32> Replica<VERSION> {
         replica
     }
 
+    /// A replica on a database that another program has created with this pragma.
+    pub(crate) fn adopting(pragma: &str) -> Self {
+        let dir = tempdir().unwrap();
+        let schema = format!("PRAGMA {pragma}; {}", Sql::<VERSION>::SCHEMA);
+        Connection::open(file(dir.path(), "")).unwrap().execute_batch(&schema).unwrap();
+        Self::open(dir)
+    }
+
     pub(crate) fn open(dir: TempDir) -> Self {
         Self { applier: Applier::new(Sqlite::open(dir.path().join(FILE)).unwrap()), dir }
     }

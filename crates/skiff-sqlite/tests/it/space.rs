@@ -4,7 +4,7 @@
 use std::{fs, path::Path, sync::mpsc, thread};
 
 use skiff::{CommandError, Queries, Snapshots, StateMachine};
-use skiff_sqlite::rusqlite::Connection;
+use skiff_sqlite::rusqlite::{Connection, config::DbConfig};
 use skiff_test_support::{eventually, eventually_async, such_that};
 use tempfile::tempdir;
 
@@ -41,14 +41,14 @@ async fn deleting_rows_shrinks_the_file() {
 
 #[test]
 fn adopted_files_shrink_too_and_keep_their_hidden_row_ids() {
-    for settings in ["auto_vacuum = NONE", "auto_vacuum = FULL", "page_size = 65536"] {
-        let dir = tempdir().unwrap();
-        let schema = format!("PRAGMA {settings}; CREATE TABLE t (id INTEGER PRIMARY KEY, v)");
-        Connection::open(file(dir.path(), "")).unwrap().execute_batch(&schema).unwrap();
-        let mut replica = <Replica>::open(dir);
+    for settings in
+        ["auto_vacuum = NONE", "auto_vacuum = FULL", "page_size = 65536", "encoding = 'UTF-16le'"]
+    {
+        let mut replica = <Replica>::adopting(settings);
         let mut log = Log::of(&[
             // A copy would put the table first, and close the gap in the schema's row IDs.
-            "CREATE TABLE gap (n);\nCREATE INDEX by_id ON t (id);\nDROP TABLE gap",
+            // It would also omit `sqlite_sequence`, which no table needs any more.
+            "CREATE TABLE gap (n INTEGER PRIMARY KEY AUTOINCREMENT);\nCREATE INDEX by_id ON t (id);\nDROP TABLE gap",
             "CREATE TABLE hidden (n)",
             "INSERT INTO hidden (rowid, n) VALUES (7, 1), (70, 2)",
             &fill(60, 100_000),
@@ -70,6 +70,26 @@ fn adopted_files_shrink_too_and_keep_their_hidden_row_ids() {
         log.push("INSERT INTO hidden VALUES (3) RETURNING rowid");
         assert_eq!(replica.apply(&log, 1), [Ok(vec!["71".to_owned()])]);
     }
+}
+
+#[test]
+fn a_file_in_a_legacy_format_is_not_copied() {
+    let dir = tempdir().unwrap();
+    let db = Connection::open(file(dir.path(), "")).unwrap();
+    db.set_db_config(DbConfig::SQLITE_DBCONFIG_LEGACY_FILE_FORMAT, true).unwrap();
+    db.execute_batch("CREATE TABLE t (id INTEGER PRIMARY KEY, v)").unwrap();
+    drop(db);
+    let mut replica = <Replica>::open(dir);
+    let log = Log::of(&[
+        // This format ignores `DESC`. A copy would not, and would get new row IDs.
+        "CREATE TABLE hidden (n);\nCREATE INDEX descending ON hidden (n DESC)",
+        "INSERT INTO hidden (rowid, n) VALUES (7, 1), (70, 2)",
+        &fill(60, 100_000),
+        "DELETE FROM t",
+    ]);
+    replica.apply(&log, 1);
+    replica.checkpoint();
+    assert_eq!(replica.query("SELECT rowid FROM hidden ORDER BY n"), ["7", "70"]);
 }
 
 #[test]
