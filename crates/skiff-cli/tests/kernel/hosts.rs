@@ -56,7 +56,7 @@ async fn a_redb_group_waits_for_the_space_of_its_checkpoint() {
     let host = host.start().await.unwrap();
     let file = host.group_dir(1).unwrap().join("machine-kv.redb");
     let group = host.group(1).state_machine_with(|| RedbKv::open(file));
-    let group = group.checkpoint_after(u64::MAX, u64::MAX, Duration::from_secs(1));
+    let group = group.checkpoint_after(u64::MAX, u64::MAX, Duration::from_secs(3600));
     let node = group.bootstrap().start().await.unwrap();
     let put = async |key: u8| {
         let put = async || node.command(Command::put(key.to_string(), vec![key; 500_000])).await;
@@ -66,7 +66,10 @@ async fn a_redb_group_waits_for_the_space_of_its_checkpoint() {
         put(key).await;
     }
     volume.fill();
-    let stopped = tokio::time::timeout(Duration::from_secs(3), node.stopped()).await;
+    // A snapshot causes the first checkpoint, which writes all values to the file.
+    let snapshot = tokio::time::timeout(Duration::from_secs(1), node.snapshot()).await;
+    assert!(!matches!(snapshot, Ok(Ok(_))), "{snapshot:?}");
+    let stopped = tokio::time::timeout(Duration::from_secs(2), node.stopped()).await;
     assert!(stopped.is_err(), "{stopped:?}");
 
     volume.free();
