@@ -17,7 +17,7 @@ use skiff_replica::{
 
 use crate::driver::mailbox::Message;
 
-/// Above this total, a connection may have only its [`ALLOWANCE`].
+/// Above this total, a connection may have only its [`ALLOWANCE`], or one message.
 const SHARED_BYTES: usize = 256 << 20;
 /// This keeps modest clients, such as an operator's, connected during a flood.
 const ALLOWANCE: usize = 64 << 10;
@@ -71,7 +71,8 @@ impl LinkIntake {
         let total = self.all.0.fetch_add(bytes, Relaxed) + bytes;
         let ticket = Ticket { intake: Arc::clone(self), bytes };
 
-        let limit = if own <= ALLOWANCE { TOTAL_BYTES } else { SHARED_BYTES };
+        let is_modest = own <= ALLOWANCE || own == bytes;
+        let limit = if is_modest { TOTAL_BYTES } else { SHARED_BYTES };
         // A message that is alone passes, because the frame limit can be configured above ours.
         if total > limit && total > bytes {
             self.is_cut_off.store(true, Relaxed);
@@ -126,6 +127,7 @@ mod tests {
         assert!(flood.admit(request(0, &small)).is_none());
 
         assert!(matches!(link(2).admit(request(0, &small)), Some(Message::FromClient(_))));
+        assert!(matches!(link(2).admit(request(0, &large)), Some(Message::FromClient(_))));
         assert!(matches!(link(3).admit(request(7, &large)), Some(Message::Input(_))));
         drop(queued);
         assert_eq!(all.0.load(Relaxed), 0);
