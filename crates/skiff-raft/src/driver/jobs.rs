@@ -108,8 +108,8 @@ impl Driver {
                 self.submit(Work::RestoreSnapshot { position, node });
             }
             Job::Checkpoint { mark } => {
-                let keeps_feed = self.replica.keeps_feed();
-                self.submit(Work::Checkpoint { mark, is_final: task.is_final, keeps_feed });
+                let ignores_holds = self.replica.ignores_feed_holds();
+                self.submit(Work::Checkpoint { mark, is_final: task.is_final, ignores_holds });
             }
             Job::Digest { index } => self.submit(Work::Digest { index }),
             Job::CloseMachine { index, reason } => {

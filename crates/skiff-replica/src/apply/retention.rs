@@ -75,8 +75,8 @@ impl Retention {
         self.freeable
     }
 
-    pub(crate) const fn keeps_feed(&self) -> bool {
-        self.kept.is_some()
+    pub(crate) fn ignores_holds(&self) -> bool {
+        self.kept.is_none() && self.holds.as_ref().is_some_and(|holds| !holds.is_empty())
     }
 
     pub(crate) const fn set_others(&mut self, others: OtherHolds) {

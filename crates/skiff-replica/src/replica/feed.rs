@@ -41,12 +41,11 @@ impl Replica {
         self.retention.freeable()
     }
 
-    /// Whether this node keeps its log for a hold. A hold of another instance does not count, nor
-    /// does one that has exceeded its bound.
+    /// Whether there are holds, but each belongs to another instance or has exceeded its bound.
     #[doc(hidden)]
     #[must_use]
-    pub const fn keeps_feed(&self) -> bool {
-        self.retention.keeps_feed()
+    pub fn ignores_feed_holds(&self) -> bool {
+        self.retention.ignores_holds()
     }
 
     /// Reports the holds that share the volume. They count from the next check of its space on.

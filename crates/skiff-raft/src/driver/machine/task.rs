@@ -71,7 +71,7 @@ pub(crate) enum Work {
     Capture { log: Arc<dyn LogReader> },
     Restore { content: Bytes, mark: Box<Checkpoint> },
     RestoreSnapshot { position: Position, node: NodeId },
-    Checkpoint { mark: Box<Checkpoint>, is_final: bool, keeps_feed: bool },
+    Checkpoint { mark: Box<Checkpoint>, is_final: bool, ignores_holds: bool },
     TakeSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>, removes_stubs: bool },
     StreamSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>, streams: BackupStreams },
     CheckFiles,
@@ -207,8 +207,8 @@ impl MachineTask {
                 Work::RestoreSnapshot { position, node } => {
                     self.restore_snapshot(position, node).await;
                 }
-                Work::Checkpoint { mark, is_final, keeps_feed } => {
-                    last = self.checkpoint(*mark, is_final, keeps_feed).await;
+                Work::Checkpoint { mark, is_final, ignores_holds } => {
+                    last = self.checkpoint(*mark, is_final, ignores_holds).await;
                 }
                 Work::TakeSnapshot { meta, log, removes_stubs } => {
                     self.take_snapshot(meta, &log, removes_stubs).await;

@@ -56,7 +56,7 @@ impl MachineTask {
         &mut self,
         mark: Checkpoint,
         is_final: bool,
-        keeps_feed: bool,
+        ignores_holds: bool,
     ) -> Result<(), String> {
         let position = mark.position;
         let Some(save_history) = self.history_saver() else { return Ok(()) };
@@ -67,7 +67,10 @@ impl MachineTask {
             return if self.emits { Ok(()) } else { Err(reason.to_owned()) };
         }
         // For the same reason, a held feed outlasts a restart on a full disk only without it.
-        self.is_checkpoint_postponed = keeps_feed && self.applied.history.awaits_space();
+        // The task's own list also has a hold that the replica does not know yet.
+        let has_holds = self.holds.as_ref().is_some_and(|holds| !holds.is_empty());
+        let is_held = has_holds && !ignores_holds;
+        self.is_checkpoint_postponed = is_held && self.applied.history.awaits_space();
         if self.is_checkpoint_postponed {
             self.mailbox.put(Message::CheckpointPostponed(position.index));
             return Ok(());
