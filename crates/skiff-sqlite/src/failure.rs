@@ -24,7 +24,7 @@ pub(crate) enum Failure {
          another backup"
     )]
     CorruptSnapshot,
-    #[error("SQLite's compacted copy differs from the database, which therefore keeps its size")]
+    #[error("SQLite's compacted copy differs from the database")]
     CopyDiffers,
     #[error("{0}")]
     Sqlite(rusqlite::Error),

@@ -23,9 +23,6 @@ use crate::{
     writer::Writer,
 };
 
-/// With less free space, a node may be unable to save its feed's history or a stub.
-const FREE_BYTES_MIN: u64 = 2 << 20;
-
 pub(crate) type Report = Box<dyn FnOnce(MachineError) + Send>;
 /// [`Application::configure`](crate::Application::configure).
 pub(crate) type Configure = fn(&Connection) -> rusqlite::Result<()>;
@@ -76,9 +73,9 @@ impl File {
         self.readers.pool().placement().is_some_and(Placement::needs_rescue)
     }
 
-    pub(crate) fn is_volume_full(&self) -> bool {
-        let space = FileDisk::new(self.directory()).space().ok().flatten();
-        space.is_some_and(|space| space.free < FREE_BYTES_MIN)
+    /// The free space of the volume, if the platform reports it.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        Some(FileDisk::new(self.directory()).space().ok()??.free)
     }
 
     pub(crate) fn close_idle(&self) {

@@ -46,9 +46,10 @@ pub(crate) fn names_unknown_format(path: &Path) -> bool {
 }
 
 /// Whether a copy by `VACUUM` has the same format. Otherwise its descending indexes have another
-/// order, and the rows of their tables get new IDs.
+/// order, and the rows of their tables get new IDs. Returns `false` if the file's header is outdated.
 pub(crate) fn has_current_format(db: &Db) -> Fallible<bool> {
-    Ok(Header::of(db)?.number(SCHEMA_FORMAT) == CURRENT_FORMAT)
+    let format = Header::of(db)?.number(SCHEMA_FORMAT);
+    Ok(db.pages().is_first_page_current() && format == CURRENT_FORMAT)
 }
 
 /// Fails if the header contradicts the schema.

@@ -161,19 +161,21 @@ impl Database {
         let copy = self.write(|writer| {
             // With an open view, the copy would take the slow way through the write-ahead log.
             let is_possible = self.file.check_placement().is_ok() && self.file.readers.are_idle();
-            if !writer.space.needs_compaction()
-                || !is_possible
-                || !header::has_current_format(&writer.db)?
-            {
+            if !writer.space.needs_compaction() || !is_possible {
+                return Ok(None);
+            }
+            // This brings the file's header up to date.
+            writer.release_log()?;
+            if !header::has_current_format(&writer.db)? {
                 return Ok(None);
             }
             match writer.compact_copy(&self.file) {
                 Ok(copy) => Ok(Some(copy)),
                 Err(corrupt @ (Failure::Changed(_) | Failure::Malformed(_))) => Err(corrupt),
                 Err(failure) => {
-                    writer.space.compaction_failed();
+                    writer.space.compaction_failed(&failure);
                     tracing::warn!(target: "skiff::sqlite", %failure,
-                        "cannot compact the database; it is tried again after a later command");
+                        "cannot compact the database, so its file keeps its size for now");
                     Ok(None)
                 }
             }

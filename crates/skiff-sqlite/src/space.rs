@@ -29,6 +29,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 /// The wait for a lock that another program holds. It is rusqlite's default.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// With less free space, a node may be unable to save its feed's history or a stub.
+const VOLUME_FULL_BYTES: u64 = 2 << 20;
 /// Fewer free bytes stay in the file, for the next inserts.
 const FREE_BYTES_MIN: u64 = 2 << 20;
 /// A step of this many pages needs little space in the write-ahead log.
@@ -61,6 +63,8 @@ pub(crate) struct Space {
     /// The size of the write-ahead log at which commands next wait for readers.
     drain_at: u64,
     compaction_failed_at: Option<Instant>,
+    /// Another attempt would only make commands wait again.
+    has_copy_differed: bool,
 }
 
 impl Size {
@@ -86,6 +90,7 @@ impl Space {
             awaits_truncation: false,
             drain_at: LOG_LIMIT,
             compaction_failed_at: None,
+            has_copy_differed: false,
         })
     }
 
@@ -93,12 +98,14 @@ impl Space {
     /// it needs space, so it is made only once at least half of the file is free.
     pub(crate) fn needs_compaction(&self) -> bool {
         !self.can_shrink
+            && !self.has_copy_differed
             && self.has_free_pages()
             && self.size.free_pages >= self.size.used_pages()
             && self.compaction_failed_at.is_none_or(|at| at.elapsed() > COMPACTION_RETRY)
     }
 
-    pub(crate) fn compaction_failed(&mut self) {
+    pub(crate) fn compaction_failed(&mut self, failure: &Failure) {
+        self.has_copy_differed = matches!(failure, Failure::CopyDiffers);
         self.compaction_failed_at = Some(Instant::now());
     }
 
@@ -140,8 +147,7 @@ impl Writer {
         // The file also has the pages of rejected commands, which the committed size leaves out.
         let log = self.db.path().and_then(|path| fs::metadata(format!("{path}-wal")).ok());
         let log_bytes = log.map_or(0, |log| log.len()).max(self.db.pages().log_bytes());
-        // A full node accepts no command that would need, and so release, the log's space.
-        if log_bytes > LOG_LIMIT || (log_bytes > 0 && file.is_volume_full()) {
+        if log_bytes > LOG_LIMIT || (log_bytes > 0 && self.can_relieve_volume(file)) {
             self.release_log()?;
         }
         let began = Instant::now();
@@ -162,6 +168,17 @@ impl Writer {
             self.space.awaits_truncation = progress.moved < progress.frames;
         }
         Ok(())
+    }
+
+    /// Whether the volume is full, and emptying the log would succeed. A full node accepts no command
+    /// that would do that. An attempt that fails could take the last free blocks for the file.
+    fn can_relieve_volume(&self, file: &File) -> bool {
+        let Some(free) = file.free_bytes().filter(|free| *free < VOLUME_FULL_BYTES) else {
+            return false;
+        };
+        let needed = self.space.size.pages as u64 * self.space.page_bytes as u64;
+        let present = fs::metadata(file.path()).map_or(0, |metadata| metadata.len());
+        needed <= present + free && file.readers.are_idle()
     }
 
     /// Returns whether the log is empty now.
