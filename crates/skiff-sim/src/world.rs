@@ -27,7 +27,7 @@ use self::{
     node::Tripwire,
     queue::{ClientEvent, Event, Item},
 };
-pub(crate) use self::{context::ELECTION_TIMEOUT, liveness::REPLACE_TIMEOUT, trace::Tracer};
+pub(crate) use self::{liveness::REPLACE_TIMEOUT, trace::Tracer};
 use crate::{
     coverage::Coverage,
     erased::AnyWorkload,

@@ -9,14 +9,14 @@ use skiff_replica::{DataFault, Index, Position, core::Raft, storage::SnapshotMet
 
 use crate::{
     failure::{Verdict, must},
-    world::ELECTION_TIMEOUT,
+    plan::MS,
 };
 
 /// A process gets a report after this many batches.
 const BATCHES_PER_REPORT: u64 = 7;
-/// The time within which a node retries its first failed snapshot. It is twice the node's delay,
-/// because clocks drift and processes pause.
-const RETRY_WITHIN: u64 = 20 * ELECTION_TIMEOUT;
+/// The time within which a node retries its first failed snapshot. It is twice the node's delay of
+/// ten election timeouts, because clocks drift and processes pause.
+const RETRY_WITHIN: u64 = 6_000 * MS;
 /// Each further failure doubles that time, this often.
 const DOUBLINGS_MAX: u32 = 6;
 
