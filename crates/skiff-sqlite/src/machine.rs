@@ -111,9 +111,9 @@ impl<A: Application> Sqlite<A> {
 }
 
 fn report_corrupt(file: &File, failure: &Failure) -> MachineError {
-    let remedy = "the node replaces the file from its snapshot and log, or from another member; \
-                  without either, restore a backup; if you changed the file on purpose, run \
-                  `DROP TABLE skiff_seal` in it";
+    let remedy = "if the node has a full snapshot or another member, it replaces the file; \
+                  otherwise restore a backup; if you changed rows or the schema on purpose, run \
+                  `DROP TABLE skiff_seal` in the file";
     let error = MachineError::corruption(file.path().display(), failure, remedy);
     tracing::error!(target: "skiff::sqlite", "{error}");
     error

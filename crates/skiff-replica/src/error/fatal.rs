@@ -41,7 +41,7 @@ pub enum StartError {
     /// The state machine has lost its data, the store has only a stub in place of a snapshot, and
     /// the node has no other voter or may not repair itself.
     #[error(
-        "the state machine's data is missing or older than entry {index}, and with snapshots on demand the data directory has no copy of it: put the state machine's files back, let the node repair itself from another member, or restore a backup"
+        "the state machine's data is missing or older than entry {index}, or was found corrupt, and with snapshots on demand the data directory has no copy of it: put intact files of the state machine back, let the node repair itself from another member, or restore a backup"
     )]
     #[non_exhaustive]
     StateLost {
