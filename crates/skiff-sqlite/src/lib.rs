@@ -20,6 +20,7 @@ mod snapshot;
 mod space;
 #[expect(unsafe_code, reason = "rusqlite has no safe interface to SQLite's virtual file system")]
 mod sys;
+mod verify;
 mod writer;
 
 pub use application::{Application, DEFAULT_STEP_LIMIT, Transaction};
@@ -29,3 +30,5 @@ pub use migration::Migration;
 pub use readers::View;
 pub use rejection::Rejection;
 pub use rusqlite;
+#[doc(hidden)]
+pub use verify::verify;

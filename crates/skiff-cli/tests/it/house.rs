@@ -15,7 +15,15 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 const LAYERS: &[(&str, &[&str])] = &[
     (
         "skiff-cli",
-        &["skiff-raft", "skiff-console", "skiff-etcd", "skiff-kv", "skiff-redb", "skiff-wal"],
+        &[
+            "skiff-raft",
+            "skiff-console",
+            "skiff-etcd",
+            "skiff-kv",
+            "skiff-redb",
+            "skiff-sqlite",
+            "skiff-wal",
+        ],
     ),
     ("skiff-console", &["skiff-sim"]),
     (

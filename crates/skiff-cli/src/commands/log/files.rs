@@ -9,7 +9,7 @@ use std::{
 };
 
 use skiff::{
-    MachineErrorKind, Opened, ReplicaStartError, Snapshots, check_machine,
+    MachineError, MachineErrorKind, Opened, ReplicaStartError, Snapshots, check_machine,
     core::{NodeId, Position},
     storage::{Recovered, SnapshotMeta, StoreError},
 };
@@ -24,7 +24,7 @@ const MACHINE_PREFIX: &str = "machine-";
 const ANY_FILE: &str = "machine-*";
 const INITIAL_SNAPSHOT_PREFIX: &str = "snapshot-00000000000000000001-";
 const REDB_MAGIC: &[u8] = b"redb";
-/// The codec of `skiff-sqlite`, which this program does not contain.
+/// The codec of `skiff-sqlite`, for any application.
 const SQLITE_CODEC: &str = "sqlite";
 const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
 /// The endings of the copies that `skiff-sqlite` or an operator leaves beside a database.
@@ -77,6 +77,11 @@ impl Problem {
     pub(super) fn of_store(error: &StoreError) -> Self {
         let is_corruption = error.is_damage();
         Self { reason: error.to_string(), is_corruption, effect: Effect::Refuses }
+    }
+
+    fn of_machine(error: MachineError, effect: Effect) -> Self {
+        let is_corruption = MachineErrorKind::of(&error.reason) == MachineErrorKind::Corruption;
+        Self { reason: error.reason, is_corruption, effect }
     }
 
     pub(super) fn failure(&self) -> Failure {
@@ -148,22 +153,20 @@ impl Member<'_> {
         }
         match &files[..] {
             [] if is_known => self.check_position(newest, Opened::Empty, &self.dir.join(ANY_FILE)),
-            [file] if codec == RedbKv::CODEC && !self.is_in_use => {
-                self.check_redb(newest, file, remarks)
-            }
+            [file] if is_known && !self.is_in_use => self.check_database(newest, file, remarks),
             _ => {
                 if newest.is_stub() {
-                    let why = if self.is_in_use { "are in use" } else { "have another format" };
-                    let mut remark = format!(
+                    let names: Vec<_> = files.iter().map(|file| file_name(file)).collect();
+                    let why = match is_known {
+                        _ if self.is_in_use => "they are in use".to_owned(),
+                        // Only the operator can tell the database from a copy with another name.
+                        true => format!("any of {} may be the database", names.join(", ")),
+                        false => "they have another format".to_owned(),
+                    };
+                    remarks.push(format!(
                         "the state machine's files are the only copy of the state, and were not \
-                         checked because they {why}"
-                    );
-                    // Only the operator can tell the database from a copy with another name.
-                    if codec == SQLITE_CODEC {
-                        let names: Vec<_> = files.iter().map(|file| file_name(file)).collect();
-                        remark = format!("{remark} (found: {})", names.join(", "));
-                    }
-                    remarks.push(remark);
+                         checked because {why}"
+                    ));
                 }
                 Ok(())
             }
@@ -172,16 +175,20 @@ impl Member<'_> {
 
     /// A node in another PID namespace is not known to be running. Its file may then look corrupt,
     /// or ahead of the log that was read earlier, and the remedy for that would lose data.
-    fn check_redb(
+    fn check_database(
         &self,
         newest: &SnapshotMeta,
         file: &Path,
         remarks: &mut Vec<String>,
     ) -> Result<(), Problem> {
-        let modified = || fs::metadata(file).and_then(|metadata| metadata.modified()).ok();
-        let before = modified();
-        let checked = verify_redb(file).and_then(|at| self.check_position(newest, at, file));
-        let after = modified();
+        let before = last_change(file);
+        let opened = if newest.machine_codec() == SQLITE_CODEC {
+            self.verify_sqlite(newest, file)
+        } else {
+            RedbKv::verify(file).map_err(|error| Problem::of_machine(error, Effect::Refuses))
+        };
+        let checked = opened.and_then(|opened| self.check_position(newest, opened, file));
+        let after = last_change(file);
         // The first test also works if the file system has another clock.
         let has_changed = after != before
             || after.is_some_and(|time| (self.began..=SystemTime::now()).contains(&time));
@@ -193,6 +200,14 @@ impl Member<'_> {
             return Ok(());
         }
         checked
+    }
+
+    fn verify_sqlite(&self, newest: &SnapshotMeta, file: &Path) -> Result<Opened, Problem> {
+        skiff_sqlite::verify(file).map_err(|error| {
+            // A start treats a corrupt database like a missing one.
+            let without = self.check_position(newest, Opened::Empty, file);
+            Problem::of_machine(error, without.err().map_or(Effect::None, |it| it.effect))
+        })
     }
 
     /// Checks that the log continues from the state machine in `file`.
@@ -256,21 +271,22 @@ fn sqlite_files(files: &[PathBuf]) -> Vec<PathBuf> {
             || name.contains("-skiff-tmp-")
             || COPY_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
         // A start makes this copy the database.
-        let is_rescue = name.ends_with("-skiff-rescue");
+        if name.ends_with("-skiff-rescue") {
+            return vec![file.clone()];
+        }
         // A file that cannot be read is not missing.
-        if (is_rescue || !is_copy) && starts_with(file, SQLITE_MAGIC).unwrap_or(true) {
+        if !is_copy && starts_with(file, SQLITE_MAGIC).unwrap_or(true) {
             databases.push(file.clone());
         }
     }
     databases
 }
 
-fn verify_redb(file: &Path) -> Result<Opened, Problem> {
-    RedbKv::verify(file).map_err(|error| Problem {
-        is_corruption: MachineErrorKind::of(&error.reason) == MachineErrorKind::Corruption,
-        reason: error.reason,
-        effect: Effect::Refuses,
-    })
+/// The last change of a database, or of SQLite's write-ahead log beside it.
+fn last_change(file: &Path) -> Option<SystemTime> {
+    let log = file.with_file_name(format!("{}-wal", file_name(file)));
+    let modified = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
+    modified(file).max(modified(&log))
 }
 
 fn file_name(path: &Path) -> String {

@@ -3,11 +3,15 @@
 use std::{fs, path::Path};
 
 use skiff::{
-    Index, Node,
+    At, Index, Node,
     disk::inspect::inspect,
     storage::{Opening, Persistence},
 };
 use skiff_kv::Kv;
+use skiff_sqlite::{
+    Application, Sqlite, Transaction,
+    rusqlite::{self, Connection, functions::FunctionFlags},
+};
 use skiff_wal::DiskPersistence;
 use tempfile::TempDir;
 
@@ -94,7 +98,72 @@ fn what_remains_beside_a_missing_sqlite_database_is_not_taken_for_it() {
 
     for name in ["machine-a.db", "machine-a.db-skiff-rescue"] {
         write(name, database);
-        verify(dir.path(), SOUND, &format!("(found: {name})"));
+        verify(dir.path(), DAMAGED, &format!("corrupt data in {}", path(&dir.path().join(name))));
         fs::remove_file(dir.path().join(name)).unwrap();
     }
+    write("machine-a.db", database);
+    write("machine-b.db", database);
+    verify(dir.path(), SOUND, "not checked because any of machine-");
+}
+
+/// Its index needs a collation and a function that only the application has.
+struct Words;
+
+impl Application for Words {
+    type Command = String;
+    type Response = usize;
+    type Query = ();
+    type Answer = ();
+    const SCHEMA: &str = "CREATE TABLE words (word COLLATE own PRIMARY KEY) WITHOUT ROWID;
+                          CREATE INDEX by_size ON words (size(word))";
+
+    fn apply(db: &mut Transaction<'_>, word: String, _: At) -> rusqlite::Result<usize> {
+        db.execute("INSERT INTO words VALUES (?)", [word])
+    }
+
+    fn query(_: &Connection, (): ()) -> rusqlite::Result<()> {
+        Ok(())
+    }
+
+    fn configure(db: &Connection) -> rusqlite::Result<()> {
+        let flags = FunctionFlags::SQLITE_DETERMINISTIC;
+        db.create_scalar_function("size", 1, flags, |call| Ok(call.get::<String>(0)?.len()))?;
+        db.create_collation("own", |one: &str, other: &str| other.cmp(one))
+    }
+}
+
+#[tokio::test]
+async fn a_corrupt_or_stale_sqlite_database_is_reported() {
+    let dir = TempDir::new().unwrap();
+    let file = dir.path().join("machine-words.db");
+    let run_and_write = async |words: [&str; 2]| {
+        let file = file.clone();
+        let builder = Node::builder().state_machine_with(|| Sqlite::<Words>::open(file));
+        let builder =
+            builder.snapshots_on_demand(true).snapshot_after(Some(1), None).log_keep(0, 0);
+        let node = builder.data_dir(dir.path()).bootstrap().start().await.unwrap();
+        for word in words {
+            node.command(word).await.unwrap().unwrap();
+        }
+        let applied = node.applied().0;
+        node.watch().wait_for(|status| status.first >= applied).await.unwrap();
+        node.stop().await.unwrap();
+    };
+    run_and_write(["first", "second"]).await;
+    let stale = fs::read(&file).unwrap();
+    run_and_write(["third", "fourth"]).await;
+    let current = fs::read(&file).unwrap();
+    verify(dir.path(), SOUND, "is intact");
+    assert!(fs::read(&file).unwrap() == current, "the database was changed");
+
+    fs::write(&file, stale).unwrap();
+    verify(dir.path(), DAMAGED, "missing or older");
+
+    let mut corrupt = current;
+    let at = corrupt.windows(6).position(|text| text == b"fourth").unwrap();
+    corrupt[at] ^= 1;
+    fs::write(&file, corrupt).unwrap();
+    verify(dir.path(), DAMAGED, &format!("corrupt data in {}", path(&file)));
+    let plan = said(&skiff(&["log", "repair-plan", path(dir.path()), "--json"]));
+    assert!(plan.contains(r#""start":"refuses""#), "{plan}");
 }

@@ -1,0 +1,56 @@
+//! Verifies a stopped node's database without the application's code, for `skiff log verify`.
+
+use std::{fs, io, path::Path};
+
+use skiff::{MachineError, Opened};
+
+use crate::{
+    catalog,
+    failure::{Failure, Fallible},
+    file::File,
+    placement::with_suffix,
+    writer::Writer,
+};
+
+/// Verifies a database as a start would, and returns its position in the log. It needs space for a
+/// copy in the system's temporary directory, because opening a database changes its files.
+/// Internal to Skiff; not a stable API.
+#[doc(hidden)]
+pub fn verify(path: &Path) -> Result<Opened, MachineError> {
+    let name = path.display();
+    verify_copy(path).map_err(|failure| match failure {
+        Failure::Changed(_) | Failure::Malformed(_) => {
+            let remedy = "a start replaces the file from a full snapshot or from another member; \
+                          without either, restore a backup";
+            MachineError::corruption(name, failure, remedy)
+        }
+        failure => MachineError::new(format!(
+            "{name} was not checked: {failure}; the check needs a copy of it in {}",
+            std::env::temp_dir().display()
+        )),
+    })
+}
+
+fn verify_copy(path: &Path) -> Fallible<Opened> {
+    let dir = tempfile::tempdir()?;
+    let copy = dir.path().join("copy");
+    // The write-ahead log lies beside the target of a symbolic link.
+    let path = path.canonicalize()?;
+    for suffix in ["", "-wal"] {
+        match fs::File::open(with_suffix(&path, suffix)) {
+            // Unlike `fs::copy`, this makes the copy of a read-only file writable.
+            Ok(mut from) => {
+                let mut to = fs::File::create(with_suffix(&copy, suffix))?;
+                io::copy(&mut from, &mut to)?;
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let file = File::new(&copy, |_| Ok(()))?;
+    let writer = Writer::open(&file, &copy)?;
+    if !catalog::has_table(&writer.db, "skiff_state")? {
+        return Ok(Opened::Empty);
+    }
+    catalog::position(&writer.db, writer.catalog.version)
+}
