@@ -11,17 +11,19 @@ use crate::{driver::mailbox::Message, hosting::Hosting, threads::lock};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const GROUPS_PER_INTERVAL: usize = 10;
+/// The pause after the last group. Without it, the few groups of a small host would never rest.
+const ROUND_PAUSE: Duration = Duration::from_secs(5);
 
 pub(super) fn spawn(host: &Arc<Hosting>) {
-    let mut next = 0;
+    let mut next = None;
     periodic::spawn(host, move |host| {
-        next = check_from(host, next);
-        INTERVAL
+        next = check_from(host, next.unwrap_or(0));
+        if next.is_some() { INTERVAL } else { ROUND_PAUSE }
     });
 }
 
-/// Asks the groups from the number `first` on. Returns the number at which to continue.
-fn check_from(host: &Hosting, first: u64) -> u64 {
+/// Asks the groups from the number `first` on. Returns the next group, unless the round is complete.
+fn check_from(host: &Hosting, first: u64) -> Option<u64> {
     let register = lock(&host.register);
     let mut groups = register.groups.range(first..);
     for (_, running) in groups.by_ref().take(GROUPS_PER_INTERVAL) {
@@ -29,5 +31,5 @@ fn check_from(host: &Hosting, first: u64) -> u64 {
             running.stopper.mailbox.put(Message::CheckSpace);
         }
     }
-    groups.next().map_or(0, |(group, _)| *group)
+    groups.next().map(|(group, _)| *group)
 }

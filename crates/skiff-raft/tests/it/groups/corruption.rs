@@ -89,7 +89,7 @@ async fn sleeping_groups_replace_their_deleted_snapshots() {
     }
 
     let all_have_one = async || (1..=12).all(|group| !snapshots(group).is_empty());
-    Wait::within(PATIENCE).eventually_async("new snapshots", all_have_one).await;
+    Wait::within(3 * PATIENCE).eventually_async("new snapshots", all_have_one).await;
     settled(&host).await;
     host.stop().await.unwrap();
 }
