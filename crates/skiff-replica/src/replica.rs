@@ -274,7 +274,9 @@ impl Replica {
             self.continue_shutdown();
         }
         self.write_environment();
-        self.timer.run(self.phase.member(), &mut self.cx);
+        // A timer's command must not overtake the environment entry either.
+        let may_fire = !self.environment.is_blocked();
+        self.timer.run(self.phase.member().filter(|_| may_fire), &mut self.cx);
         if let Some(member) = self.phase.member() {
             member.log_time(&self.cx.local);
             self.retention.finish_step(member, &mut self.cx);

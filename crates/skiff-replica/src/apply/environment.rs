@@ -24,6 +24,7 @@ pub(crate) struct EnvironmentWriter {
     wall_clock_offset: i128,
     /// The last entry that this node appended.
     written: Option<Written>,
+    is_blocked: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,8 +40,15 @@ impl EnvironmentWriter {
         self.wall_clock_offset = i128::from(unix_time) - i128::from(now.0);
     }
 
+    /// Whether the last [`run`](Self::run) could not append the term's first entry, because too much
+    /// is uncommitted. A smaller command might still fit, but must not overtake that entry.
+    pub(crate) const fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
     /// Appends an entry if one is due. Call it after every step, and before appending a command.
     pub(crate) fn run(&mut self, member: &mut Member, cx: &Context) {
+        self.is_blocked = false;
         if !member.raft.is_leader() || member.raft.holds_proposals() {
             return;
         }
@@ -70,6 +78,11 @@ impl EnvironmentWriter {
         };
         if member.append(Token::ZERO, Payload::Session(environment.encode()), &cx.local).is_some() {
             self.written = Some(current);
+        } else {
+            // The core refuses all proposals of a leader that is removing itself.
+            let is_voter = member.raft.membership().voters.contains(&member.raft.id());
+            let is_first = self.written.is_none_or(|written| written.term != current.term);
+            self.is_blocked = is_voter && is_first;
         }
     }
 }

@@ -227,6 +227,10 @@ impl Replica {
             // During a leadership transfer, commands wait for the next leader.
             Some(_) if member.raft.is_leader() && member.raft.holds_proposals() => {}
             Some(_) if member.raft.is_leader() && cx.requests.would_overtake(token, None) => {}
+            Some(_) if member.raft.is_leader() && self.environment.is_blocked() => {
+                let bytes = cx.log.bytes_after(member.applied()).try_into().unwrap_or(usize::MAX);
+                return cx.refuse(token, Refused::Busy { bytes });
+            }
             Some(_) if member.raft.is_leader() && proposal == Proposal::Digest => {
                 if member.compare(token, cx) {
                     return;

@@ -44,6 +44,7 @@ impl Replica {
         let (raft, local) = (&member.raft, &cx.local);
         let is_ordered = |one: &LocalCommand| one.mode == CommandMode::Ordered;
         if !raft.is_leader()
+            || self.environment.is_blocked()
             || (cx.requests.is_order_blocked(first, None) && commands.iter().any(is_ordered))
         {
             return None;
