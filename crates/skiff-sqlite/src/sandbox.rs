@@ -249,7 +249,10 @@ impl State {
             AuthAction::Pragma { pragma_name, .. } => {
                 call.observed.defers_keys |= pragma_name.eq_ignore_ascii_case("defer_foreign_keys");
             }
-            AuthAction::Analyze { .. } => call.observed.changes_statistics = true,
+            // Even an index that fails raises its table's estimated size in this connection.
+            AuthAction::Analyze { .. } | AuthAction::CreateIndex { .. } => {
+                call.observed.changes_statistics = true
+            }
             AuthAction::Insert { table_name }
             | AuthAction::Update { table_name, .. }
             | AuthAction::Delete { table_name } => {

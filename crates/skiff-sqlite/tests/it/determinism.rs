@@ -7,7 +7,7 @@ use skiff_sqlite::{
     rusqlite::{Connection, ErrorCode},
 };
 
-use crate::harness::{Log, Replica, agreed, query, response_to};
+use crate::harness::{Command, Log, Replica, agreed, query, response_to};
 
 const LARGEST: &str = "9223372036854775807";
 
@@ -113,6 +113,18 @@ fn ordinary_schema_changes_and_virtual_tables_are_allowed() {
         "INSERT INTO docs_content VALUES (1, 'one')",
     ]));
     assert!(responses.iter().all(Result::is_ok), "{responses:#?}");
+}
+
+#[test]
+fn an_index_that_failed_leaves_no_trace_in_later_query_plans() {
+    let mut log = Log::of(&[
+        "CREATE TABLE c (n, x, y)",
+        "INSERT INTO c VALUES (3, '{', '{'), (2, '{', '{'), (1, '{', '{');\nANALYZE",
+    ]);
+    log.push(Command { ignores_errors: true, .."CREATE INDEX i ON c (x ->> '$.a')".into() });
+    log.push("SELECT one.n, other.n FROM c AS one JOIN c AS other ON one.x = other.y");
+    let (responses, _) = agreed(&log);
+    assert_eq!(responses[3].as_ref().unwrap().len(), 9);
 }
 
 #[test]
