@@ -31,7 +31,7 @@ use self::policy::Verdict;
 use crate::{
     file::lock,
     schema::quoted,
-    sys::{Db, without_local_time},
+    sys::{Db, EndedStatements, without_local_time},
 };
 
 /// SQLite calls the progress handler after this many steps.
@@ -39,6 +39,10 @@ const TICK_STEPS: u16 = 1_000;
 
 /// SQLite starts each statement's count at zero, so short statements would otherwise be free.
 const STATEMENT_STEPS: u64 = 50;
+
+/// This many steps of a command's `DROP` statements are not counted. Whether such a statement moves
+/// another table's root page, and scans the schema for it, depends on the layout of the node's file.
+const FREE_DROP_STEPS: u64 = 1_000_000;
 
 /// Finds an application's table `X_content` beside a full-text table `X` with external content.
 const FIND_LOOKALIKE: &str = "
@@ -72,6 +76,7 @@ pub(crate) struct Sandbox(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     has_rules: bool,
+    ended: Arc<EndedStatements>,
     /// The tables that had the largest row ID before the rules forbade it.
     saturated: Vec<String>,
     /// Present while the application's code runs.
@@ -95,6 +100,9 @@ struct Call {
     steps: u64,
     draws: u64,
     moves_root_page: bool,
+    /// The count of ended statements when the last `DROP` was compiled. It runs until that changes.
+    dropping_at: Option<u64>,
+    drop_steps: u64,
     observed: Observed,
 }
 
@@ -122,7 +130,8 @@ struct Running<'a>(&'a Sandbox, &'a Db);
 
 impl Sandbox {
     pub(crate) fn install(db: &mut Db) -> Result<Self> {
-        let state = Arc::new(Mutex::new(State::default()));
+        let state =
+            Arc::new(Mutex::new(State { ended: db.watch_statements(), ..State::default() }));
 
         let shared = Arc::clone(&state);
         db.authorizer(Some(move |context: AuthContext<'_>| lock(&shared).authorize(&context)))?;
@@ -141,7 +150,6 @@ impl Sandbox {
                 call.observed.was_rolled_back = true;
             }
         }))?;
-        db.watch_explain();
         Ok(Self(state))
     }
 
@@ -180,7 +188,7 @@ impl Sandbox {
         let (value, uses_local_time) =
             if has_rules { without_local_time(code) } else { (code(), false) };
         let mut observed = lock(&self.0).call.take().unwrap_or_default().observed;
-        observed.explains = db.take_explained() && has_rules;
+        observed.explains = lock(&self.0).ended.take_explained() && has_rules;
         if uses_local_time {
             observed.denied = Some("the modifier `localtime` or `utc`".to_owned());
         }
@@ -245,6 +253,9 @@ impl State {
             context.action,
             AuthAction::Update { table_name: "sqlite_master", column_name: "rootpage" }
         );
+        if call.moves_root_page {
+            call.dropping_at = Some(self.ended.count());
+        }
         match context.action {
             AuthAction::Pragma { pragma_name, .. } => {
                 call.observed.defers_keys |= pragma_name.eq_ignore_ascii_case("defer_foreign_keys");
@@ -287,7 +298,13 @@ impl State {
 
     /// Returns whether to interrupt the statement.
     fn tick(&mut self) -> bool {
-        self.call.as_mut().is_some_and(|call| call.count_steps(TICK_STEPS.into()))
+        let Some(call) = &mut self.call else { return false };
+        let is_dropping = call.dropping_at == Some(self.ended.count());
+        if is_dropping && call.drop_steps < FREE_DROP_STEPS && !call.observed.exceeds_step_limit {
+            call.drop_steps += u64::from(TICK_STEPS);
+            return false;
+        }
+        call.count_steps(TICK_STEPS.into())
     }
 
     fn row_changed(&mut self, action: Action, table: &str, row_id: i64) {

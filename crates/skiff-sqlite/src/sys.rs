@@ -11,7 +11,7 @@ use std::{
     ptr,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -35,6 +35,26 @@ pub(crate) struct Db {
     /// Declared first, because it must be closed before its file system is freed.
     connection: Connection,
     vfs: Vfs,
+    /// Outlives the connection too, whose trace callback points to it.
+    ended: Arc<EndedStatements>,
+}
+
+/// The statements that a connection has run. No hook of rusqlite reports their end, or an `EXPLAIN`.
+#[derive(Debug, Default)]
+pub(crate) struct EndedStatements {
+    count: AtomicU64,
+    has_explained: AtomicBool,
+}
+
+impl EndedStatements {
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Relaxed)
+    }
+
+    /// Whether an `EXPLAIN` statement has ended since the last call.
+    pub(crate) fn take_explained(&self) -> bool {
+        self.has_explained.swap(false, Relaxed)
+    }
 }
 
 impl Db {
@@ -47,7 +67,7 @@ impl Db {
     ) -> Fallible<Self> {
         let vfs = Vfs::register(Context::new(pages, temporary_prefix))?;
         let connection = Connection::open_with_flags_and_vfs(path, flags, vfs.name())?;
-        Ok(Self { connection, vfs })
+        Ok(Self { connection, vfs, ended: Arc::default() })
     }
 
     pub(crate) fn pages(&self) -> &Arc<Pages> {
@@ -67,18 +87,14 @@ impl Db {
         (code != ffi::SQLITE_OK).then(|| Failure::of_code(code))
     }
 
-    /// Makes the connection notice `EXPLAIN`, which neither the authorizer nor another hook sees.
-    pub(crate) fn watch_explain(&self) {
-        let flag = ptr::from_ref(&self.vfs.context().has_explained).cast_mut().cast();
-        // SAFETY: the handle is open, and the flag outlives it, since the file system does.
+    /// Starts to record the statements that end.
+    pub(crate) fn watch_statements(&self) -> Arc<EndedStatements> {
+        let record = Arc::as_ptr(&self.ended).cast_mut().cast();
+        // SAFETY: the handle is open, and the record outlives it.
         unsafe {
-            ffi::sqlite3_trace_v2(self.handle(), ffi::SQLITE_TRACE_PROFILE, Some(ended), flag);
+            ffi::sqlite3_trace_v2(self.handle(), ffi::SQLITE_TRACE_PROFILE, Some(ended), record);
         }
-    }
-
-    /// Whether an `EXPLAIN` statement has ended since the last call.
-    pub(crate) fn take_explained(&self) -> bool {
-        self.vfs.context().has_explained.swap(false, Relaxed)
+        Arc::clone(&self.ended)
     }
 
     /// Whether SQLite's count of violated deferred foreign keys is above zero.
@@ -128,16 +144,16 @@ impl Db {
 /// SQLite calls this when a statement that has run is done, reset or finalized.
 unsafe extern "C" fn ended(
     _: c_uint,
-    flag: *mut c_void,
+    record: *mut c_void,
     statement: *mut c_void,
     _: *mut c_void,
 ) -> c_int {
-    // SAFETY: `watch_explain` passed the flag, and for this event SQLite passes a live statement.
-    unsafe {
-        if ffi::sqlite3_stmt_isexplain(statement.cast()) != 0 {
-            (*flag.cast::<AtomicBool>()).store(true, Relaxed);
-        }
-    }
+    // SAFETY: `watch_statements` passed the record.
+    let record = unsafe { &*record.cast::<EndedStatements>() };
+    // SAFETY: for this event, SQLite passes a live statement.
+    let is_explain = unsafe { ffi::sqlite3_stmt_isexplain(statement.cast()) } != 0;
+    record.count.fetch_add(1, Relaxed);
+    record.has_explained.fetch_or(is_explain, Relaxed);
     ffi::SQLITE_OK
 }
 

@@ -44,8 +44,6 @@ pub(super) struct Context {
     pub(super) julian_ms: AtomicI64,
     /// The result code of the last failed file operation.
     pub(super) fault: AtomicI32,
-    /// Whether an `EXPLAIN` statement has run. The connection's trace callback sets it.
-    pub(super) has_explained: AtomicBool,
     temporary_prefix: PathBuf,
     /// The first database that the connection opens. `ATTACH` and `VACUUM INTO` open others.
     database: OnceLock<CString>,
@@ -85,7 +83,6 @@ impl Context {
             pages,
             julian_ms: AtomicI64::new(0),
             fault: AtomicI32::new(ffi::SQLITE_OK),
-            has_explained: AtomicBool::new(false),
             temporary_prefix,
             database: OnceLock::new(),
             has_log: AtomicBool::new(false),

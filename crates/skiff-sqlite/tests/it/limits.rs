@@ -52,6 +52,18 @@ fn the_limit_falls_at_the_same_step_with_warm_and_cold_caches() {
 }
 
 #[test]
+fn dropping_a_table_counts_alike_in_files_with_different_layouts() {
+    let tables: Vec<_> = (0..400).map(|number| format!("CREATE TABLE t{number} (n)")).collect();
+    let mut log = Log::of(&[&tables.join(";\n")]);
+    // Only a file that can shrink moves the last table's root page into the gap.
+    for number in 1..20 {
+        log.push(limited(&format!("DROP TABLE t{number}"), number * 500));
+    }
+    let responses = <Replica>::new().apply(&log, 1);
+    assert_eq!(<Replica>::adopting("auto_vacuum = NONE").apply(&log, 1), responses);
+}
+
+#[test]
 fn a_command_near_its_limit_is_applied_once() {
     let sql =
         format!("{} INSERT INTO t (v) SELECT i FROM n;\nSELECT count(*) FROM t", series(5_000));
