@@ -22,6 +22,8 @@ const LOG_HEADER_BYTES: u64 = 32;
 const FRAME_HEADER_BYTES: usize = 24;
 /// SQLite never uses the page at this offset, because it locks those bytes.
 const LOCK_OFFSET: u64 = 1 << 30;
+/// In place of the checksum of a page that SQLite skipped when it extended the file. It holds no data.
+const UNWRITTEN: u32 = 0;
 
 /// One of the two files that hold pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +122,14 @@ impl Pages {
         }
     }
 
+    /// SQLite has shortened the database file. It may later read beyond the end, and get zeros.
+    pub(crate) fn database_truncated(&self, size: u64) {
+        let mut table = self.write();
+        if let Some(pages) = size.checked_div(table.page_bytes as u64) {
+            table.stored.truncate(usize::try_from(pages).unwrap_or(usize::MAX));
+        }
+    }
+
     /// Returns whether these bytes are the ones that were written. Only whole pages are checked.
     pub(crate) fn verify(&self, part: Part, offset: u64, bytes: &[u8]) -> bool {
         let expected = self.read().expected(part, offset, bytes.len());
@@ -215,7 +225,10 @@ impl Table {
             return None;
         }
         match part {
-            Part::Database => self.stored.get(self.page_at(offset, length)?).copied(),
+            Part::Database => {
+                let checksum = self.stored.get(self.page_at(offset, length)?)?;
+                (*checksum != UNWRITTEN).then_some(*checksum)
+            }
             Part::Log => match self.frame_at(offset, length)? {
                 FramePart::Page(number) => Some(self.frames.get(number)?.checksum),
                 FramePart::Header(_) => None,
@@ -226,8 +239,7 @@ impl Table {
     fn database_written(&mut self, offset: u64, bytes: &[u8]) {
         let Some(at) = self.page_at(offset, bytes.len()) else { return };
         if self.stored.len() <= at {
-            // SQLite reads no page in a gap before it has written that page.
-            self.stored.resize(at + 1, 0);
+            self.stored.resize(at + 1, UNWRITTEN);
         }
         self.stored[at] = crc32c(bytes);
     }
@@ -320,4 +332,27 @@ impl Table {
 /// A checksum of zero adds nothing, and so also stands for a page that is not written yet.
 fn term(page: usize, checksum: u32) -> u64 {
     if checksum == 0 { 0 } else { xxh3_64_with_seed(&checksum.to_le_bytes(), page as u64) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_sqlites_own_truncation_ends_the_verification_of_a_page() {
+        let pages = Pages::default();
+        let layout = Layout { page_bytes: 512, page_count: 4, frame_count: 0 };
+        let read = |_, _, buffer: &mut [u8]| {
+            buffer.fill(1);
+            Ok::<(), ()>(())
+        };
+        assert_eq!(pages.load(layout, read), Ok(()));
+        let accepts_zeros = |page: u64| pages.verify(Part::Database, (page - 1) * 512, &[0; 512]);
+        assert!(!accepts_zeros(3));
+
+        pages.database_truncated(2 * 512);
+        assert!(accepts_zeros(3) && !accepts_zeros(2));
+        pages.written(Part::Database, 3 * 512, &[1; 512]);
+        assert!(accepts_zeros(3) && !accepts_zeros(4));
+    }
 }

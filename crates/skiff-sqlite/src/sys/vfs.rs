@@ -227,6 +227,7 @@ unsafe extern "C" fn open(
             xClose: Some(close),
             xRead: Some(read),
             xWrite: Some(write),
+            xTruncate: Some(truncate),
             xDeviceCharacteristics: Some(characteristics),
             xShmMap: default.xShmMap.and(Some(map_index)),
             ..default
@@ -303,6 +304,20 @@ unsafe extern "C" fn write(
             pages.written(part, offset.unsigned_abs(), bytes);
         }
         code
+    }
+}
+
+unsafe extern "C" fn truncate(file: *mut sqlite3_file, size: i64) -> c_int {
+    // SAFETY: the file is open, and the arguments are passed on unchanged.
+    unsafe {
+        let shim = shim_of(file);
+        let Some(default_truncate) = shim.default.xTruncate else {
+            return ffi::SQLITE_IOERR_TRUNCATE;
+        };
+        if shim.part == Some(Part::Database) {
+            shim.context.pages.database_truncated(size.unsigned_abs());
+        }
+        default_truncate(file, size)
     }
 }
 
