@@ -319,7 +319,7 @@ mutants! {
     WatermarkIgnored("watermark-ignored", Log, "log", "torn-batch-is-not-corruption",
         "Corruption at the tail silently drops entries known to be synced."),
     /// Recovery reports a torn last batch as corruption.
-    TornIsDamaged("torn-is-damaged", Clusters, "recovery", "torn-and-zeroed-tails",
+    TornIsDamaged("torn-is-damaged", Script("alone"), "recovery", "torn-and-zeroed-tails",
         "A node refuses to start after a power cut during a write."),
     /// An entry's checksum is not verified.
     EntryNotChecked("entry-not-checked", Log, "log", "torn-and-zeroed-tails",
