@@ -1,0 +1,211 @@
+//! Dispatches each [`Input`] to the component that it concerns.
+//!
+//! `dispatch` takes the inputs that mean the same in every phase. `complete` takes the results of
+//! jobs, whose meaning depends on the phase, and `tick` runs the timers.
+
+use skiff_core::{self as core, Fault, Raft};
+
+use super::{Phase, Replica};
+use crate::{
+    bootstrap::Bootstrap,
+    error::ReplicaError,
+    input::Input,
+    membership::shutdown::Shutdown,
+    repair::RepairServer,
+    types::{MachineErrorKind, is_remote},
+};
+
+impl Replica {
+    /// Passes `input` to its component. An error stops the node.
+    pub(super) fn dispatch(&mut self, input: Input) -> Result<(), ReplicaError> {
+        let cx = &mut self.cx;
+        match input {
+            Input::Timeout => self.tick()?,
+            Input::Leave => {
+                if let Some(member) = self.phase.member() {
+                    self.timer.record_before_stop(member, cx);
+                }
+                self.shutdown = self.shutdown.or_else(|| Some(Shutdown::new(&cx.local)))
+            }
+            Input::Stop => self.stop(Ok(())),
+            Input::Join { .. } if self.phase.superseded_by().is_some() => {}
+            Input::Join { address } => {
+                if cx.peers.add_listed(&address, &mut cx.local) {
+                    self.bootstrap.peer_added(cx.local.now);
+                }
+            }
+            Input::CloseList => {
+                self.bootstrap.close_peer_list();
+                self.peer_list.schedule(&cx.local);
+            }
+            Input::Bootstrap => {
+                if matches!(self.phase, Phase::New) && Bootstrap::is_allowed(&cx.local) {
+                    self.bootstrap_alone();
+                }
+            }
+            Input::Signal { link, signal } => self.signal(link, signal)?,
+            Input::ConnectFailed { link, reason } => {
+                cx.peers.connect_failed(link, reason, &mut cx.local)
+            }
+            Input::Cancel { token } => self.cancel(token),
+            Input::Responded { token, result } if is_remote(token) => {
+                match result {
+                    Ok(response) => cx.respond(token, response),
+                    Err(refused) => cx.refuse(token, refused),
+                }
+                cx.requests.served(token);
+            }
+            Input::Room { room } => {
+                if let Some((room, member)) = room.as_ref().zip(self.phase.member()) {
+                    self.retention.space_measured(room, member, cx);
+                }
+                let uncheckpointed =
+                    self.phase.member().map_or(0, |member| member.uncheckpointed_bytes());
+                if cx.log.space_measured(room, uncheckpointed, &mut cx.local) {
+                    self.broadcast_hello();
+                    self.report_space_in_group();
+                }
+                if let Some(member) = self.phase.member() {
+                    self.retention.tick(member, &mut self.cx);
+                }
+                self.seek_successor();
+            }
+            Input::Loaded { load, result } if RepairServer::owns(load) => {
+                if let Some(from) = self.repair_server.loaded(load, result, self.phase.log(), cx) {
+                    self.log_unreadable(from)?;
+                }
+            }
+            Input::PieceRead { transfer, offset, result } => {
+                self.snapshots.chunk_read((transfer, offset), result, self.phase.member(), cx);
+            }
+            Input::PieceKept { reception, upto, result } => {
+                let receiver = &mut self.snapshots.receiver;
+                if let Some(stored) =
+                    receiver.chunk_stored((reception, upto), result, &mut cx.local)?
+                {
+                    stored.complete.into_iter().for_each(|info| self.snapshot_received(info));
+                    self.cx.peers.send_to(stored.sender, stored.ack, &mut self.cx.local);
+                }
+            }
+            Input::BegunAnew { result } => {
+                if self.bootstrap.quarantined(result?, &mut cx.local)? {
+                    self.broadcast_hello();
+                }
+            }
+            Input::MachineFailed { reason, .. }
+                if MachineErrorKind::of(&reason) == MachineErrorKind::Corruption =>
+            {
+                return Err(ReplicaError::MachineState { action: "read", reason });
+            }
+            input => self.complete(input)?,
+        }
+        Ok(())
+    }
+
+    /// Dispatches the result of a job that belongs to one phase.
+    fn complete(&mut self, input: Input) -> Result<(), ReplicaError> {
+        let (now, cx) = (self.cx.local.now, &mut self.cx);
+        match (&mut self.phase, input) {
+            (Phase::Member(member), Input::Persisted { write }) => {
+                member.raft.step(now, core::Input::Persisted { write });
+                let was_unwritable = cx.space().is_unwritable();
+                cx.log.write_done(&mut cx.local);
+                // Until the next hello, a leader that needs this member would refuse commands.
+                if was_unwritable && !cx.space().is_unwritable() {
+                    self.broadcast_hello();
+                }
+            }
+            (Phase::Member(member), Input::WriteFailed { write, recoverable, reason }) => {
+                cx.log.write_failed(reason);
+                let fault =
+                    if recoverable { Fault::WriteRefused { write } } else { Fault::StoreFailed };
+                member.raft.step(now, core::Input::Fault(fault));
+            }
+            (Phase::Member(member), Input::Loaded { load, result }) => {
+                let has_failed = result == Err(core::LoadError::Failed);
+                let from = cx.log.read_done(load);
+                let unreadable = from.filter(|from| cx.log.is_unreadable(*from, has_failed));
+                member.raft.step(now, core::Input::Loaded { load, result });
+                if let Some(from) = unreadable {
+                    self.log_unreadable(from)?;
+                }
+            }
+            (phase, Input::Applied { index }) => {
+                if let Some(member) = phase.member() {
+                    member.entries_applied(index, &mut cx.local);
+                }
+                cx.requests.applied(index);
+            }
+            (phase, Input::MachineFailed { index, reason }) => {
+                cx.requests.machine_failed();
+                if let Some(member) = phase.member() {
+                    member.machine_failed(index, reason, now);
+                }
+            }
+            (Phase::Member(member), Input::Checkpointed { position, result }) => {
+                member.checkpointed(position, result, &mut cx.local)?;
+            }
+            (Phase::Member(member), Input::SnapshotTaken { position, result }) => {
+                self.snapshots.taken(position, result, member, cx)?;
+            }
+            (Phase::Member(member), Input::Restored { result }) => {
+                self.snapshots.restored(result, member, cx)?
+            }
+            (Phase::Member(member), Input::Digested { index, result }) => {
+                if member.digested(index, result, cx) {
+                    // Digests can be frequent, and clients and second connections need none.
+                    for link in cx.links().peers().map(|(link, _)| link).collect::<Vec<_>>() {
+                        self.send_hello(link);
+                    }
+                }
+                self.check_digests();
+            }
+            (Phase::Joining(_), input) => self.continue_joining(input)?,
+            (Phase::Repairing(repair), Input::Persisted { .. }) => repair.compacted(&mut cx.local),
+            (Phase::Repairing(repair), Input::WriteFailed { recoverable, reason, .. }) => {
+                repair.compaction_failed(recoverable, reason, &mut cx.local)?;
+            }
+            (Phase::Repairing(repair), Input::Mended { prev, result }) => {
+                let next = repair.written(prev, result, &mut cx.local)?;
+                self.continue_repair(next)?;
+            }
+            (Phase::Repairing(repair), Input::Reloaded { result }) => {
+                let next = repair.reloaded(result?, &mut cx.local);
+                self.continue_repair(next)?;
+            }
+            (Phase::Exiting(..), Input::Identified { result }) => self.exit_recorded(result)?,
+            (Phase::Exiting(..), Input::Persisted { .. }) => cx.log.write_done(&mut cx.local),
+            // The job was started in an earlier phase, and its result is no longer needed.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Handles every timer that is due.
+    fn tick(&mut self) -> Result<(), ReplicaError> {
+        let now = self.cx.local.now;
+        while let Some(token) = self.cx.requests.take_expired(now) {
+            self.expire(token);
+        }
+        self.cx.peers.tick(&mut self.cx.local);
+        if self.cx.peers.next_hello_at() <= now {
+            self.stop_if_diverged()?;
+            self.hello_interval();
+        }
+        self.request_repair();
+        self.snapshots.tick(self.phase.member(), &mut self.cx);
+        if let Some(member) = self.phase.member() {
+            self.retention.tick(member, &mut self.cx);
+            member.checkpoint_if_idle(&mut self.cx.local);
+            member.check_stall(&mut self.cx);
+        }
+        if self.cx.requests.is_retry_due(now) {
+            self.release_held();
+        }
+        if !self.is_asleep() && self.raft().and_then(Raft::deadline).is_some_and(|at| at <= now) {
+            self.phase.step_core(now, core::Input::Timeout);
+        }
+        self.seek_successor();
+        Ok(())
+    }
+}
