@@ -91,7 +91,7 @@ pub(crate) fn commit(member: &mut Member, cx: &mut Context) -> Vec<Entry> {
 }
 
 /// Completes the core's writes, and returns the entries that it then applies.
-fn persist(raft: &mut Raft) -> Vec<Entry> {
+pub(crate) fn persist(raft: &mut Raft) -> Vec<Entry> {
     let mut entries = Vec::new();
     while let Some(output) = raft.poll() {
         match output {

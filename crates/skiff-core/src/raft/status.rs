@@ -179,6 +179,14 @@ impl Raft {
         self.local.members.at(self.local.log.committed)
     }
 
+    /// Whether this leader rejects all proposals, because it is about to step down as a non-voter.
+    /// Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_leaving(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.changes.leaving.is_some())
+    }
+
     /// Whether proposals are being rejected because of a leadership transfer.
     #[must_use]
     pub fn holds_proposals(&self) -> bool {

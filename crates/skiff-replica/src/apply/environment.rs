@@ -7,7 +7,7 @@
 //! For example, `skiff-sqlite` runs a schema migration at the first entry that names the
 //! migration's version, and derives `CURRENT_TIMESTAMP` from the latest entry and the log time.
 
-use skiff_core::{Entry, Instant, Payload, Raft, Term, Token};
+use skiff_core::{Instant, Payload, Raft, Term, Token};
 
 use super::Member;
 use crate::{
@@ -62,7 +62,8 @@ impl EnvironmentWriter {
             return;
         }
         // It may use the reserve, like the commands that free space, which may need the date too.
-        if cx.space().is_full() && !cx.space().reserve_holds(Entry::OVERHEAD) {
+        // It fits whenever the smallest of those does, so that none overtakes it.
+        if cx.space().is_full() && !cx.space().reserve_holds(0) {
             return;
         }
         // An older release would stop at the entry.
@@ -79,10 +80,9 @@ impl EnvironmentWriter {
         if member.append(Token::ZERO, Payload::Session(environment.encode()), &cx.local).is_some() {
             self.written = Some(current);
         } else {
-            // The core refuses all proposals of a leader that is removing itself.
-            let is_voter = member.raft.membership().voters.contains(&member.raft.id());
             let is_first = self.written.is_none_or(|written| written.term != current.term);
-            self.is_blocked = is_voter && is_first;
+            // If the leader is leaving, the core rejects commands too, and with the right reason.
+            self.is_blocked = is_first && !member.raft.is_leaving();
         }
     }
 }
@@ -102,4 +102,40 @@ fn lowest_machine_version(raft: &Raft, cx: &Context) -> u32 {
     let versions = members.map(|(id, node)| cx.peers.machine_version(*id, node, &cx.local));
     // A leader that has removed itself is no member, but still applies entries.
     versions.fold(cx.local.settings.machine.version, u32::min)
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_core::{Config, Entry, Index, Input, Membership, Message, NodeId, Recovered};
+
+    use super::*;
+    use crate::{apply::MachineStart, testing};
+
+    #[test]
+    fn a_leader_that_is_being_replaced_lets_no_command_overtake_the_first_entry() {
+        let mut membership = Membership::of([NodeId(1), NodeId(2)]);
+        membership.outgoing = membership.voters.clone();
+        membership.voters.remove(&NodeId(1));
+        membership.level = ENVIRONMENT;
+        let mut config = Config::new(NodeId(1));
+        config.options.pre_vote = false;
+        // The backlog has space for the term's no-op and a command of one byte.
+        config.uncommitted_bytes = 2 * Entry::OVERHEAD + 1;
+        let recovered = Recovered { membership, ..Recovered::default() };
+        let mut raft = Raft::new(Instant(0), config, recovered).unwrap();
+        let now = raft.deadline().unwrap();
+        raft.step(now, Input::Timeout);
+        testing::persist(&mut raft);
+        let message = Message::VoteReply { granted: true };
+        raft.step(now, Input::Message { from: NodeId(2), term: raft.term(), message });
+        assert!(raft.is_leader());
+
+        let cx = testing::context();
+        let start = MachineStart { checkpoint: Index(0), stored: Index(0), time: None };
+        let mut member = Member::new(raft, start, &cx.local);
+        let mut writer = EnvironmentWriter::default();
+        writer.run(&mut member, &cx);
+        assert!(writer.written.is_none());
+        assert!(writer.is_blocked());
+    }
 }
