@@ -44,7 +44,7 @@ use crate::{
     policy::Policy,
     repair::RepairServer,
     requests::{Operation, Replay, Stage},
-    sessions::FeedHold,
+    sessions::{Environment, FeedHold},
     settings::{Settings, Start},
     sleep::Sleep,
     snapshot::Snapshots,
@@ -100,11 +100,15 @@ impl Replica {
     /// As for [`new`](Self::new).
     pub fn with_policy(
         now: Instant,
-        settings: Settings,
+        mut settings: Settings,
         policy: Policy,
         start: Start,
     ) -> Result<Self, StartError> {
         settings.core.validate().map_err(core::StartError::from)?;
+        if policy.writes_environment {
+            // With a lower limit, every command would wait for an entry that never fits.
+            settings.core.command_bytes = settings.core.command_bytes.max(Environment::BYTES);
+        }
         if start.identity.standing == Standing::Member {
             start.base_snapshot()?;
         }

@@ -18,6 +18,9 @@ pub struct Environment {
 }
 
 impl Environment {
+    /// The size of the encoded payload.
+    pub(crate) const BYTES: usize = 1 + size_of::<u64>() + size_of::<u32>();
+
     /// Encodes the payload.
     #[must_use]
     pub fn encode(self) -> Bytes {
@@ -46,7 +49,7 @@ mod tests {
     #[test]
     fn the_encoding_is_stable_and_exact() {
         let environment = Environment { unix_time: 0x0102, machine_version: 3 };
-        let bytes = [7, 2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0];
+        let bytes: [u8; Environment::BYTES] = [7, 2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0];
         assert_eq!(environment.encode(), bytes[..]);
         assert_eq!(Environment::decode(&bytes), Some(environment));
         assert_eq!(Environment::decode(&bytes[..12]), None);

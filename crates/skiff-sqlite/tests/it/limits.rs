@@ -86,6 +86,19 @@ fn a_bulk_update_with_an_index_takes_under_50_steps_for_each_row() {
 }
 
 #[tokio::test]
+async fn the_rules_apply_also_if_commands_must_be_smaller_than_the_entry_that_starts_them() {
+    let dir = tempdir().unwrap();
+    let file = dir.path().join(FILE);
+    let node = Node::builder().state_machine_with(|| Sqlite::<Endless>::open(file));
+    let node = node.data_dir(dir.path()).max_command_bytes(4).bootstrap().start().await.unwrap();
+    node.command(()).await.unwrap().unwrap();
+    let view = node.read(Consistency::Linearizable, Sqlite::view).await.unwrap().unwrap();
+    assert!(view.prepare("SELECT 1 FROM skiff_rules").unwrap().exists([]).unwrap());
+    drop(view);
+    node.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_query_ends_at_its_deadline() {
     let dir = tempdir().unwrap();
     let address = free_address();
