@@ -40,9 +40,10 @@ const TICK_STEPS: u16 = 1_000;
 /// SQLite starts each statement's count at zero, so short statements would otherwise be free.
 const STATEMENT_STEPS: u64 = 50;
 
-/// This many steps of a command's `DROP` statements are not counted. Whether such a statement moves
-/// another table's root page, and scans the schema for it, depends on the layout of the node's file.
-const FREE_DROP_STEPS: u64 = 1_000_000;
+/// This many of a command's steps are not counted in statements whose work depends on the layout of
+/// the node's file. A `DROP` may move another table's root page, and scan the schema for it.
+/// `quick_check`, which `ALTER TABLE` runs too, visits every page, and possibly Skiff's own rows.
+const FREE_LAYOUT_STEPS: u64 = 1_000_000;
 
 /// Finds an application's table `X_content` beside a full-text table `X` with external content.
 const FIND_LOOKALIKE: &str = "
@@ -76,6 +77,7 @@ pub(crate) struct Sandbox(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     has_rules: bool,
+    /// A statement is marked if its work depends on the file's layout.
     ended: Arc<EndedStatements>,
     /// The tables that had the largest row ID before the rules forbade it.
     saturated: Vec<String>,
@@ -100,9 +102,8 @@ struct Call {
     steps: u64,
     draws: u64,
     moves_root_page: bool,
-    /// The count of ended statements when the last `DROP` was compiled. It runs until that changes.
-    dropping_at: Option<u64>,
-    drop_steps: u64,
+    /// The part of [`FREE_LAYOUT_STEPS`] that is used.
+    layout_steps: u64,
     observed: Observed,
 }
 
@@ -181,6 +182,8 @@ impl Sandbox {
         let has_rules = {
             let mut state = lock(&self.0);
             state.call = Some(Call { conditions, ..Call::default() });
+            // An earlier call may have compiled a statement without running it.
+            state.ended.set_marked(false);
             state.has_rules && !conditions.only_observes
         };
         let _running = Running(self, db);
@@ -254,11 +257,14 @@ impl State {
             AuthAction::Update { table_name: "sqlite_master", column_name: "rootpage" }
         );
         if call.moves_root_page {
-            call.dropping_at = Some(self.ended.count());
+            self.ended.set_marked(true);
         }
         match context.action {
             AuthAction::Pragma { pragma_name, .. } => {
                 call.observed.defers_keys |= pragma_name.eq_ignore_ascii_case("defer_foreign_keys");
+                if pragma_name.eq_ignore_ascii_case("quick_check") {
+                    self.ended.set_marked(true);
+                }
             }
             // Even an index that fails raises its table's estimated size in this connection.
             AuthAction::Analyze { .. } | AuthAction::CreateIndex { .. } => {
@@ -299,9 +305,9 @@ impl State {
     /// Returns whether to interrupt the statement.
     fn tick(&mut self) -> bool {
         let Some(call) = &mut self.call else { return false };
-        let is_dropping = call.dropping_at == Some(self.ended.count());
-        if is_dropping && call.drop_steps < FREE_DROP_STEPS && !call.observed.exceeds_step_limit {
-            call.drop_steps += u64::from(TICK_STEPS);
+        let is_free = self.ended.is_marked() && call.layout_steps < FREE_LAYOUT_STEPS;
+        if is_free && !call.observed.exceeds_step_limit {
+            call.layout_steps += u64::from(TICK_STEPS);
             return false;
         }
         call.count_steps(TICK_STEPS.into())

@@ -11,7 +11,7 @@ use std::{
     ptr,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
 
@@ -42,13 +42,19 @@ pub(crate) struct Db {
 /// The statements that a connection has run. No hook of rusqlite reports their end, or an `EXPLAIN`.
 #[derive(Debug, Default)]
 pub(crate) struct EndedStatements {
-    count: AtomicU64,
+    /// Set until the current statement ends, with all those that it runs in turn.
+    is_marked: AtomicBool,
     has_explained: AtomicBool,
 }
 
 impl EndedStatements {
-    pub(crate) fn count(&self) -> u64 {
-        self.count.load(Relaxed)
+    /// Marks or unmarks the statement that is being compiled or run. The mark ends with it.
+    pub(crate) fn set_marked(&self, is_marked: bool) {
+        self.is_marked.store(is_marked, Relaxed);
+    }
+
+    pub(crate) fn is_marked(&self) -> bool {
+        self.is_marked.load(Relaxed)
     }
 
     /// Whether an `EXPLAIN` statement has ended since the last call.
@@ -152,9 +158,33 @@ unsafe extern "C" fn ended(
     let record = unsafe { &*record.cast::<EndedStatements>() };
     // SAFETY: for this event, SQLite passes a live statement.
     let is_explain = unsafe { ffi::sqlite3_stmt_isexplain(statement.cast()) } != 0;
-    record.count.fetch_add(1, Relaxed);
     record.has_explained.fetch_or(is_explain, Relaxed);
+    // A virtual table runs statements of its own inside the marked one.
+    // SAFETY: the statement is live, and its connection is in use by this thread.
+    if record.is_marked() && !unsafe { is_another_running(statement.cast()) } {
+        record.set_marked(false);
+    }
     ffi::SQLITE_OK
+}
+
+/// Whether the connection of `statement` is in the middle of another statement.
+///
+/// # Safety
+///
+/// `statement` is live, and no other thread uses its connection.
+unsafe fn is_another_running(statement: *mut ffi::sqlite3_stmt) -> bool {
+    // SAFETY: the connection lists only live statements, and none is finalized during the loop.
+    unsafe {
+        let connection = ffi::sqlite3_db_handle(statement);
+        let mut other = ffi::sqlite3_next_stmt(connection, ptr::null_mut());
+        while !other.is_null() {
+            if other != statement && ffi::sqlite3_stmt_busy(other) != 0 {
+                return true;
+            }
+            other = ffi::sqlite3_next_stmt(connection, other);
+        }
+    }
+    false
 }
 
 impl Drop for Db {

@@ -64,6 +64,29 @@ fn dropping_a_table_counts_alike_in_files_with_different_layouts() {
 }
 
 #[test]
+fn the_statements_of_a_full_text_index_inside_a_drop_do_not_change_its_count() {
+    let tables: Vec<_> = (0..400).map(|number| format!("CREATE TABLE t{number} (n)")).collect();
+    let mut log = Log::of(&["CREATE VIRTUAL TABLE docs USING fts5(body)", &tables.join(";\n")]);
+    // The index writes its pending changes when the `DROP` begins.
+    for number in 1..20 {
+        let sql = format!("INSERT INTO docs VALUES ('word');\nDROP TABLE t{number}");
+        log.push(limited(&sql, number * 500));
+    }
+    let responses = <Replica>::new().apply(&log, 1);
+    assert_eq!(<Replica>::adopting("auto_vacuum = NONE").apply(&log, 1), responses);
+}
+
+#[test]
+fn a_check_of_the_whole_file_counts_alike_after_different_batches() {
+    // The check also reads Skiff's record of each batch.
+    let mut log = Log::of(&["SELECT 1"; 600]);
+    for limit in (500..4_000).step_by(500) {
+        log.push(limited("PRAGMA quick_check(1)", limit));
+    }
+    assert_eq!(<Replica>::new().apply(&log, 1), <Replica>::new().apply(&log, usize::MAX));
+}
+
+#[test]
 fn a_command_near_its_limit_is_applied_once() {
     let sql =
         format!("{} INSERT INTO t (v) SELECT i FROM n;\nSELECT count(*) FROM t", series(5_000));
