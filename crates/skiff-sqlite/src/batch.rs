@@ -13,6 +13,9 @@
 //! For example, the third of five commands raises `ROLLBACK`. The first two are applied again and
 //! committed with a batch record of their own. The third runs alone and is rejected. The last two
 //! share a new transaction. So no command is repeated more than once.
+//!
+//! FTS3 and FTS4 merge their segments during a commit, by an amount that depends on the whole
+//! transaction. In a database with such a table, no two commands share a transaction.
 
 mod attempt;
 
@@ -74,7 +77,11 @@ struct Run<'w, 'b, A: Application> {
 impl<A: Application> Run<'_, '_, A> {
     fn apply_command(&mut self, command: Command) -> Fallible {
         let index = command.at.index;
-        let (attempt, was_alone) = match self.try_shared(&command)? {
+        let has_late_writers = self.writer.has_late_writers()?;
+        let shared = self.try_shared(&command)?;
+        // Such a table also remembers work and settings that a savepoint has undone.
+        let shared = shared.filter(|attempt| attempt.result.is_ok() || !has_late_writers);
+        let (attempt, was_alone) = match shared {
             Some(attempt) => (attempt, false),
             None => {
                 self.writer.rollback()?;
@@ -101,7 +108,7 @@ impl<A: Application> Run<'_, '_, A> {
         if attempt.observed.may_change_schema {
             needs_reset |= is_rejected || self.writer.has_schema_changed()?;
         }
-        if needs_reset || was_alone {
+        if needs_reset || was_alone || has_late_writers {
             self.commit(index)?;
         }
         if needs_reset {

@@ -164,6 +164,16 @@ impl Writer {
         Ok(())
     }
 
+    /// Whether a table may write during the commit, as FTS3 and FTS4 do when they merge segments.
+    pub(crate) fn has_late_writers(&mut self) -> Fallible<bool> {
+        if !self.has_virtual_tables {
+            return Ok(false);
+        }
+        let seal = Seal::read(&self.db, self.seal)?;
+        self.seal = Some(seal);
+        Ok(seal.has_late_writers)
+    }
+
     pub(crate) fn has_schema_changed(&self) -> Fallible<bool> {
         Ok(seal::schema_cookie(&self.db)? != self.schema_cookie)
     }

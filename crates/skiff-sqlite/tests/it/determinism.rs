@@ -116,6 +116,21 @@ fn ordinary_schema_changes_and_virtual_tables_are_allowed() {
 }
 
 #[test]
+fn an_fts4_index_merges_alike_in_batches_of_any_size() {
+    let merge = "INSERT INTO old (old) VALUES ('automerge=2')";
+    let rejected_merge = format!("{merge};\nSELECT json('{{')");
+    for setting in [merge, &rejected_merge] {
+        let mut log = Log::of(&["CREATE VIRTUAL TABLE old USING fts4(body)", setting]);
+        for row in 0..60 {
+            let words: Vec<_> = (0..400).map(|word| format!("word{word}of{row}")).collect();
+            log.push(format!("INSERT INTO old VALUES ('{}')", words.join(" ")).as_str());
+            log.push("SELECT count(*) FROM old_segdir");
+        }
+        agreed(&log);
+    }
+}
+
+#[test]
 fn an_index_that_failed_leaves_no_trace_in_later_query_plans() {
     let mut log = Log::of(&[
         "CREATE TABLE c (n, x, y)",
