@@ -3,6 +3,7 @@
 use std::{fs, io, path::Path};
 
 use skiff::{MachineError, Opened};
+use tempfile::TempDir;
 
 use crate::{
     catalog,
@@ -32,7 +33,7 @@ pub fn verify(path: &Path) -> Result<Opened, MachineError> {
 }
 
 fn verify_copy(path: &Path) -> Fallible<Opened> {
-    let dir = tempfile::tempdir()?;
+    let dir = private_directory()?;
     let copy = dir.path().join("copy");
     // The write-ahead log lies beside the target of a symbolic link.
     let path = path.canonicalize()?;
@@ -53,4 +54,24 @@ fn verify_copy(path: &Path) -> Fallible<Opened> {
         return Ok(Opened::Empty);
     }
     catalog::position(&writer.db, writer.catalog.version)
+}
+
+/// The copy has all the data, so other users must not be able to read it.
+fn private_directory() -> io::Result<TempDir> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("skiff-verify-");
+    #[cfg(unix)]
+    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    builder.tempdir()
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn only_the_owner_can_reach_the_copy() {
+        let dir = super::private_directory().unwrap();
+        assert_eq!(dir.path().metadata().unwrap().permissions().mode() & 0o077, 0);
+    }
 }

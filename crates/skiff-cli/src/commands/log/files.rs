@@ -204,9 +204,17 @@ impl Member<'_> {
 
     fn verify_sqlite(&self, newest: &SnapshotMeta, file: &Path) -> Result<Opened, Problem> {
         skiff_sqlite::verify(file).map_err(|error| {
-            // A start treats a corrupt database like a missing one.
-            let without = self.check_position(newest, Opened::Empty, file);
-            Problem::of_machine(error, without.err().map_or(Effect::None, |it| it.effect))
+            let mut problem = Problem::of_machine(error, Effect::None);
+            if problem.is_corruption {
+                // A start treats a corrupt database like a missing one.
+                if let Err(missing) = self.check_position(newest, Opened::Empty, file) {
+                    problem.effect = missing.effect;
+                }
+            } else if starts_with(file, SQLITE_MAGIC).is_err() {
+                // Otherwise only the check's copy has failed, which a start does not need.
+                problem.effect = Effect::Refuses;
+            }
+            problem
         })
     }
 

@@ -6,6 +6,7 @@ use skiff_wal::inspect::Examined;
 use super::{
     describe,
     diagnosis::{Diagnosis, Startup},
+    files::Effect,
 };
 use crate::{
     error::Failure,
@@ -78,7 +79,9 @@ fn as_text(diagnosis: &Diagnosis, found: &Examined, is_sound: bool) -> String {
     let problem = diagnosis.other_files.problem.as_ref();
     let is = match problem {
         _ if is_sound => "intact",
-        Some(problem) if !problem.is_corruption && diagnosis.gaps().is_empty() => "unusable",
+        Some(problem) if !problem.is_corruption && diagnosis.gaps().is_empty() => {
+            if problem.effect == Effect::None { "not fully checked" } else { "unusable" }
+        }
         _ => "corrupt",
     };
     format!("{dir} is {is}: {}", size(diagnosis, found))

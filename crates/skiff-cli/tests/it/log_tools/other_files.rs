@@ -1,6 +1,6 @@
 //! `skiff log verify` on the files beside the log and the newest snapshot.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use skiff::{
     At, Index, Node,
@@ -155,6 +155,18 @@ async fn a_corrupt_or_stale_sqlite_database_is_reported() {
     let current = fs::read(&file).unwrap();
     verify(dir.path(), SOUND, "is intact");
     assert!(fs::read(&file).unwrap() == current, "the database was changed");
+
+    // Without space for the check's copy, nothing is known against the database.
+    let without_space = |command: &str| {
+        let mut skiff = Command::new(env!("CARGO_BIN_EXE_skiff"));
+        skiff.args(["log", command, path(dir.path()), "--json"]);
+        skiff.env("TMPDIR", dir.path().join("missing")).output().unwrap()
+    };
+    let unchecked = without_space("verify");
+    assert_eq!(unchecked.status.code(), Some(CANNOT));
+    assert!(said(&unchecked).contains("was not checked"), "{}", said(&unchecked));
+    let plan = said(&without_space("repair-plan"));
+    assert!(!plan.contains(r#""start":"refuses""#), "{plan}");
 
     fs::write(&file, stale).unwrap();
     verify(dir.path(), DAMAGED, "missing or older");
