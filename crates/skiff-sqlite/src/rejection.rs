@@ -43,18 +43,6 @@ impl Rejection {
             | Error::Utf8Error(..)
             | Error::QueryReturnedMoreThanOneRow
             | Error::InvalidColumnType(..) => Ok(Self::InvalidValue(error.to_string())),
-            Error::NulError(_)
-            | Error::InvalidParameterName(_)
-            | Error::InvalidParameterCount(..)
-            | Error::ExecuteReturnedResults
-            | Error::InvalidColumnIndex(_)
-            | Error::InvalidColumnName(_)
-            | Error::StatementChangedRows(_)
-            | Error::InvalidParameterType(..)
-            | Error::UserFunctionError(_)
-            | Error::Empty
-            | Error::InvalidQuery
-            | Error::MultipleStatement => Ok(Self::Sql(error.to_string())),
             // A cached statement fails without the position, so the text must not include it.
             Error::SqlInputError { msg, .. } => Ok(Self::Sql(msg.clone())),
             Error::SqliteFailure(failure, _) => match failure.code {
@@ -74,7 +62,21 @@ impl Rejection {
                 | ErrorCode::Unknown => Ok(Self::Sql(error.to_string())),
                 _ => Err(error),
             },
-            _ => Err(error),
+            Error::UnwindingPanic | Error::SqliteSingleThreadedMode => Err(error),
+            // Local faults come from SQLite. The others are rusqlite's checks of a call, to which
+            // the application's cargo features can add more, such as the one for a blob's size.
+            _ => Ok(Self::Sql(error.to_string())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_that_rusqlite_raises_itself_is_a_rejection() {
+        let rejection = Rejection::of(Error::InvalidDatabaseIndex(9));
+        assert!(matches!(rejection, Ok(Rejection::Sql(_))), "{rejection:?}");
     }
 }
