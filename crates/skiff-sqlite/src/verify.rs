@@ -15,25 +15,27 @@ use crate::{
 
 /// Verifies a database as a start would, and returns its position in the log. It needs space for a
 /// copy in the system's temporary directory, because opening a database changes its files.
+/// The outer error means that the copy cannot be made, which says nothing about the database.
 /// Internal to Skiff; not a stable API.
 #[doc(hidden)]
-pub fn verify(path: &Path) -> Result<Opened, MachineError> {
+pub fn verify(path: &Path) -> io::Result<Result<Opened, MachineError>> {
     let name = path.display();
-    verify_copy(path).map_err(|failure| match failure {
-        Failure::Changed(_) | Failure::Malformed(_) => {
+    let dir = private_directory()?;
+    match verify_copy(path, &dir) {
+        Ok(opened) => Ok(Ok(opened)),
+        Err(Failure::Full) => Err(io::ErrorKind::StorageFull.into()),
+        Err(failure @ (Failure::Changed(_) | Failure::Malformed(_))) => {
             let remedy = "a start replaces the file from a full snapshot or from another member; \
                           without either, restore a backup";
-            MachineError::corruption(name, failure, remedy)
+            Ok(Err(MachineError::corruption(name, failure, remedy)))
         }
-        failure => MachineError::new(format!(
-            "{name} was not checked: {failure}; the check needs a copy of it in {}",
-            std::env::temp_dir().display()
-        )),
-    })
+        Err(failure) => {
+            Ok(Err(MachineError::new(format!("cannot open {name} with its -wal file: {failure}"))))
+        }
+    }
 }
 
-fn verify_copy(path: &Path) -> Fallible<Opened> {
-    let dir = private_directory()?;
+fn verify_copy(path: &Path, dir: &TempDir) -> Fallible<Opened> {
     let copy = dir.path().join("copy");
     // The write-ahead log lies beside the target of a symbolic link.
     let path = path.canonicalize()?;

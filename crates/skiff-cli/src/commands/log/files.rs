@@ -203,16 +203,20 @@ impl Member<'_> {
     }
 
     fn verify_sqlite(&self, newest: &SnapshotMeta, file: &Path) -> Result<Opened, Problem> {
-        skiff_sqlite::verify(file).map_err(|error| {
-            let mut problem = Problem::of_machine(error, Effect::None);
+        let verified = skiff_sqlite::verify(file).map_err(|error| {
+            let reason = format!(
+                "{} was not checked: {error}; the check needs a copy of it in {}",
+                file.display(),
+                std::env::temp_dir().display()
+            );
+            Problem { reason, is_corruption: false, effect: Effect::None }
+        })?;
+        verified.map_err(|error| {
+            let mut problem = Problem::of_machine(error, Effect::Refuses);
             if problem.is_corruption {
                 // A start treats a corrupt database like a missing one.
-                if let Err(missing) = self.check_position(newest, Opened::Empty, file) {
-                    problem.effect = missing.effect;
-                }
-            } else if starts_with(file, SQLITE_MAGIC).is_err() {
-                // Otherwise only the check's copy has failed, which a start does not need.
-                problem.effect = Effect::Refuses;
+                let without = self.check_position(newest, Opened::Empty, file);
+                problem.effect = without.err().map_or(Effect::None, |missing| missing.effect);
             }
             problem
         })

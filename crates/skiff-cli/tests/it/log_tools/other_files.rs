@@ -168,6 +168,12 @@ async fn a_corrupt_or_stale_sqlite_database_is_reported() {
     let plan = said(&without_space("repair-plan"));
     assert!(!plan.contains(r#""start":"refuses""#), "{plan}");
 
+    let unreadable_log = dir.path().join("machine-words.db-wal");
+    fs::create_dir(&unreadable_log).unwrap();
+    let plan = said(&skiff(&["log", "repair-plan", path(dir.path()), "--json"]));
+    assert!(plan.contains(r#""start":"refuses""#), "{plan}");
+    fs::remove_dir(&unreadable_log).unwrap();
+
     fs::write(&file, stale).unwrap();
     verify(dir.path(), DAMAGED, "missing or older");
 
