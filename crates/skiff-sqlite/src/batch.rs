@@ -7,15 +7,14 @@
 //!
 //! - SQLite rolled the whole transaction back, as it does for `INSERT OR ROLLBACK`,
 //! - it came anywhere near its step limit, because caches change the count a little,
-//! - it may have got a random row ID, or
+//! - it may have got a random row ID,
+//! - the database has an FTS3 or FTS4 table, which merges segments during the commit by an amount
+//!   that depends on the whole transaction, and remembers settings that were undone, or
 //! - the disk is full, because a savepoint needs a second copy of each changed page.
 //!
 //! For example, the third of five commands raises `ROLLBACK`. The first two are applied again and
 //! committed with a batch record of their own. The third runs alone and is rejected. The last two
 //! share a new transaction. So no command is repeated more than once.
-//!
-//! FTS3 and FTS4 merge their segments during a commit, by an amount that depends on the whole
-//! transaction. In a database with such a table, no two commands share a transaction.
 
 mod attempt;
 
@@ -77,11 +76,7 @@ struct Run<'w, 'b, A: Application> {
 impl<A: Application> Run<'_, '_, A> {
     fn apply_command(&mut self, command: Command) -> Fallible {
         let index = command.at.index;
-        let has_late_writers = self.writer.has_late_writers()?;
-        let shared = self.try_shared(&command)?;
-        // Such a table also remembers work and settings that a savepoint has undone.
-        let shared = shared.filter(|attempt| attempt.result.is_ok() || !has_late_writers);
-        let (attempt, was_alone) = match shared {
+        let (attempt, was_alone) = match self.try_shared(&command)? {
             Some(attempt) => (attempt, false),
             None => {
                 self.writer.rollback()?;
@@ -108,7 +103,7 @@ impl<A: Application> Run<'_, '_, A> {
         if attempt.observed.may_change_schema {
             needs_reset |= is_rejected || self.writer.has_schema_changed()?;
         }
-        if needs_reset || was_alone || has_late_writers {
+        if needs_reset || was_alone {
             self.commit(index)?;
         }
         if needs_reset {
@@ -123,6 +118,9 @@ impl<A: Application> Run<'_, '_, A> {
         command: &Command,
     ) -> Fallible<Option<Attempt<Accepted<A::Response>>>> {
         let writer = &mut *self.writer;
+        if writer.has_old_full_text && writer.catalog.rules.is_some() {
+            return Ok(None);
+        }
         let attempt =
             in_savepoint(writer, |writer| attempt_command::<A>(writer, command, Mode::Shared));
         match attempt {

@@ -27,7 +27,7 @@ use rusqlite::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::policy::Verdict;
+use self::policy::{Circumstances, Verdict};
 use crate::{
     file::lock,
     schema::quoted,
@@ -42,7 +42,7 @@ const STATEMENT_STEPS: u64 = 50;
 
 /// This many of a command's steps are not counted in statements whose work depends on the layout of
 /// the node's file. A `DROP` may move another table's root page, and scan the schema for it.
-/// `quick_check`, which `ALTER TABLE` runs too, visits every page, and possibly Skiff's own rows.
+/// `ALTER TABLE` may run `quick_check`, which visits each page of the table.
 const FREE_LAYOUT_STEPS: u64 = 1_000_000;
 
 /// Finds an application's table `X_content` beside a full-text table `X` with external content.
@@ -77,6 +77,8 @@ pub(crate) struct Sandbox(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     has_rules: bool,
+    /// Whether the schema has an FTS3 or FTS4 table.
+    has_old_full_text: bool,
     /// A statement is marked if its work depends on the file's layout.
     ended: Arc<EndedStatements>,
     /// The tables that had the largest row ID before the rules forbade it.
@@ -101,7 +103,7 @@ struct Call {
     conditions: Conditions,
     steps: u64,
     draws: u64,
-    moves_root_page: bool,
+    circumstances: Circumstances,
     /// The part of [`FREE_LAYOUT_STEPS`] that is used.
     layout_steps: u64,
     observed: Observed,
@@ -155,7 +157,7 @@ impl Sandbox {
     }
 
     /// Puts the rules into force, or checks the tables again after a change of the schema.
-    pub(crate) fn enforce_rules(&self, db: &Connection) -> Result<()> {
+    pub(crate) fn enforce_rules(&self, db: &Connection, has_old_full_text: bool) -> Result<()> {
         let had_rules = lock(&self.0).has_rules;
         if !had_rules {
             self.replace_functions(db)?;
@@ -168,6 +170,7 @@ impl Sandbox {
         let saturated = if may_be_saturated { saturated_tables(db)? } else { Vec::new() };
         let mut state = lock(&self.0);
         state.has_rules = true;
+        state.has_old_full_text = has_old_full_text;
         state.saturated = saturated;
         Ok(())
     }
@@ -181,7 +184,8 @@ impl Sandbox {
     ) -> (T, Observed) {
         let has_rules = {
             let mut state = lock(&self.0);
-            state.call = Some(Call { conditions, ..Call::default() });
+            let circumstances = Circumstances::new(state.has_old_full_text);
+            state.call = Some(Call { conditions, circumstances, ..Call::default() });
             // An earlier call may have compiled a statement without running it.
             state.ended.set_marked(false);
             state.has_rules && !conditions.only_observes
@@ -248,15 +252,12 @@ impl State {
     fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
         let Some(call) = &mut self.call else { return Authorization::Allow };
         let verdict = if self.has_rules {
-            policy::of(context, call.moves_root_page)
+            policy::of(context, call.circumstances)
         } else {
             policy::of_transaction(&context.action)
         };
-        call.moves_root_page = matches!(
-            context.action,
-            AuthAction::Update { table_name: "sqlite_master", column_name: "rootpage" }
-        );
-        if call.moves_root_page {
+        call.circumstances.record(&context.action);
+        if call.circumstances.moves_root_page() {
             self.ended.set_marked(true);
         }
         match context.action {

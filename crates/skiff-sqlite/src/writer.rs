@@ -58,6 +58,8 @@ pub(crate) struct Writer {
     schema_cookie: i64,
     may_have_deferred_keys: bool,
     pub(crate) has_virtual_tables: bool,
+    /// Whether the schema has an FTS3 or FTS4 table.
+    pub(crate) has_old_full_text: bool,
     /// A rollback leaves stale statistics, and stale caches in virtual tables.
     needs_reset: bool,
     /// SQLite ends a transaction after some errors. Without this veto, an application that ignores
@@ -124,6 +126,7 @@ impl Writer {
             schema_cookie: 0,
             may_have_deferred_keys: false,
             has_virtual_tables: false,
+            has_old_full_text: false,
             needs_reset: false,
             may_commit,
         })
@@ -155,23 +158,15 @@ impl Writer {
         self.db.execute_batch("PRAGMA writable_schema = RESET; PRAGMA cache_spill = ON")?;
         self.needs_reset = false;
         self.has_virtual_tables = self.db.prepare(FIND_VIRTUAL)?.exists([])?;
+        self.has_old_full_text =
+            self.has_virtual_tables && Seal::read(&self.db, None)?.has_late_writers;
         self.may_have_deferred_keys = self.db.prepare(FIND_DEFERRED)?.exists([])?;
         self.catalog = Catalog::read(&self.db)?;
         self.schema_cookie = seal::schema_cookie(&self.db)?;
         if self.catalog.rules.is_some() {
-            self.sandbox.enforce_rules(&self.db)?;
+            self.sandbox.enforce_rules(&self.db, self.has_old_full_text)?;
         }
         Ok(())
-    }
-
-    /// Whether a table may write during the commit, as FTS3 and FTS4 do when they merge segments.
-    pub(crate) fn has_late_writers(&mut self) -> Fallible<bool> {
-        if !self.has_virtual_tables {
-            return Ok(false);
-        }
-        let seal = Seal::read(&self.db, self.seal)?;
-        self.seal = Some(seal);
-        Ok(seal.has_late_writers)
     }
 
     pub(crate) fn has_schema_changed(&self) -> Fallible<bool> {

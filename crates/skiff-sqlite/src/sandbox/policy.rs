@@ -10,16 +10,9 @@ use crate::catalog::OWN_TABLES;
 /// The savepoint around each command.
 const SAVEPOINT: &str = "skiff_command";
 
-/// These only describe the schema. `ALTER TABLE` itself needs `quick_check`.
-const PRAGMAS_WITH_ARGUMENT: [&str; 7] = [
-    "foreign_key_list",
-    "index_info",
-    "index_list",
-    "index_xinfo",
-    "quick_check",
-    "table_info",
-    "table_xinfo",
-];
+/// These only describe the schema.
+const PRAGMAS_WITH_ARGUMENT: [&str; 6] =
+    ["foreign_key_list", "index_info", "index_list", "index_xinfo", "table_info", "table_xinfo"];
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -28,6 +21,39 @@ pub(super) enum Verdict {
     Ignore,
     /// The text completes "a command must not use".
     Forbid(String),
+}
+
+/// What the schema and a command's earlier actions tell about its next one. SQLite does not say
+/// whether an action is the command's own, or a step of `DROP` or `ALTER TABLE`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Circumstances {
+    moves_root_page: bool,
+    has_altered_table: bool,
+    has_old_full_text: bool,
+}
+
+impl Circumstances {
+    /// `has_old_full_text` tells whether the schema has an FTS3 or FTS4 table.
+    pub(super) fn new(has_old_full_text: bool) -> Self {
+        Self { has_old_full_text, ..Self::default() }
+    }
+
+    pub(super) fn record(&mut self, action: &AuthAction<'_>) {
+        self.moves_root_page = matches!(
+            action,
+            AuthAction::Update { table_name: "sqlite_master", column_name: "rootpage" }
+        );
+        self.has_altered_table |= matches!(action, AuthAction::AlterTable { .. });
+        if let AuthAction::CreateVtable { module_name, .. } = action {
+            let is_module = |name: &str| module_name.eq_ignore_ascii_case(name);
+            self.has_old_full_text |= is_module("fts3") || is_module("fts4");
+        }
+    }
+
+    /// Whether the last action was an update of `sqlite_schema.rootpage`, as `DROP` makes.
+    pub(super) const fn moves_root_page(self) -> bool {
+        self.moves_root_page
+    }
 }
 
 /// Ending the transaction would commit half a batch, so this applies even before the rules do.
@@ -50,9 +76,20 @@ pub(super) fn of_transaction(action: &AuthAction<'_>) -> Verdict {
     }
 }
 
-/// `moves_root_page` tells whether the previous action was an update of `sqlite_schema.rootpage`.
-pub(super) fn of(context: &AuthContext<'_>, moves_root_page: bool) -> Verdict {
+/// The verdict once the rules apply.
+pub(super) fn of(context: &AuthContext<'_>, circumstances: Circumstances) -> Verdict {
     match context.action {
+        // `ALTER TABLE` checks a new constraint with it.
+        AuthAction::Pragma { pragma_name: "quick_check", pragma_value: Some(_) }
+            if circumstances.has_altered_table =>
+        {
+            Verdict::Allow
+        }
+        // It reports a null argument as a lack of memory, which would stop every node. FTS5's
+        // function does not, but has the same name.
+        AuthAction::Function { function_name: "snippet" } if circumstances.has_old_full_text => {
+            Verdict::Forbid("the function `snippet` beside an FTS3 or FTS4 table".to_owned())
+        }
         AuthAction::Pragma { pragma_name, pragma_value } => {
             of_pragma(pragma_name, pragma_value, context.database_name.is_some())
         }
@@ -66,7 +103,7 @@ pub(super) fn of(context: &AuthContext<'_>, moves_root_page: bool) -> Verdict {
         }
         // The layout of the file differs between nodes. `DROP` reads it for its own update.
         AuthAction::Read { table_name: "sqlite_master", column_name: "rootpage" }
-            if !moves_root_page =>
+            if !circumstances.moves_root_page =>
         {
             Verdict::Forbid("the column `sqlite_schema.rootpage`".to_owned())
         }

@@ -119,15 +119,39 @@ fn ordinary_schema_changes_and_virtual_tables_are_allowed() {
 fn an_fts4_index_merges_alike_in_batches_of_any_size() {
     let merge = "INSERT INTO old (old) VALUES ('automerge=2')";
     let rejected_merge = format!("{merge};\nSELECT json('{{')");
-    for setting in [merge, &rejected_merge] {
+    let undone_merge = format!("SAVEPOINT own;\n{merge};\nROLLBACK TO own;\nRELEASE own");
+    for setting in [merge, &rejected_merge, &undone_merge] {
         let mut log = Log::of(&["CREATE VIRTUAL TABLE old USING fts4(body)", setting]);
-        for row in 0..60 {
-            let words: Vec<_> = (0..400).map(|word| format!("word{word}of{row}")).collect();
+        for row in 0..40 {
+            let words: Vec<_> = (0..4_000).map(|word| format!("word{word}of{row}")).collect();
             log.push(format!("INSERT INTO old VALUES ('{}')", words.join(" ")).as_str());
             log.push("SELECT count(*) FROM old_segdir");
         }
         agreed(&log);
     }
+}
+
+#[test]
+fn an_undone_setting_of_a_full_text_index_leaves_no_trace() {
+    agreed(&Log::of(&[
+        "CREATE VIRTUAL TABLE docs USING fts5(body)",
+        "INSERT INTO docs VALUES ('word')",
+        "INSERT INTO docs (docs, rank) VALUES ('rank', 'bm25(9.0)');\n\
+         SELECT rank FROM docs('word');\nSELECT json('{')",
+        "SELECT rank FROM docs('word')",
+    ]));
+}
+
+#[test]
+fn the_snippet_function_of_fts4_stops_no_node() {
+    let create = "CREATE VIRTUAL TABLE old USING fts4(body);\nINSERT INTO old VALUES ('word')";
+    // SQLite reports a null argument as a lack of memory.
+    let search = "SELECT snippet(old, '[', ']', NULL) FROM old WHERE old MATCH 'word'";
+    assert_forbidden(&[create], search, "snippet");
+    assert_forbidden(&[], &format!("{create};\n{search}"), "snippet");
+
+    let search = "SELECT snippet(old, 0, '[', ']', NULL, 5) FROM old('word')";
+    assert_eq!(response_to(&[&create.replace("fts4", "fts5")], search).unwrap(), ["[word]"]);
 }
 
 #[test]

@@ -78,8 +78,9 @@ fn the_statements_of_a_full_text_index_inside_a_drop_do_not_change_its_count() {
 
 #[test]
 fn a_check_of_the_whole_file_counts_alike_after_different_batches() {
-    // The check also reads Skiff's record of each batch.
+    // The check would also read Skiff's record of each batch.
     let mut log = Log::of(&["SELECT 1"; 600]);
+    log.push("CREATE VIRTUAL TABLE docs USING fts5(body)");
     for limit in (500..4_000).step_by(500) {
         log.push(limited("PRAGMA quick_check(1)", limit));
     }
