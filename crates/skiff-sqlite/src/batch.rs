@@ -38,20 +38,20 @@ use crate::{
 pub(crate) fn apply<A: Application>(writer: &mut Writer, batch: Batch<'_, Sqlite<A>>) -> Fallible {
     let mut run =
         Run { writer, batch, accepted: Vec::new(), committed: Index::ZERO, is_dirty: false };
-    // A crash may have followed the command that asked for a migration.
-    run.migrate_if_due()?;
+    // The start may have had no space to complete an interrupted migration.
+    migrate_if_due::<A>(run.writer)?;
     while let Some(step) = run.batch.next_step()? {
         match step {
             Step::Environment { environment, at } => {
                 run.apply_environment(environment, at)?;
-                run.migrate_if_due()?;
+                migrate_if_due::<A>(run.writer)?;
                 // A restart must not apply this entry again on top of a later one.
                 run.is_dirty = true;
             }
             Step::Command { encoded, at } => {
                 run.migrate_before_rules(&encoded, at)?;
                 run.apply_command(Command { encoded, at })?;
-                run.migrate_if_due()?;
+                migrate_if_due::<A>(run.writer)?;
             }
         }
     }
@@ -149,18 +149,6 @@ impl<A: Application> Run<'_, '_, A> {
         self.writer.reset()
     }
 
-    /// Runs the migrations that all members have. The entry that made them due is committed, so no
-    /// transaction is open then.
-    fn migrate_if_due(&mut self) -> Fallible {
-        while let Some(rules) = &self.writer.catalog.rules
-            && rules.failure.is_none()
-            && let Some(step) = migration::next::<A>(self.writer.catalog.version, rules.target)
-        {
-            self.migrate(step, rules.trigger)?;
-        }
-        Ok(())
-    }
-
     /// Without the rules, only a command can show that all members have a version. In a log of
     /// release 0.1.1, it also shows that all of them had upgraded their data.
     fn migrate_before_rules(&mut self, encoded: &Bytes, at: At) -> Fallible {
@@ -170,18 +158,11 @@ impl<A: Application> Run<'_, '_, A> {
         let required = A::required_version(&A::Command::decode(encoded)?);
         while let Some(step) = migration::next::<A>(self.writer.catalog.version, required) {
             self.commit_before(at.index)?;
-            if !self.migrate(step, at)? {
+            if !migrate(self.writer, step, at)? {
                 break;
             }
         }
         Ok(())
-    }
-
-    /// Returns whether the migration succeeded.
-    fn migrate(&mut self, step: &Migration, at: At) -> Fallible<bool> {
-        self.writer.without_foreign_keys(|writer| migrate(writer, step, at))?;
-        self.writer.reset()?;
-        Ok(self.writer.catalog.version == step.to)
     }
 
     fn commit_before(&mut self, index: Index) -> Fallible {
@@ -257,8 +238,27 @@ fn accept_old_key_violations(writer: &Writer, last: Index) -> Fallible {
     Ok(())
 }
 
+/// Runs the migrations that all members have. The entry that made them due is committed, so no
+/// transaction is open then.
+pub(crate) fn migrate_if_due<A: Application>(writer: &mut Writer) -> Fallible {
+    while let Some(rules) = &writer.catalog.rules
+        && rules.failure.is_none()
+        && let Some(step) = migration::next::<A>(writer.catalog.version, rules.target)
+    {
+        migrate(writer, step, rules.trigger)?;
+    }
+    Ok(())
+}
+
+/// Returns whether the migration succeeded.
+fn migrate(writer: &mut Writer, step: &Migration, at: At) -> Fallible<bool> {
+    writer.without_foreign_keys(|writer| commit_migration(writer, step, at))?;
+    writer.reset()?;
+    Ok(writer.catalog.version == step.to)
+}
+
 /// Commits either the migration or the reason why it fails.
-fn migrate(writer: &mut Writer, step: &Migration, at: At) -> Fallible {
+fn commit_migration(writer: &mut Writer, step: &Migration, at: At) -> Fallible {
     let Migration { from, to, .. } = *step;
     let failure = writer.waiting_for_space(|writer| {
         let outcome = alone(writer, |writer| attempt_migration(writer, step, at))?;

@@ -64,6 +64,12 @@ impl<A: Application> Sqlite<A> {
         let writer = match file.reopen(|path| Writer::open(&file, path)) {
             Ok(mut writer) => {
                 opened = writer.load::<A>().map_err(|failure| file.error(failure))?;
+                // A crash may have interrupted a migration, and no further entry may come.
+                match batch::migrate_if_due::<A>(&mut writer) {
+                    // The first batch tries again, and can wait for space.
+                    Ok(()) | Err(Failure::Full) => {}
+                    Err(failure) => return Err(file.error(failure)),
+                }
                 Ok(writer)
             }
             Err(corrupt @ (Failure::Changed(_) | Failure::Malformed(_))) => {

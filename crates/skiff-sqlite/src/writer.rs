@@ -314,8 +314,11 @@ impl Writer {
         run: impl FnOnce(&mut Self) -> Fallible<T>,
     ) -> Fallible<T> {
         self.db.execute_batch("PRAGMA foreign_keys = OFF")?;
-        let value = run(self)?;
-        self.db.execute_batch("PRAGMA foreign_keys = ON")?;
+        let result = run(self);
+        // Also after a failure, because the connection stays in use after a full disk.
+        let restored = self.db.execute_batch("PRAGMA foreign_keys = ON");
+        let value = result?;
+        restored?;
         Ok(value)
     }
 

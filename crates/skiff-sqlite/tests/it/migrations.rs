@@ -104,6 +104,23 @@ fn a_crash_anywhere_in_a_retry_ends_with_the_same_state() {
 }
 
 #[test]
+fn a_start_completes_a_migration_that_a_crash_interrupted() {
+    let (mut log, replica) = with_duplicate::<2>();
+    let mut replica = Replica::<2>::open(replica.stop());
+    log.push(Command { retries_migration: true, .."DELETE FROM t WHERE id = 2".into() });
+    replica.apply(&log, 1);
+    for kept in (0..fs::metadata(replica.file("-wal")).unwrap().len()).step_by(4_000) {
+        let dir = replica.killed();
+        let cut = fs::File::options().write(true).open(file(dir.path(), "-wal")).unwrap();
+        cut.set_len(kept).unwrap();
+        // An idle cluster sends no further entry, and reads must not see the old schema.
+        let restarted = Replica::<2>::open(dir);
+        let has_retried = restarted.applier.applied() == replica.applier.applied();
+        assert_eq!(version(&restarted), if has_retried { 2 } else { 1 });
+    }
+}
+
+#[test]
 fn a_later_version_can_replace_a_failed_migration() {
     let (mut log, mut replica) = with_duplicate::<3>();
     assert_eq!(version(&replica), 1);
