@@ -7,7 +7,7 @@ use skiff_sqlite::{
     rusqlite::{Connection, ErrorCode},
 };
 
-use crate::harness::{Command, Log, Replica, agreed, query, response_to};
+use crate::harness::{Command, Log, ONLY_PREPARE, Replica, agreed, query, response_to};
 
 const LARGEST: &str = "9223372036854775807";
 
@@ -152,6 +152,13 @@ fn the_snippet_function_of_fts4_stops_no_node() {
 
     let search = "SELECT snippet(old, 0, '[', ']', NULL, 5) FROM old('word')";
     assert_eq!(response_to(&[&create.replace("fts4", "fts5")], search).unwrap(), ["[word]"]);
+}
+
+#[test]
+fn a_change_of_the_schema_does_not_depend_on_an_earlier_command_that_prepared_it() {
+    let alter = "ALTER TABLE t ADD w DEFAULT 1 CHECK (w > 0)";
+    let (responses, _) = agreed(&Log::of(&[&format!("{ONLY_PREPARE}{alter}"), alter]));
+    assert!(responses.iter().all(Result::is_ok), "{responses:?}");
 }
 
 #[test]

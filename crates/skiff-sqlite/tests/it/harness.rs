@@ -23,6 +23,8 @@ use tempfile::{TempDir, tempdir};
 pub(crate) const FILE: &str = "machine-test.db";
 /// The command at which `apply` panics.
 pub(crate) const PANIC: &str = "panic";
+/// A statement with this prefix is put into the cache, but does not run.
+pub(crate) const ONLY_PREPARE: &str = "PREPARE ";
 /// 2001-09-09 01:46:40, the wall clock of every environment entry at log time zero.
 const ORIGIN: u64 = 1_000_000_000 * SECOND;
 const SECOND: u64 = 1_000_000_000;
@@ -81,6 +83,10 @@ impl<const VERSION: u32> Application for Sql<VERSION> {
         }
         let mut rows = Vec::new();
         for statement in command.sql.split(";\n") {
+            if let Some(statement) = statement.strip_prefix(ONLY_PREPARE) {
+                db.prepare_cached(statement)?;
+                continue;
+            }
             // Like most applications, it uses the cache, which differs between nodes.
             let result = db.prepare_cached(statement).and_then(|mut it| collect(it.raw_query()));
             match result {
