@@ -77,7 +77,9 @@ async function main() {
   await checkKeys(client);
   await checkLeases(client);
   client.close();
-  process.exitCode = 0;
+  // If a renewal is answered after its lease was revoked, etcd3 leaves a timer of the lease's TTL
+  // running, also with etcd. The process would stay for that long.
+  process.stdout.write("", () => process.exit(0));
 }
 
 main();
