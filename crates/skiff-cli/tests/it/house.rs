@@ -401,7 +401,8 @@ fn tree(arguments: &[&str]) -> String {
 }
 
 fn crate_dirs() -> Vec<PathBuf> {
-    let entries = fs::read_dir(root().join("crates")).expect("the crates");
+    let list = |parent| fs::read_dir(root().join(parent)).expect("the crates");
+    let entries = list("crates").chain(list("tools"));
     let mut dirs: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
     dirs.retain(|dir| dir.join("Cargo.toml").is_file());
     dirs.sort();

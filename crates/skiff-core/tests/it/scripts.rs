@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 use crate::runner::Runner;
 
 fn folder() -> PathBuf {
-    [env!("CARGO_MANIFEST_DIR"), "../skiff-core/tests/scripts"].iter().collect()
+    [env!("CARGO_MANIFEST_DIR"), "../../crates/skiff-core/tests/scripts"].iter().collect()
 }
 
 /// One test for each script, and the list of them all.

@@ -64,7 +64,7 @@ fn seeds_produce_the_golden_run_hashes() {
             format!("{:016x}", skiff_sim::SimPlan::of_seed(seed, limits).run(&Registers).hash)
         })
         .collect();
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../skiff-sim/tests/hashes.txt");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/skiff-sim/tests/hashes.txt");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(file, hashes.join("\n") + "\n").unwrap();
     }

@@ -6,7 +6,7 @@ use skiff_sim::{Plan, Registers, SimPlan};
 
 #[test]
 fn regression_corpus_passes() {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../skiff-sim/corpus");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/skiff-sim/corpus");
     let mut files: Vec<_> =
         fs::read_dir(corpus).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();

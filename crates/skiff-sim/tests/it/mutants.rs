@@ -1,10 +1,6 @@
 //! The table of mutants is complete, and the overlay matches both the table and the code.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use skiff_mutants::{Record, apply, records, root};
 use skiff_sim::mutants::{Ground, Mutant, TABLE, named};
@@ -12,7 +8,7 @@ use skiff_sim::mutants::{Ground, Mutant, TABLE, named};
 const TABLE_FILE: &str = "skiff-sim/src/mutants/table.rs";
 
 fn crates() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+    root().join("crates")
 }
 
 /// The path and text of each Rust file below a directory of `crates/`.
@@ -95,7 +91,7 @@ fn each_mutant_has_exactly_one_switch() {
 #[test]
 fn mutants_refer_to_existing_checkers_and_pitfalls() {
     let files = sources("skiff-sim/src");
-    let pitfalls = fs::read_to_string(crates().parent().unwrap().join("docs/pitfalls.md")).unwrap();
+    let pitfalls = fs::read_to_string(root().join("docs/pitfalls.md")).unwrap();
     for row in TABLE {
         let checker = format!("\"{}\"", row.judge);
         let known = |(path, text): &(PathBuf, String)| {

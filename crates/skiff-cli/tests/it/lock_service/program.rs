@@ -14,8 +14,7 @@ pub(super) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
     let program = Path::new(SKIFF).with_file_name("examples").join("lock_service");
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let crates = fs::read_dir(root.join("crates")).unwrap().map(|entry| entry.unwrap().path());
-    let is_linked =
-        |dir: &PathBuf| !dir.ends_with("skiff-cli") && !dir.ends_with("skiff-test-support");
+    let is_linked = |dir: &PathBuf| !dir.ends_with("skiff-cli");
     let libraries = crates.filter(is_linked).map(|dir| dir.join("src"));
     let others =
         ["Cargo.lock", "crates/skiff-raft/examples/lock_service.rs"].map(|it| root.join(it));

@@ -136,8 +136,8 @@ fn message_states_remedy() {
     chapter("A node stops", stops().iter().map(ToString::to_string).collect());
     chapter("A peer is turned away", refusals().iter().map(ToString::to_string).collect());
     chapter("A node waits", waits().iter().map(ToString::to_string).collect());
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../skiff-replica/tests/golden/messages.txt");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../crates/skiff-replica/tests/golden/messages.txt");
     if env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(&path, &text).expect("it can be written");
     }

@@ -16,7 +16,7 @@ use skiff_transport::{
 
 use super::{encoded, samples::profile};
 
-const FILE: &str = "../skiff-transport/tests/it/wire/golden.txt";
+const FILE: &str = "../../crates/skiff-transport/tests/it/wire/golden.txt";
 
 #[test]
 fn envelope_encoding_matches_the_golden_file() {

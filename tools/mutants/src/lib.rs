@@ -9,13 +9,16 @@ use std::{
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use toml::de::{DeTable, DeValue};
 
-/// The parts of the checkout that the copy needs.
-const COPIED: [&str; 6] = ["Cargo.toml", "Cargo.lock", "README.md", "crates", "docs", "mutants"];
+/// The files that define the workspace. They stay at the root of the copy.
+const WORKSPACE_FILES: [&str; 2] = ["Cargo.toml", "Cargo.lock"];
 
-/// The name of `crates/` in the copy. Cargo identifies a crate by its path within the workspace.
-/// Under another name, the copy can share a build directory with the checkout, and neither can
-/// mistake the other's crates for its own.
-const COPIED_CRATES: &str = "mutated";
+/// The other parts of the checkout that the copy needs.
+const SOURCES: [&str; 5] = ["README.md", "crates", "docs", "mutants", "tools"];
+
+/// The directory of the copy that has the [`SOURCES`]. Cargo identifies a crate by its path within
+/// the workspace. With other paths, the copy can share a build directory with the checkout, and
+/// neither can mistake the other's crates for its own.
+const SOURCES_DIR: &str = "mutated";
 
 /// One replacement in one file.
 #[derive(Clone, Debug)]
@@ -161,22 +164,25 @@ fn patch(source: &str, records: &[&Record], errors: &mut Vec<anyhow::Error>) -> 
 /// If the overlay does not apply, or a file cannot be read or written.
 pub fn sync(root: &Path, copy: &Path) -> Result<()> {
     let mut changed = apply(root, &records(root)?)?;
-    let manifest = changed.remove(Path::new("Cargo.toml"));
-    let manifest = manifest.map_or_else(|| read_text(&root.join("Cargo.toml")), Ok)?;
-    changed
-        .insert("Cargo.toml".into(), manifest.replace("\"crates/", &format!("\"{COPIED_CRATES}/")));
+    let mut manifest = match changed.remove(Path::new("Cargo.toml")) {
+        Some(manifest) => manifest,
+        None => read_text(&root.join("Cargo.toml"))?,
+    };
+    for part in SOURCES {
+        manifest = manifest.replace(&format!("\"{part}/"), &format!("\"{SOURCES_DIR}/{part}/"));
+    }
+    changed.insert("Cargo.toml".into(), manifest);
 
     fs::create_dir_all(copy).with_context(|| format!("cannot create {}", copy.display()))?;
     let mut stale = files(copy, Path::new(""))?;
-    for part in COPIED {
+    for part in WORKSPACE_FILES.into_iter().chain(SOURCES) {
+        let directory = Path::new(if SOURCES.contains(&part) { SOURCES_DIR } else { "" });
         for path in files(root, Path::new(part))? {
             let content = match changed.remove(&path) {
                 Some(text) => text.into_bytes(),
                 None => read(&root.join(&path))?,
             };
-            let renamed =
-                path.strip_prefix("crates").map(|rest| Path::new(COPIED_CRATES).join(rest));
-            let path = renamed.unwrap_or(path);
+            let path = directory.join(path);
             write_if_changed(&copy.join(&path), &content)?;
             stale.remove(&path);
         }

@@ -2,7 +2,7 @@
 //! during bootstrap, as a single node and as one of three. Every request gets one response, the
 //! work per step is bounded, and a disconnected peer is never reported as connected.
 
-#[path = "../../skiff-replica/tests/it/world/executor.rs"]
+#[path = "../../../crates/skiff-replica/tests/it/world/executor.rs"]
 mod executor;
 mod node;
 mod strangers;

@@ -13,7 +13,7 @@ fn main() -> Result<()> {
         [flag] if flag == "--check" => true,
         _ => bail!("usage: cargo run -p skiff-schemas [-- --check]"),
     };
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
     let (wire, etcd) = (crates.join("skiff-transport/proto"), crates.join("skiff-etcd/proto"));
     for (name, expected) in [
         ("skiff-transport/src/wire/generated.rs", code(&wire, "skiff.proto", "skiff.wire")?),
