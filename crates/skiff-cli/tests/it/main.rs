@@ -6,15 +6,12 @@
 mod common;
 
 mod addresses;
-mod architecture;
 mod archive;
 mod authority;
 mod backups;
 #[cfg(target_os = "linux")]
 mod big_snapshots;
 mod certs;
-#[cfg(target_os = "linux")]
-mod ci;
 mod cluster;
 mod commands;
 mod compat;
@@ -26,7 +23,6 @@ mod etcd;
 mod groups;
 #[cfg(target_os = "linux")]
 mod guides;
-mod house;
 mod http_server;
 mod invalid_peers;
 mod keys;
@@ -39,7 +35,6 @@ mod members;
 mod outages;
 mod page;
 mod pitfalls;
-mod pitfalls_doc;
 mod priorities;
 mod reads;
 mod refusals;

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use crate::common::{finish, said};
+use skiff_test_support::{finish, said};
 
 const CHECKS: &str = r#"#!/bin/sh
 case $1 in
