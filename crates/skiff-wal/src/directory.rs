@@ -1,5 +1,12 @@
 //! An open data directory: its lock, its identity and its failure state.
 
+pub(crate) mod file_watch;
+pub(crate) mod files;
+pub(crate) mod monitor;
+pub(crate) mod quarantine;
+pub(crate) mod start_space;
+pub(crate) mod successor;
+
 use std::{
     fmt,
     panic::RefUnwindSafe,
@@ -11,11 +18,13 @@ use std::{
 
 use skiff_storage::{Identity, Standing, StoreError};
 
+use self::file_watch::FileWatch;
 use crate::{
     disk::{Disk, LockError},
-    file_watch::FileWatch,
-    identity::{self, IdentityFile},
-    synced::SyncedFile,
+    format::{
+        identity::{self, IdentityFile},
+        synced::SyncedFile,
+    },
 };
 
 type Claim = Arc<dyn Send + Sync + RefUnwindSafe>;

@@ -13,18 +13,24 @@ use skiff_storage::{Identity, InstanceId, Recovered, SnapshotMeta, StoreError};
 pub(crate) use self::read_only::ReadOnlyDisk;
 pub use self::survey::{Part, Survey, Torn};
 use crate::{
-    batch::{BatchHeader, HEADER},
+    directory::{
+        files::{self, Files, LogFile},
+        successor,
+    },
     disk::{Disk, files::FileDisk},
-    files::{self, Files, LogFile},
-    identity::{self, IdentityFile},
-    location::{LogId, Place},
-    record::Record,
-    recovery::{self, Recovery},
-    segment::{self, BadHeader, SegmentHeader},
-    snapshot, successor,
-    synced::Watermark,
-    tail_copy,
-    walk::{self, End, Step, Walk},
+    format::{
+        batch::{BatchHeader, HEADER},
+        identity::{self, IdentityFile},
+        location::{LogId, Place},
+        record::Record,
+        segment::{self, BadHeader, SegmentHeader},
+        synced::Watermark,
+    },
+    recovery::{
+        self, Recovery, tail_copy,
+        walk::{self, End, Step, Walk},
+    },
+    snapshot,
 };
 
 /// A read-only view of a data directory.

@@ -71,13 +71,15 @@ use self::{
     writer::{Change, Writer},
 };
 use crate::{
-    allocator::Preallocator,
-    directory::Directory,
+    directory::{Directory, files},
     disk::{Disk, files::FileDisk},
-    files, identity,
-    log::{Log, Options},
-    open::{self, Opened, Setup},
-    store::options,
+    format::identity,
+    recovery::open::{self, Opened, Setup},
+    write::{
+        allocator::Preallocator,
+        log::{Log, Options},
+        store::options,
+    },
 };
 
 /// An open journal. It closes when its clones and the stores of its groups are dropped.

@@ -1,4 +1,4 @@
-//! Recovers the log's state from its files and detects data loss. Read-only.
+//! Recovers the log's state from its files and detects data loss.
 //!
 //! The hard part is classifying an invalid batch. If a power failure interrupted its write, it was
 //! never acknowledged and is dropped. If it was synced, it may have been acknowledged, and dropping
@@ -8,27 +8,44 @@
 //!
 //! After corruption that is not a torn tail, recovery resumes at the next valid batch. Entries that
 //! cannot be recovered form a gap.
+//!
+//! This file only reads: [`walk`] visits the batches, [`replay`] builds the state from them, and
+//! [`repair`] supplies the entries that other members have sent for a gap. [`open`] then makes the
+//! result writable, with the help of [`tail_copy`], or leaves the directory [`lost`].
+
+pub(crate) mod lost;
+pub(crate) mod open;
+pub(crate) mod repair;
+pub(crate) mod replay;
+pub(crate) mod tail_copy;
+pub(crate) mod walk;
 
 use std::{collections::BTreeMap, io};
 
 use skiff_core::Index;
 use skiff_storage::{Recovered, Standing, StoreError};
 
-use crate::{
-    batch::BatchHeader,
-    disk::Disk,
-    files::{self, Files, LogFile},
-    identity::IdentityFile,
-    location::{LogId, Place},
-    read_buffer::ReadBuffer,
+use self::{
     repair::RepairFiles,
-    replay::{self, Corruption, Inconsistency, Replay},
-    segment,
-    segment_starts::SegmentStarts,
+    replay::{Corruption, Inconsistency, Replay},
+    walk::{End, Link, Reason, Step, Walk},
+};
+use crate::{
+    directory::files::{self, Files, LogFile},
+    disk::Disk,
+    format::{
+        batch::BatchHeader,
+        identity::IdentityFile,
+        location::{LogId, Place},
+        segment,
+        synced::{self, Watermark},
+    },
+    read::read_buffer::ReadBuffer,
     snapshot,
-    synced::{self, Watermark},
-    tail::{Extents, Tail},
-    walk::{self, End, Link, Reason, Step, Walk},
+    write::{
+        segment_starts::SegmentStarts,
+        tail::{Extents, Tail},
+    },
 };
 
 /// The result of a successful recovery.

@@ -19,10 +19,9 @@ use self::{
     header::{Header, HeaderError},
 };
 use crate::{
-    directory::Directory,
+    directory::{Directory, files::Files},
     disk::{self, Disk, DiskFile, exhaustion_error},
-    files::Files,
-    identity::UNFINISHED,
+    format::identity::UNFINISHED,
 };
 
 const PREFIX: &str = "snapshot-";

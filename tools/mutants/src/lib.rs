@@ -240,7 +240,7 @@ mod tests {
         let record = |(original, replacement): &(&str, &str)| Record {
             location: "mutants/wal.toml:1".to_owned(),
             mutants: Vec::new(),
-            file: "crates/skiff-wal/src/log.rs".to_owned(),
+            file: "crates/skiff-wal/src/write/log.rs".to_owned(),
             original: (*original).to_owned(),
             replacement: (*replacement).to_owned(),
         };

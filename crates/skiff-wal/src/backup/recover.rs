@@ -14,14 +14,16 @@ use skiff_storage::{Identity, SnapshotSource, Standing, StoreError};
 
 use super::{Backup, Restore, Survivor, restore::create_member, staging::Staging};
 use crate::{
-    directory::Directory,
+    directory::{
+        Directory,
+        files::MACHINE_PREFIX,
+        quarantine::{self, QUARANTINE},
+        successor,
+    },
     disk::{self, Disk, files::FileDisk},
-    files::MACHINE_PREFIX,
-    identity::{self, IdentityFile},
-    log::Log,
-    quarantine::{self, QUARANTINE},
+    format::identity::{self, IdentityFile},
     snapshot::{self, Snapshots},
-    successor,
+    write::log::Log,
 };
 
 /// Describes the recovery. It is kept with the original files.

@@ -12,10 +12,11 @@ use thiserror::Error;
 
 use super::{Backup, BackupReader, CHUNK};
 use crate::{
+    directory::files,
     disk::Disk,
-    files, identity,
-    log::{Log, Options},
-    open::Opened,
+    format::identity,
+    recovery::open::Opened,
+    write::log::{Log, Options},
 };
 
 const LOCK: &str = "LOCK";

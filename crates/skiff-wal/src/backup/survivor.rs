@@ -7,8 +7,8 @@ use skiff_storage::{Identity, SnapshotSource, StoreError};
 
 use super::Backup;
 use crate::{
+    directory::files::{Files, MACHINE_PREFIX},
     disk::{Disk, files::FileDisk},
-    files::{Files, MACHINE_PREFIX},
     inspect::{Inspection, Part, Survey},
 };
 

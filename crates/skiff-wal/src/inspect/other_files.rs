@@ -5,8 +5,9 @@ use skiff_storage::StoreError;
 
 use super::Inspection;
 use crate::{
+    directory::successor,
     disk::{self, Disk},
-    feed, successor,
+    feed,
 };
 
 impl<D: Disk> Inspection<D> {

@@ -4,8 +4,8 @@ use std::{convert::Infallible, io, path::PathBuf, sync::Arc};
 
 use crate::{
     disk::{Disk, DiskFile, LockError},
-    segment,
-    tail_copy::TailCopy,
+    format::segment,
+    recovery::tail_copy::TailCopy,
 };
 
 /// Forwards reads to a disk and rejects all other operations.

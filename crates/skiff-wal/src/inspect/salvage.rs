@@ -7,13 +7,15 @@ use bytes::Buf;
 use skiff_core::{Entry, Index, Position};
 
 use crate::{
-    batch::HEADER,
+    directory::files::Files,
     disk::Disk,
-    files::Files,
-    location::{LogId, Place},
-    read_buffer::ReadBuffer,
-    record::{self, HEAD},
-    walk::{End, Reason},
+    format::{
+        batch::HEADER,
+        location::{LogId, Place},
+        record::{self, HEAD},
+    },
+    read::read_buffer::ReadBuffer,
+    recovery::walk::{End, Reason},
 };
 
 /// Scan limit when the batch's length is unknown.

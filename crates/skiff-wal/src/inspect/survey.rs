@@ -10,16 +10,20 @@ use skiff_storage::{Hole, LogReader, Recovered, StoreError};
 
 use super::{read_only::ReadOnlyDisk, salvage::Salvaged};
 use crate::{
+    directory::files::Files,
     disk::Disk,
-    files::Files,
-    location::{LogId, Place},
-    reader::{Reader, Shared, Visible},
-    record::Record,
-    repair::RepairFiles,
-    replay::{Corruption, Replay},
-    segment,
-    tail::Tail,
-    walk::{self, Batch, End, Reason, Walk},
+    format::{
+        location::{LogId, Place},
+        record::Record,
+        segment,
+    },
+    read::reader::{Reader, Shared, Visible},
+    recovery::{
+        repair::RepairFiles,
+        replay::{Corruption, Replay},
+        walk::{self, Batch, End, Reason, Walk},
+    },
+    write::tail::Tail,
 };
 
 /// Chunk size for reads.

@@ -29,17 +29,13 @@ use super::{
     writer::Change,
 };
 use crate::{
+    directory::files::{self, Files},
     disk::{self, Disk, files::FileDisk},
-    files::{self, Files},
-    identity,
+    format::{identity, synced::Watermark},
     inspect::ReadOnlyDisk,
-    log::Log,
-    open::Opened,
-    reader::{Reader, Shared, Visible},
-    recovery::{Recovery, recover, recover_to},
-    store::options,
-    synced::Watermark,
-    tail_copy,
+    read::reader::{Reader, Shared, Visible},
+    recovery::{Recovery, open::Opened, recover, recover_to, tail_copy},
+    write::{log::Log, store::options},
 };
 
 const COPY_BYTES: usize = 1 << 20;

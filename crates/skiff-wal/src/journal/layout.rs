@@ -14,11 +14,12 @@ use super::{
     table::Table,
 };
 use crate::{
+    directory::files,
     disk::{
         self, Disk, DiskFile,
         files::{FileDisk, create_dir},
     },
-    files, snapshot,
+    snapshot,
 };
 
 /// A copy of a replica's identity. It lets the replica rejoin if the journal loses it.

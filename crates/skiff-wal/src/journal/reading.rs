@@ -15,7 +15,7 @@ use super::{
     runs::{Part, Run},
     table::Table,
 };
-use crate::{disk::Disk, reader::Reader};
+use crate::{disk::Disk, read::reader::Reader};
 
 /// The segment that was read last.
 pub(super) type OpenSegment<D> = Option<(u64, <D as Disk>::File)>;
@@ -73,7 +73,7 @@ impl<D: Disk> Logs<D> {
                 log.last = run.last;
             }
         }
-        log.hard_state = crate::replay::raise_term(state.hard_state, &log);
+        log.hard_state = crate::recovery::replay::raise_term(state.hard_state, &log);
         Ok(Some(log))
     }
 

@@ -6,7 +6,7 @@ use skiff_core::{Entry, Index, Payload};
 use skiff_storage::{Recovered, StoreError};
 
 use super::{record::Record, runs::Location, table::Table};
-use crate::{disk::Disk, location::Place, reader::Reader};
+use crate::{disk::Disk, format::location::Place, read::reader::Reader};
 
 const READ_BYTES: usize = 4 << 20;
 

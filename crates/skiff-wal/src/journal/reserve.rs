@@ -13,7 +13,7 @@ use std::io;
 
 use crate::{
     disk::{Disk, DiskFile},
-    segment,
+    format::segment,
 };
 
 const PREFIX: &str = "reserve-";

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use skiff_core::{Index, Position};
 
-use crate::location::Place;
+use crate::format::location::Place;
 
 /// The location of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

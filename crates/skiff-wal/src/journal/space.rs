@@ -24,7 +24,7 @@ use skiff_storage::Room;
 use super::{reserve::Reserve, writer::Change};
 use crate::{
     disk::{self, Disk},
-    log::{Log, Options},
+    write::log::{Log, Options},
 };
 
 /// A segment takes this fraction of a small volume, since the journal always has about five.

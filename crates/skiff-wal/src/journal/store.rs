@@ -17,8 +17,11 @@ use super::{
     writer::Change,
 };
 use crate::{
-    directory::Directory, disk::files::FileDisk, feed::FeedFiles, file_watch::FileWatch, log,
-    snapshot::Snapshots, successor,
+    directory::{Directory, file_watch::FileWatch, successor},
+    disk::files::FileDisk,
+    feed::FeedFiles,
+    snapshot::Snapshots,
+    write::log,
 };
 
 const LOST: &str = "the replica is stale, or a corrupt part of the journal may have held its vote";

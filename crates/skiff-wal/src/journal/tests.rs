@@ -241,7 +241,7 @@ fn a_corrupt_page_loses_no_vote_and_affects_only_its_groups() {
             for group in (1..=GROUPS).filter(|group| again.repair(*group)) {
                 let table = lock(&run.writer.logs.table);
                 let is_in_batch = table.groups[&group].runs.after(Index::ZERO).any(|it| {
-                    crate::segment::name(it.at.place.segment) == page.0
+                    crate::format::segment::name(it.at.place.segment) == page.0
                         && it.at.place.offset.abs_diff(page.1 as u64) < 3 * PAGE as u64
                 });
                 assert!(is_in_batch, "seed {seed}, {page:?}: group {group} was not there");
@@ -341,7 +341,7 @@ fn reclaiming_loses_nothing_to_a_brief_read_error() {
     let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
     run.rounds(20).unwrap();
     let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
-    let (name, mut failures) = (crate::segment::name(first.at.place.segment), 0);
+    let (name, mut failures) = (crate::format::segment::name(first.at.place.segment), 0);
     disk.break_sector(&name, first.at.place.offset);
     for _ in 0..200 {
         run.commit(Vec::new()).unwrap();
@@ -366,7 +366,7 @@ fn each_unreadable_record_has_its_own_attempts() {
     let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
     run.rounds(20).unwrap();
     let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
-    let (name, mut failures) = (crate::segment::name(first.at.place.segment), 0);
+    let (name, mut failures) = (crate::format::segment::name(first.at.place.segment), 0);
     for offset in (0..disk.content(&name).unwrap().len() as u64).step_by(512) {
         disk.break_sector(&name, offset);
     }
@@ -388,7 +388,11 @@ fn reclaim_after(corrupt: fn(&SimDisk, &str, u64)) -> (u32, Vec<u64>) {
     let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
     run.rounds(20).unwrap();
     let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
-    corrupt(&disk, &crate::segment::name(first.at.place.segment), first.at.place.offset + 60);
+    corrupt(
+        &disk,
+        &crate::format::segment::name(first.at.place.segment),
+        first.at.place.offset + 60,
+    );
     let mut failures = 0;
     for _ in 0..200 {
         run.commit(Vec::new()).unwrap();

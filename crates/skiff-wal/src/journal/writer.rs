@@ -23,8 +23,8 @@ use super::{
 };
 use crate::{
     disk::Disk,
-    location::PAGE,
-    log::{Appended, Log},
+    format::location::PAGE,
+    write::log::{Appended, Log},
 };
 
 /// The journal is never truncated, so one term suffices.

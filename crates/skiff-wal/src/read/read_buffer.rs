@@ -7,8 +7,7 @@ use std::io;
 
 use crate::{
     disk::{self, Disk, DiskFile},
-    location::Place,
-    segment,
+    format::{location::Place, segment},
 };
 
 pub(crate) struct ReadBuffer<D: Disk> {

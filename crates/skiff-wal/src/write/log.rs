@@ -6,19 +6,22 @@ use skiff_core::{Entry, HardState, Index, Payload, Position, Write};
 use skiff_storage::{Identity, Span, StoreError};
 
 use crate::{
-    allocator::Allocator,
-    batch::{BatchBuilder, BatchHeader},
     directory::Directory,
     disk::{Disk, DiskFile, exhaustion_error},
-    group_commit::Group,
-    location::{Alignment, LogId, Place, whole_pages},
-    lost::Lost,
-    reader::{Reader, Shared},
-    record::{self, Record},
-    segment::{self, FIRST_BATCH, RESERVE, SIZE_MIN, Segment, SegmentRequest},
-    segment_starts::SegmentStarts,
-    tail::{Change, Tail},
-    walk::Link,
+    format::{
+        batch::{BatchBuilder, BatchHeader},
+        location::{Alignment, LogId, Place, whole_pages},
+        record::{self, Record},
+        segment::{self, FIRST_BATCH, RESERVE, SIZE_MIN, Segment, SegmentRequest},
+    },
+    read::reader::{Reader, Shared},
+    recovery::{lost::Lost, walk::Link},
+    write::{
+        allocator::Allocator,
+        group_commit::Group,
+        segment_starts::SegmentStarts,
+        tail::{Change, Tail},
+    },
 };
 
 /// Options for a [`Log`].

@@ -9,7 +9,7 @@ use skiff_storage::StoreError;
 
 use crate::{
     disk::Disk,
-    segment::{self, Segment, SegmentRequest},
+    format::segment::{self, Segment, SegmentRequest},
 };
 
 /// Creates segments, either on demand or ahead of time in the background.

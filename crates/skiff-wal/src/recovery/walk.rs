@@ -3,13 +3,15 @@
 use std::{collections::BTreeMap, io};
 
 use crate::{
-    batch::{self, BatchHeader, HEADER, MAGIC},
+    directory::files::{self, LogFile},
     disk::Disk,
-    files::{self, LogFile},
-    location::{Alignment, LogId, Place, SECTOR, ZERO_PAGE, whole_pages},
-    read_buffer::ReadBuffer,
-    record::Record,
-    segment::BadHeader,
+    format::{
+        batch::{self, BatchHeader, HEADER, MAGIC},
+        location::{Alignment, LogId, Place, SECTOR, ZERO_PAGE, whole_pages},
+        record::Record,
+        segment::BadHeader,
+    },
+    read::read_buffer::ReadBuffer,
 };
 
 /// Links a batch to its predecessor.

@@ -12,14 +12,16 @@ use skiff_core::{Entry, Index};
 use skiff_storage::{LogReader, MissingData, Room, Span, StoreError};
 
 use crate::{
-    batch::{self, BatchHeader, HEADER},
+    directory::file_watch::FileWatch,
     disk::{self, Disk, DiskFile},
-    file_watch::FileWatch,
-    location::{LogId, Place},
-    read_buffer::ReadBuffer,
-    record::{self, Record},
-    segment,
-    tail::{Extent, Extents, GAP_SEGMENT},
+    format::{
+        batch::{self, BatchHeader, HEADER},
+        location::{LogId, Place},
+        record::{self, Record},
+        segment,
+    },
+    read::read_buffer::ReadBuffer,
+    write::tail::{Extent, Extents, GAP_SEGMENT},
 };
 
 /// The part of the log that readers can see. Only durable data is visible.

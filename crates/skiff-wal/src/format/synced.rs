@@ -12,9 +12,11 @@ use skiff_storage::StoreError;
 
 use crate::{
     disk::{self, Disk, DiskFile},
-    identity::{self, IdentityFile},
-    location::{LogId, PAGE, ZERO_PAGE},
-    segment::FORMAT,
+    format::{
+        identity::{self, IdentityFile},
+        location::{LogId, PAGE, ZERO_PAGE},
+        segment::FORMAT,
+    },
 };
 
 pub(crate) const NAME: &str = "SYNCED";

@@ -12,12 +12,14 @@ use crc32c::{crc32c, crc32c_append};
 use skiff_storage::StoreError;
 
 use crate::{
-    batch::{self, BatchHeader, HEADER},
     disk::{self, Disk, DiskFile},
-    identity,
-    location::{Alignment, LogId, PAGE, Place},
-    record::Record,
-    segment::{self, FORMAT},
+    format::{
+        batch::{self, BatchHeader, HEADER},
+        identity,
+        location::{Alignment, LogId, PAGE, Place},
+        record::Record,
+        segment::{self, FORMAT},
+    },
 };
 
 pub(crate) const NAME: &str = "TAIL";

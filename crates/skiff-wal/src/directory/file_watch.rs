@@ -11,11 +11,16 @@ use skiff_storage::{MissingData, StoreError};
 
 use crate::{
     disk::{Disk, DiskFile},
-    identity,
-    reader::Shared,
-    segment::{self, Segment},
-    snapshot, synced,
+    format::{
+        identity,
+        segment::{self, Segment},
+        synced,
+    },
+    read::reader::Shared,
+    snapshot,
 };
+
+const TARGET: &str = "skiff_wal::file_watch";
 
 pub(crate) struct FileWatch<D: Disk> {
     disk: D,
@@ -74,9 +79,10 @@ impl<D: Disk> FileWatch<D> {
         {
             let before = std::mem::replace(&mut self.state().missing, missing);
             match (before, self.check()) {
-                (None, Err(error)) => tracing::error!("{error}"),
+                (None, Err(error)) => tracing::error!(target: TARGET, "{error}"),
                 (Some(_), Ok(())) => {
-                    tracing::warn!(dir = %self.disk.path("").display(), "the data is back in place");
+                    tracing::warn!(target: TARGET, dir = %self.disk.path("").display(),
+                        "the data is back in place");
                 }
                 _ => {}
             }

@@ -9,8 +9,7 @@ use skiff_storage::{Identity, InstanceId, Standing, StoreError};
 
 use crate::{
     disk::{self, Disk, DiskFile, exhaustion_error},
-    location::LogId,
-    segment::FORMAT,
+    format::{location::LogId, segment::FORMAT},
 };
 
 pub(crate) const NAME: &str = "IDENTITY";

@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 use crc32c::{crc32c, crc32c_append};
 use skiff_core::{Entry, Index, LogTime, Malformed, Payload, Position, Term};
 
-use crate::location::LogId;
+use crate::format::location::LogId;
 
 /// Length, type, reserved bytes, link.
 pub(crate) const HEAD: usize = 12;

@@ -6,24 +6,27 @@ use skiff_core::{Entry, HardState, Index, LogTime, Position};
 use skiff_storage::{Identity, LogReader, OnLostData, Opening, Recovered, Standing, StoreError};
 
 use crate::{
-    allocator::{Allocator, OnDemand},
-    batch::BatchHeader,
-    directory::Directory,
+    directory::{Directory, files::Files, quarantine},
     disk::Disk,
-    files::Files,
-    group_commit::Group,
-    identity::{self, IdentityFile},
+    format::{
+        batch::BatchHeader,
+        identity::{self, IdentityFile},
+        location::{Alignment, Place},
+        segment::{self, FIRST_BATCH, FORMAT, Segment, SegmentRequest},
+        synced::{SyncedFile, Watermark},
+    },
     inspect::ReadOnlyDisk,
-    location::{Alignment, Place},
-    log::{Log, Options},
-    quarantine,
-    reader::{Shared, Visible},
-    recovery::{self, Recovery},
-    repair,
-    segment::{self, FIRST_BATCH, FORMAT, Segment, SegmentRequest},
+    read::reader::{Shared, Visible},
+    recovery::{
+        self, Recovery, repair,
+        tail_copy::{self, TailCopy},
+    },
     snapshot::Snapshots,
-    synced::{SyncedFile, Watermark},
-    tail_copy::{self, TailCopy},
+    write::{
+        allocator::{Allocator, OnDemand},
+        group_commit::Group,
+        log::{Log, Options},
+    },
 };
 
 /// An open log with its recovered state.

@@ -9,10 +9,12 @@ use std::io;
 use skiff_storage::{Identity, StoreError};
 
 use crate::{
+    directory::files,
     disk::Disk,
-    files,
-    identity::{self, IdentityFile},
-    location::LogId,
+    format::{
+        identity::{self, IdentityFile},
+        location::LogId,
+    },
 };
 
 /// The file name prefix of quarantined files.

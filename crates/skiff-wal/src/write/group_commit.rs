@@ -4,7 +4,10 @@ use std::mem;
 
 use skiff_core::{HardState, Index};
 
-use crate::{batch::BatchBuilder, record::Record, tail::Change};
+use crate::{
+    format::{batch::BatchBuilder, record::Record},
+    write::tail::Change,
+};
 
 /// The batch under construction and the progress of its writes.
 #[derive(Default)]

@@ -7,16 +7,16 @@ use skiff_core::NodeId;
 use skiff_storage::{Identity, OnLostData, Opening, Recovered, Standing, StoreError};
 
 use crate::{
-    allocator::{Allocator, OnDemand},
     directory::Directory,
     disk::Disk,
-    identity,
-    location::LogId,
-    log::Options,
-    open::{self, Opened, Setup},
-    reader::{Reader, Shared, Visible},
-    segment,
+    format::{identity, location::LogId, segment},
+    read::reader::{Reader, Shared, Visible},
+    recovery::open::{self, Opened, Setup},
     snapshot::Snapshots,
+    write::{
+        allocator::{Allocator, OnDemand},
+        log::Options,
+    },
 };
 
 /// A locked directory whose log cannot be opened because data is corrupt or missing.

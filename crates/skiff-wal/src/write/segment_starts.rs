@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skiff_core::Index;
 
-use crate::{batch::BatchHeader, tail::Change};
+use crate::{format::batch::BatchHeader, write::tail::Change};
 
 /// Maps each candidate first segment to the log's last index when the segment was started. Once the
 /// log is compacted through that index, earlier segments are obsolete. Truncating entries that

@@ -3,7 +3,7 @@
 use skiff_core::{Index, Position, Term};
 use skiff_storage::{Hole, Recovered, Span};
 
-use crate::{
+use crate::format::{
     location::{Place, SECTOR},
     record::Record,
 };

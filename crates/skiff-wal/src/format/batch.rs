@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut};
 use crc32c::{crc32c, crc32c_append};
 use skiff_core::{HardState, Index, NodeId, Position, Term};
 
-use crate::{
+use crate::format::{
     location::{Alignment, LogId, Place, ZERO_PAGE, whole_sectors},
     record::{self, Record},
 };

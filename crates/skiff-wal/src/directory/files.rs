@@ -5,13 +5,18 @@ use std::{collections::BTreeMap, io};
 use skiff_storage::StoreError;
 
 use crate::{
+    directory::{quarantine::QUARANTINE, start_space, successor},
     disk::{self, Disk, DiskFile},
-    feed, identity,
+    feed,
+    format::{
+        identity,
+        location::{Alignment, Place, whole_pages},
+        segment::{self, BadHeader, FORMAT, RESERVE, SegmentHeader},
+        synced,
+    },
     journal::is_reserve,
-    location::{Alignment, Place, whole_pages},
-    quarantine::QUARANTINE,
-    segment::{self, BadHeader, FORMAT, RESERVE, SegmentHeader},
-    snapshot, start_space, successor, synced, tail_copy,
+    recovery::tail_copy,
+    snapshot,
 };
 
 /// A segment or repair file found in the directory.

@@ -11,8 +11,8 @@ use skiff_storage::StoreError;
 
 use crate::{
     disk::{Disk, DiskFile},
+    format::location::PAGE,
     journal::create_reserve_file,
-    location::PAGE,
 };
 
 /// The file's name. Internal: it is not part of the API.

@@ -8,7 +8,7 @@ use skiff_storage::StoreError;
 
 use crate::{
     disk::{Disk, DiskFile, exhaustion_error},
-    location::{Alignment, LogId, PAGE, whole_pages},
+    format::location::{Alignment, LogId, PAGE, whole_pages},
 };
 
 const MAGIC: &[u8; 8] = b"SKIFFSEG";

@@ -6,7 +6,7 @@ use skiff_storage::{InstanceId, StoreError, Successor};
 
 use crate::{
     disk::{self, Disk},
-    identity,
+    format::identity,
 };
 
 pub(crate) const NAME: &str = "SUCCESSOR";

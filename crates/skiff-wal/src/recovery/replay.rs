@@ -11,15 +11,21 @@ use skiff_core::{Entry, HardState, Index, Malformed, Payload, Position};
 use skiff_storage::{Hole, Recovered};
 
 use crate::{
-    batch::{BatchHeader, HEADER},
     disk::Disk,
-    location::Place,
-    record::{RawEntry, Record},
-    repair::{RepairFile, RepairFiles},
-    segment,
-    segment_starts::SegmentStarts,
-    tail::{Change, Extents},
-    walk::{Batch, End},
+    format::{
+        batch::{BatchHeader, HEADER},
+        location::Place,
+        record::{RawEntry, Record},
+        segment,
+    },
+    recovery::{
+        repair::{RepairFile, RepairFiles},
+        walk::{Batch, End},
+    },
+    write::{
+        segment_starts::SegmentStarts,
+        tail::{Change, Extents},
+    },
 };
 
 /// A batch that has valid checksums but inconsistent contents.

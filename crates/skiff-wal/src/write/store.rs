@@ -14,17 +14,21 @@ use skiff_storage::{
 };
 
 use crate::{
-    allocator::Preallocator,
-    directory::Directory,
+    directory::{
+        Directory,
+        monitor::Monitor,
+        start_space::{self, StartSpace},
+        successor,
+    },
     disk::{Disk, files::FileDisk},
     feed::FeedFiles,
-    location::LogId,
-    log::{self, Log, Options},
-    lost::Lost,
-    monitor::Monitor,
-    reader::Reader,
-    start_space::{self, StartSpace},
-    successor,
+    format::location::LogId,
+    read::reader::Reader,
+    recovery::lost::Lost,
+    write::{
+        allocator::Preallocator,
+        log::{self, Log, Options},
+    },
 };
 
 /// A storage provider that keeps a node's data in a directory.

@@ -11,15 +11,19 @@ use skiff_core::{Entry, Index, Malformed, Position, Term};
 use skiff_storage::StoreError;
 
 use crate::{
-    batch::{BatchBuilder, BatchHeader},
+    directory::files::Files,
     disk::{Disk, DiskFile, exhaustion_error},
-    files::Files,
-    identity::UNFINISHED,
-    location::{Alignment, LogId, Place, whole_sectors},
-    record::{self, Record},
-    replay::without_command,
-    segment::{self, SegmentHeader},
-    walk::{Step, Walk},
+    format::{
+        batch::{BatchBuilder, BatchHeader},
+        identity::UNFINISHED,
+        location::{Alignment, LogId, Place, whole_sectors},
+        record::{self, Record},
+        segment::{self, SegmentHeader},
+    },
+    recovery::{
+        replay::without_command,
+        walk::{Step, Walk},
+    },
 };
 
 /// A repair file is written once, as a whole, so it needs no page alignment.
