@@ -9,7 +9,6 @@ pub(crate) mod applied;
 pub(crate) mod callers;
 pub(crate) mod feed_copy;
 mod final_snapshot;
-pub(crate) mod history;
 mod inputs;
 mod jobs;
 pub(crate) mod machine;

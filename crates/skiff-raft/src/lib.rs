@@ -8,6 +8,7 @@ mod compat;
 mod condition;
 mod driver;
 mod error;
+mod feed;
 mod host;
 mod hosting;
 mod interrupt;
@@ -29,13 +30,11 @@ pub use client::Client;
 pub use compat::{Fate, KeepsNothing, Mark, Taken, Why};
 pub use condition::{Condition, Impact};
 pub use error::{HostError, NodeError, StartError};
+pub use feed::{Changes, Cursor, Feed, FeedError, FeedItem};
 pub use host::{Host, HostBuilder};
 #[doc(hidden)]
 pub use interrupt::Interrupt;
-pub use node::{
-    Builder, Changes, Cursor, Events, Feed, FeedError, FeedItem, Idle, IntoAddress, Leadership,
-    Node, Session, Submitted, Watch,
-};
+pub use node::{Builder, Events, Idle, IntoAddress, Leadership, Node, Session, Submitted, Watch};
 pub use options::{IdGenerator, Options, OptionsError};
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;

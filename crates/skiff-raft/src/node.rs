@@ -4,7 +4,6 @@ mod address;
 mod backup;
 mod builder;
 mod events;
-mod feed;
 mod leadership;
 mod membership;
 mod reads;
@@ -20,12 +19,10 @@ use skiff_replica::{
 };
 use tokio::sync::{broadcast, oneshot};
 
-pub(crate) use self::feed::{Halt, Reader as FeedReader};
 pub use self::{
     address::IntoAddress,
     builder::{Builder, Idle},
     events::{Events, Watch},
-    feed::{Changes, Cursor, Feed, FeedError, FeedItem},
     leadership::Leadership,
     session::Session,
     submitted::Submitted,
@@ -45,7 +42,7 @@ use crate::{
 
 /// A handle to a running node. Cheap to clone. The node stops when the last handle is dropped.
 pub struct Node<M: Snapshots = Stateless> {
-    shared: Arc<RunningNode>,
+    pub(crate) shared: Arc<RunningNode>,
     typed: PhantomData<fn() -> M>,
 }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{
 use skiff_replica::Index;
 use tokio::sync::Notify;
 
-use super::history::History;
+use crate::feed::history::History;
 
 #[derive(Debug, Default)]
 pub(crate) struct AppliedLog {

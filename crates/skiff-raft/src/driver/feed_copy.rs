@@ -23,7 +23,7 @@ pub(crate) use self::chunk::{Chunk, CopiedCommand};
 use super::{Driver, mailbox::Message};
 use crate::{
     FeedError, FeedItem,
-    node::{FeedReader, Halt},
+    feed::{Halt, Reader as FeedReader},
 };
 
 /// A chunk has at most this many bytes, or one command.

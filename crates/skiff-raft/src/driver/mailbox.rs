@@ -26,12 +26,11 @@ use tokio::sync::oneshot;
 
 use super::{
     feed_copy::Chunk,
-    history::Window,
     network::ClientMessage,
     reply::{CommandReply, Reply},
     wakeups::Wakeup,
 };
-use crate::{clock::nanos, status::Status};
+use crate::{clock::nanos, feed::history::Window, status::Status};
 
 /// About the most messages, and the most requests, that are handled before the replica's jobs run.
 pub(super) const BATCH_MAX: usize = 2048;

@@ -59,7 +59,7 @@ impl<M: Snapshots> Node<M> {
         self.read_applier(consistency, timeout, |applier| read(applier.machine())).await
     }
 
-    pub(super) async fn read_applier<T>(
+    pub(crate) async fn read_applier<T>(
         &self,
         consistency: Consistency,
         timeout: Duration,

@@ -93,7 +93,7 @@ impl History {
     }
 
     /// Records the start of the log, before the store drops anything below it.
-    pub(super) fn record_log(
+    pub(crate) fn record_log(
         &self,
         (instance, node): Owner,
         first: Index,
@@ -107,12 +107,12 @@ impl History {
     }
 
     /// Records a state that was opened or restored, and includes the entries up to `last`.
-    pub(super) fn record_state(&self, last: Index) {
+    pub(crate) fn record_state(&self, last: Index) {
         self.state().bounds.last = last;
     }
 
     /// Records applied entries. Returns whether [`save`](Self::save) is due.
-    pub(super) fn record_batch(
+    pub(crate) fn record_batch(
         &self,
         run: &Run,
         unexecuted: &[Index],
@@ -150,7 +150,7 @@ impl History {
     }
 
     /// Reads the history from an index that is not [in memory](Self::recent). Blocks.
-    pub(super) fn read(&self, store: &dyn FeedStore, index: Index) -> Result<Window, StoreError> {
+    pub(crate) fn read(&self, store: &dyn FeedStore, index: Index) -> Result<Window, StoreError> {
         let state = self.state();
         let (owner, last) = (state.owner(), state.bounds.last.max(index));
         let in_memory = state.segments.iter().map(|one| one.first).find(|first| *first > index);
@@ -169,7 +169,7 @@ impl History {
     ///
     /// A failure is not returned, because a checkpoint or a snapshot is what frees a full disk. The
     /// history then stays in memory for the next attempt.
-    pub(super) fn save(&self, store: &dyn FeedStore) {
+    pub(crate) fn save(&self, store: &dyn FeedStore) {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         self.state().is_save_due = false;
         let trimmed = self.trim(store, &mut writer);
@@ -191,18 +191,18 @@ impl History {
         }
     }
 
-    pub(super) fn has_save_failed(&self) -> bool {
+    pub(crate) fn has_save_failed(&self) -> bool {
         self.state().has_save_failed
     }
 
     /// Whether a small part of the history is only in memory, because the disk is full.
-    pub(super) fn awaits_space(&self) -> bool {
+    pub(crate) fn awaits_space(&self) -> bool {
         let state = self.state();
         state.lacks_space && state.bytes() <= AWAITED_BYTES_MAX
     }
 
     /// Whether a save is due or has failed, and no other is running.
-    pub(super) fn awaits_save(&self) -> bool {
+    pub(crate) fn awaits_save(&self) -> bool {
         let state = self.state();
         let is_due = state.is_needed && (state.is_save_due || state.has_save_failed);
         drop(state);

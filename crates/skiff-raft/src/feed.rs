@@ -1,6 +1,7 @@
 //! Follows the commands that a node applies.
 
 mod cursor;
+pub(crate) mod history;
 mod holds;
 mod item;
 mod reader;
@@ -10,14 +11,12 @@ use std::{fmt, marker::PhantomData, panic::catch_unwind, sync::Arc};
 use skiff_replica::{Encoded, Index, InstanceId, Snapshots, StateMachine};
 
 use self::reader::GENESIS;
-pub(crate) use self::reader::Halt;
-pub(crate) use self::reader::Reader;
+pub(crate) use self::reader::{Halt, Reader};
 pub use self::{
     cursor::Cursor,
     item::{FeedError, FeedItem},
 };
-use super::Node;
-use crate::driver::applied::AppliedLog;
+use crate::{driver::applied::AppliedLog, node::Node};
 
 impl<M: Snapshots> Node<M> {
     /// Opens a feed of the commands after `cursor`, which may come from any node of the cluster.

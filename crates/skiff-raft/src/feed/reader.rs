@@ -20,9 +20,9 @@ use crate::{
     driver::{
         applied::AppliedLog,
         feed_copy::{Chunk, CopiedCommand},
-        history::{Bounds, Window},
         mailbox::{Mailbox, Request},
     },
+    feed::history::{Bounds, Window},
     startup::RunningNode,
 };
 
