@@ -81,7 +81,8 @@ impl ApplyQueue {
     /// Removes and returns the proposals with an index in `after + 1..=last`.
     pub(crate) fn take_proposals(&mut self, after: Index, last: Index) -> Vec<(Index, Token)> {
         let place = |index| self.proposals.partition_point(|(one, ..)| *one <= index);
-        let (from, to) = (place(after), place(last));
+        let from = place(after);
+        let to = place(last);
         let taken = self.proposals.range(from..to);
         self.proposal_bytes -= taken.clone().map(|(.., size)| size).sum::<usize>();
         let taken = taken.map(|(index, token, _)| (*index, *token)).collect();

@@ -122,7 +122,8 @@ impl Local {
 
     /// Appends a new entry as leader.
     pub(crate) fn append_own(&mut self, payload: Payload, time: LogTime) -> Index {
-        let (term, index) = (self.hard.term, self.log.last.index.next());
+        let term = self.hard.term;
+        let index = self.log.last.index.next();
         self.append(Entry { term, index, time: time.max(self.log.last_time), payload });
         index
     }
@@ -151,7 +152,8 @@ impl Local {
     }
 
     pub(crate) const fn committed_conflict(&self, leader: NodeId, index: Index) -> Fatal {
-        let (term, committed) = (self.hard.term, self.log.committed);
+        let term = self.hard.term;
+        let committed = self.log.committed;
         Fatal::CommittedConflict { leader, term, index, committed }
     }
 

@@ -187,7 +187,8 @@ impl Log {
         let end = if frees_space { self.stored } else { self.last.index };
         let entries = self.cached(self.stored.next(), end.next(), bytes_max);
         let last = entries.last().map_or(self.stored, |entry| entry.index);
-        let (trims, kept) = (core::mem::take(&mut self.trims), self.stored);
+        let trims = core::mem::take(&mut self.trims);
+        let kept = self.stored;
         self.outstanding = Some(PendingWrite { trims, kept, last });
         self.stored = last;
         let Trims { begin_after, compact_to, truncate_from } = trims;

@@ -60,7 +60,8 @@ impl Local {
     }
 
     pub(crate) fn broadcast(&mut self, message: &Message) {
-        let (me, membership) = (self.id(), Arc::clone(self.membership()));
+        let me = self.id();
+        let membership = Arc::clone(self.membership());
         for id in membership.members().filter(|id| *id != me) {
             self.send(id, message.clone());
         }

@@ -49,7 +49,8 @@ impl Local {
         if !idle || (self.hard == disk.durable && !self.log.has_unwritten()) {
             return None;
         }
-        let (id, hard_state) = (disk.last_id.next(), self.hard);
+        let id = disk.last_id.next();
+        let hard_state = self.hard;
         disk.last_id = id;
         disk.outstanding = Some(Outstanding { id, hard_state, since: self.now, reported: false });
         Some(self.log.next_write(id, hard_state, self.config.write_bytes, disk.refusals > 0))

@@ -125,7 +125,8 @@ impl Progress {
         self.inflights = Inflights::default();
         // The peer may still lose entries that are not durable, so they count as in flight.
         if next.prev() > self.matched {
-            let (last, sent_at) = (next.prev(), local.now);
+            let last = next.prev();
+            let sent_at = local.now;
             self.inflights.push(Inflight { seq, last, bytes: 0, sent_at });
         }
         self.loaded = Run::default();
@@ -135,7 +136,9 @@ impl Progress {
     pub(crate) fn match_to(&mut self, index: Index) -> bool {
         let grew = index > self.matched;
         if grew {
-            (self.matched, self.matched_seq, self.backoff) = (index, self.seq, 0);
+            self.matched = index;
+            self.matched_seq = self.seq;
+            self.backoff = 0;
         }
         if index >= self.matched {
             self.reverted = false;

@@ -271,7 +271,8 @@ impl Raft {
         if self.stopped.is_some() {
             return None;
         }
-        let (role, disk) = (self.role.deadline(&self.local), self.local.disk_deadline());
+        let role = self.role.deadline(&self.local);
+        let disk = self.local.disk_deadline();
         let transfer = self.local.pending_transfer.map(|transfer| transfer.deadline);
         [role, disk, transfer].into_iter().flatten().min()
     }

@@ -21,7 +21,8 @@ impl From<Vec<Entry>> for Run {
     fn from(entries: Vec<Entry>) -> Self {
         let Some(first) = entries.first() else { return Self::default() };
         let term = first.term;
-        let (mut size, mut index) = (entries.len() * Entry::OVERHEAD, first.index.0);
+        let mut size = entries.len() * Entry::OVERHEAD;
+        let mut index = first.index.0;
         let mut is_uniform = index.checked_add(entries.len() as u64).is_some();
         for entry in &entries {
             match &entry.payload {
@@ -55,7 +56,8 @@ impl Run {
     /// The entries at these offsets. They keep the whole run in memory.
     #[inline]
     pub(crate) fn slice(&self, range: Range<usize>) -> Self {
-        let (size, start) = (self.size_of(range.clone()), self.range.start);
+        let size = self.size_of(range.clone());
+        let start = self.range.start;
         Self { range: start + range.start..start + range.end, size, ..self.clone() }
     }
 

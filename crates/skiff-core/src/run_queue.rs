@@ -76,7 +76,8 @@ impl RunQueue {
                 if self.size <= size {
                     break;
                 }
-                (self.size, count) = (self.size - entry.size(), count + 1);
+                self.size -= entry.size();
+                count += 1;
             }
             if count == run.len() {
                 self.runs.pop_front();
@@ -187,7 +188,9 @@ mod tests {
 
     #[test]
     fn queue_behaves_like_one_vector() {
-        let (mut rng, mut queue, mut model) = (Rng::new(1), RunQueue::default(), Vec::new());
+        let mut rng = Rng::new(1);
+        let mut queue = RunQueue::default();
+        let mut model = Vec::new();
         let mut next = 1;
         for _ in 0..20_000 {
             let first = next - model.len() as u64;
@@ -228,7 +231,8 @@ mod tests {
 
     #[test]
     fn entries_of_one_run_are_shared_and_large_discarded_ones_are_freed() {
-        let (mut queue, large) = (RunQueue::default(), Bytes::from(vec![0; PINNED_MAX]));
+        let mut queue = RunQueue::default();
+        let large = Bytes::from(vec![0; PINNED_MAX]);
         queue.push_run(vec![entry(1, large.clone()), entry(2, Bytes::new())].into());
         let mut address = || queue.get(Index(1)..Index(3), usize::MAX);
         assert_eq!(address().as_ptr(), address().as_ptr());
@@ -239,8 +243,8 @@ mod tests {
 
     #[test]
     fn a_long_queue_merges_short_runs() {
-        let (mut queue, entries) =
-            (RunQueue::default(), (1..=50_000).map(|index| entry(index, Bytes::new())));
+        let mut queue = RunQueue::default();
+        let entries = (1..=50_000).map(|index| entry(index, Bytes::new()));
         entries.clone().for_each(|entry| queue.push_run(vec![entry].into()));
         assert!(queue.runs.len() < UNMERGED_MAX + 50_000 / MERGED);
         assert!(queue.iter_from(Index(1)).cloned().eq(entries));

@@ -211,7 +211,8 @@ mod tests {
             let mut node = node();
             node.step(Instant(0), refusal(1));
             for (from, message) in order {
-                let (from, term) = (NodeId(from), Term(0));
+                let from = NodeId(from);
+                let term = Term(0);
                 node.step(Instant(0), Input::Message { from, term, message });
             }
             print(&node)
@@ -224,7 +225,8 @@ mod tests {
 
     #[test]
     fn fingerprint_depends_on_vote_and_candidate() {
-        let (mut one, mut other) = (node(), node());
+        let mut one = node();
+        let mut other = node();
         one.step(Instant(0), vote(2));
         other.step(Instant(0), vote(3));
         assert_ne!(print(&one), print(&node()));
@@ -233,7 +235,8 @@ mod tests {
 
     #[test]
     fn fingerprint_ignores_write_ids() {
-        let (mut one, mut other) = (node(), node());
+        let mut one = node();
+        let mut other = node();
         one.step(Instant(0), refusal(2));
         other.step(Instant(0), refusal(1));
         written(&mut other);

@@ -21,13 +21,15 @@ impl Raft {
     /// If only heartbeats remain to be done: the latest round that the connected members have
     /// acknowledged to this leader, or that this follower has received.
     pub fn idle_round(&self, is_connected: impl Fn(NodeId) -> bool) -> Option<Round> {
-        let (local, last) = (&self.local, self.local.log.last.index);
+        let local = &self.local;
+        let last = self.local.log.last.index;
         if local.apply.applied < last || !self.is_settled() {
             return None;
         }
         match &self.role {
             Role::Leader(leader) => {
-                let (members, changes) = (local.membership(), &leader.changes);
+                let members = local.membership();
+                let changes = &leader.changes;
                 let peers = || leader.peers.iter().filter(|(id, _)| is_connected(**id));
                 let is_idle = leader.reads.is_empty()
                     && !leader.holds_proposals()

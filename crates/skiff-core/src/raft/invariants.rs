@@ -15,7 +15,9 @@ fn must(holds: bool, invariant: &'static str) -> Checked {
 
 pub(crate) fn check(raft: &Raft) -> Checked {
     let local = &raft.local;
-    let (log, apply, hard) = (&local.log, &local.apply, local.hard);
+    let log = &local.log;
+    let apply = &local.apply;
+    let hard = local.hard;
     let last = log.last;
     must(log.base.index <= log.committed, "only committed entries are compacted")?;
     must(log.base.index <= local.snapshot.index, "a snapshot covers all compacted entries")?;
@@ -87,7 +89,8 @@ fn check_leader(raft: &Raft, leader: &Leader) -> Checked {
 /// A leader makes one change at a time, and only after a commit in its own term (4.1).
 fn check_changes(raft: &Raft) -> Checked {
     let local = &raft.local;
-    let (log, committed) = (&local.log, local.log.committed);
+    let log = &local.log;
+    let committed = local.log.committed;
     let pending = local.members.later.iter().rev().take_while(|(index, _)| *index > committed);
     let own = |index: &Index| log.term_at(*index) == Some(local.hard.term);
     let (count, any_own) =

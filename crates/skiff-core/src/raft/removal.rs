@@ -26,10 +26,12 @@ impl Raft {
     /// Lets a non-voter without a leader find out whether it was removed. Its pre-vote claims an
     /// empty log, so no node grants it.
     pub(crate) fn probe_removal(&mut self) {
-        let (me, local) = (self.id(), &mut self.local);
+        let me = self.id();
+        let local = &mut self.local;
         let is_member = local.members.ever_contained(me) && !local.removed;
         if is_member && !local.membership().is_voter(me) && !local.config.options.fixed_membership {
-            let (campaign, last) = (local.hard.term.next(), Position::ZERO);
+            let campaign = local.hard.term.next();
+            let last = Position::ZERO;
             local.broadcast(&Message::PreVote { campaign, last });
         }
     }

@@ -94,7 +94,8 @@ impl Leader {
             }
             stays
         });
-        let (floor, next) = (self.seq_floor, local.log.last.index.next());
+        let floor = self.seq_floor;
+        let next = local.log.last.index.next();
         for id in others {
             self.peers.entry(id).or_insert_with(|| Progress::new(next, local.now, floor));
         }
@@ -123,7 +124,8 @@ impl Leader {
         if let Some(Transfer { to, .. }) = self.transfer {
             return local.reject(token, Reject::Transferring { to });
         }
-        let (size, limit) = (payload.size(), local.config.command_bytes);
+        let size = payload.size();
+        let limit = local.config.command_bytes;
         if size > limit {
             return local.reject(token, Reject::TooLarge { size, limit });
         }
@@ -145,16 +147,19 @@ impl Leader {
         commands: &mut [impl AsMut<Bytes>],
         time: LogTime,
     ) -> bool {
-        let (mut total, mut largest) = (local.backlog() + commands.len() * Entry::OVERHEAD, 0);
+        let mut total = local.backlog() + commands.len() * Entry::OVERHEAD;
+        let mut largest = 0;
         for size in commands.iter_mut().map(|command| command.as_mut().len()) {
-            (total, largest) = (total.saturating_add(size), largest.max(size));
+            total = total.saturating_add(size);
+            largest = largest.max(size);
         }
         let fits = largest <= local.config.command_bytes && total <= local.config.uncommitted_bytes;
         if !fits || self.changes.leaving.is_some() || self.transfer.is_some() {
             return false;
         }
-        let (term, next, time) =
-            (local.hard.term, local.log.last.index.next(), time.max(local.log.last_time));
+        let term = local.hard.term;
+        let next = local.log.last.index.next();
+        let time = time.max(local.log.last_time);
         let entries = commands.iter_mut().enumerate().map(|(at, command)| {
             let payload = Payload::Command(core::mem::take(command.as_mut()));
             Entry { term, index: Index(next.0 + at as u64), time, payload }
@@ -198,7 +203,8 @@ impl Leader {
             self.heartbeat_at = local.now.after(local.config.heartbeat_interval);
             self.begin_round(local);
             for progress in self.peers.values_mut() {
-                (progress.load_failed, progress.heartbeat_due) = (false, true);
+                progress.load_failed = false;
+                progress.heartbeat_due = true;
             }
             self.forget_old_batches();
         }
@@ -300,7 +306,8 @@ impl Leader {
         self.retire_changes(local, leader);
         // The next leader may commit or replace the uncommitted entries, so their outcome is
         // unknown.
-        let (committed, last) = (local.log.committed, local.log.last.index);
+        let committed = local.log.committed;
+        let last = local.log.last.index;
         for (index, token) in local.apply.take_proposals(committed, last) {
             let position = local.log.position_at(index).unwrap_or_default();
             local.reject(token, Reject::LeadershipLost { position, leader });

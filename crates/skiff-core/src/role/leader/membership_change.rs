@@ -106,7 +106,8 @@ impl Leader {
             return;
         }
         let (index, membership) = local.members.latest();
-        let (index, membership) = (*index, Arc::clone(membership));
+        let index = *index;
+        let membership = Arc::clone(membership);
         let is_committed = index <= local.log.committed;
         let settled = is_committed && !membership.is_joint() && membership.wishes.is_empty();
         if settled && self.changes.is_idle() && membership.is_voter(local.id()) {
@@ -273,9 +274,11 @@ impl Leader {
         if leaving.timeout_now_sent || local.log.committed < last {
             return;
         }
-        let (round, next) = (leaving.round, self.round.next());
+        let round = leaving.round;
+        let next = self.round.next();
         let Some(round) = round else {
-            (leaving.round, self.round) = (Some(next), next);
+            leaving.round = Some(next);
+            self.round = next;
             return;
         };
         let is_informed = |id: &&NodeId| {

@@ -92,7 +92,8 @@ impl Progress {
             self.become_probe(self.next, local);
         }
         let heartbeat = self.round_sent < round && (self.heartbeat_due || !self.paused);
-        let (probes, can_replicate) = (self.may_probe(), self.can_replicate(local));
+        let probes = self.may_probe();
+        let can_replicate = self.can_replicate(local);
         if self.next <= local.log.last.index && (probes || can_replicate) {
             let entries = self.take_entries(id, local);
             if heartbeat && entries.size() > PIGGYBACK_BYTES {
@@ -126,7 +127,8 @@ impl Progress {
 
     /// Whether more entries may be pipelined. With a full window the peer gets only heartbeats.
     fn can_replicate(&self, local: &Local) -> bool {
-        let (messages, bytes) = (local.config.window_messages, local.config.window_bytes);
+        let messages = local.config.window_messages;
+        let bytes = local.config.window_bytes;
         !self.paused
             && self.state == PeerState::Replicate
             && !self.inflights.is_full(messages, bytes)
@@ -134,7 +136,9 @@ impl Progress {
 
     /// Returns one batch of entries from `next` on, or none if they must be loaded first.
     fn take_entries(&mut self, id: NodeId, local: &mut Local) -> Run {
-        let (next, log, bytes_max) = (self.next, &mut local.log, local.config.append_bytes);
+        let next = self.next;
+        let log = &mut local.log;
+        let bytes_max = local.config.append_bytes;
         let loaded = core::mem::take(&mut self.loaded);
         // The log may have been truncated during the load.
         let fits = |last: &Entry| log.term_at(last.index) == Some(last.term);
@@ -143,7 +147,8 @@ impl Progress {
         {
             return loaded;
         }
-        let (cached, end) = (log.cached_from(), log.last.index.next());
+        let cached = log.cached_from();
+        let end = log.last.index.next();
         if next >= cached {
             return log.cached(next, end, bytes_max);
         }
@@ -183,7 +188,9 @@ impl Progress {
         if self.commit_sent < commit {
             self.commit_sent_at = local.now;
         }
-        (self.round_sent, self.heartbeat_due, self.commit_sent) = (round, false, commit);
+        self.round_sent = round;
+        self.heartbeat_due = false;
+        self.commit_sent = commit;
         Append { seq: self.seq, round, prev, entries, commit }
     }
 

@@ -80,9 +80,11 @@ impl Progress {
         if !arrived {
             let pause = local.config.max_election_timeout << snapshot.failures.min(DOUBLINGS_MAX);
             snapshot.failures = snapshot.failures.saturating_add(1);
-            (snapshot.retry_at, snapshot.retain_after) = (Some(local.now.after(pause)), None);
+            snapshot.retry_at = Some(local.now.after(pause));
+            snapshot.retain_after = None;
         } else if self.state == PeerState::NeedsSnapshot {
-            (snapshot.failures, snapshot.reached) = (0, (self.matched, local.now));
+            snapshot.failures = 0;
+            snapshot.reached = (self.matched, local.now);
             self.become_probe(position.index.next(), local);
         }
     }
@@ -103,7 +105,8 @@ impl Progress {
         if waits || position == Position::ZERO || snapshot.sending.is_some() {
             return;
         }
-        (snapshot.retry_at, snapshot.sending) = (None, Some(position));
+        snapshot.retry_at = None;
+        snapshot.sending = Some(position);
         snapshot.retain_after = Some(position.index);
         local.outbox.emit(Output::SendSnapshot { to, position });
     }
