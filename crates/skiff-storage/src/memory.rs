@@ -123,7 +123,8 @@ impl Log {
 
     fn read(&self, from: Index, to: Index, bytes_max: usize) -> Result<Vec<Entry>, StoreError> {
         self.span().check(from)?;
-        let (mut read, mut bytes) = (Vec::new(), 0_usize);
+        let mut read = Vec::new();
+        let mut bytes = 0_usize;
         let wanted = to.0.saturating_sub(from.0).max(1);
         for entry in self.entries.iter_from(from).take(clamp(wanted)) {
             bytes = bytes.saturating_add(entry.size());

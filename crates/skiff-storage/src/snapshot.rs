@@ -204,7 +204,8 @@ pub trait SnapshotSource: Send + Sync {
 ///
 /// The first error from `read`.
 pub fn measure<E>(mut read: impl FnMut(u64) -> Result<Bytes, E>) -> Result<(u64, u32), E> {
-    let (mut size, mut checksum) = (0, 0);
+    let mut size = 0;
+    let mut checksum = 0;
     loop {
         let piece = read(size)?;
         if piece.is_empty() {

@@ -93,7 +93,8 @@ mod tests {
     use super::*;
 
     fn entry(index: u64) -> Entry {
-        let (term, time) = (Term(1), LogTime::ZERO);
+        let term = Term(1);
+        let time = LogTime::ZERO;
         Entry { term, index: Index(index), time, payload: Payload::Noop }
     }
 

@@ -50,7 +50,8 @@ fn measure(segment_size: u64) -> Result<(Duration, Duration), StoreError> {
     drop(opened);
 
     let disk = SimDisk::new();
-    let (mut index, mut crashing) = (0, Duration::ZERO);
+    let mut index = 0;
+    let mut crashing = Duration::ZERO;
     for _ in 0..CRASHES {
         let mut opened = open(&disk, segment_size)?;
         let start = Instant::now();

@@ -160,7 +160,8 @@ impl<D: Disk> BackupWriter<D> {
     /// If the size or checksum differs from the expected one, as written or as read back, or if the
     /// disk fails.
     pub fn complete(self) -> Result<CompleteBackup<D>, StoreError> {
-        let (found, expected) = (self.content.size_and_crc(), (self.info.size, self.info.checksum));
+        let found = self.content.size_and_crc();
+        let expected = (self.info.size, self.info.checksum);
         if found != expected {
             return Err(StoreError::not_as_expected(self.info.meta.position, found, expected));
         }
@@ -277,7 +278,8 @@ impl<D: Disk> SnapshotSource for Backup<D> {
         let Header { info, length, .. } = &self.head;
         let actual = self.end.saturating_sub(*length);
         let corrupt = |offset: u64, reason: String| {
-            let (path, index) = (self.path.clone(), Some(info.meta.position.index));
+            let path = self.path.clone();
+            let index = Some(info.meta.position.index);
             Err(StoreError::Corrupt { path, offset, index, reason })
         };
         if actual != info.size {

@@ -53,7 +53,9 @@ impl<D: Disk> FeedStore for FeedFiles<D> {
             return Ok(Vec::new());
         };
         self.on_file("read", &name, |_, _| {
-            let (size, mut offset, mut frames) = (file.size()?, 0, Vec::new());
+            let size = file.size()?;
+            let mut offset = 0;
+            let mut frames = Vec::new();
             while let Some(frame) = read_frame(&file, offset, size)? {
                 offset += (HEADER_BYTES + frame.len()).next_multiple_of(ALIGNMENT) as u64;
                 frames.push(frame);
@@ -128,11 +130,13 @@ pub(crate) fn find_corruption(file: &impl DiskFile) -> io::Result<Option<u64>> {
 
 /// The frame at `offset` in a file of `size` bytes, if it is intact.
 fn read_frame(file: &impl DiskFile, offset: u64, size: u64) -> io::Result<Option<Bytes>> {
-    let (mut header, start) = ([0; HEADER_BYTES], offset + HEADER_BYTES as u64);
+    let mut header = [0; HEADER_BYTES];
+    let start = offset + HEADER_BYTES as u64;
     let Some(left) = size.checked_sub(start) else { return Ok(None) };
     disk::read_at(file, &mut header, offset)?;
     let mut header = &header[..];
-    let (expected, length) = (header.get_u32_le(), header.get_u64_le());
+    let expected = header.get_u32_le();
+    let length = header.get_u64_le();
     let Some(length) = usize::try_from(length).ok().filter(|_| length <= left) else {
         return Ok(None);
     };

@@ -262,8 +262,8 @@ impl<D: Disk> LogFiles<'_, D> {
     ) -> Result<(), StoreError> {
         match end.reason {
             Reason::NoSegment => {
-                let (missing, from) =
-                    (segment::name(end.place.segment), segment::name(last.place.segment));
+                let missing = segment::name(end.place.segment);
+                let from = segment::name(last.place.segment);
                 return Err(self.lost(format!("{missing} is missing, but {from} continues in it")));
             }
             Reason::Header(_) => {
@@ -357,7 +357,8 @@ impl<D: Disk> LogFiles<'_, D> {
         }));
         recovered.remarks.extend(remarks);
         recovered.hard_state = replay::raise_term(recovered.hard_state, &recovered);
-        let (mut segments, mut obsolete) = (BTreeMap::new(), Vec::new());
+        let mut segments = BTreeMap::new();
+        let mut obsolete = Vec::new();
         let is_corrupt = !replay.corruptions.is_empty();
         for (number, found) in self.segments {
             let header = found.header.ok();

@@ -206,7 +206,8 @@ impl<D: Disk> Sink<D> {
 
     /// Durably renames the snapshot to its final name.
     pub(crate) fn publish(&mut self) -> Result<(), StoreError> {
-        let (file, unfinished) = (self.name.file(), self.unfinished());
+        let file = self.name.file();
+        let unfinished = self.unfinished();
         let existed = names(self.disk())?.contains(&self.name);
         let disk = self.directory.disk();
         let moved = disk.rename(&unfinished, &file).and_then(|()| disk.sync_dir());

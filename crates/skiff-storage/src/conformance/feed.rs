@@ -12,7 +12,8 @@ use crate::store::Persistence;
 ///
 /// If the property does not hold.
 pub fn feed_segments_are_appended_replaced_and_removed(provider: &dyn Persistence) {
-    let (feed, segment) = (open(provider).0.log.feed(), Index(7));
+    let feed = open(provider).0.log.feed();
+    let segment = Index(7);
     let frames = [vec![1; 5_000], vec![0], vec![3; 20]];
     for frames in [&frames[..], &frames[..1]] {
         frames.iter().fold(0, |offset, frame| must("append", feed.append(segment, offset, frame)));

@@ -211,7 +211,8 @@ pub fn done_is_called_once_for_each_write_in_order(provider: &dyn Persistence) {
     let (sender, receiver) = mpsc::channel();
     let mut expected = Vec::new();
     for index in 1..200 {
-        let (sender, reader) = (sender.clone(), store.log.reader());
+        let sender = sender.clone();
+        let reader = store.log.reader();
         let done = Done::new(move |result| {
             let read = reader.read(Index(index), Index(index + 1), 0);
             sender.send((index, result.is_ok(), read.is_ok())).unwrap_or_default();
@@ -254,10 +255,12 @@ pub fn reopening_gives_the_same(provider: &dyn Persistence) {
 /// A long log, written in batches of many sizes, survives reopening and can be read from any index.
 pub fn many_entries_survive(provider: &dyn Persistence) {
     let (mut store, _) = open(provider);
-    let (mut next, mut size) = (1, 1);
+    let mut next = 1;
+    let mut size = 1;
     while next < 3_000 {
         put(&mut store, append(commands(1 + next / 1_000, next, next + size)));
-        (next, size) = (next + size, size * 7 % 97);
+        next += size;
+        size = size * 7 % 97;
     }
     let (store, recovered) = reopen(store, provider);
     assert_eq!(recovered.last.index, Index(next - 1));

@@ -53,7 +53,8 @@ impl SnapshotStore for MemorySnapshots {
         if !lock(&self.0.0.snapshots).writing.insert(place) {
             return Err(StoreError::Busy(format!("the snapshot at {}", meta.position)));
         }
-        let (meta, held) = (meta.clone(), Arc::clone(&self.0));
+        let meta = meta.clone();
+        let held = Arc::clone(&self.0);
         Ok(Box::new(Sink { held, place, meta, content: Vec::new(), checksum: 0 }))
     }
 
@@ -135,7 +136,8 @@ impl SnapshotSource for Source {
             return Ok(());
         }
         let reason = "the checksum of its content is wrong".to_owned();
-        let (path, index) = (PathBuf::from("the in-memory store"), Some(meta.position.index));
+        let path = PathBuf::from("the in-memory store");
+        let index = Some(meta.position.index);
         Err(StoreError::Corrupt { path, offset: 0, index, reason })
     }
 }

@@ -39,7 +39,8 @@ impl<'a> BackupEncoder<'a> {
     ///
     /// If its size or checksum differs from the header's.
     pub fn finish(self) -> Result<(), StoreError> {
-        let (found, expected) = ((self.size, self.checksum), (self.info.size, self.info.checksum));
+        let found = (self.size, self.checksum);
+        let expected = (self.info.size, self.info.checksum);
         if found == expected {
             return Ok(());
         }

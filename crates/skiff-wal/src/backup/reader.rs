@@ -68,7 +68,8 @@ impl<R: Read> BackupReader<R> {
     ///
     /// If reading fails, or the content is truncated, too long or has a wrong checksum.
     pub fn next_chunk(&mut self) -> Result<Bytes, StoreError> {
-        let (start, expected) = (self.head.length, self.head.info.size);
+        let start = self.head.length;
+        let expected = self.head.info.size;
         if self.size == expected {
             if !read_up_to(&mut self.from, 1, &self.path)?.is_empty() {
                 let reason = format!("its content has more than the expected {expected} bytes");
@@ -94,7 +95,8 @@ impl<R: Read> BackupReader<R> {
     }
 
     fn corrupt(&self, offset: u64, reason: String) -> StoreError {
-        let (path, index) = (self.path.clone(), Some(self.head.info.meta.position.index));
+        let path = self.path.clone();
+        let index = Some(self.head.info.meta.position.index);
         StoreError::Corrupt { path, offset, index, reason }
     }
 }

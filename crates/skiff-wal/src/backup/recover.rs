@@ -72,7 +72,8 @@ impl<D: Disk> LockedDirectory<D> {
         member: &Restore,
         report: &str,
     ) -> Result<String, StoreError> {
-        let (disk, staging) = (self.0.disk(), Staging(self.0.disk().clone()));
+        let disk = self.0.disk();
+        let staging = Staging(self.0.disk().clone());
         if is_recovery_interrupted(disk) {
             return Err(StoreError::Misuse("an interrupted recovery must be finished".to_owned()));
         }
@@ -100,7 +101,8 @@ impl<D: Disk> LockedDirectory<D> {
     ///
     /// If there is none, or the disk fails.
     pub fn finish_recovery(&self) -> Result<String, StoreError> {
-        let (disk, staging) = (self.0.disk(), Staging(self.0.disk().clone()));
+        let disk = self.0.disk();
+        let staging = Staging(self.0.disk().clone());
         if !is_recovery_interrupted(disk) {
             return Err(StoreError::Misuse("no recovery was interrupted".to_owned()));
         }
@@ -210,7 +212,8 @@ fn stage<D: Disk>(
     let hard_state = HardState { term: last.term, vote: None };
     let mut copied = survivor.snapshot().info().meta.position;
     append(&mut opened.log, Write { hard_state, begin_after: Some(copied), ..Write::default() })?;
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     survivor.entries(|mut entry| {
         // A digest needs a feature level, which the new membership has yet to raise.
         let is_obsolete = matches!(entry.payload, Payload::Membership(_) | Payload::Digest);

@@ -112,7 +112,8 @@ impl<D: Disk> Survivor<D> {
     ) -> Result<Vec<String>, E> {
         let start = self.snapshot.info().meta.position;
         let mut last = start;
-        let (mut corruption, mut result) = (Vec::new(), Ok(()));
+        let mut corruption = Vec::new();
+        let mut result = Ok(());
         let base = self.survey.base();
         let mut ended = base.index > last.index;
         if ended {

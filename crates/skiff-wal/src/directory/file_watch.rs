@@ -50,7 +50,8 @@ impl<D: Disk> FileWatch<D> {
 
     pub(crate) fn watch_log(&self, log: &Arc<Shared>, synced: &Arc<D::File>) {
         let mut state = self.state();
-        (state.log, state.synced) = (Arc::downgrade(log), Arc::downgrade(synced));
+        state.log = Arc::downgrade(log);
+        state.synced = Arc::downgrade(synced);
         state.missing = None;
     }
 
@@ -114,7 +115,8 @@ impl<D: Disk> FileWatch<D> {
             return Ok(Some("the directory was deleted, moved or replaced".to_owned()));
         }
         let state = self.state();
-        let ((number, size, current), is_member) = (state.current.clone(), state.is_member);
+        let (number, size, current) = state.current.clone();
+        let is_member = state.is_member;
         let open = (state.log.upgrade(), state.synced.upgrade(), current.upgrade());
         drop(state);
         let (Some(log), Some(synced), Some(current)) = open else { return Ok(None) };

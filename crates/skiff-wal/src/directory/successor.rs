@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn a_corrupt_file_keeps_the_node_superseded() {
-        let (disk, mut successor) = (SimDisk::new(), Successor::new(InstanceId(u128::MAX)));
+        let disk = SimDisk::new();
+        let mut successor = Successor::new(InstanceId(u128::MAX));
         assert_eq!(read(&disk).unwrap(), None);
         for is_overridden in [false, true] {
             successor.is_overridden = is_overridden;

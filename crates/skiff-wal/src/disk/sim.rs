@@ -155,7 +155,8 @@ impl Disk for SimDisk {
     fn open(&self, name: &str) -> io::Result<SimFile> {
         let mut state = self.state();
         let (name, file) = state.names.get_key_value(name).ok_or(io::ErrorKind::NotFound)?;
-        let (name, file) = (Arc::clone(name), *file);
+        let name = Arc::clone(name);
+        let file = *file;
         Ok(SimFile::open(self, &mut state, name, file))
     }
 

@@ -141,15 +141,21 @@ impl BatchHeader {
     }
 
     fn fields(mut from: &[u8]) -> Self {
-        let (length, records) = (from.get_u32_le(), from.get_u32_le());
-        let (chain_in, chain_out) = (from.get_u32_le(), from.get_u32_le());
+        let length = from.get_u32_le();
+        let records = from.get_u32_le();
+        let chain_in = from.get_u32_le();
+        let chain_out = from.get_u32_le();
         let flags = from.get_u32_le();
         let log = LogId(from.get_u128_le());
         let mut number = || from.get_u64_le();
         let place = Place { segment: number(), offset: number() };
-        let (this, previous, boot, first_segment) = (number(), number(), number(), number());
+        let this = number();
+        let previous = number();
+        let boot = number();
+        let first_segment = number();
         let mut position = || Position { index: Index(number()), term: Term(number()) };
-        let (base, synced) = (position(), position());
+        let base = position();
+        let synced = position();
         let term = Term(number());
         let vote = NodeId(from.get_u128_le());
         let hard_state = HardState { term, vote: (flags & HAS_VOTE != 0).then_some(vote) };
@@ -172,7 +178,8 @@ impl BatchHeader {
 
     /// Verifies and decodes the records in `payload`, each with its offset in the payload.
     pub(crate) fn records<'a>(&self, payload: &'a [u8]) -> Result<Vec<(u32, Record<'a>)>, Defect> {
-        let (mut rest, mut chain) = (payload, self.seed());
+        let mut rest = payload;
+        let mut chain = self.seed();
         let seed = record::entry_seed(self.log, self.place.segment);
         let mut records = Vec::new();
         while !rest.is_empty() {

@@ -103,7 +103,8 @@ impl IdentityFile {
         let has_instance = from.try_get_u8().ok()? != 0;
         let instance = InstanceId(from.try_get_u128_le().ok()?);
         let aside = from.try_get_u64_le().ok()?;
-        let (cluster, name) = (take_text(&mut from)?, take_text(&mut from)?);
+        let cluster = take_text(&mut from)?;
+        let name = take_text(&mut from)?;
         let instance = has_instance.then_some(instance);
         let identity = Identity { standing, cluster, instance, name, node, boot };
         from.is_empty().then_some(Self { identity, log, synced, aside })

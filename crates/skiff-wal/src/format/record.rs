@@ -78,7 +78,8 @@ impl RawEntry<'_> {
 
 /// Returns the record of `entry`, given its encoded payload.
 pub(crate) fn of_entry<'a>(entry: &Entry, payload: &'a [u8]) -> Record<'a> {
-    let (position, kind) = (entry.position(), entry.payload.kind());
+    let position = entry.position();
+    let kind = entry.payload.kind();
     Record::Entry(RawEntry { position, time: entry.time, kind, payload })
 }
 

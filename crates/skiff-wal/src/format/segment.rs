@@ -72,7 +72,8 @@ impl SegmentHeader {
         if magic != MAGIC {
             return Err(BadHeader::Corrupt("the segment's magic number is wrong"));
         }
-        let (checksum, format) = (rest.get_u32_le(), rest.get_u32_le());
+        let checksum = rest.get_u32_le();
+        let format = rest.get_u32_le();
         if checksum != crc32c(&bytes[CHECKED_FROM..]) {
             return Err(BadHeader::Corrupt("the checksum of the segment's header is wrong"));
         }
@@ -80,7 +81,8 @@ impl SegmentHeader {
             return Err(BadHeader::Newer(format));
         }
         let log = LogId(rest.get_u128_le());
-        let (number, size) = (rest.get_u64_le(), rest.get_u64_le());
+        let number = rest.get_u64_le();
+        let size = rest.get_u64_le();
         let alignment = if format > 1 { Alignment::Page } else { Alignment::Sector };
         Ok((Self { log, number, size, recycled: rest.get_u64_le() & RECYCLED != 0 }, alignment))
     }

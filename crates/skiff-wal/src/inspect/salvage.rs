@@ -44,7 +44,8 @@ impl Salvaged {
         }
         let Ok(payload) = buffer.get(place, found.end(), length) else { return };
         let seed = record::entry_seed(log, place.segment);
-        let (mut rest, mut offset) = (payload, place.offset);
+        let mut rest = payload;
+        let mut offset = place.offset;
         while let Some((body, after)) = next(rest) {
             let size = rest.len() - after.len();
             if rest[4] == record::kind::ENTRY

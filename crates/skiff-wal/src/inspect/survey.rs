@@ -220,7 +220,8 @@ impl<D: Disk> Survey<D> {
         visit: &mut Merger<'_>,
     ) {
         let missing = |first, last: Position, visit: &mut Merger<'_>| {
-            let (last_term, reason) = (Some(last.term), reason.to_owned());
+            let last_term = Some(last.term);
+            let reason = reason.to_owned();
             let last = Some(last.index);
             visit.push(Part::Missing { first, last, last_term, reason });
         };

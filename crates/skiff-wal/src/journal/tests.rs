@@ -66,17 +66,19 @@ impl Run {
     ) -> Result<Self, StoreError> {
         let options = Options { segment_size, fresh_log: LogId(7) };
         let opened = Log::open(disk.clone(), &Opening::default(), options)?;
-        let (rng, writer) =
-            (fastrand::Rng::with_seed(seed), Writer::open(opened.log, &opened.recovered)?);
-        let (acknowledged, attempted) = (model.clone(), model.clone());
+        let rng = fastrand::Rng::with_seed(seed);
+        let writer = Writer::open(opened.log, &opened.recovered)?;
+        let acknowledged = model.clone();
+        let attempted = model.clone();
         Ok(Self { rng, writer, reclaimer: Reclaimer::default(), acknowledged, attempted })
     }
 
     fn change(&mut self, group: u64) -> Change {
-        let (rng, model) = (&mut self.rng, &mut self.attempted);
+        let rng = &mut self.rng;
+        let model = &mut self.attempted;
         let Some(replica) = model.get_mut(&group).filter(|_| rng.u8(..30) > 0) else {
-            let (node, is_deleted) =
-                (NodeId(rng.u128(..)), model.remove(&group).is_some() && rng.bool());
+            let node = NodeId(rng.u128(..));
+            let is_deleted = model.remove(&group).is_some() && rng.bool();
             model.extend((!is_deleted).then(|| (group, Replica { node, ..Replica::default() })));
             let phase = if is_deleted { Phase::Deleted } else { Phase::Active };
             return Change::State(Box::new(move |_| State {
@@ -86,16 +88,19 @@ impl Run {
                 ..State::default()
             }));
         };
-        let (mut write, action) = (Write::default(), rng.u8(..12));
+        let mut write = Write::default();
+        let action = rng.u8(..12);
         if action < 4 {
-            let (term, vote) = (replica.hard_state.term.next(), Some(NodeId(rng.u128(..))));
+            let term = replica.hard_state.term.next();
+            let vote = Some(NodeId(rng.u128(..)));
             replica.hard_state = HardState { term, vote };
         }
-        let (term, some) =
-            (replica.hard_state.term, rng.choice(&replica.entries).map(Entry::position));
+        let term = replica.hard_state.term;
+        let some = rng.choice(&replica.entries).map(Entry::position);
         match (action, some) {
             (0, Some(some)) => {
-                (replica.base, replica.entries) = (Position { term, ..some }, Vec::new());
+                replica.base = Position { term, ..some };
+                replica.entries = Vec::new();
                 write.begin_after = Some(replica.base);
             }
             (1 | 2, Some(some)) => {
@@ -104,7 +109,8 @@ impl Run {
             }
             (4, Some(some)) => {
                 replica.entries.retain(|it| it.index > some.index);
-                (replica.base, write.compact_to) = (some, Some(some));
+                replica.base = some;
+                write.compact_to = Some(some);
             }
             _ => {}
         }
@@ -341,7 +347,8 @@ fn reclaiming_loses_nothing_to_a_brief_read_error() {
     let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
     run.rounds(20).unwrap();
     let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
-    let (name, mut failures) = (crate::format::segment::name(first.at.place.segment), 0);
+    let name = crate::format::segment::name(first.at.place.segment);
+    let mut failures = 0;
     disk.break_sector(&name, first.at.place.offset);
     for _ in 0..200 {
         run.commit(Vec::new()).unwrap();
@@ -366,7 +373,8 @@ fn each_unreadable_record_has_its_own_attempts() {
     let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
     run.rounds(20).unwrap();
     let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
-    let (name, mut failures) = (crate::format::segment::name(first.at.place.segment), 0);
+    let name = crate::format::segment::name(first.at.place.segment);
+    let mut failures = 0;
     for offset in (0..disk.content(&name).unwrap().len() as u64).step_by(512) {
         disk.break_sector(&name, offset);
     }
@@ -427,9 +435,10 @@ fn a_full_disk_refuses_writes_until_it_has_space() {
 
 #[test]
 fn a_record_has_the_documented_bytes() {
-    let (hard_state, prev) =
-        (HardState { term: Term(5), vote: Some(NodeId(3)) }, Position::new(4, 8));
-    let (standing, last) = (Standing::Lost, Position::new(5, 9));
+    let hard_state = HardState { term: Term(5), vote: Some(NodeId(3)) };
+    let prev = Position::new(4, 8);
+    let standing = Standing::Lost;
+    let last = Position::new(5, 9);
     let state = State {
         group: 7,
         standing,
@@ -464,7 +473,8 @@ fn a_record_has_the_documented_bytes() {
 
 #[test]
 fn a_newer_host_format_is_refused_unchanged() {
-    let (dir, format) = (tempfile::tempdir().unwrap(), 1002_u32.to_le_bytes());
+    let dir = tempfile::tempdir().unwrap();
+    let format = 1002_u32.to_le_bytes();
     let mark = [&b"SKIFFIDE"[..], &crc32c::crc32c(&format).to_le_bytes(), &format].concat();
     std::fs::write(dir.path().join("IDENTITY"), &mark).unwrap();
     let error = super::Journal::open(dir.path(), &Opening::default()).unwrap_err();

@@ -182,7 +182,8 @@ pub(crate) fn is_too_many_files(error: &io::Error) -> bool {
 }
 
 fn is_same_inode(directory: impl AsFd, path: &Path, file: &File) -> io::Result<bool> {
-    let (named, open) = (statat(directory, path, AtFlags::empty())?, fstat(file)?);
+    let named = statat(directory, path, AtFlags::empty())?;
+    let open = fstat(file)?;
     Ok((named.st_dev, named.st_ino) == (open.st_dev, open.st_ino))
 }
 

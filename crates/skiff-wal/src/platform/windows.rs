@@ -116,7 +116,8 @@ pub(crate) fn file_id(path: &Path) -> io::Result<FileId> {
 }
 
 pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {
-    let (writes, creates) = (!matches!(access, Access::Read), matches!(access, Access::Create));
+    let writes = !matches!(access, Access::Read);
+    let creates = matches!(access, Access::Create);
     File::options().read(true).write(writes).create(creates).truncate(creates).open(path)
 }
 

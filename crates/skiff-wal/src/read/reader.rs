@@ -126,13 +126,15 @@ impl<D: Disk> Reader<D> {
         // A file removed since the listing is already free space.
         let sizes = spare.into_iter().filter_map(|name| self.disk.open(name).ok()?.size().ok());
         // An unfinished segment is usable only if the disk also holds the rest of it.
-        let (mut spare, mut partial) = (0, 0);
+        let mut spare = 0;
+        let mut partial = 0;
         sizes.for_each(|size| if size < step { partial += size } else { spare += size });
         let (own, partial) =
             if self.disk.is_copy_on_write() { (0, 0) } else { (free_bytes + spare, partial) };
         // A segment that was allocated meanwhile must not also count as free disk space.
         let after = self.disk.space().ok().flatten().unwrap_or(space).free;
-        let (free, log) = (space.free.min(after) + partial + own, used + spare);
+        let free = space.free.min(after) + partial + own;
+        let log = used + spare;
         let room = Room { path: self.disk.path(""), free, own, total: space.total, step, log };
         Some((room, space.free.abs_diff(after)))
     }
@@ -244,7 +246,9 @@ impl<D: Disk> Reader<D> {
         end: Index,
         request: &mut Request,
     ) -> Result<Progress, StoreError> {
-        let (mut place, mut skip, mut next) = (extent.place(), extent.skip, extent.first);
+        let mut place = extent.place();
+        let mut skip = extent.skip;
+        let mut next = extent.first;
         while next < end {
             let failed =
                 |error| disk::failed("read", self.disk.path(&segment::name(place.segment)), error);
@@ -274,7 +278,8 @@ impl<D: Disk> Reader<D> {
                     return Ok(Progress::Full);
                 }
             }
-            (place, skip) = (header.end(batch::alignment(bytes)), 0);
+            place = header.end(batch::alignment(bytes));
+            skip = 0;
         }
         Ok(Progress::Continue)
     }

@@ -69,7 +69,8 @@ impl<D: Disk> Lost<D> {
 
     /// Wraps the directory of an open log that is being abandoned in its current state.
     pub(crate) fn of(directory: &Arc<Directory<D>>) -> Self {
-        let (directory, reason) = (Arc::clone(directory), String::new());
+        let directory = Arc::clone(directory);
+        let reason = String::new();
         let identity = directory.stored().identity;
         Self { directory, identity, reason }
     }

@@ -151,7 +151,8 @@ fn create<D: Disk>(
     identity: Identity,
     files: &Files,
 ) -> Result<Opened<D>, StoreError> {
-    let (disk, log) = (setup.directory.disk().clone(), setup.options.fresh_log);
+    let disk = setup.directory.disk().clone();
+    let log = setup.options.fresh_log;
     let incomplete = Identity { boot: 0, ..identity.clone() };
     identity::write(&disk, &IdentityFile { identity: incomplete, log, synced: 0, aside: 0 })?;
     for found in files.segments.values() {
@@ -218,7 +219,8 @@ fn reopen<D: Disk>(
     let synced = recovery.link.number.max(recovery.last.number).max(watermark.batch);
     let stored = IdentityFile { identity: identity.clone(), log: stored.log, synced, aside: 0 };
     identity::write(&disk, &stored)?;
-    let (end, fragments_end) = (recovery.end, recovery.fragments_end);
+    let end = recovery.end;
+    let fragments_end = recovery.fragments_end;
     let (mut log, recovered) = start(setup, stored, synced_file, recovery)?;
     log.write_open_marker()?;
     // The open marker holds no data, so the synced position does not advance to it. An operator can
@@ -293,7 +295,8 @@ fn start<D: Disk>(
     let file = opened.map_err(|error| StoreError::io("open", disk.path(&name), error))?;
     let current = Segment { number: end.segment, size, file: Arc::new(file) };
     let segments = recovery.segments;
-    let (span, step) = (tail.span(), options.segment_size());
+    let span = tail.span();
+    let step = options.segment_size();
     let free_bytes = size.saturating_sub(offset);
     let visible = Visible { span, extents, segments, version: 0, free_bytes, step };
     let shared = Arc::new(Shared::new(visible));
@@ -393,11 +396,13 @@ impl<D: Disk> Log<D> {
         let recovery = recovery::recover(disk, &stored, Watermark::of(&stored), &files)?;
         let Recovery { mut recovered, tail, extents, segments, needs_time, starts, .. } = recovery;
         let mut visible = self.shared.write();
-        (visible.span, visible.extents) = (tail.span(), extents);
+        visible.span = tail.span();
+        visible.extents = extents;
         visible.segments = segments;
         visible.version += 1;
         drop(visible);
-        (self.tail, self.starts) = (tail, starts);
+        self.tail = tail;
+        self.starts = starts;
         self.has_gaps = !recovered.holes.is_empty();
         self.last_missing = last_missing(&recovered);
         if needs_time {

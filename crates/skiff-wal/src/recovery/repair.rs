@@ -86,7 +86,8 @@ fn read_file<D: Disk>(walk: &mut Walk<'_, D>) -> io::Result<Option<RepairFile>> 
         _ => Err(Malformed { what: "piece" }),
     });
     let entries: Result<Vec<_>, _> = entries.collect();
-    let (place, prev) = (batch.header.place, batch.header.base);
+    let place = batch.header.place;
+    let prev = batch.header.base;
     Ok(entries.ok().map(|entries| RepairFile { place, prev, entries }))
 }
 
@@ -98,7 +99,8 @@ pub(crate) fn write<D: Disk>(
     prev: Position,
     entries: &[Entry],
 ) -> Result<(), StoreError> {
-    let (name, place) = (segment::name(number), Place { segment: number, offset: FIRST_BATCH });
+    let name = segment::name(number);
+    let place = Place { segment: number, offset: FIRST_BATCH };
     let mut batch = BatchBuilder::aligned(ALIGNMENT);
     for entry in entries {
         batch.push(&record::of_entry(entry, &entry.payload.body()));

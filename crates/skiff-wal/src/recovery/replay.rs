@@ -236,7 +236,8 @@ impl<'a> Replay<'a> {
             self.truncate_suffix(last.index.next());
             return Some(());
         }
-        let (mut end, mut repairs) = (last, Vec::new());
+        let mut end = last;
+        let mut repairs = Vec::new();
         let base = self.recovered.base;
         let fits = |prev: Position| prev.index > base.index || prev == base;
         let next = |end| self.repairs.ending_with(end).filter(|repair| fits(repair.prev));

@@ -117,7 +117,9 @@ impl<'a, D: Disk> Walk<'a, D> {
 
     /// Resumes after corruption at the batch at `place`, without checking its link.
     pub(crate) fn resume(&mut self, place: Place) {
-        (self.place, self.link, self.resumed_segment) = (place, None, Some(place.segment));
+        self.place = place;
+        self.link = None;
+        self.resumed_segment = Some(place.segment);
         self.buffer.clear();
     }
 
@@ -262,7 +264,8 @@ pub(crate) fn scan_past_end<D: Disk>(
     end: &End,
     above: u64,
 ) -> io::Result<PastEnd> {
-    let (place, mut past_end) = (end.place, PastEnd::default());
+    let place = end.place;
+    let mut past_end = PastEnd::default();
     // A header at the end itself may be the torn batch, unless the reason rules out a torn write.
     let counts_here = match end.reason {
         Reason::NoSegment | Reason::Header(_) | Reason::Unlinked => true,

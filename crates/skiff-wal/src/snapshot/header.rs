@@ -40,7 +40,8 @@ impl HeaderError {
     pub(crate) fn into_error(self, path: &Path) -> StoreError {
         match self {
             Self::Corrupt(offset, reason) => {
-                let (path, reason) = (path.to_owned(), reason.to_owned());
+                let path = path.to_owned();
+                let reason = reason.to_owned();
                 StoreError::Corrupt { path, offset, index: None, reason }
             }
             Self::Failed(error) => error,
@@ -80,8 +81,10 @@ impl Header {
                 "its magic number is wrong, so it is not a snapshot or its first bytes are corrupt",
             );
         }
-        let (checksum, format) = (parts.get_u32_le(), parts.get_u32_le());
-        let (content_checksum, size) = (parts.get_u32_le(), parts.get_u64_le());
+        let checksum = parts.get_u32_le();
+        let format = parts.get_u32_le();
+        let content_checksum = parts.get_u32_le();
+        let size = parts.get_u64_le();
         let rest = parts.get_u32_le() as usize;
         let head = [fixed, read(FIXED, rest)?].concat();
         if head.len() < FIXED + rest {

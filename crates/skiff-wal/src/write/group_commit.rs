@@ -31,7 +31,9 @@ impl Group {
         self.changes.clear();
         self.hard_state = hard_state;
         self.is_reset = false;
-        (self.complete, self.durable, self.is_split) = (0, 0, false);
+        self.complete = 0;
+        self.durable = 0;
+        self.is_split = false;
     }
 
     pub(crate) fn push(&mut self, record: &Record<'_>) {

@@ -123,7 +123,8 @@ impl<D: Disk> Log<D> {
         entry: &Entry,
     ) -> Result<(), StoreError> {
         self.directory.check_writable()?;
-        let (truncate_from, entries) = (Some(entry.index), vec![entry.clone()]);
+        let truncate_from = Some(entry.index);
+        let entries = vec![entry.clone()];
         let write = Write { hard_state, truncate_from, entries, ..Write::default() };
         check(self.tail.span(), &write)?;
         self.group.start(hard_state);

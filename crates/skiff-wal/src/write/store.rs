@@ -62,7 +62,8 @@ impl<D: Disk> DiskPersistence<D> {
 
 impl<D: Disk> Persistence for DiskPersistence<D> {
     fn open(&self, opening: &Opening) -> Result<Store, StoreError> {
-        let (disk, segment_size) = (self.disk.anew(), self.segment_size);
+        let disk = self.disk.anew();
+        let segment_size = self.segment_size;
         let options = options(segment_size)?;
         let opened = start_space::lend(&disk, || {
             let start_space = StartSpace::new(disk.clone(), segment_size);
@@ -81,7 +82,8 @@ impl<D: Disk> Persistence for DiskPersistence<D> {
             }
             Err(error) => {
                 let lost = Lost::keep(disk, opening, error)?;
-                let (identity, snapshots) = (lost.identity().clone(), Arc::new(lost.snapshots()));
+                let identity = lost.identity().clone();
+                let snapshots = Arc::new(lost.snapshots());
                 let log = DiskLog::lost(&lost, segment_size);
                 Ok(Store { identity, log: Box::new(log), snapshots })
             }
@@ -130,13 +132,15 @@ impl<D: Disk> DiskLog<D> {
         let monitor = Some(Monitor::start(Arc::clone(log.directory()))?);
         let queue = Queue::new(Arc::clone(log.directory()), log.tail().span());
         let reader = log.reader();
-        let (recovered, log) = (Some(recovered), Some(Box::new(log)));
+        let recovered = Some(recovered);
+        let log = Some(Box::new(log));
         Ok(Self { queue, reader, recovered, log, writer: None, monitor, segment_size })
     }
 
     fn lost(lost: &Lost<D>, segment_size: u64) -> Self {
         let queue = Queue::new(Arc::clone(lost.directory()), Span::default());
-        let (reader, recovered) = (lost.reader(), Some(lost.recovered()));
+        let reader = lost.reader();
+        let recovered = Some(lost.recovered());
         Self { queue, reader, recovered, log: None, writer: None, monitor: None, segment_size }
     }
 
@@ -225,7 +229,8 @@ impl<D: Disk> LogStore for DiskLog<D> {
             let reason = "the log cannot be quarantined after the first write".to_owned();
             return Err(StoreError::Misuse(reason));
         }
-        (self.monitor, self.log) = (None, None);
+        self.monitor = None;
+        self.log = None;
         let directory = &self.queue.directory;
         let allocator = Box::new(Preallocator::new(directory.disk().clone())?);
         let options = options(self.segment_size)?;
@@ -255,7 +260,8 @@ impl<D: Disk> Drop for DiskLog<D> {
 
 impl<D: Disk> Queue<D> {
     fn new(directory: Arc<Directory<D>>, span: Span) -> Arc<Self> {
-        let (writes, done) = (Vec::new(), Vec::new());
+        let writes = Vec::new();
+        let done = Vec::new();
         let waiting = Waiting { writes, done, span, is_closing: false, is_idle: false };
         Arc::new(Self { directory, waiting: Mutex::new(waiting), wake: Condvar::new() })
     }

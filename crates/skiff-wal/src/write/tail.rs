@@ -53,7 +53,8 @@ impl Tail {
         match change {
             Change::BeginAfter(base) => {
                 self.terms.clear();
-                (self.base, self.last) = (base, base);
+                self.base = base;
+                self.last = base;
             }
             Change::CompactTo(base) if base.index > self.last.index => {}
             Change::CompactTo(base) => {
@@ -143,7 +144,8 @@ impl Extents {
                 if !continues {
                     // Segments are far shorter than 2^32 sectors.
                     let sector = u32::try_from(place.offset / SECTOR).unwrap_or(u32::MAX);
-                    let (first, segment) = (position.index, place.segment);
+                    let first = position.index;
+                    let segment = place.segment;
                     self.extents.push(Extent { first, segment, sector, skip });
                 }
                 self.must_split = false;

@@ -45,7 +45,8 @@ impl SimDisk {
         state.durable_names.insert(Arc::clone(&name), file);
         let content = Arc::new(content);
         let file = state.files.entry(file).or_default();
-        (file.visible, file.synced) = (Arc::clone(&content), content);
+        file.visible = Arc::clone(&content);
+        file.synced = content;
         file.synced_name = Some(name);
     }
 

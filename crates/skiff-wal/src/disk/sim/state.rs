@@ -112,7 +112,8 @@ impl State {
         let number = self.operation();
         let content = self.mark_dirty(file);
         content.write_cached(bytes, at);
-        let (name, bytes) = (Arc::clone(name), bytes.into());
+        let name = Arc::clone(name);
+        let bytes = bytes.into();
         content.unsynced.push(WriteOp { number, name, at, bytes, misdirected });
         self.unsynced_writes += 1;
     }
@@ -146,7 +147,8 @@ impl State {
     /// Applies a directory operation to the durable image. A file never has two durable names,
     /// regardless of which earlier operations survived.
     fn persist_name(&mut self, op: &DirOp) {
-        let (names, file) = (&mut self.durable_names, op.file());
+        let names = &mut self.durable_names;
+        let file = op.file();
         let content = self.files.entry(file).or_default();
         let has_name =
             content.synced_name.as_ref().is_some_and(|name| names.get(name) == Some(&file));
@@ -260,7 +262,9 @@ impl State {
     /// Replaces all names and files in both images.
     pub(super) fn replace(&mut self, names: &Names, files: BTreeMap<u64, Content>) {
         self.next_file = self.next_file.max(files.keys().next_back().copied().unwrap_or(0));
-        (self.names, self.durable_names, self.files) = (names.clone(), names.clone(), files);
+        self.names = names.clone();
+        self.durable_names = names.clone();
+        self.files = files;
         for (name, file) in names {
             self.files.entry(*file).or_default().synced_name = Some(Arc::clone(name));
         }
