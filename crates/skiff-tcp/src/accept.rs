@@ -131,8 +131,8 @@ impl Acceptor {
         }
         let sockets: Vec<_> = sockets.into_iter().map(Arc::new).collect();
         let renewal = preamble.flags.renewal && self.renew(preamble.connection, &sockets);
-        let (version, flags) =
-            (common_version(&preamble.versions).ok(), Flags { renewal, ..preamble.flags });
+        let version = common_version(&preamble.versions).ok();
+        let flags = Flags { renewal, ..preamble.flags };
         for socket in &sockets {
             socket.write(&Welcome { versions: VERSIONS, version, flags }.encode()).await?;
         }

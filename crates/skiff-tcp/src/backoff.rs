@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn backoff_delay_doubles_up_to_the_maximum() {
-        let (first, most) = (Duration::from_millis(20), Duration::from_millis(250));
+        let first = Duration::from_millis(20);
+        let most = Duration::from_millis(250);
         let mut backoff = Backoff::new((first, most));
         for upper in [20, 40, 80, 160, 250, 250] {
             let upper = Duration::from_millis(upper);

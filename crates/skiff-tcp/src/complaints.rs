@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn warnings_are_limited_to_one_per_peer_per_interval() {
-        let (complaints, now) = (Complaints::default(), Instant::now());
+        let complaints = Complaints::default();
+        let now = Instant::now();
         assert!(complaints.may_at("a", now));
         assert!(!complaints.may_at("a", now + INTERVAL / 2));
         assert!(complaints.may_at("b", now + INTERVAL / 2));
@@ -59,7 +60,8 @@ mod tests {
 
     #[test]
     fn many_peers_take_bounded_memory() {
-        let (complaints, now) = (Complaints::default(), Instant::now());
+        let complaints = Complaints::default();
+        let now = Instant::now();
         let said = (0..PEERS * 2).filter(|peer| complaints.may_at(&peer.to_string(), now)).count();
         assert_eq!(said, PEERS);
         assert!(complaints.may_at("another", now + INTERVAL), "the old ones are forgotten");

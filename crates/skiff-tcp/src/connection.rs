@@ -38,14 +38,16 @@ impl Registered {
         let (sender, receiver) = oneshot::channel();
         let state = Arc::new(State::new(peer, is_incoming, shared.stop.child_token()));
         let key = shared.connections.insert(state.clone());
-        let (is_first_attempt, inbox) = (AtomicBool::new(true), Mutex::new(Some(sender)));
+        let is_first_attempt = AtomicBool::new(true);
+        let inbox = Mutex::new(Some(sender));
         (Arc::new(Self { shared, state, is_first_attempt, key, inbox }), receiver)
     }
 
     /// Runs one link until it ends, and reports to `inbox`.
     pub(crate) async fn carry(&self, link: &Arc<Link>, inbox: &Inbox) {
         let to = Arc::new(Inbound::new(self.shared.clone(), self.state.clone(), inbox.clone()));
-        let (node, peer) = (self.shared.node(), &*self.state.peer);
+        let node = self.shared.node();
+        let peer = &*self.state.peer;
         tracing::debug!(node, peer, "connection up");
         to.tell(Signal::Up);
         let ended = tokio::select! {
@@ -103,7 +105,8 @@ impl Connection for TcpConnection {
         }
         let sent = state.current_link().ok_or(NotSent::Down)?.send(&envelope, &shared.settings);
         if sent == Err(NotSent::TooLarge) && shared.complaints.may(&state.peer) {
-            let (node, limit) = (shared.node(), shared.settings.max_frame);
+            let node = shared.node();
+            let limit = shared.settings.max_frame;
             tracing::error!(node, peer = %state.peer, limit, "dropped an outgoing message that exceeds `max_frame`");
         }
         sent

@@ -77,7 +77,8 @@ async fn dial_until_dropped(connection: &Registered, inbox: oneshot::Receiver<In
 
 fn report(connection: &Registered, error: &io::Error, message: &str) {
     let Registered { shared, state, .. } = connection;
-    let (peer, node) = (&state.peer, shared.node());
+    let peer = &state.peer;
+    let node = shared.node();
     state.set_error(Some(error));
     let is_tls = SecurityError::caused(error);
     if is_tls {
@@ -230,7 +231,8 @@ impl Dialler<'_> {
             greet(Socket::dial(address, self.shared.settings.connect_timeout).await?, lane).await
         };
         let mut control = pin!(greet(control, Lane::Control));
-        let (mut bulk, mut snapshots) = (pin!(later(Lane::Bulk)), pin!(later(Lane::Snapshots)));
+        let mut bulk = pin!(later(Lane::Bulk));
+        let mut snapshots = pin!(later(Lane::Snapshots));
         let mut lanes = [None, None, None];
         while lanes.iter().any(Option::is_none) {
             let (lane, socket, flags) = tokio::select! {

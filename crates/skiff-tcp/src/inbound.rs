@@ -64,7 +64,8 @@ impl Inbound {
     }
 
     fn deny(&self, envelope: &Envelope, message: String) -> Result<(), Ended> {
-        let (shared, peer) = (&self.shared, &self.state.peer);
+        let shared = &self.shared;
+        let peer = &self.state.peer;
         let Body::Request(request) = &envelope.body else { return Err(Ended::Forbidden(message)) };
         count(&shared.tally.denied);
         if shared.complaints.may(&format!("denied {peer}")) {
@@ -87,7 +88,8 @@ impl Inbound {
     fn audit(&self, request: &Request, channel: u64, socket: &Socket) {
         let is_reading = || self.is_reading_backup.swap(true, Ordering::Relaxed);
         if let Some(request) = audit::describe(request, is_reading) {
-            let (node, peer) = (self.shared.node(), &self.state.peer);
+            let node = self.shared.node();
+            let peer = &self.state.peer;
             let identity = socket.identity().unwrap_or("none (plaintext)");
             let group = lock(&self.groups).get(&channel).copied();
             tracing::info!(target: audit::TARGET, node, group, %peer, identity, request, "admin request");
@@ -159,7 +161,8 @@ impl Receiver for Inbound {
     }
 
     fn unknown(&self, error: &WireError) {
-        let (shared, peer) = (&self.shared, &self.state.peer);
+        let shared = &self.shared;
+        let peer = &self.state.peer;
         count(&shared.tally.unknown_envelopes);
         if shared.complaints.may(peer) {
             let node = shared.node();

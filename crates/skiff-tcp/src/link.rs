@@ -99,7 +99,8 @@ impl Link {
     /// Provides the sockets that replace the current ones. The identity must stay the same, except
     /// in a move from or to plaintext.
     pub(crate) fn renew(&self, sockets: Vec<Arc<Socket>>, is_dialler: bool) -> io::Result<()> {
-        let (old, new) = (self.sockets(), sockets.first().and_then(|socket| socket.identity()));
+        let old = self.sockets();
+        let new = sockets.first().and_then(|socket| socket.identity());
         let mut proven = old.iter().filter_map(|socket| socket.identity());
         if sockets.len() != self.strands.len()
             || proven.any(|old| new.is_some_and(|new| new != old))
@@ -133,7 +134,9 @@ impl Link {
         let mut parts = JoinSet::new();
         let greeted = CancellationToken::new();
         for lane in Lane::ALL.into_iter().take(self.strands.len()) {
-            let (link, to, limit) = (self.clone(), to.clone(), settings.max_frame);
+            let link = self.clone();
+            let to = to.clone();
+            let limit = settings.max_frame;
             let turn = match lane {
                 Lane::Control => Turn::First(greeted.clone()),
                 Lane::Bulk | Lane::Snapshots => {
@@ -149,7 +152,8 @@ impl Link {
                 (Part::Other, Ended::Io(strand.outbox.write(&strand.reads).await))
             });
         }
-        let (link, settings) = (self.clone(), settings.clone());
+        let link = self.clone();
+        let settings = settings.clone();
         parts.spawn(async move { (Part::Other, link.watch(&settings).await) });
         let ended = match parts.join_next().await {
             Some(Ok((part, Ended::Io(error)))) => {

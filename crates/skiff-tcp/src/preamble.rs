@@ -158,7 +158,8 @@ impl Welcome {
 }
 
 fn describe(versions: &RangeInclusive<u16>) -> String {
-    let (low, high) = (versions.start(), versions.end());
+    let low = versions.start();
+    let high = versions.end();
     if low == high { format!("version {low}") } else { format!("versions {low} to {high}") }
 }
 

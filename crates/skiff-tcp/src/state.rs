@@ -102,7 +102,9 @@ pub(crate) fn connection_error(
     tls: bool,
 ) -> ConnectionError {
     let mut error = ConnectionError::default();
-    (error.address, error.reason) = (address.to_owned(), reason.to_owned());
-    (error.incoming, error.tls) = (incoming, tls);
+    error.address = address.to_owned();
+    error.reason = reason.to_owned();
+    error.incoming = incoming;
+    error.tls = tls;
     error
 }

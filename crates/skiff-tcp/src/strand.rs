@@ -201,7 +201,8 @@ impl<R: Receiver> Reader<'_, R> {
                     {
                         return Err(Ended::TooSlow);
                     }
-                    (self.burst, self.channel.1) = (0, 0);
+                    self.burst = 0;
+                    self.channel.1 = 0;
                     self.readable(socket).await.map_err(Ended::Io)?;
                 }
                 Err(error) => return Err(Ended::Io(error)),
@@ -227,7 +228,8 @@ impl<R: Receiver> Reader<'_, R> {
             let _reservation = self.reservation.take();
             self.burst += 1;
             if self.burst > CHANNELS_BURST.min(self.channel.1 + BURST) {
-                (self.burst, self.channel.1) = (1, 0);
+                self.burst = 1;
+                self.channel.1 = 0;
                 tokio::task::yield_now().await;
             }
             match Marker::of(&payload) {

@@ -79,7 +79,8 @@ impl Tls {
         let credentials = Credentials::load(pem, dir.as_deref(), 0)?;
         let identity = credentials.identity.clone();
         let current = watch::Sender::new(Arc::new(credentials));
-        let (updating, rejected) = (Mutex::default(), Mutex::default());
+        let updating = Mutex::default();
+        let rejected = Mutex::default();
         Ok(Self(Arc::new(Inner { identity, dir, current, updating, rejected })))
     }
 
@@ -187,10 +188,12 @@ impl Tls {
         }
         let new = Credentials::load(pem, self.dir(), current.generation + 1)?;
         if new.identity != current.identity {
-            let (old, new) = (current.identity.to_string(), new.identity.to_string());
+            let old = current.identity.to_string();
+            let new = new.identity.to_string();
             return Err(TlsError::IdentityChanged { old, new });
         }
-        let (identity, TlsStatus { mode, certificate, .. }) = (self.identity(), &new.status);
+        let identity = self.identity();
+        let TlsStatus { mode, certificate, .. } = &new.status;
         let expires = certificate::date(new.status.first_to_expire().not_after);
         tracing::info!(
             target: crate::audit::TARGET, %identity, mode, issuer = certificate.issuer,

@@ -90,8 +90,10 @@ struct Pair {
 }
 
 fn pair(medium: &dyn Medium) -> Pair {
-    let (a, b) = (Node::start(medium, "a"), Node::start(medium, "b"));
-    let (a_to_b, b_to_a) = (a.dial(&b.address), b.dial(&a.address));
+    let a = Node::start(medium, "a");
+    let b = Node::start(medium, "b");
+    let a_to_b = a.dial(&b.address);
+    let b_to_a = b.dial(&a.address);
     a.wait_up(&a_to_b);
     b.wait_up(&b_to_a);
     Pair { a, b, a_to_b, b_to_a }
@@ -173,7 +175,8 @@ pub fn answers_on_an_accepted_connection(medium: &dyn Medium) {
     if !medium.accepts() {
         return;
     }
-    let (a, b) = (Node::start(medium, "a"), Node::start(medium, "b"));
+    let a = Node::start(medium, "a");
+    let b = Node::start(medium, "b");
     let a_to_b = a.dial(&b.address);
     a.wait_up(&a_to_b);
     send_all(&a, &a_to_b, 0..100);
@@ -223,7 +226,8 @@ pub fn comes_up_again_after_the_other_side_closed(medium: &dyn Medium) {
     if !medium.accepts() {
         return;
     }
-    let (a, b) = (Node::start(medium, "a"), Node::start(medium, "b"));
+    let a = Node::start(medium, "a");
+    let b = Node::start(medium, "b");
     let a_to_b = a.dial(&b.address);
     a.wait_up(&a_to_b);
     let first = b.accepted(1).remove(0);
@@ -284,8 +288,10 @@ pub fn two_connections_are_independent(medium: &dyn Medium) {
     if !medium.accepts() {
         return;
     }
-    let (a, b) = (Node::start(medium, "a"), Node::start(medium, "b"));
-    let (first, second) = (a.dial(&b.address), a.dial(&b.address));
+    let a = Node::start(medium, "a");
+    let b = Node::start(medium, "b");
+    let first = a.dial(&b.address);
+    let second = a.dial(&b.address);
     a.wait_up(&first);
     a.wait_up(&second);
     send_all(&a, &first, 0..10);
@@ -323,7 +329,8 @@ pub fn large_envelope_arrives(medium: &dyn Medium) {
 
 /// Checks that an inbox callback can send on and close its own connection.
 pub fn inbox_may_send_and_close(medium: &dyn Medium) {
-    let (a, b) = (Node::start(medium, "a"), Node::start(medium, "b"));
+    let a = Node::start(medium, "a");
+    let b = Node::start(medium, "b");
     let b_to_a = b.dial(&a.address);
     b.wait_up(&b_to_a);
     let greeting = a.dial_with(&b.address, |own, signal| match signal {

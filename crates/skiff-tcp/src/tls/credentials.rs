@@ -78,7 +78,8 @@ impl Credentials {
         let key = Arc::new(SingleCertAndKey::from(key));
 
         let trust = Trust::new(&der)?;
-        let (mut roots, mut status) = (RootCertStore::empty(), TlsStatus::default());
+        let mut roots = RootCertStore::empty();
+        let mut status = TlsStatus::default();
         for anchor in trust.anchors() {
             let parsed = certificate::parse(anchor).map_err(invalid(CA))?;
             status.authorities.push(certificate::summarize(&parsed));
@@ -87,7 +88,8 @@ impl Credentials {
         status.revoked = count_revoked(&der.crls, &trust).map_err(invalid(CRL))?;
         status.revoked_authorities.clone_from(&trust.revoked);
         status.issuers = der.path().into_iter().skip(1).collect();
-        (status.mode, status.certificate) = (pem.mode.to_string(), own);
+        status.mode = pem.mode.to_string();
+        status.certificate = own;
 
         let roots = Arc::new(roots);
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
@@ -111,7 +113,9 @@ impl Credentials {
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
 
-        let (chain, client, server) = (chain.into(), Arc::new(client), Arc::new(server));
+        let chain = chain.into();
+        let client = Arc::new(client);
+        let server = Arc::new(server);
         let new = Self {
             pem,
             der,
@@ -130,14 +134,16 @@ impl Credentials {
     }
 
     fn verify_own(&self) -> Result<(), TlsError> {
-        let (at, own) = (UnixTime::now(), &self.status.certificate);
+        let at = UnixTime::now();
+        let own = &self.status.certificate;
         let verified =
             self.verify(&self.chain, false, at).and_then(|()| match self.identity.role {
                 Role::Peer => self.verify(&self.chain, true, at),
                 _ => Ok(()),
             });
         let Err(mut reason) = verified else { return Ok(()) };
-        let (now, first) = (certificate::seconds(at), self.status.first_to_expire());
+        let now = certificate::seconds(at);
+        let first = self.status.first_to_expire();
         if own.not_after < now {
             reason =
                 format!("expired at {}; renew it with `skiff cert renew`", date(own.not_after));

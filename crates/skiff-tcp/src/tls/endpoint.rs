@@ -45,7 +45,8 @@ pub(crate) struct Endpoint {
 impl Endpoint {
     /// `sockets` is the limit of accepted sockets.
     pub(crate) fn new(tls: Tls, sockets: usize) -> Self {
-        let (budget, turns) = (Budget::new(sockets), Semaphore::new(1));
+        let budget = Budget::new(sockets);
+        let turns = Semaphore::new(1);
         Self {
             tls,
             links: Mutex::default(),

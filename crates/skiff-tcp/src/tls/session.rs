@@ -49,7 +49,8 @@ impl Session {
         own: &Credentials,
         turns: Option<&Semaphore>,
     ) -> io::Result<Self> {
-        let (began, own_expiry) = (UnixTime::now(), own.status.first_to_expire().not_after);
+        let began = UnixTime::now();
+        let own_expiry = own.status.first_to_expire().not_after;
         let mut state = State { connection, unconfirmed: 0, sent_bytes: 0 };
         loop {
             state.flush_all(stream).await?;
@@ -110,7 +111,8 @@ impl Session {
         }
         let mut buffer = [0; READ_MAX];
         let length = platform::try_read(stream, READ_MAX, || stream.try_read(&mut buffer))?;
-        let (mut encrypted, mut state) = (&buffer[..length], lock(&self.state));
+        let mut encrypted = &buffer[..length];
+        let mut state = lock(&self.state);
         while !encrypted.is_empty() && state.connection.read_tls(&mut encrypted)? > 0 {
             if let Err(error) = state.connection.process_new_packets() {
                 let _closed = state.flush(stream);
@@ -151,7 +153,8 @@ impl State {
     /// Moves all decrypted bytes to `into` and counts them. Returns `None` if there are none and
     /// the remote party has ended the session.
     fn drain(&mut self, into: &mut BytesMut) -> Option<usize> {
-        let (mut reader, before) = (self.connection.reader(), into.len());
+        let mut reader = self.connection.reader();
+        let before = into.len();
         while let Ok(chunk) = reader.fill_buf() {
             let length = chunk.len();
             if length == 0 {

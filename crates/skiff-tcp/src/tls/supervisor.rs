@@ -34,7 +34,9 @@ const DEPARTED_LIFETIME: Duration = Duration::from_secs(60);
 pub(crate) fn supervise(shared: &Arc<Shared>) {
     let Some(endpoint) = &shared.tls else { return };
     endpoint.supervised.call_once(|| {
-        let (runtime, shared, tls) = (shared.runtime(), Arc::clone(shared), endpoint.tls.clone());
+        let runtime = shared.runtime();
+        let shared = Arc::clone(shared);
+        let tls = endpoint.tls.clone();
         runtime.spawn(async move {
             let work = async { tokio::join!(watch_files(&tls), watch_connections(&shared, &tls)) };
             shared.stop.run_until_cancelled(work).await;
@@ -46,7 +48,8 @@ async fn watch_files(tls: &Tls) {
     let Some(dir) = tls.dir() else { return };
     loop {
         sleep(RELOAD_INTERVAL).await;
-        let (tls, dir) = (tls.clone(), dir.to_owned());
+        let tls = tls.clone();
+        let dir = dir.to_owned();
         // A rejection is logged, and kept for the status.
         let _reported = spawn_blocking(move || tls.update(|| read_settled(&tls, &dir))).await;
     }
@@ -54,7 +57,8 @@ async fn watch_files(tls: &Tls) {
 
 /// Returns the current credentials while the files are changing.
 fn read_settled(tls: &Tls, dir: &Path) -> Result<Pem, super::TlsError> {
-    let (current, read) = (tls.credentials(), Pem::read(dir));
+    let current = tls.credentials();
+    let read = Pem::read(dir);
     if read.as_ref() == Ok(&current.pem) {
         return read;
     }
@@ -79,7 +83,9 @@ async fn watch_connections(shared: &Shared, tls: &Tls) {
                 .retain(|_, at| own.pem.mode != Mode::Require && at.elapsed() < DEPARTED_LIFETIME);
             for address in departed.keys() {
                 let mut link = LinkStatus::default();
-                (link.client, link.incoming, link.address) = (true, true, address.clone());
+                link.client = true;
+                link.incoming = true;
+                link.address = address.clone();
                 links.entry(link).or_default();
             }
             *lock(&endpoint.links) = summarize(links);
@@ -115,12 +121,14 @@ async fn check(state: &State, own: &Credentials) -> Option<LinkStatus> {
     {
         link.request_renewal(state.is_incoming);
     }
-    let (hello, proof) = (state.last_hello(), sockets.first()?.proof());
+    let hello = state.last_hello();
+    let proof = sockets.first()?.proof();
     let hello = hello.as_ref().filter(|hello| hello.standing != Standing::Client);
     let mut status = LinkStatus::default();
     status.client = hello.is_none() && state.is_incoming;
     status.name = hello.map(|hello| hello.name.chars().take(256).collect()).unwrap_or_default();
-    (status.address, status.incoming) = (state.peer.clone(), state.is_incoming);
+    status.address = state.peer.clone();
+    status.incoming = state.is_incoming;
     status.certificate = proof.map(|proof| proof.summary.clone());
     Some(status)
 }

@@ -256,7 +256,8 @@ fn path<'a, 'd>(
     first: &'a X509Certificate<'d>,
     others: &'a [X509Certificate<'d>],
 ) -> Vec<&'a X509Certificate<'d>> {
-    let (mut path, mut last) = (vec![first], first);
+    let mut path = vec![first];
+    let mut last = first;
     // A holder's certificate can have its issuer's name.
     while !(is_root(last) && last.is_ca()) {
         let is_issuer = |other: &&X509Certificate<'_>| {

@@ -126,7 +126,8 @@ impl Node {
         let connection =
             self.transport.connect(address).expect("connect rejected the peer's address");
         let number = next_number();
-        let (recorder, own) = (self.recorder.clone(), Arc::downgrade(&connection));
+        let recorder = self.recorder.clone();
+        let own = Arc::downgrade(&connection);
         connection.listen(Inbox::new(move |signal| {
             if let Some(own) = own.upgrade() {
                 then(&own, &signal);

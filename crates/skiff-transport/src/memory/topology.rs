@@ -119,7 +119,8 @@ impl Topology {
         if self.partitions.contains(&pair(&names.0, &names.1)) {
             return;
         }
-        let (dialling, accepting) = (dial.end.clone(), Arc::new(Endpoint::default()));
+        let dialling = dial.end.clone();
+        let accepting = Arc::new(Endpoint::default());
         let owners = [dial.owner, listener.owner];
         deferred.accepted.push((listener.accepted.clone(), accepting.clone()));
         deferred.ends.push(dialling.clone());

@@ -34,7 +34,11 @@ const MAX_TERMS: usize = 1 << 20;
 /// Fails if `bytes` is not a valid envelope. [`WireError::is_unknown`] identifies messages that a
 /// newer version may have sent.
 pub fn decode(mut bytes: Bytes) -> Result<Envelope, WireError> {
-    let (mut group, mut from, mut to, mut boot, mut term) = (0, None, None, 0, 0);
+    let mut group = 0;
+    let mut from = None;
+    let mut to = None;
+    let mut boot = 0;
+    let mut term = 0;
     let mut decoded = None;
     while bytes.has_remaining() {
         let context = DecodeContext::default();
@@ -78,7 +82,8 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
         body::ANSWER => return answer(part).map(|it| Body::Answer(Box::new(it))),
         body::FETCH => {
             let it = pb::Fetch::decode(part)?;
-            let (from, last) = (Index(it.from), core_position(it.last));
+            let from = Index(it.from);
+            let last = core_position(it.last);
             return Ok(Body::Fetch(Box::new(Fetch { id: it.id, from, last })));
         }
         body::OFFER => return offer(part).map(|it| Body::Offer(Box::new(it))),

@@ -234,11 +234,14 @@ fn request(request: &Request) -> pb::Request {
         Ask::HostStatus => pb::request::Ask::HostStatus(pb::Status {}),
         Ask::Time => pb::request::Ask::LogTime(pb::LogTime {}),
         Ask::Backup { position: at, offset, bytes_max } => {
-            let (position, offset, bytes_max) = (at.map(position), *offset, *bytes_max);
+            let position = at.map(position);
+            let offset = *offset;
+            let bytes_max = *bytes_max;
             pb::request::Ask::Backup(pb::Backup { position, offset, bytes_max })
         }
         Ask::Fate { instance, position: at } => {
-            let (instance, position) = (Some(id(*instance)), Some(position(*at)));
+            let instance = Some(id(*instance));
+            let position = Some(position(*at));
             pb::request::Ask::Fate(pb::Fate { instance, position })
         }
         Ask::Change(it) => pb::request::Ask::Change(change(it)),

@@ -93,7 +93,10 @@ const fn delimited(length: usize) -> usize {
 }
 
 pub(super) fn decode(mut part: Bytes) -> Result<Append, WireError> {
-    let (mut seq, mut round, mut prev, mut commit) = (0, 0, None, 0);
+    let mut seq = 0;
+    let mut round = 0;
+    let mut prev = None;
+    let mut commit = 0;
     let mut entries = Vec::new();
     while part.has_remaining() {
         let context = DecodeContext::default();
@@ -143,7 +146,10 @@ fn read_entry(part: &mut Bytes) -> Result<Entry, WireError> {
     let length = usize::try_from(decode_varint(part)?).ok();
     let end = length.and_then(|length| part.len().checked_sub(length));
     let end = end.ok_or(WireError::Malformed("append: truncated entry"))?;
-    let (mut term, mut index, mut time, mut payload_kind) = (0, 0, 0, 0);
+    let mut term = 0;
+    let mut index = 0;
+    let mut time = 0;
+    let mut payload_kind = 0;
     let mut body = Bytes::new();
     while part.len() > end {
         let context = DecodeContext::default();
