@@ -132,8 +132,9 @@ impl Bootstrap {
         let mut hello = Hello { former, ..Hello::default() };
         if local.identity.standing == Standing::Fresh {
             let PeerList { is_closed, nodes, unresolved } = &self.advertised;
-            (hello.list_closed, hello.list, hello.unresolved) =
-                (*is_closed, nodes.clone(), unresolved.clone());
+            hello.list_closed = *is_closed;
+            hello.list = nodes.clone();
+            hello.unresolved = unresolved.clone();
         }
         hello
     }
@@ -155,7 +156,8 @@ impl Bootstrap {
             let mut members: Vec<String> = names.collect();
             members.sort();
             // The node with the lowest name creates the cluster.
-            let (instance, founder) = (InstanceId(genesis.instance), members.first().cloned());
+            let instance = InstanceId(genesis.instance);
+            let founder = members.first().cloned();
             local.emit(Event::Formed { instance, founder, members });
         }
         self.agreement.set_waits(Vec::new(), local);

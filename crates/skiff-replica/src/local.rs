@@ -130,7 +130,8 @@ impl Local {
 
     /// This node's entry in a membership.
     pub(crate) fn as_member(&self) -> Node {
-        let (name, address) = (self.identity.name.clone(), self.settings.address.clone());
+        let name = self.identity.name.clone();
+        let address = self.settings.address.clone();
         Node { name, address, level: self.settings.feature_level }
             .with_machine_version(self.settings.machine.version)
     }

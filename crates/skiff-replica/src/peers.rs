@@ -352,7 +352,8 @@ mod tests {
 
     #[test]
     fn messages_are_accepted_only_from_the_handshake_peer() {
-        let (mut cx, raft) = (context(), leader());
+        let mut cx = context();
+        let raft = leader();
         let link = connect(&mut cx, 2);
         let mut receive = |from, boot, view, body| {
             let envelope = Envelope { group: GROUP, from: NodeId(from), to: NodeId(1), boot, body };

@@ -153,7 +153,8 @@ impl Repair {
     /// Asks the next peer for the newest gap, if it is time to. `snapshot_heard_at` is the time of
     /// the last chunk of an incoming snapshot.
     pub(crate) fn request_entries(&mut self, snapshot_heard_at: Option<Instant>, cx: &mut Context) {
-        let (now, timeout) = (cx.local.now, cx.local.timeouts.repair_response);
+        let now = cx.local.now;
+        let timeout = cx.local.timeouts.repair_response;
         if self.is_busy {
             return;
         }
@@ -178,7 +179,8 @@ impl Repair {
         let Some((link, peer)) = next.filter(|_| !is_receiving) else { return self.end_round(cx) };
         let Some((from, last)) = self.next_range() else { return };
         self.request_id += 1;
-        (self.pending, self.last_asked) = (Some((peer.node, now.after(timeout))), peer.node);
+        self.pending = Some((peer.node, now.after(timeout)));
+        self.last_asked = peer.node;
         cx.send(link, Body::Fetch(Box::new(Fetch { id: self.request_id, from, last })));
     }
 
@@ -194,7 +196,8 @@ impl Repair {
 
     /// Schedules the next round, and reports a gap that no other voter can fill.
     fn end_round(&mut self, cx: &mut Context) {
-        let (now, me) = (cx.local.now, cx.local.id());
+        let now = cx.local.now;
+        let me = cx.local.id();
         self.retry_at = Some(now.after(cx.local.timeouts.election));
         let wiped: BTreeSet<_> = cx.links().peers().map(|(_, peer)| peer.hello.former).collect();
         let mut others = self.members.voters.iter().filter(|id| **id != me).peekable();
@@ -202,7 +205,8 @@ impl Repair {
         let is_unavailable = others.peek().is_some()
             && others.all(|id| self.also_corrupt.contains(id) || wiped.contains(id));
         if !is_unavailable {
-            (self.unavailable_since, self.is_unrepairable) = (None, false);
+            self.unavailable_since = None;
+            self.is_unrepairable = false;
         // The peers may still be repairing each other, so the report waits.
         } else if now.since(*self.unavailable_since.get_or_insert(now))
             >= cx.local.timeouts.repair_failure
@@ -262,7 +266,8 @@ impl Repair {
         result?;
         self.asked.clear();
         self.also_corrupt.clear();
-        (self.unavailable_since, self.is_unrepairable) = (None, false);
+        self.unavailable_since = None;
+        self.is_unrepairable = false;
         // The local snapshot may cover the rest of the gap.
         let snapshot = self.stored.snapshot.meta.position;
         if prev.is_some_and(|prev| !self.shrink_gap(prev) && !self.is_covered_by(snapshot)) {
@@ -275,11 +280,12 @@ impl Repair {
     /// Ends the newest gap at `last`. Returns whether that seems to close it; a reload confirms.
     fn shrink_gap(&mut self, last: Position) -> bool {
         let log = &mut self.stored.log;
-        let (matches, is_base) =
-            (log.term_at(last.index) == Some(last.term), last.index <= log.base.index);
+        let matches = log.term_at(last.index) == Some(last.term);
+        let is_base = last.index <= log.base.index;
         let Some(gap) = log.holes.last_mut() else { return true };
         let is_before = last.index < gap.first;
-        (gap.first, gap.last) = (gap.first.min(last.index), last);
+        gap.first = gap.first.min(last.index);
+        gap.last = last;
         let is_closed = is_base || (is_before && matches);
         if is_closed {
             self.overlap = 0;
@@ -290,7 +296,8 @@ impl Repair {
     }
 
     pub(crate) fn reloaded(&mut self, log: Recovered, local: &mut Local) -> Next {
-        (self.stored.log, self.is_busy) = (log, false);
+        self.stored.log = log;
+        self.is_busy = false;
         if self.stored.log.holes.is_empty() {
             local.emit(Event::Mended);
             return Next::Finish;
@@ -317,7 +324,8 @@ impl Repair {
         if mem::take(&mut self.lacks_state) || is_newer {
             self.stored.snapshot = info;
             // Entries may have been repaired since the log was read.
-            (self.needs_reload, self.retry_at) = (true, None);
+            self.needs_reload = true;
+            self.retry_at = None;
         }
     }
 
@@ -331,7 +339,8 @@ impl Repair {
             local.emit(Event::SnapshotInstalled { position });
             return Some(Next::Finish);
         }
-        let (hard_state, compact_to) = (self.stored.log.hard_state, Some(position));
+        let hard_state = self.stored.log.hard_state;
+        let compact_to = Some(position);
         self.pending = None;
         self.submit(
             Job::Write(Write { id: COMPACTION, hard_state, compact_to, ..Write::default() }),
@@ -354,7 +363,8 @@ impl Repair {
         if !is_recoverable {
             return Err(store_failed(reason));
         }
-        (self.is_busy, self.needs_reload) = (false, true);
+        self.is_busy = false;
+        self.needs_reload = true;
         self.retry_write(reason, local);
         Ok(())
     }
@@ -401,8 +411,10 @@ mod tests {
 
     #[test]
     fn peers_are_asked_in_turn_and_only_the_lost_entry_is_accepted() {
-        let (mut cx, mut stored) = (context(), stored(9));
-        let (first, last) = (Index(5), Position::new(1, 5));
+        let mut cx = context();
+        let mut stored = stored(9);
+        let first = Index(5);
+        let last = Position::new(1, 5);
         let (path, reason) = Default::default();
         stored.log.holes.push(Hole { first, last, path, offset: 0, reason });
         let mut repair = Repair::new(stored, &mut cx.local).unwrap();

@@ -117,7 +117,8 @@ impl Replica {
             inherit(&mut machine, instance, identity.node);
         }
         restart::check_version(&machine, settings.machine.version)?;
-        let (standing, name) = (identity.standing, identity.name.clone());
+        let standing = identity.standing;
+        let name = identity.name.clone();
         let mut local = Local::new(now, settings, policy, identity);
         log.remarks.iter().cloned().chain(remarks).for_each(|text| local.emit(Event::Remark(text)));
         local.emit(Event::Loaded);
@@ -320,10 +321,10 @@ impl Replica {
             Phase::Joining(_) | Phase::Exiting(..) => (None, None),
             Phase::Stopped => return None,
         };
-        let (peers, requests) =
-            (self.cx.peers.deadline(self.is_asleep()), self.cx.requests.deadline());
-        let (snapshots, shutdown) =
-            (self.snapshots.deadline(), self.shutdown.map(Shutdown::deadline));
+        let peers = self.cx.peers.deadline(self.is_asleep());
+        let requests = self.cx.requests.deadline();
+        let snapshots = self.snapshots.deadline();
+        let shutdown = self.shutdown.map(Shutdown::deadline);
         // A branch-free fold, since drivers call this after every step.
         let never = Instant(u64::MAX);
         let all = [phase, machine, peers, requests, snapshots, shutdown, self.timer.deadline()];

@@ -203,7 +203,8 @@ impl Requests {
         while let Some((first, tokens)) = self.committed.front_mut().filter(|run| run.0 <= index) {
             let done =
                 tokens.start..tokens.end.min(tokens.start.saturating_add(index.next().0 - first.0));
-            (*first, tokens.start) = (index.next(), done.end);
+            *first = index.next();
+            tokens.start = done.end;
             if tokens.is_empty() {
                 self.committed.pop_front();
             }
@@ -332,7 +333,8 @@ impl Requests {
 
     /// Drops the deadlines of finished requests.
     pub(crate) fn trim(&mut self) {
-        let (local, remote) = (&self.local, &self.remote);
+        let local = &self.local;
+        let remote = &self.remote;
         self.deadlines.trim(local.waiting + remote.waiting, |token| {
             let ring = if is_remote(token) { remote } else { local };
             ring.get(token).is_some()

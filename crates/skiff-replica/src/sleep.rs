@@ -55,7 +55,8 @@ impl Sleep {
         let unfit = local.timeouts.election.saturating_mul(UNFIT_TIMEOUTS);
         let least = if is_fit { DURATION } else { unfit };
         self.until = Some(local.now.after(least).after(local.settings.nonce % least));
-        (self.point, self.idle_since) = (point, None);
+        self.point = point;
+        self.idle_since = None;
     }
 
     pub(crate) fn end_by(&mut self, latest: Option<Instant>) {

@@ -222,7 +222,8 @@ impl Snapshots {
         cx: &mut Context,
     ) -> Result<(), ReplicaError> {
         let Some(bytes) = self.schedule.finish(position) else { return Ok(()) };
-        let (now, is_stub) = (cx.local.now, self.schedule.is_stubbing());
+        let now = cx.local.now;
+        let is_stub = self.schedule.is_stubbing();
         if !is_stub {
             self.demand.set_wanted(false);
         }
@@ -233,7 +234,8 @@ impl Snapshots {
                 self.serve_waiters(false, member, cx);
             }
             Ok(info) => {
-                let (size, has_shrunk) = (info.size, info.size < self.newest().size / 2);
+                let size = info.size;
+                let has_shrunk = info.size < self.newest().size / 2;
                 member.raft.set_keep_entries(self.schedule.succeeded(*info, bytes, cx));
                 if !is_stub {
                     cx.local.emit(Event::SnapshotTaken { position, size });
@@ -244,7 +246,9 @@ impl Snapshots {
                 if has_shrunk && !is_stub && cx.space().is_low() {
                     // The store keeps two snapshots. A further entry allows a second small one,
                     // which displaces the large one. Only a leader appends it.
-                    let (token, payload, time) = (Token::ZERO, Payload::Noop, LogTime::ZERO);
+                    let token = Token::ZERO;
+                    let payload = Payload::Noop;
+                    let time = LogTime::ZERO;
                     member.raft.step(now, core::Input::Propose { token, payload, time });
                 }
                 self.serve_waiters(false, member, cx);
@@ -535,7 +539,8 @@ mod tests {
 
     #[test]
     fn a_checkpoint_precedes_a_snapshot_on_a_full_disk() {
-        let (mut cx, mut member) = (context(), member());
+        let mut cx = context();
+        let mut member = member();
         cx.local.settings.marks.kept = true;
         commit(&mut member, &mut cx);
         // An older checkpoint is in flight.

@@ -397,7 +397,8 @@ impl fmt::Display for Waiting {
                 if reason.is_empty() { Ok(()) } else { write!(f, ": {reason}") }
             }
             Self::Voters { learner, silent } => {
-                let (names, one) = (silent.join(", "), silent.first().map_or("", String::as_str));
+                let names = silent.join(", ");
+                let one = silent.first().map_or("", String::as_str);
                 write!(
                     f,
                     "`{learner}` stays a learner while a voter is unreachable ({names}): restart \

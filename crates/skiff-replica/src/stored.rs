@@ -49,7 +49,8 @@ pub(crate) struct Durable {
 
 impl Durable {
     pub(crate) fn of(raft: &Raft) -> Self {
-        let (term, last) = (raft.durable_hard_state().term, raft.durable());
+        let term = raft.durable_hard_state().term;
+        let last = raft.durable();
         Self { term, last, committed: raft.committed().min(last) }
     }
 }

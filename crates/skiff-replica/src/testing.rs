@@ -35,7 +35,8 @@ pub(crate) fn context() -> Context {
 }
 
 pub(crate) fn peer(node: u64) -> Peer {
-    let (name, standing) = (format!("n{node}"), Standing::Member);
+    let name = format!("n{node}");
+    let standing = Standing::Member;
     let hello = Hello { name, standing, instance: Some(1), ..Hello::default() };
     Peer { node: NodeId(node.into()), boot: 1, hello }
 }
@@ -110,7 +111,8 @@ pub(crate) const fn entry(index: u64) -> Entry {
 }
 
 pub(crate) fn snapshot(index: u64, size: u64) -> SnapshotInfo {
-    let (position, membership) = (Position::new(1, index), Membership::of([1, 2, 3].map(NodeId)));
+    let position = Position::new(1, index);
+    let membership = Membership::of([1, 2, 3].map(NodeId));
     SnapshotInfo {
         meta: SnapshotMeta { position, membership, ..SnapshotMeta::default() },
         size,
@@ -127,7 +129,8 @@ pub(crate) fn stored(last: u64) -> Stored {
         terms: vec![(Index(2), Term(1))],
         ..Recovered::default()
     };
-    let (mut snapshot, local) = (snapshot(1, 0), context().local);
+    let mut snapshot = snapshot(1, 0);
+    let local = context().local;
     snapshot.meta.codec.clone_from(&local.settings.machine.codec);
     restart::open(log, Some(snapshot), None, Opened::Empty, &local).unwrap()
 }

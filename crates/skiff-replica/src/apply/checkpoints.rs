@@ -93,9 +93,12 @@ impl Member {
 
     /// Starts a checkpoint at the apply position, even if one exists or is in progress.
     pub(crate) fn start_checkpoint(&mut self, mark: Box<Checkpoint>, local: &mut Local) {
-        let (bytes, state) = (self.uncheckpointed_bytes(), &mut self.checkpoints);
-        (state.running, state.running_bytes) = (Some(mark.position.index), bytes);
-        (state.bytes, state.idle_at) = (0, None);
+        let bytes = self.uncheckpointed_bytes();
+        let state = &mut self.checkpoints;
+        state.running = Some(mark.position.index);
+        state.running_bytes = bytes;
+        state.bytes = 0;
+        state.idle_at = None;
         local.push(Job::Checkpoint { mark });
     }
 
@@ -173,8 +176,10 @@ mod tests {
 
     #[test]
     fn one_checkpoint_runs_at_a_time() {
-        let (mut cx, mut member) = (context(), member());
-        (cx.local.settings.marks.kept, cx.local.settings.marks.entries) = (true, 1);
+        let mut cx = context();
+        let mut member = member();
+        cx.local.settings.marks.kept = true;
+        cx.local.settings.marks.entries = 1;
         let mut started = Vec::new();
         for _ in 0..2 {
             let entries = commit(&mut member, &mut cx);

@@ -56,10 +56,13 @@ impl Member {
     /// Advances the log time, and gives it to the core for its own entries. Called after every step.
     #[inline]
     pub(crate) fn log_time(&mut self, local: &Local) -> LogTime {
-        let (clock, raft) = (&mut self.clock, &mut self.raft);
+        let clock = &mut self.clock;
+        let raft = &mut self.raft;
         if raft.is_leader() && clock.term != raft.term() {
             // Not the time of the state: unapplied entries may be much later.
-            (clock.term, clock.elected_at, clock.time) = (raft.term(), local.now, raft.last_time());
+            clock.term = raft.term();
+            clock.elected_at = local.now;
+            clock.time = raft.last_time();
         } else if !raft.is_leader() && clock.last != raft.last() {
             // Even if that is earlier: time that the leader has lost would expire its leases early.
             clock.time = raft.last_time();
@@ -71,7 +74,8 @@ impl Member {
             let gap = gap.min(clock.contact.after(silence).since(at));
             clock.time = LogTime(clock.time.0.saturating_add(gap));
         }
-        (clock.last, clock.led_at) = (raft.last(), raft.leader().map(|_| local.now));
+        clock.last = raft.last();
+        clock.led_at = raft.leader().map(|_| local.now);
         clock.contact = if raft.is_leader() {
             Instant(u64::MAX)
         } else {
@@ -91,7 +95,8 @@ impl Member {
 
     /// The message that gives a peer the time since the last entry, unless that is negligible.
     pub(crate) fn share_time(&mut self, link: LinkId, cx: &Context) -> Option<Body> {
-        let (peer, time) = (cx.links().peer(link)?, self.log_time(&cx.local));
+        let peer = cx.links().peer(link)?;
+        let time = self.log_time(&cx.local);
         let idle = time.0.saturating_sub(self.raft.last_time().0);
         let is_known =
             peer.hello.feature_level.min(cx.local.settings.feature_level) >= SHARED_CLOCK;
@@ -131,7 +136,8 @@ impl Member {
         payload: Payload,
         local: &Local,
     ) -> Option<Position> {
-        let (before, time) = (self.raft.last(), self.log_time(local));
+        let before = self.raft.last();
+        let time = self.log_time(local);
         self.raft.step(local.now, core::Input::Propose { token, payload, time });
         Some(self.raft.last()).filter(|last| *last != before)
     }

@@ -25,7 +25,8 @@ impl Member {
         let interval = |index: Index| every.and_then(|every| index.0.checked_div(every));
         self.digests.is_due |= interval(before) < interval(last.index);
         if last.payload == Payload::Digest {
-            (self.digests.is_due, self.digests.appended) = (false, None);
+            self.digests.is_due = false;
+            self.digests.appended = None;
             let members = self.raft.memberships_from(last.index).next().cloned();
             // A durable state machine that has stored later entries is past this one.
             if let Some(members) = members.filter(|_| last.index >= self.stored()) {

@@ -153,7 +153,8 @@ impl Digests {
     }
 
     fn comparison(&self, own: &Own, me: Me) -> (Comparison, Vec<NodeId>) {
-        let (mut all, mut silent) = (Comparison::new(own.index), Vec::new());
+        let mut all = Comparison::new(own.index);
+        let mut silent = Vec::new();
         // During a replacement two members share a name. Only the new one sends digests.
         let is_current = |id, name: &str| member_named(&own.members, name) == Some(id);
         let mut values = own.members.nodes.keys().filter_map(|id| self.value_of(own, me, *id));

@@ -56,7 +56,9 @@ impl Timer {
             None
         });
         if wanted != self.wanted {
-            (self.wanted, self.repeats, self.retry_at) = (wanted, 0, Instant(0));
+            self.wanted = wanted;
+            self.repeats = 0;
+            self.retry_at = Instant(0);
         }
     }
 
@@ -139,7 +141,8 @@ impl Timer {
             return false;
         };
         cx.log.appended(proposal.size());
-        (self.fired, self.failure) = (Some(position), None);
+        self.fired = Some(position);
+        self.failure = None;
         self.repeats += 1;
         if self.repeats.is_multiple_of(BURST) {
             self.retry_at = cx.local.now.after(PAUSE_MAX.min(self.repeats / BURST * PAUSE_STEP));
@@ -165,8 +168,10 @@ impl Timer {
 
 /// The log time before which no empty entry is needed.
 fn record_at(time: LogTime, due: LogTime, member: &Member, cx: &Context) -> u64 {
-    let (last, now) = (member.raft.last_time().0, cx.local.now);
-    let (idle, mut nodes) = (time.0.saturating_sub(last), member.raft.membership().nodes.iter());
+    let last = member.raft.last_time().0;
+    let now = cx.local.now;
+    let idle = time.0.saturating_sub(last);
+    let mut nodes = member.raft.membership().nodes.iter();
     // An older member learns the time only from the log.
     if idle < NEGLIGIBLE
         || nodes.any(|(id, node)| cx.peers.feature_level(*id, node, &cx.local) < SHARED_CLOCK)

@@ -65,7 +65,8 @@ impl Agreement {
     /// Records the obstacles, and reports them once they have lasted for an election timeout.
     pub(super) fn set_waits(&mut self, waits: Vec<Waiting>, local: &mut Local) {
         if waits != self.waits {
-            (self.waits, self.waits_since) = (waits, local.now);
+            self.waits = waits;
+            self.waits_since = local.now;
         }
         if self.waits != self.reported
             && (self.waits.is_empty() || local.now >= self.stable_at(local))
@@ -166,7 +167,8 @@ impl Survey {
 
     /// This node neither creates a cluster nor agrees to a peer creating one.
     fn forbid(&mut self) {
-        (self.is_closed, self.members) = (false, None);
+        self.is_closed = false;
+        self.members = None;
         self.waits.retain(|wait| {
             !matches!(
                 wait,
@@ -205,7 +207,8 @@ impl Survey {
     fn compare(&mut self, links: &Links) {
         for (link, peer) in links.peers() {
             let hello = &peer.hello;
-            let (name, address) = (hello.name.clone(), links.address(link));
+            let name = hello.name.clone();
+            let address = links.address(link);
             if let Some(instance) = peer.instance().filter(|_| peer.is_member()) {
                 let reason =
                     links.get(link).map(|link| link.not_admitted.clone()).unwrap_or_default();
@@ -253,7 +256,8 @@ impl Survey {
             let Peer { node, hello, .. } = links.peer(dial.link?)?;
             let Hello { name, address, feature_level, .. } = hello;
             let address = if address.is_empty() { &dial.address } else { address };
-            let (name, address) = (name.clone(), address.clone());
+            let name = name.clone();
+            let address = address.clone();
             let member = Node { name, address, level: *feature_level };
             Some((*node, member.with_machine_version(hello.machine_version)))
         });

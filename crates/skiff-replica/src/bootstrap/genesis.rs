@@ -30,7 +30,8 @@ impl Bootstrap {
         let (Some(genesis), Some(peer)) = (self.genesis.clone(), cx.links().peer(link)) else {
             return;
         };
-        let (node, too_old) = (peer.node, peer.lacks_extended_encoding());
+        let node = peer.node;
+        let too_old = peer.lacks_extended_encoding();
         if !cx.peers.permit_genesis(link, &cx.local) {
             return;
         }
@@ -42,8 +43,8 @@ impl Bootstrap {
             && is_extended(&genesis.content)
         {
             let reason = format!("the initial state is not sent: {reason}");
-            let (address, refusal) =
-                (cx.links().address(link), Refusal::Genesis { reason: reason.clone() });
+            let address = cx.links().address(link);
+            let refusal = Refusal::Genesis { reason: reason.clone() };
             if cx.peers.record(&address, &refusal, cx.local.now) {
                 cx.local.emit(Event::Remark(reason));
             }

@@ -148,8 +148,8 @@ impl Joining {
             local.emit(Event::MachineReplaced { instance: InstanceId(self.genesis.instance) });
         }
         self.step = Step::SaveSnapshot;
-        let (meta, content) =
-            (Box::new(genesis::meta_of(&self.genesis)), self.genesis.content.clone());
+        let meta = Box::new(genesis::meta_of(&self.genesis));
+        let content = self.genesis.content.clone();
         if is_creator && local.policy.stream_genesis && content.len() > local.settings.genesis_bytes
         {
             self.genesis.content = Bytes::new();
@@ -212,7 +212,8 @@ impl Joining {
 
     /// The job that loads the initial state into the state machine.
     pub(crate) fn restore_job(&self, local: &Local) -> Job {
-        let (node, genesis) = (local.id(), &self.genesis);
+        let node = local.id();
+        let genesis = &self.genesis;
         if let Some(newest) = &self.newest {
             return Job::RestoreSnapshot { position: newest.meta.position, node };
         }
@@ -230,7 +231,9 @@ impl Joining {
     pub(crate) fn finish(self, local: &Local) -> Result<Started, StartError> {
         let Self { genesis, newest, raft, .. } = self;
         let newest = newest.unwrap_or_else(|| info_of(&genesis));
-        let (meta, position, is_new) = (&newest.meta, newest.meta.position, raft.is_none());
+        let meta = &newest.meta;
+        let position = newest.meta.position;
+        let is_new = raft.is_none();
         let initial = || core::Recovered {
             hard_state: HardState { term: position.term, vote: None },
             base: position,
@@ -272,7 +275,8 @@ pub(super) fn create_core(recovered: core::Recovered, local: &Local) -> Result<R
 }
 
 fn start_log(after: Position, local: &mut Local) {
-    let (hard_state, begin_after) = (HardState { term: after.term, vote: None }, Some(after));
+    let hard_state = HardState { term: after.term, vote: None };
+    let begin_after = Some(after);
     local.push(Job::Write(Write { id: FIRST_WRITE, hard_state, begin_after, ..Write::default() }));
 }
 

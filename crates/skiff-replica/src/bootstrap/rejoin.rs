@@ -46,7 +46,8 @@ impl Bootstrap {
         if reason.is_empty() {
             "the data directory is stale".clone_into(&mut reason);
         }
-        let (former, me) = (cx.local.id(), cx.local.as_member());
+        let former = cx.local.id();
+        let me = cx.local.as_member();
         let is_other = |(id, node): &(&NodeId, &Node)| {
             **id != former && node.name != me.name && !["", &me.address].contains(&&*node.address)
         };
@@ -57,7 +58,8 @@ impl Bootstrap {
         }
         let identity = &mut cx.local.identity;
         let instance = identity.instance.or_else(|| snapshot.map(|info| info.meta.instance));
-        (identity.instance, identity.boot) = (instance.or(Some(InstanceId::UNKNOWN)), 1);
+        identity.instance = instance.or(Some(InstanceId::UNKNOWN));
+        identity.boot = 1;
         // The old ID may have cast votes and acknowledged entries that are now lost.
         identity.node = cx.local.settings.fresh_node;
         self.lost = Some(Lost { reason, former, is_quarantining: false });
@@ -75,7 +77,8 @@ impl Bootstrap {
 
     fn quarantine(&mut self, instance: Option<InstanceId>, local: &mut Local) {
         if let Some(lost) = self.lost.as_mut().filter(|lost| !lost.is_quarantining) {
-            (lost.is_quarantining, local.identity.instance) = (true, instance);
+            lost.is_quarantining = true;
+            local.identity.instance = instance;
             let identity = Identity { standing: Standing::Fresh, ..local.identity.clone() };
             local.push(Job::BeginAnew(Box::new(identity)));
         }

@@ -75,7 +75,8 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
         check_in_log(&recovered, checkpoint, stored)?;
     }
     let mut raft = create_core(recovered, local)?;
-    let (knows, needs) = (local.settings.feature_level, raft.membership().level);
+    let knows = local.settings.feature_level;
+    let needs = raft.membership().level;
     if knows < needs {
         return Err(StartError::TooOld { knows, needs });
     }
@@ -187,7 +188,9 @@ fn check_in_log(
     checkpoint: Position,
     stored: Index,
 ) -> Result<(), StartError> {
-    let (base, last, index) = (log.base, log.last.index, checkpoint.index);
+    let base = log.base;
+    let last = log.last.index;
+    let index = checkpoint.index;
     if stored > last {
         return Err(core::StartError::AppliedBeyondLog { applied: stored, last }.into());
     }

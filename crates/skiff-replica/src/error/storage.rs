@@ -32,7 +32,8 @@ pub struct NotMended {
 
 impl From<StoreError> for NotMended {
     fn from(error: StoreError) -> Self {
-        let (recoverable, damaged) = (error.is_recoverable(), error.is_damage());
+        let recoverable = error.is_recoverable();
+        let damaged = error.is_damage();
         Self { recoverable, damaged, reason: error.to_string() }
     }
 }

@@ -12,7 +12,9 @@ fn other(outcome: Outcome) -> Box<wire::Refusal> {
 /// Each reason with its expected outcome.
 fn reasons() -> Vec<(Refused, Outcome)> {
     use Outcome::{AppliedResponseLost, NotApplied, Unknown};
-    let (reason, message, what) = (String::new, String::new, String::new);
+    let reason = String::new;
+    let message = String::new;
+    let what = String::new;
     let position = EntryPosition::default();
     vec![
         (Refused::NotLeader { leader: None }, NotApplied),

@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn latency_rises_after_two_slow_writes_and_falls_after_one_fast_write() {
-        let (mut latency, mut now) = (Latency::default(), Instant(0));
+        let mut latency = Latency::default();
+        let mut now = Instant(0);
         for (duration, sustained) in [(90, 0), (1, 1), (80, 1), (70, 70), (95, 70), (2, 2)] {
             latency.write_started(now);
             latency.write_done(now.after(duration));

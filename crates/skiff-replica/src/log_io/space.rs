@@ -225,7 +225,8 @@ impl Space {
             let enough =
                 enough.max(if needs_segment { room.own + room.step + budget.reserve } else { 0 });
             (is_low || needs_segment).then(|| {
-                let (free, enough) = (Bytes(room.free), Bytes(enough));
+                let free = Bytes(room.free);
+                let enough = Bytes(enough);
                 format!(
                     "no space left for the log in {} ({free} are free, {enough} are needed); \
                      free some disk space, and the node resumes automatically",
@@ -340,7 +341,8 @@ mod tests {
 
     #[test]
     fn writes_during_a_measurement_count_until_the_next_one() {
-        let (mut space, room) = (Space::default(), room(200 * MEBI, 1 << 40));
+        let mut space = Space::default();
+        let room = room(200 * MEBI, 1 << 40);
         space.submit(30 * MEBI, true);
         space.written();
         space.measuring();

@@ -74,7 +74,8 @@ impl<M: Snapshots> Applier<M> {
             checkpointed: None,
         };
         if let Err(error) = applier.resume(&opened) {
-            let (index, reason) = (applier.applied, error.reason);
+            let index = applier.applied;
+            let reason = error.reason;
             applier.failed = Some(ApplyError { index, reason });
         }
         applier
@@ -108,7 +109,8 @@ impl<M: Snapshots> Applier<M> {
         let result = catch(|| self.machine.checkpoint(mark));
         self.checkpointed = (result.is_ok() && !CHECKPOINT_IGNORED.get()).then_some(self.applied);
         if let Err(error) = &result {
-            let (index, reason) = (self.applied, error.reason.clone());
+            let index = self.applied;
+            let reason = error.reason.clone();
             self.failed = Some(ApplyError { index, reason });
         }
         result
@@ -291,7 +293,8 @@ impl<M: Snapshots> Applier<M> {
         let waiting = &tokens[known..];
         let answered = responses.len();
         let mut progress = Progress { current: self.applied, ..Progress::default() };
-        let (machine, sessions) = (&mut self.machine, &mut self.sessions);
+        let machine = &mut self.machine;
+        let sessions = &mut self.sessions;
         let batch = Batch::new(self.instance, entries, waiting, sessions, &mut progress, responses);
         let done = catch(|| machine.apply_batch(batch));
         let emitted = mem::take(progress.seal_items());
@@ -312,7 +315,8 @@ impl<M: Snapshots> Applier<M> {
         self.unexecuted.extend(answers.iter().filter(|one| !one.executed).map(|one| one.index));
         self.emitted.extend(emitted);
         self.answers.extend(answers);
-        (self.applied, self.sessions_at) = (last.index, last.index);
+        self.applied = last.index;
+        self.sessions_at = last.index;
         Ok(self.applied)
     }
 
@@ -432,8 +436,10 @@ impl<M: Snapshots> Applier<M> {
         from: &mut dyn Read,
         mark: Checkpoint,
     ) -> Result<(), MachineError> {
-        let (instance, applied) = (mark.instance, mark.position.index);
-        let (mut from, machine) = (from, &mut self.machine);
+        let instance = mark.instance;
+        let applied = mark.position.index;
+        let mut from = from;
+        let machine = &mut self.machine;
         let mut sessions = Sessions::default();
         let result = catch(|| {
             // The initial snapshot has no session header.
@@ -446,8 +452,11 @@ impl<M: Snapshots> Applier<M> {
         });
         match &result {
             Ok(()) => {
-                (self.instance, self.applied, self.failed) = (instance, applied, None);
-                (self.sessions, self.sessions_at) = (sessions, applied);
+                self.instance = instance;
+                self.applied = applied;
+                self.failed = None;
+                self.sessions = sessions;
+                self.sessions_at = applied;
                 self.stored.clear();
                 self.stored_items.clear();
                 self.answers.clear();

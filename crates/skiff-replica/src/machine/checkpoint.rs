@@ -162,7 +162,8 @@ impl Stored {
         let version = from.try_get_u32_le().map_err(short)?;
         let last = Index(from.try_get_u64_le().map_err(short)?);
         let mut items_left = if has_items { from.try_get_u64_le().map_err(short)? } else { 0 };
-        let (mut answers, mut emitted) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut emitted = Vec::new();
         while !from.is_empty() || items_left > 0 {
             let index = Index(from.try_get_u64_le().map_err(short)?);
             let length = from.try_get_u64_le().map_err(short)?;

@@ -168,8 +168,9 @@ mod tests {
 
     #[test]
     fn only_a_failed_verification_is_reported_at_the_end_of_the_snapshot() {
-        let (cluster, fresh_name, on_lost_data) =
-            ("c".to_owned(), "a".to_owned(), OnLostData::Refuse);
+        let cluster = "c".to_owned();
+        let fresh_name = "a".to_owned();
+        let on_lost_data = OnLostData::Refuse;
         let opening = Opening {
             cluster,
             name: None,

@@ -211,11 +211,12 @@ fn differs_only_in_ignored_fields<T: Serialize + DeserializeOwned>(
     form: Form,
     limits: Limits,
 ) -> Result<bool> {
-    let (mut ignored, mut read) = (Vec::new(), Vec::new());
+    let mut ignored = Vec::new();
+    let mut read = Vec::new();
     'compare: loop {
         let scope = Scope { ignored: &ignored, by_field: true };
-        let (original, copy) =
-            (shape(value, scope, limits)?, decoded_shape::<T>(bytes, scope, limits)?);
+        let original = shape(value, scope, limits)?;
+        let copy = decoded_shape::<T>(bytes, scope, limits)?;
         if original.hash == copy.hash {
             return Ok(true);
         }

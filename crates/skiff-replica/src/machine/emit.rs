@@ -61,7 +61,8 @@ impl Emitted {
         if let Some(reason) = self.0.strip_prefix(&DROPPED) {
             return Err(Malformed::new(String::from_utf8_lossy(reason)));
         }
-        let (mut from, mut items) = (self.0.clone(), Vec::new());
+        let mut from = self.0.clone();
+        let mut items = Vec::new();
         while !from.is_empty() {
             let length = from.try_get_u32_le().ok().map(|length| length as usize);
             let length = length.filter(|length| *length <= from.len());
@@ -100,7 +101,8 @@ impl ItemWriter {
     }
 
     fn append(&mut self, item: &[u8]) -> Result<(), Malformed> {
-        let (size, limit) = (self.0.len() + size_of::<u32>() + item.len(), Emitted::BYTES_MAX);
+        let size = self.0.len() + size_of::<u32>() + item.len();
+        let limit = Emitted::BYTES_MAX;
         let Some(length) = u32::try_from(item.len()).ok().filter(|_| size <= limit) else {
             return Err(Malformed::new(format!(
                 "{size} bytes exceed the limit of {limit} for one command; split the command"

@@ -35,7 +35,8 @@ pub(crate) fn policy(local: &Local) -> Admission {
 
 /// Adds this node's request for admission to the hello for `link`.
 pub(crate) fn request(hello: &mut Hello, link: LinkId, is_new: bool, cx: &Context) {
-    let (local, had_cluster) = (&cx.local, cx.local.identity.instance.is_some());
+    let local = &cx.local;
+    let had_cluster = cx.local.identity.instance.is_some();
     if is_new && (had_cluster || cx.links().listed().any(|dial| !dial.is_own)) {
         hello.joins = if local.settings.learner { Joins::AsLearner } else { Joins::AsVoter };
     }
@@ -74,7 +75,8 @@ pub(crate) fn consider(link: LinkId, member: &mut Member, cx: &mut Context) {
     let Some(new) = newcomer(link, cx.links()).filter(|new| new.joins != Joins::Not) else {
         return;
     };
-    let (raft, peer) = (&member.raft, cx.links().peer(link));
+    let raft = &member.raft;
+    let peer = cx.links().peer(link);
     let members = raft.membership();
     let is_unknown = peer.is_some_and(|peer| peer.instance() == Some(InstanceId::UNKNOWN))
         && member_named(members, &new.name).or_else(|| member_at(members, &new.address)).is_none();
@@ -132,7 +134,8 @@ fn check_invitation(
     members: &Membership,
     local: &Local,
 ) -> Result<(), String> {
-    let (address, is_closed) = (&new.address, policy(local) == Admission::Invitation);
+    let address = &new.address;
+    let is_closed = policy(local) == Admission::Invitation;
     let group = local.policy.group.map(|group| format!(" --group {group}")).unwrap_or_default();
     match predecessor(members, new).and_then(|id| members.nodes.get(&id)) {
         _ if members.contains(new.node) || members.contains(new.former) => Ok(()),
@@ -150,7 +153,8 @@ fn check_invitation(
 
 /// Proposes the change that admits a node, or asks the leader to.
 fn admit(new: &Newcomer, member: &mut Member, cx: &mut Context) -> Result<(), String> {
-    let (raft, id) = (&member.raft, new.node);
+    let raft = &member.raft;
+    let id = new.node;
     let members = raft.membership();
     if !raft.is_leader() {
         let leader = raft.leader().ok_or_else(|| why_no_leader(raft, cx))?;
@@ -159,7 +163,8 @@ fn admit(new: &Newcomer, member: &mut Member, cx: &mut Context) -> Result<(), St
     }
     let node =
         Node { name: new.name.clone(), address: new.address.clone(), level: new.feature_level };
-    let (is_learner, timeout) = (new.joins == Joins::AsLearner, cx.local.timeouts.replacement);
+    let is_learner = new.joins == Joins::AsLearner;
+    let timeout = cx.local.timeouts.replacement;
     let change = match predecessor(members, new) {
         _ if members.contains(id) => return Ok(()),
         None if is_learner => Change::AddLearner { id, node },

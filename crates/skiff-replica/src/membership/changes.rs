@@ -211,7 +211,8 @@ fn node_at(
     let peer = peers
         .find(|(link, peer)| peer.hello.address == address || links.dialled_at(*link) == address);
     let Some((link, peer)) = peer else { return Ok(known) };
-    let (name, level) = (peer.hello.name.clone(), peer.hello.feature_level);
+    let name = peer.hello.name.clone();
+    let level = peer.hello.feature_level;
     match newcomer(link, links) {
         // A learner can be promoted even if it is still receiving its initial state.
         Some(Newcomer { joins: Joins::AsLearner, address, node, .. })
@@ -378,7 +379,8 @@ mod tests {
 
     #[test]
     fn removing_an_unknown_member_succeeds_only_as_a_retry() {
-        let (mut cx, mut raft) = (context(), leader());
+        let mut cx = context();
+        let mut raft = leader();
         cx.requests.set_in_doubt(Token(2));
         for token in [Token(1), Token(2)] {
             cx.requests.open(token, core::Instant(u64::MAX), false);

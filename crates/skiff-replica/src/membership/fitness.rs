@@ -51,7 +51,8 @@ pub(crate) fn of(member: &Member, application: &Application, cx: &Context) -> Fi
     if application.is_unavailable || cx.log.cannot_append() || member.overdue(&cx.local).is_some() {
         return Fitness::Unable;
     }
-    let (now, silence) = (cx.local.now, cx.local.timeouts.peer_silence);
+    let now = cx.local.now;
+    let silence = cx.local.timeouts.peer_silence;
     let timeout = cx.local.timeouts.election;
     let latency = cx.log.latency().sustained(now, timeout.saturating_mul(LATENCY_TIMEOUTS));
     let is_reached = |id| {

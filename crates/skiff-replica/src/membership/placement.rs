@@ -40,7 +40,8 @@ pub(super) struct Placement {
 impl Placement {
     /// Returns the target of a transfer by priority, if one is due. Called with each round of hellos.
     pub(super) fn check(&mut self, raft: &Raft, cx: &Context) -> Option<NodeId> {
-        let (now, timeout) = (cx.local.now, cx.local.timeouts.election);
+        let now = cx.local.now;
+        let timeout = cx.local.timeouts.election;
         self.attempts.retain(|to, one| {
             let has_lasted = raft.leader() == Some(*to)
                 && now.since(one.latest_at) / LASTING_TIMEOUTS >= timeout;
@@ -94,7 +95,8 @@ mod tests {
 
     #[test]
     fn each_voter_has_its_own_backoff() {
-        let (cx, mut placement) = (context(), Placement::default());
+        let cx = context();
+        let mut placement = Placement::default();
         placement.record_attempt(NodeId(2), &cx);
         placement.record_attempt(NodeId(3), &cx);
         assert_eq!(

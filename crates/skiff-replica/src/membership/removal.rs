@@ -13,7 +13,8 @@ pub(super) const REMOVED: &str =
 pub(crate) fn notify(link: LinkId, node: NodeId, raft: &mut Raft, cx: &mut Context) {
     let claims_membership = cx.links().claimed(link).is_some_and(Peer::is_member);
     let Some(index) = raft.removed_as_of(node).filter(|_| claims_membership) else { return };
-    let (term, message) = (raft.durable_hard_state().term, Message::Removed { index });
+    let term = raft.durable_hard_state().term;
+    let message = Message::Removed { index };
     cx.send(link, Body::Raft { term, message });
     // A peer whose log ends before its admission ignores that message. But this node may be the one
     // that lags, so it confirms with a read before it insists.

@@ -81,7 +81,8 @@ impl Search {
 
     /// Sends the requests that are due.
     pub(super) fn poll(&mut self, candidates: &[Candidate], member: &Member, cx: &mut Context) {
-        let (now, heartbeat) = (cx.local.now, cx.local.settings.core.heartbeat_interval);
+        let now = cx.local.now;
+        let heartbeat = cx.local.settings.core.heartbeat_interval;
         if now < self.poll_at {
             return;
         }
@@ -99,7 +100,8 @@ impl Search {
 
     /// Adds the reports to the candidates, and applies the rule.
     pub(super) fn choose(&mut self, candidates: &mut [Candidate], local: &Local) -> Choice {
-        let (now, round) = (local.now, &mut self.round);
+        let now = local.now;
+        let round = &mut self.round;
         for one in &mut *candidates {
             one.applied = round.applied.get(&one.id).copied();
             let reached = if one.reports { one.applied } else { Some(one.log.matched) };

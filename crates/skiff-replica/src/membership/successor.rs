@@ -100,7 +100,8 @@ impl Candidate {
     /// The candidate after the best report that it may still send.
     fn at_best(mut self) -> Self {
         if self.reports && self.applied.is_none() && self.is_able() {
-            (self.fitness, self.priority) = (Fitness::Fit, u32::MAX);
+            self.fitness = Fitness::Fit;
+            self.priority = u32::MAX;
         }
         Self { is_current: true, ..self }
     }
@@ -120,7 +121,8 @@ pub(super) fn is_final(best: &Candidate, candidates: &[Candidate]) -> bool {
 /// The voters that could take over from this leader, as their profiles describe them.
 pub(super) fn candidates(raft: &Raft, cx: &Context) -> Vec<Candidate> {
     let describe = |(id, log)| {
-        let (hello, profile) = (cx.links().hello_of(id)?, cx.links().profile(cx.links().path(id)?));
+        let hello = cx.links().hello_of(id)?;
+        let profile = cx.links().profile(cx.links().path(id)?);
         // An older release reports no fitness, but withdraws its priority while it is unfit.
         let fitness = match profile.fitness {
             _ if hello.full => Fitness::Unable,

@@ -100,7 +100,8 @@ impl Transfers {
         cx: &mut Context,
     ) {
         self.discard_outdated(&mut member.raft, is_stopping, cx);
-        let (now, previous) = (cx.local.now, self.search.take());
+        let now = cx.local.now;
+        let previous = self.search.take();
         let is_first =
             mem::take(&mut self.holds_commands) || (previous.is_none() && self.tried.is_empty());
         let Some(reason) = self.reason(member, application, is_stopping, cx) else { return };
@@ -168,9 +169,12 @@ impl Transfers {
 
     fn discard_outdated(&mut self, raft: &mut Raft, is_stopping: bool, cx: &mut Context) {
         if self.term != raft.term() {
-            (self.term, self.search, self.tried) = (raft.term(), None, BTreeMap::new());
+            self.term = raft.term();
+            self.search = None;
+            self.tried = BTreeMap::new();
         }
-        let (now, timeout) = (cx.local.now, cx.local.timeouts.election);
+        let now = cx.local.now;
+        let timeout = cx.local.timeouts.election;
         self.tried.retain(|_, at| now.since(*at) / FAILURE_TIMEOUTS < timeout);
         // The request may have expired or been cancelled.
         self.request.take_if(|token| cx.requests.stage(*token).is_none());

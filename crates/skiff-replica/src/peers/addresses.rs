@@ -59,7 +59,8 @@ pub(crate) fn wrong_node(
     view: View<'_>,
     local: &Local,
 ) -> Option<Refusal> {
-    let (members, hello) = (view.members?, &peer.hello);
+    let members = view.members?;
+    let hello = &peer.hello;
     let member = member_at(members, dialled).filter(|id| *id != local.id())?;
     let expected = view.contact(member)?.name;
     let is_listed = members.nodes.get(&peer.node).is_some_and(|node| node.address == dialled);

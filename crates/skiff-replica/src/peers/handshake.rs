@@ -46,9 +46,12 @@ struct Handshake<'a> {
 
 impl Handshake<'_> {
     fn verify(&self, link: LinkId) -> Result<Verdict, Refusal> {
-        let (peer, hello, identity) = (self.peer, &self.peer.hello, &self.local.identity);
+        let peer = self.peer;
+        let hello = &self.peer.hello;
+        let identity = &self.local.identity;
         if hello.cluster != identity.cluster {
-            let (ours, theirs) = (identity.cluster.clone(), hello.cluster.clone());
+            let ours = identity.cluster.clone();
+            let theirs = hello.cluster.clone();
             return Err(Refusal::OtherCluster { ours, theirs });
         }
         if let (Some(ours), Some(theirs)) = (identity.instance, peer.instance())
@@ -56,8 +59,8 @@ impl Handshake<'_> {
         {
             return Err(Refusal::OtherInstance { name: hello.name.clone(), ours, theirs });
         }
-        let (before, changed) =
-            (self.links.peer(link), "its identity changed during the connection");
+        let before = self.links.peer(link);
+        let changed = "its identity changed during the connection";
         if peer.is_client() {
             let is_same = before.is_none_or(Peer::is_client);
             return is_same.then_some(Verdict::Accept).ok_or(Refusal::Protocol { what: changed });
@@ -89,26 +92,30 @@ impl Handshake<'_> {
             return Err(Refusal::Removed { name: hello.name.clone() });
         }
         self.verify_level()?;
-        let (boot, name) = (self.verify_boot()?, self.verify_name()?);
+        let boot = self.verify_boot()?;
+        let name = self.verify_name()?;
         Ok(if boot == Verdict::Accept { name } else { boot })
     }
 
     /// Each side must support the feature level that the other's cluster uses.
     fn verify_level(&self) -> Result<(), Refusal> {
         let hello = &self.peer.hello;
-        let (name, theirs) = (hello.name.clone(), hello.feature_level);
+        let name = hello.name.clone();
+        let theirs = hello.feature_level;
         let used = self.view.members.map_or(0, |members| members.level);
         if theirs < used {
             return Err(Refusal::TooOld { name, theirs, used });
         }
-        let (used, ours) = (hello.level_in_use, self.local.settings.feature_level);
+        let used = hello.level_in_use;
+        let ours = self.local.settings.feature_level;
         if ours < used { Err(Refusal::TooNew { name, ours, used }) } else { Ok(()) }
     }
 
     /// Detects a copied or rolled-back data directory, whose boot counter, term or log is behind
     /// the node's earlier hellos.
     fn verify_boot(&self) -> Result<Verdict, Refusal> {
-        let (peer, links) = (self.peer, self.links);
+        let peer = self.peer;
+        let links = self.links;
         let Some(seen) = links.seen(peer.node) else { return Ok(Verdict::Accept) };
         let is_recent = self.local.now.since(seen.heard_at) <= self.local.timeouts.peer_silence;
         if peer.boot < seen.boot {
@@ -144,7 +151,8 @@ impl Handshake<'_> {
 
     /// A name belongs to the member that has it, or else to the first live node that claimed it.
     fn verify_name(&self) -> Result<Verdict, Refusal> {
-        let (peer, identity) = (self.peer, &self.local.identity);
+        let peer = self.peer;
+        let identity = &self.local.identity;
         let taken = |other| Refusal::NameTaken { name: peer.hello.name.clone(), other };
         let both_vote = |other| self.view.both_vote(peer.node, other);
         // The peer may have replaced this node by an entry that this node lacks.

@@ -28,7 +28,8 @@ impl Conflicts {
     fn record(&mut self, conflict: Conflict, local: &mut Local) {
         self.0.retain(|_, (_, expiry)| local.now < *expiry);
         let Conflict { instance, description, fails_readiness } = conflict.clone();
-        let (key, expiry) = ((instance, fails_readiness), local.now.after(local.timeouts.conflict));
+        let key = (instance, fails_readiness);
+        let expiry = local.now.after(local.timeouts.conflict);
         if (self.0.len() < CONFLICTS_MAX || self.0.contains_key(&key))
             && self.0.insert(key, (conflict, expiry)).is_none()
         {
@@ -75,7 +76,8 @@ impl Peers {
         view: View<'_>,
         local: &mut Local,
     ) -> bool {
-        let (ours, links) = (local.instance(), &self.links);
+        let ours = local.instance();
+        let links = &self.links;
         if Lineage::of(ours).supersedes(Lineage::of(theirs)) {
             return false;
         }
@@ -89,7 +91,8 @@ impl Peers {
             links.peers().all(|(_, peer)| peer.hello.committed <= raft.last().index)
         });
         let is_plausible = is_successor && !is_overridden && is_silent && is_current;
-        let (address, name) = (links.address(link), view.name_of(member));
+        let address = links.address(link);
+        let name = view.name_of(member);
         let is_recovered = Lineage::of(theirs).shares_log_with(Lineage::of(ours));
         let is_in_place =
             view.contact(member).zip(links.claimed(link)).is_some_and(|(listed, peer)| {
@@ -121,7 +124,8 @@ impl Peers {
         bootstrapped_alone: bool,
         local: &mut Local,
     ) -> Result<(), ReplicaError> {
-        let (ours, theirs) = (local.instance(), InstanceId(shown.instance));
+        let ours = local.instance();
+        let theirs = InstanceId(shown.instance);
         let has_address = member_at(&shown.membership, &local.settings.address).is_some();
         let has_name = member_named(&shown.membership, &local.identity.name).is_some();
         let is_rival = shown.cluster == local.identity.cluster

@@ -234,7 +234,8 @@ impl Links {
     /// Dials an address again that once led to this node itself.
     pub(super) fn unmark_own(&mut self, address: &str, now: Instant) {
         for dial in self.dials.iter_mut().filter(|dial| dial.is_own && dial.address == address) {
-            (dial.is_own, dial.redial_at) = (false, Some(now));
+            dial.is_own = false;
+            dial.redial_at = Some(now);
         }
     }
 
@@ -278,7 +279,8 @@ impl Links {
         self.last_dialled += 1;
         let link = LinkId::Dialled(self.last_dialled);
         let dial = self.dials.get_mut(at)?;
-        (dial.link, dial.redial_at) = (Some(link), None);
+        dial.link = Some(link);
+        dial.redial_at = None;
         self.links.insert(link, Link { address: Some(dial.address.clone()), ..Link::default() });
         Some(link)
     }
@@ -288,7 +290,9 @@ impl Links {
             self.links.entry(link).or_default();
         }
         let Some(link) = self.links.get_mut(&link) else { return false };
-        (link.is_up, link.up_since, link.heard_at) = (true, now, now);
+        link.is_up = true;
+        link.up_since = now;
+        link.heard_at = now;
         true
     }
 
@@ -307,8 +311,10 @@ impl Links {
     pub(super) fn accept(&mut self, link: LinkId, peer: Peer) -> bool {
         let Peer { node, boot, hello: Hello { nonce, term, committed, .. } } = peer;
         let before = self.seen(node).map(|seen| (seen.term, seen.committed)).unwrap_or_default();
-        let (term, committed) = (term.max(before.0), committed.max(before.1));
-        let (address, is_client) = (peer.hello.address.clone(), peer.is_client());
+        let term = term.max(before.0);
+        let committed = committed.max(before.1);
+        let address = peer.hello.address.clone();
+        let is_client = peer.is_client();
         if let Some(dial) = self.dial_of(link) {
             dial.rejection = None;
         }
@@ -330,14 +336,17 @@ impl Links {
     pub(super) fn linger(&mut self, id: LinkId, peer: Peer, until: Instant) {
         if let Some(link) = self.links.get_mut(&id) {
             self.closing.insert(id, until);
-            (link.is_up, link.peer, link.close_at) = (true, Some(peer), Some(until));
+            link.is_up = true;
+            link.peer = Some(peer);
+            link.close_at = Some(until);
         }
     }
 
     /// Marks a connection as down. Returns the node on it, if that was its last connection.
     pub(super) fn down(&mut self, id: LinkId) -> Option<Peer> {
         let link = self.links.get_mut(&id)?;
-        (link.is_up, link.genesis_sent_at) = (false, None);
+        link.is_up = false;
+        link.genesis_sent_at = None;
         let peer = link.peer.take()?;
         self.closing.remove(&id);
         if link.close_at.take().is_some() || peer.is_client() {
@@ -352,7 +361,8 @@ impl Links {
 
     pub(super) fn forget(&mut self, link: LinkId, redial_at: Option<Instant>) {
         if let Some(dial) = self.dial_of(link) {
-            (dial.link, dial.redial_at) = (None, redial_at);
+            dial.link = None;
+            dial.redial_at = redial_at;
         }
         self.links.remove(&link);
         self.closing.remove(&link);

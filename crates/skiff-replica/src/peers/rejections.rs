@@ -51,7 +51,8 @@ mod tests {
     #[test]
     fn repeated_rejection_is_rate_limited_but_always_counted() {
         let mut rejections = Rejections::default();
-        let (one, other) = (Refusal::Protocol { what: "a" }, Refusal::Protocol { what: "b" });
+        let one = Refusal::Protocol { what: "a" };
+        let other = Refusal::Protocol { what: "b" };
         assert!(rejections.record(Instant(0), "here", &one));
         assert!(!rejections.record(Instant(1), "here", &one));
         assert!(rejections.record(Instant(2), "here", &other));

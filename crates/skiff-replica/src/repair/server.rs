@@ -72,8 +72,8 @@ impl RepairServer {
     fn read(&mut self, read: Read, cx: &mut Context) {
         if self.reads.len() < READS_MAX {
             self.last_id += 1;
-            let (load, bytes_max) =
-                (LoadId(self.last_id | REPAIR_READ), cx.local.settings.core.append_bytes);
+            let load = LoadId(self.last_id | REPAIR_READ);
+            let bytes_max = cx.local.settings.core.append_bytes;
             self.reads.insert(load.0, read);
             cx.local.push(Job::Load { load, from: read.from, to: read.to.next(), bytes_max });
         }
@@ -88,8 +88,8 @@ impl RepairServer {
         cx: &mut Context,
     ) -> Option<Index> {
         let read = self.reads.remove(&load.0)?;
-        let (Read { link, fetch, from, to, .. }, has_failed) =
-            (read, result == Err(LoadError::Failed));
+        let Read { link, fetch, from, to, .. } = read;
+        let has_failed = result == Err(LoadError::Failed);
         if has_failed && from < to {
             // The later entries may be intact, so half of the range is tried.
             self.read(Read { from: Index(to.0 - (to.0 - from.0) / 2), ..read }, cx);
@@ -120,8 +120,8 @@ impl RepairServer {
         }
         // If the log still holds the last entry that was read, it also holds those before it.
         let log = log.filter(|log| log.term_at(last.index) == Some(last.term));
-        let (index, is_expected) =
-            (read.from.prev(), (last == read.fetch.last) != read.is_conflict);
+        let index = read.from.prev();
+        let is_expected = (last == read.fetch.last) != read.is_conflict;
         let Some(term) = log.filter(|_| is_expected).and_then(|log| log.term_at(index)) else {
             return refuse(read.link, read.fetch, Found::Differs, cx);
         };
@@ -141,7 +141,8 @@ impl Source<'_> {
 
     /// The first entry to send, and whether it is a committed one that conflicts with the request.
     fn find(self, fetch: Fetch) -> Result<(Index, bool), Found> {
-        let (index, term) = (fetch.last.index, Some(fetch.last.term));
+        let index = fetch.last.index;
+        let term = Some(fetch.last.term);
         match self {
             Self::Core(raft) if index <= raft.base().index => Err(Found::Compacted),
             Self::Core(raft) if index <= raft.durable() && raft.term_at(index) == term => {

@@ -104,7 +104,8 @@ impl Replica {
 
     /// Dispatches the result of a job that belongs to one phase.
     fn complete(&mut self, input: Input) -> Result<(), ReplicaError> {
-        let (now, cx) = (self.cx.local.now, &mut self.cx);
+        let now = self.cx.local.now;
+        let cx = &mut self.cx;
         match (&mut self.phase, input) {
             (Phase::Member(member), Input::Persisted { write }) => {
                 member.raft.step(now, core::Input::Persisted { write });

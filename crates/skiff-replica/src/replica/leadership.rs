@@ -83,7 +83,8 @@ impl Replica {
     }
 
     pub(super) fn profile(&self) -> Profile {
-        let (local, policy) = (&self.cx.local, &self.cx.local.policy);
+        let local = &self.cx.local;
+        let policy = &self.cx.local.policy;
         let mut profile = Profile::default();
         profile.lease_promise =
             policy.lease_drift_ppm.map_or(0, |_| local.settings.core.min_election_timeout);

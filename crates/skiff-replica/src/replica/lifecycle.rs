@@ -294,9 +294,10 @@ impl Replica {
         if let Some(error) = self.phase.pending_error() {
             return Err(error.clone());
         }
-        let (name, node) = (local.identity.name.clone(), local.id());
-        let (dialled, reason) =
-            (self.cx.peers.undial(None), "this node was removed from the cluster");
+        let name = local.identity.name.clone();
+        let node = local.id();
+        let dialled = self.cx.peers.undial(None);
+        let reason = "this node was removed from the cluster";
         self.close_all(dialled, reason, false);
         let links = self.cx.links();
         let nodes =

@@ -57,7 +57,8 @@ impl Replica {
 
     fn message(&mut self, link: LinkId, from: NodeId, body: Body) -> Result<(), ReplicaError> {
         let Some(peer) = self.cx.links().peer(link) else { return Ok(()) };
-        let (is_member, is_new_peer) = (peer.is_member(), peer.is_new());
+        let is_member = peer.is_member();
+        let is_new_peer = peer.is_new();
         let is_ours = is_member && peer.instance() == self.cx.local.identity.instance;
         // A new node has no instance yet, so it listens to the members of any.
         let is_new = matches!(self.phase, Phase::New);
@@ -201,7 +202,8 @@ impl Replica {
     }
 
     fn hello(&mut self, link: LinkId, peer: Peer) {
-        let (is_misnamed, view) = (self.phase.is_misnamed(&peer), self.phase.view());
+        let is_misnamed = self.phase.is_misnamed(&peer);
+        let view = self.phase.view();
         let verdict = verify_hello(link, &peer, is_misnamed, self.cx.links(), view, &self.cx.local);
         let dialled = self.cx.links().dialled_at(link);
         if !matches!(verdict, Verdict::Reject(_))
@@ -228,7 +230,8 @@ impl Replica {
 
     /// Passes a valid hello to each component that uses it.
     fn accept(&mut self, link: LinkId, peer: Peer) {
-        let (node, is_new_node) = (peer.node, peer.is_new());
+        let node = peer.node;
+        let is_new_node = peer.is_new();
         if self.phase.member().is_some_and(|member| member.receive_digest(&peer)) {
             self.check_digests();
         }
@@ -286,7 +289,8 @@ impl Replica {
 
     /// Rejects a peer. A member that can act on the reason receives it first.
     fn reject_hello(&mut self, link: LinkId, peer: Peer, reason: Refusal) {
-        let (address, node) = (self.cx.peers.claimed_address(link, &peer.hello), peer.node);
+        let address = self.cx.peers.claimed_address(link, &peer.hello);
+        let node = peer.node;
         let is_removed = self.raft().is_some_and(|raft| raft.removed_as_of(node).is_some());
         match (&reason, peer.is_member()) {
             // With a member's name or address, it may be that member, bootstrapped again.
@@ -297,7 +301,8 @@ impl Replica {
                 });
                 self.linger(link, peer, &reason);
                 if let Some(id) = contested {
-                    let (view, cx) = (self.phase.view(), &mut self.cx);
+                    let view = self.phase.view();
+                    let cx = &mut self.cx;
                     view.raft.iter().for_each(|raft| {
                         self.bootstrap.show_membership(link, raft.membership(), cx)
                     });

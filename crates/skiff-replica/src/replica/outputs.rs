@@ -59,7 +59,8 @@ impl Replica {
 
     /// Handles an output of the core. A job that it returns precedes any that it queues.
     fn core_output(&mut self, output: Output, entries: &Run) -> Option<Job> {
-        let (member, cx) = (self.phase.member()?, &mut self.cx);
+        let member = self.phase.member()?;
+        let cx = &mut self.cx;
         match output {
             Output::Persist(write) => {
                 let padding =
@@ -123,7 +124,8 @@ impl Replica {
 
     /// Reacts to an event of the core, and returns the event to emit for it.
     fn core_event(&mut self, event: core::Event) -> Option<Event> {
-        let (member, cx) = (self.phase.member()?, &mut self.cx);
+        let member = self.phase.member()?;
+        let cx = &mut self.cx;
         let named = |view: View<'_>, id: core::NodeId| {
             view.contact(id)
                 .unwrap_or_else(|| Leader { name: id.to_string(), address: String::new() })

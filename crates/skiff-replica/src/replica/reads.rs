@@ -15,7 +15,8 @@ use crate::{
 
 impl Replica {
     pub(super) fn read(&mut self, token: Token, read: Operation) {
-        let (now, has_leases) = (self.cx.local.now, self.cx.local.policy.lease_drift_ppm.is_some());
+        let now = self.cx.local.now;
+        let has_leases = self.cx.local.policy.lease_drift_ppm.is_some();
         match (read.consistency().unwrap_or_default(), self.phase.member()) {
             (Consistency::Local, _) => self.read_locally(token, read),
             (Consistency::AtLeast(index), _) => self.read_at(token, read, index),

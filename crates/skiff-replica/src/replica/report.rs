@@ -27,7 +27,8 @@ pub(super) fn status(
     snapshots: &Snapshots,
     cx: &Context,
 ) -> Status {
-    let (identity, view) = (&cx.local.identity, phase.view());
+    let identity = &cx.local.identity;
+    let view = phase.view();
     let core = view.raft.map(Raft::status);
     let mut waiting_for = match phase {
         Phase::New | Phase::Stopped => bootstrap.waits().to_vec(),
@@ -116,7 +117,8 @@ pub(super) fn health(
 /// The peers, with their replication lag if this node leads.
 pub(super) fn peers(view: View<'_>, core: Option<&core::Status>, cx: &Context) -> Vec<PeerStatus> {
     let progress = |node| {
-        let (last, matched) = (core?.last.index, core?.peers.get(&node)?.matched);
+        let last = core?.last.index;
+        let matched = core?.peers.get(&node)?.matched;
         let lag = cx.log.growth().lag(matched);
         let trails_by = TrailsBy {
             entries: last.0.saturating_sub(matched.0),
@@ -149,7 +151,9 @@ pub(super) fn hello(
     bootstrap: &Bootstrap,
     cx: &Context,
 ) -> Hello {
-    let (identity, settings, view) = (&cx.local.identity, &cx.local.settings, phase.view());
+    let identity = &cx.local.identity;
+    let settings = &cx.local.settings;
+    let view = phase.view();
     let Durable { term, last, committed } = phase.durable();
     let mut hello = Hello {
         cluster: identity.cluster.clone(),

@@ -103,7 +103,9 @@ impl Replica {
     /// Ends the replay if it is complete, and serves the requests that waited for it.
     pub(super) fn check_replay(&mut self) {
         let Phase::Member(member) = &self.phase else { return };
-        let (applied, stored, links) = (member.applied(), member.stored(), self.cx.links());
+        let applied = member.applied();
+        let stored = member.stored();
+        let links = self.cx.links();
         let done =
             self.replay.take_if(|replay| replay.is_complete(&member.raft, applied, stored, links));
         let Some(replay) = done else { return };
@@ -237,8 +239,8 @@ impl Replica {
                 }
             }
             Some(_) if member.raft.is_leader() => {
-                let (size, in_session) =
-                    (proposal.size(), matches!(proposal, Proposal::Session(_)));
+                let size = proposal.size();
+                let in_session = matches!(proposal, Proposal::Session(_));
                 let payload = proposal.into_payload(cx.local.session_limits());
                 if let Some(position) = member.append(token, payload, &cx.local) {
                     cx.log.appended(size);
@@ -266,7 +268,8 @@ impl Replica {
 
     /// The reason to refuse a command that this node would now append or forward.
     fn check_command(&self, token: Token, proposal: &Proposal) -> Option<Refused> {
-        let (raft, cx) = (self.raft()?, &self.cx);
+        let raft = self.raft()?;
+        let cx = &self.cx;
         if !raft.is_leader() {
             let leader = raft
                 .leader()
@@ -324,7 +327,8 @@ impl Replica {
 
     /// Handles the leader's answer to a forwarded request.
     pub(super) fn answered(&mut self, on: LinkId, answer: Answer) {
-        let (token, result) = (Token(answer.id), answer.result.map_err(Refused::from));
+        let token = Token(answer.id);
+        let result = answer.result.map_err(Refused::from);
         let command = match self.cx.requests.stage(token) {
             Some(Stage::Forwarded { link, command }) if *link == on => command.clone(),
             _ => return changes::answered(token, on, result, &mut self.cx),

@@ -41,7 +41,8 @@ impl Replica {
         else {
             return None;
         };
-        let (raft, local) = (&member.raft, &cx.local);
+        let raft = &member.raft;
+        let local = &cx.local;
         let is_ordered = |one: &LocalCommand| one.mode == CommandMode::Ordered;
         if !raft.is_leader()
             || self.environment.is_blocked()

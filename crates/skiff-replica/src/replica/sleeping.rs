@@ -42,7 +42,8 @@ impl Replica {
     /// Limits each of the node's queues, and its entry cache, to this size.
     pub fn set_memory_limit(&mut self, bytes: usize) {
         let settings = &mut self.cx.local.settings;
-        (settings.waiting_bytes, settings.remote_bytes) = (bytes, bytes);
+        settings.waiting_bytes = bytes;
+        settings.remote_bytes = bytes;
         if let Some(member) = self.phase.member() {
             member.raft.set_memory_limit(bytes);
         }
@@ -87,7 +88,8 @@ impl Replica {
 
     /// When the sleep ends at the latest. An unfinished handshake needs further hello rounds.
     pub(super) fn wakes_at(&self) -> Option<Instant> {
-        let (until, timeout) = (self.sleep.until()?, self.cx.local.timeouts.election);
+        let until = self.sleep.until()?;
+        let timeout = self.cx.local.timeouts.election;
         Some(self.cx.links().unverified_since().map_or(until, |at| until.min(at.after(timeout))))
     }
 
@@ -138,7 +140,8 @@ impl Replica {
         if !self.cx.local.policy.sleep || self.raft().and_then(Raft::leader) != Some(lost) {
             return;
         }
-        let (own, links) = ((self.profile().priority, self.cx.local.id()), self.cx.links());
+        let own = (self.profile().priority, self.cx.local.id());
+        let links = self.cx.links();
         let Some(member) = self.phase.member() else { return };
         let voters = member.raft.membership().voters.iter();
         let ranks = voters.filter_map(|id| Some((links.profile(links.path(*id)?).priority, *id)));
@@ -167,7 +170,8 @@ impl Replica {
         let (Some(raft), Some(acknowledged)) = (self.raft(), self.idle_round()) else {
             return self.wake();
         };
-        let (point, is_leader) = (Point::of(raft), raft.is_leader());
+        let point = Point::of(raft);
+        let is_leader = raft.is_leader();
         if let Some(until) = self.wakes_at() {
             if until <= self.cx.local.now || self.sleep.is_overtaken(raft) {
                 self.wake();

@@ -126,7 +126,8 @@ impl Requests {
             self.none_held();
         }
         let retry_at = local.now.after(local.settings.core.heartbeat_interval);
-        (self.retry_at, self.held) = ((!held.is_empty()).then_some(retry_at), held);
+        self.retry_at = (!held.is_empty()).then_some(retry_at);
+        self.held = held;
         VecDeque::new()
     }
 
@@ -143,7 +144,9 @@ mod tests {
 
     #[test]
     fn a_held_command_is_not_applied_but_a_forwarded_one_is_in_doubt() {
-        let (local, mut requests, token) = (context().local, Requests::default(), Token(1));
+        let local = context().local;
+        let mut requests = Requests::default();
+        let token = Token(1);
         let command = Proposal::Command("x".into());
         requests.open(token, Instant(1_500_000), false);
         requests.hold(token, Operation::Command(command.clone()), &local).unwrap();

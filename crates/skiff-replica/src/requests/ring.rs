@@ -104,7 +104,8 @@ impl Ring {
             return false;
         }
         self.slots.drain(..count);
-        (self.first, self.waiting) = (tokens.end, self.waiting - count);
+        self.first = tokens.end;
+        self.waiting -= count;
         self.shrink();
         true
     }

@@ -18,7 +18,8 @@ use crate::{
 
 /// Refuses a command that is too large or does not decode.
 pub(crate) fn check_payload(token: Token, proposal: &Proposal, local: &Local) -> Option<Refused> {
-    let (size, limit) = (proposal.size(), local.settings.core.command_bytes);
+    let size = proposal.size();
+    let limit = local.settings.core.command_bytes;
     if size > limit {
         return Some(Refused::TooLarge { size, limit });
     }
@@ -42,7 +43,8 @@ pub(crate) fn check_run(
     local: &Local,
 ) -> Option<usize> {
     let oldest = oldest_state_machine(raft.membership(), peers, local);
-    let (has_extended, mut size) = (raft.membership().level >= EXTENDED_ENCODING, 0);
+    let has_extended = raft.membership().level >= EXTENDED_ENCODING;
+    let mut size = 0;
     for LocalCommand { command, deadline, .. } in commands {
         let is_valid = *deadline > local.now
             && command.len() <= local.settings.core.command_bytes

@@ -122,8 +122,10 @@ impl Sessions {
 
 fn take_session(from: &mut &[u8]) -> Option<(SessionId, Session)> {
     let mut number = || from.try_get_u64_le().ok();
-    let (id, timeout) = (SessionId(number()?), number()?);
-    let (last_used, last) = (LogTime(number()?), number()?);
+    let id = SessionId(number()?);
+    let timeout = number()?;
+    let last_used = LogTime(number()?);
+    let last = number()?;
     let response = match from.try_get_u8().ok()? {
         LOST => CachedResponse::Lost,
         RESPONSE => {

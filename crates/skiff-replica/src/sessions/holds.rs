@@ -42,7 +42,8 @@ impl FeedHold {
     }
 
     fn take(from: &mut &[u8]) -> Option<Self> {
-        let (name, instance) = (take_name(from)?, InstanceId(from.try_get_u128_le().ok()?));
+        let name = take_name(from)?;
+        let instance = InstanceId(from.try_get_u128_le().ok()?);
         Some(Self { name, instance, index: Index(from.try_get_u64_le().ok()?) })
     }
 }
@@ -163,7 +164,8 @@ impl Holds {
 
     pub(super) fn take(from: &mut &[u8]) -> Option<Self> {
         let mut number = || from.try_get_u64_le().ok();
-        let (run, count) = ((Index(number()?), Index(number()?)), number()?);
+        let run = (Index(number()?), Index(number()?));
+        let count = number()?;
         let list: Vec<_> = (0..count).map(|_| FeedHold::take(from)).collect::<Option<_>>()?;
         let is_valid = count > 0 && list.is_sorted_by(|one, next| one.name < next.name);
         is_valid.then_some(Self { list, run })
@@ -204,7 +206,8 @@ mod tests {
 
     #[test]
     fn holds_change_the_encoding_and_the_digest_only_while_they_exist() {
-        let (empty, mut table) = (Sessions::default(), Sessions::default());
+        let empty = Sessions::default();
+        let mut table = Sessions::default();
         table.change_hold(Index(9), HoldChange::Hold(hold("a", 1, 5))).unwrap();
         let bytes = table.encode();
         assert_eq!(Sessions::decode(&bytes).as_ref(), Ok(&table));

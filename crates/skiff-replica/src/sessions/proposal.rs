@@ -219,7 +219,8 @@ fn take(from: &mut Bytes) -> Option<Option<SessionEntry>> {
         }
         END => SessionEntry::End { session: SessionId(number()?) },
         SINGLE => {
-            let (session, until) = (SessionId(number()?), LogTime(number()?));
+            let session = SessionId(number()?);
+            let until = LogTime(number()?);
             let limits = Limits { sessions: number()?, bytes: number()? };
             SessionEntry::Single { session, until, limits, command: Bytes::new() }
         }

@@ -65,7 +65,8 @@ fn session_limit_rejects_new_sessions_without_eviction() {
 #[test]
 fn with_too_many_bytes_responses_are_not_kept_until_some_are_acknowledged() {
     let mut all = Sessions::default();
-    let (one, other) = (begun(&mut all, 5, 0).unwrap(), begun(&mut all, 6, 0).unwrap());
+    let one = begun(&mut all, 5, 0).unwrap();
+    let other = begun(&mut all, 6, 0).unwrap();
     let large = "x".repeat(100);
     assert_eq!(run(&mut all, one, 1, 0, &large), Verdict::Execute);
     assert_eq!(run(&mut all, other, 1, 0, "y"), Verdict::Execute);
@@ -125,7 +126,8 @@ fn session_tables_round_trip_through_bytes() {
     let mut all = Sessions::default();
     assert_eq!(Sessions::decode(&all.encode()), Ok(all.clone()));
     assert_eq!(Sessions::decode(&[]), Ok(Sessions::default()));
-    let (one, other) = (begun(&mut all, 5, 0).unwrap(), begun(&mut all, 6, 3).unwrap());
+    let one = begun(&mut all, 5, 0).unwrap();
+    let other = begun(&mut all, 6, 3).unwrap();
     run(&mut all, one, 1, 5, "one");
     run(&mut all, other, 4, 6, "");
     assert_eq!(all.admit(one, 2, LogTime(9)), Verdict::Execute);

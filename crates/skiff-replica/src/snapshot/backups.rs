@@ -172,8 +172,8 @@ impl Backups {
     }
 
     fn pin(&mut self, info: SnapshotInfo, is_stream: bool, local: &Local) -> &mut Pin {
-        let (index, until) =
-            (info.meta.position.index, local.now.after(local.timeouts.backup_idle));
+        let index = info.meta.position.index;
+        let until = local.now.after(local.timeouts.backup_idle);
         let chunk_at =
             self.pins.remove(&index).map_or(local.now, |pin| pin.chunk_at.max(local.now));
         self.pins.entry(index).or_insert(Pin { info, until, chunk_at, is_stream })
@@ -205,7 +205,8 @@ impl Backups {
         last_id: &mut u64,
         cx: &mut Context,
     ) {
-        let (position, offset) = (read.position.unwrap_or_default(), read.offset);
+        let position = read.position.unwrap_or_default();
+        let offset = read.offset;
         let pinned = self.pins.get(&position.index);
         // The newest snapshot needs no pin, so a backup can resume after a pause or a restart.
         let known = [pinned.map(|pin| &pin.info), Some(newest).filter(|it| !it.meta.is_stub())];
@@ -215,8 +216,8 @@ impl Backups {
             let message = format!("snapshot {position} no longer exists: start the backup again");
             return cx.refuse(token, Refused::NoSnapshot { why: NoSnapshot::Gone, message });
         };
-        let (left, is_stream) =
-            (info.size.saturating_sub(offset), pinned.is_some_and(|pin| pin.is_stream));
+        let left = info.size.saturating_sub(offset);
+        let is_stream = pinned.is_some_and(|pin| pin.is_stream);
         let pin = self.pin(info, is_stream, &cx.local);
         if left == 0 {
             return cx.respond(token, Bytes::new());

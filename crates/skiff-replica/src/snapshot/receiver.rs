@@ -56,7 +56,8 @@ pub(crate) struct Stored {
 impl Receiver {
     pub(crate) fn status(&self) -> Option<TransferStatus> {
         let Reception { from, info, stored, .. } = self.current.as_ref()?;
-        let (position, size) = (info.meta.position, info.size);
+        let position = info.meta.position;
+        let size = info.size;
         Some(TransferStatus { node: *from, position, kept: *stored, size })
     }
 
@@ -81,11 +82,15 @@ impl Receiver {
         leader: Option<NodeId>,
         cx: &mut Context,
     ) {
-        let (transfer, position, now) = (offer.transfer, offer.position, cx.local.now);
+        let transfer = offer.transfer;
+        let position = offer.position;
+        let now = cx.local.now;
         let info = info_of(offer, link, cx);
         if let Some(current) = self.current.as_mut().filter(|current| *current.info == info) {
-            (current.from, current.transfer) = (from, transfer);
-            (current.heard_at, current.gap) = (now, None);
+            current.from = from;
+            current.transfer = transfer;
+            current.heard_at = now;
+            current.gap = None;
             return cx.send(link, ack(transfer, current.submitted, Progress::Going));
         }
         // The leader's offer wins, unless it is older than its own current one. Other senders do
@@ -105,9 +110,11 @@ impl Receiver {
             return cx.send(link, ack(transfer, 0, Progress::Refused));
         }
         self.abort("another snapshot replaces it", &mut cx.local);
-        let (size, info) = (info.size, Arc::new(info));
+        let size = info.size;
+        let info = Arc::new(info);
         cx.local.emit(Event::SnapshotReceiving { from, position, size });
-        (self.id, self.incompatible) = (self.id + 1, None);
+        self.id += 1;
+        self.incompatible = None;
         let new =
             Reception { from, transfer, info, submitted: 0, stored: 0, gap: None, heard_at: now };
         let current = self.current.insert(new);
@@ -150,7 +157,8 @@ impl Receiver {
         let Some(current) = self.current.as_mut().filter(|_| id == self.id) else {
             return Ok(None);
         };
-        let (sender, transfer) = (current.from, current.transfer);
+        let sender = current.from;
+        let transfer = current.transfer;
         let (progress, complete) = match result {
             Ok(()) if end < current.info.size => {
                 current.stored = current.stored.max(end);
@@ -178,7 +186,8 @@ impl Receiver {
 
 impl Reception {
     fn store(&mut self, reception: u64, bytes: Bytes, local: &mut Local) {
-        let (info, offset) = (Arc::clone(&self.info), self.submitted);
+        let info = Arc::clone(&self.info);
+        let offset = self.submitted;
         self.submitted += bytes.len() as u64;
         local.push(Job::KeepPiece(Piece { reception, info, offset, bytes }));
     }
@@ -210,7 +219,9 @@ mod tests {
 
     #[test]
     fn a_gap_is_reported_once_and_only_the_last_chunk_completes_the_snapshot() {
-        let (mut cx, mut receiver, from) = (context(), Receiver::default(), NodeId(2));
+        let mut cx = context();
+        let mut receiver = Receiver::default();
+        let from = NodeId(2);
         let link = connect(&mut cx, 2);
         let codec = cx.local.settings.machine.codec.clone();
         let offer = Offer { transfer: 7, size: 4, codec, ..Offer::default() };

@@ -121,7 +121,8 @@ impl Schedule {
 
     pub(super) fn stub_started(&mut self, position: Position, now: Instant) {
         self.started(position, true, now);
-        (self.newest.meta, self.is_stubbing) = (self.newest.meta.to_stub(), true);
+        self.newest.meta = self.newest.meta.to_stub();
+        self.is_stubbing = true;
     }
 
     /// Deleted data leaves the disk only through a snapshot, so a full node tries one at intervals
@@ -151,7 +152,8 @@ impl Schedule {
     }
 
     pub(super) fn started(&mut self, position: Position, is_stored: bool, now: Instant) {
-        (self.running, self.is_stubbing) = (Some((position, self.bytes)), false);
+        self.running = Some((position, self.bytes));
+        self.is_stubbing = false;
         if is_stored {
             self.reclaimed = self.reclaimed.map(|_| (position.index, now));
         }
@@ -169,8 +171,11 @@ impl Schedule {
         if self.is_wasteful(cx) || cx.space().is_low() {
             keep = keep.min(self.entries_until(info.meta.position.index) / PADDING_DIVISOR);
         }
-        (self.bytes, self.padding) = (self.bytes.saturating_sub(bytes), 0);
-        (self.retry_at, self.failures, self.is_trim_wanted) = (None, 0, false);
+        self.bytes = self.bytes.saturating_sub(bytes);
+        self.padding = 0;
+        self.retry_at = None;
+        self.failures = 0;
+        self.is_trim_wanted = false;
         self.stored(info);
         keep
     }

@@ -107,7 +107,8 @@ impl Encoding {
 impl Transfer {
     fn read(&mut self, offset: u64, bytes_max: usize, local: &mut Local) {
         self.is_reading = true;
-        let (transfer, position) = (self.id, self.info.meta.position);
+        let transfer = self.id;
+        let position = self.info.meta.position;
         local.push(Job::ReadPiece { transfer, position, offset, bytes_max });
     }
 }
@@ -137,7 +138,8 @@ impl Sender {
     /// Starts a transfer, whose offer goes out with the next tick.
     pub(super) fn start(&mut self, id: u64, to: NodeId, info: SnapshotInfo, local: &mut Local) {
         local.emit(Event::SnapshotSending { node: to, position: info.meta.position });
-        let (encoding, now) = (Encoding::of(&info), local.now);
+        let encoding = Encoding::of(&info);
+        let now = local.now;
         let transfer = Transfer { id, info, encoding, ..Transfer::default() };
         let transfer = Transfer { progress_at: now, offer_at: now, chunk_at: now, ..transfer };
         self.transfers.insert(to, transfer);
@@ -160,7 +162,8 @@ impl Sender {
         }
         let changed = self.transfers.get_mut(&to).filter(|one| is_new || one.admits != admits);
         let Some(transfer) = changed else { return false };
-        (transfer.admits, transfer.offer_at) = (admits, local.now);
+        transfer.admits = admits;
+        transfer.offer_at = local.now;
         transfer.is_supplied |= is_new;
         true
     }
@@ -195,14 +198,16 @@ impl Sender {
 
     /// Times a transfer out, repeats its offer, or continues it.
     pub(super) fn tick(&mut self, node: NodeId, cx: &mut Context) -> Option<Ended> {
-        let (now, timeouts) = (cx.local.now, &cx.local.timeouts);
+        let now = cx.local.now;
+        let timeouts = &cx.local.timeouts;
         let transfer = self.transfers.get_mut(&node)?;
         if now >= transfer.progress_at.after(timeouts.snapshot_send) {
             let reason = format!("the transfer to node {node} timed out");
             return self.abort(node, reason, &mut cx.local);
         }
         if now >= transfer.offer_at {
-            (transfer.offer_at, transfer.acked) = (now.after(timeouts.snapshot_offer), None);
+            transfer.offer_at = now.after(timeouts.snapshot_offer);
+            transfer.acked = None;
             let offer = offer(transfer.id, &transfer.info, transfer.admits.clone());
             cx.peers.send_to(node, offer, &mut cx.local);
         }
@@ -286,7 +291,8 @@ impl Sender {
     ) -> Option<Ended> {
         let is_current = |one: &&mut Transfer| one.id == ack.transfer && ack.kept <= one.info.size;
         let transfer = self.transfers.get_mut(&node).filter(is_current)?;
-        let (now, position) = (cx.local.now, transfer.info.meta.position);
+        let now = cx.local.now;
+        let position = transfer.info.meta.position;
         match ack.progress {
             Progress::Going | Progress::Gap => {
                 let resumes = transfer.acked.is_none() || ack.progress == Progress::Gap;
@@ -348,7 +354,9 @@ mod tests {
 
     #[test]
     fn a_transfer_resumes_at_the_receivers_offset_and_times_out() {
-        let (mut cx, mut sender, node) = (context(), Sender::default(), NodeId(2));
+        let mut cx = context();
+        let mut sender = Sender::default();
+        let node = NodeId(2);
         connect(&mut cx, 2);
         sender.start(7, node, snapshot(5, 100), &mut cx.local);
         assert_eq!(sender.tick(node, &mut cx), None);

@@ -84,7 +84,8 @@ mod tests {
     fn a_gap_between_chunks_ends_a_run_in_both_directions() {
         let mut chunks = Chunks::default();
         for (first, last) in [(2, 4), (5, 6), (9, 9), (10, 12)] {
-            let (first, last) = (Index(first), Index(last));
+            let first = Index(first);
+            let last = Index(last);
             chunks.insert(CopiedChunk { first, last, log_bytes: 1, disk_bytes: 2 });
         }
         let missing = [1, 3, 7, 9].map(|from| chunks.first_missing(Index(from)).0);

@@ -49,7 +49,8 @@ pub(super) fn write_probe<T: Serialize>(
     limits: Limits,
 ) -> Result<Vec<u8>> {
     let mut writer = Writer::new(Output::Bytes(ByteBuf::new()), form, limits);
-    (writer.probed, writer.tracks_fields) = (Some(field), true);
+    writer.probed = Some(field);
+    writer.tracks_fields = true;
     value.serialize(&mut writer)?;
     Ok(writer.into_written().bytes)
 }
@@ -69,7 +70,8 @@ fn shape_of(
         let before = shape.hash;
         let output = Output::Shape { shape: &mut shape, ignored: scope.ignored };
         let mut writer = Writer::new(output, form, limits);
-        (writer.path, writer.tracks_fields) = (root, scope.by_field || !scope.ignored.is_empty());
+        writer.path = root;
+        writer.tracks_fields = scope.by_field || !scope.ignored.is_empty();
         let result = serialize(&mut writer);
         let depends_on_mode = writer.depends_on_mode.get();
         match result {

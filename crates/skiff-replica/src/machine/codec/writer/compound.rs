@@ -18,9 +18,11 @@ impl<'a> Writer<'a> {
         declared: usize,
     ) -> Result<Compound<'_, 'a>> {
         self.enter(name, Nesting::Level)?;
-        let (start, declared) = (self.position(), length(declared)?);
+        let start = self.position();
+        let declared = length(declared)?;
         self.put("", |to| kind.put_header(to, declared));
-        let (depth, path) = (self.depth, self.path);
+        let depth = self.depth;
+        let path = self.path;
         let name = if self.tracks_fields { mix(mix(0, self.value_type), name) } else { 0 };
         Ok(Compound {
             writer: self,
@@ -56,7 +58,8 @@ pub(super) struct Compound<'w, 'a> {
 
 impl<'a> Compound<'_, 'a> {
     const fn resume(&mut self) {
-        (self.writer.depth, self.writer.path) = (self.depth, self.path);
+        self.writer.depth = self.depth;
+        self.writer.path = self.path;
     }
 
     fn element(&mut self) -> &mut Writer<'a> {
