@@ -50,7 +50,8 @@ pub struct BackedUp {
 
 impl BackedUp {
     pub(crate) const fn of(SnapshotInfo { meta, size, checksum }: &SnapshotInfo) -> Self {
-        let (index, term) = (meta.position.index, meta.position.term);
+        let index = meta.position.index;
+        let term = meta.position.term;
         Self { index, term, instance: meta.instance, size: *size, checksum: *checksum }
     }
 }
@@ -141,7 +142,9 @@ impl<G: SnapshotProvider> Download<'_, G> {
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<Downloaded, BackupError> {
         let info = self.begin().await?;
-        let (path, cluster, expected) = (to.to_owned(), self.cluster.to_owned(), info.clone());
+        let path = to.to_owned();
+        let cluster = self.cluster.to_owned();
+        let expected = info.clone();
         let mut writer = blocking(move || BackupWriter::create(&path, &cluster, &expected)).await?;
         let unfinished = PartialFile(writer.unfinished());
         let mut chunk = self.chunk(&info, 0).await?;

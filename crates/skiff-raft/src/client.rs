@@ -135,8 +135,8 @@ impl<M> Client<M> {
         let addresses = addresses.into_iter().map(Into::into).collect();
         let cluster = Cluster::new(Arc::new(transport), cluster.into(), addresses)?;
         let timeout = Duration::from_secs(3);
-        let (groups, cluster) =
-            (groups::Groups::new(Arc::clone(&cluster.transport)), Arc::new(cluster));
+        let groups = groups::Groups::new(Arc::clone(&cluster.transport));
+        let cluster = Arc::new(cluster);
         Ok(Self { cluster, choice: None, groups, sessions: None, timeout, machine: PhantomData })
     }
 

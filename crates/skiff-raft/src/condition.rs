@@ -84,7 +84,8 @@ impl Condition {
             _ => return None,
         };
         let end = Duration::from_secs(certificate.not_after.clamp(0, END_OF_9999).unsigned_abs());
-        let (subject, end) = (&certificate.subject, format_rfc3339_seconds(UNIX_EPOCH + end));
+        let subject = &certificate.subject;
+        let end = format_rfc3339_seconds(UNIX_EPOCH + end);
         let problem = format!("the certificate `{subject}` {verb} at {end}");
         Some(Self::new(code, impact, problem, remedy))
     }

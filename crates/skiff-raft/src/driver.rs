@@ -219,7 +219,8 @@ impl Driver {
     }
 
     fn disk_job_completed(&mut self, result: Option<Input>) {
-        (self.now, self.is_resting) = (self.clock.now(), false);
+        self.now = self.clock.now();
+        self.is_resting = false;
         self.step_if(result);
         self.run_jobs();
         if self.was_dormant {

@@ -68,7 +68,8 @@ impl<M: Snapshots> Node<M> {
     /// closure, a feed from there has exactly the commands that the closure's state lacks.
     #[must_use]
     pub fn cursor(&self) -> Cursor {
-        let (index, history) = (self.applied(), &self.shared.applied.history);
+        let index = self.applied();
+        let history = &self.shared.applied.history;
         history.require();
         let running = Some(history.bounds().instance).filter(|one| *one != InstanceId::UNKNOWN);
         match running.or_else(|| self.instance()) {

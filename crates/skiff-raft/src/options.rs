@@ -371,7 +371,8 @@ impl Options {
             return Err(OptionsError::Zero(what));
         }
         self.check_envelope_size(ENVELOPE_MAX)?;
-        let (min, max) = (self.min_election_timeout, self.max_election_timeout);
+        let min = self.min_election_timeout;
+        let max = self.max_election_timeout;
         if max < min {
             return Err(OptionsError::TimeoutRange { min, max });
         }
@@ -384,8 +385,8 @@ impl Options {
 
     /// Checks that the largest command fits an envelope of this size. Returns the largest payload.
     pub(crate) fn check_envelope_size(&self, envelope_max: usize) -> Result<usize, OptionsError> {
-        let (wanted, limit) =
-            (self.max_command_bytes, envelope_max.saturating_sub(ENVELOPE_OVERHEAD));
+        let wanted = self.max_command_bytes;
+        let limit = envelope_max.saturating_sub(ENVELOPE_OVERHEAD);
         if wanted > limit {
             return Err(OptionsError::CommandTooLarge { wanted, limit });
         }

@@ -161,8 +161,10 @@ impl Recovery {
     }
 
     fn plan_for(&self, survivor: &Survivor) -> Result<Plan, RecoverError> {
-        let (meta, identity) = (&survivor.snapshot().info().meta, survivor.identity());
-        let (mut last, mut membership) = (meta.position, meta.membership.clone());
+        let meta = &survivor.snapshot().info().meta;
+        let identity = survivor.identity();
+        let mut last = meta.position;
+        let mut membership = meta.membership.clone();
         let mut not_found = self.skip.clone();
         let Ok(mut warnings) = survivor.entries(|entry| {
             last = entry.position();
@@ -386,7 +388,8 @@ impl Plan {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { snapshot, last, instance, .. } = self;
-        let (id, cluster) = (self.id.escape_debug(), self.cluster.escape_debug());
+        let id = self.id.escape_debug();
+        let cluster = self.cluster.escape_debug();
         writeln!(f, "node `{id}` of cluster `{cluster}`, instance {instance}")?;
         write!(f, "kept:        the snapshot up to entry {snapshot}, which is committed")?;
         if last.index > snapshot.index {

@@ -155,7 +155,8 @@ impl Startup {
             None => Provider::new(MemoryPersistence::new()),
         });
         let (store, mut start) = self.open_store(provider.persistence).await?;
-        let (options, machine_type) = (self.options, self.machine.machine_type);
+        let options = self.options;
+        let machine_type = self.machine.machine_type;
         // Open the state machine after the store. Until the directory is locked, its files may
         // belong to another node or be due for quarantine.
         let machine = if start.identity.standing == Standing::Lost {
@@ -196,7 +197,8 @@ impl Startup {
             replica.step(clock.now(), input);
         }
 
-        let (machine, blocking) = ((machine, self.hooks), provider.blocking);
+        let machine = (machine, self.hooks);
+        let blocking = provider.blocking;
         let parts = Parts { replica, store, blocking, machine, transport, clock, mailbox, inbox };
         let application = (is_isolated || machine_type.own_thread).then_some(&application);
         let (node, task) = parts.spawn(options, &self.events, application, seat);
@@ -223,13 +225,15 @@ impl Startup {
                 blocking: Blocking::Jobs,
             });
         }
-        (self.policy.sleep, self.policy.group) = (true, Some(group));
+        self.policy.sleep = true;
+        self.policy.group = Some(group);
         Ok(Some(seat))
     }
 
     /// The settings that decide how the node bootstraps.
     fn settings(&self) -> Result<Settings, StartError> {
-        let (options, new) = (&self.options, self.machine.machine_type.settings);
+        let options = &self.options;
+        let new = self.machine.machine_type.settings;
         let mut settings = new(core_config(options)?, random_u64()?, random_u128()?);
         if self.is_init {
             settings.address =
@@ -320,7 +324,8 @@ impl Parts {
             &metrics,
         );
         let storage = Storage::new(store, blocking, snapshots, clock, mailbox.clone(), &metrics);
-        let (workers, remaining) = (storage.workers().watch(), storage.workers().watch());
+        let workers = storage.workers().watch();
+        let remaining = storage.workers().watch();
         let relay = application.filter(|_| host.is_none()).map(Relay::spawn);
         let own_thread = application.map(|runtime| (runtime, relay.clone(), pool));
         let machine = MachineLane::new(
@@ -332,11 +337,13 @@ impl Parts {
             events.clone(),
             &metrics,
         );
-        let (slot, callers) = (machine.slot(), Callers::new(calls.clone(), Wakeups::new(relay)));
+        let slot = machine.slot();
+        let callers = Callers::new(calls.clone(), Wakeups::new(relay));
         let telemetry = Telemetry::new(metrics, events.clone(), status);
         let applied = machine.applied_log();
         let publisher = Publisher::new(clock, Arc::clone(&applied));
-        let (permits, leadership) = (publisher.permits(), publisher.leadership());
+        let permits = publisher.permits();
+        let leadership = publisher.leadership();
         let components =
             Components { network, storage, machine, callers, telemetry, publisher, share };
         let driver =
@@ -408,8 +415,10 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     settings.snapshots.piece_bytes = settings.snapshots.piece_bytes.min(payload_max);
     if policy.group.is_some() {
         let core = &mut settings.core;
-        (core.append_bytes, core.write_bytes) = (GROUP_TURN_BYTES, GROUP_TURN_BYTES);
-        (core.window_bytes, settings.snapshots.window_bytes) = (4 * GROUP_TURN_BYTES, 1 << 20);
+        core.append_bytes = GROUP_TURN_BYTES;
+        core.write_bytes = GROUP_TURN_BYTES;
+        core.window_bytes = 4 * GROUP_TURN_BYTES;
+        settings.snapshots.window_bytes = 1 << 20;
     }
     settings.waiting_bytes = options.max_queue_bytes;
     settings.reserve_bytes = options.disk_reserve_bytes;
@@ -438,7 +447,8 @@ async fn open(
         // A removed founder would otherwise create a second, empty cluster.
         rejoin: options.rejoin && !options.bootstrap,
     };
-    let (dir, uses_stubs) = (options.data_dir.clone(), options.snapshots_on_demand);
+    let dir = options.data_dir.clone();
+    let uses_stubs = options.snapshots_on_demand;
     let opened = tokio::task::spawn_blocking(move || {
         if let Some(dir) = dir.filter(|dir| is_recovery_interrupted(&FileDisk::new(dir))) {
             return Err(StoreError::Other(RecoverError::Interrupted(dir).to_string()));

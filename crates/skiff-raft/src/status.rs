@@ -304,7 +304,8 @@ impl FeedHoldStatus {
 
 impl Status {
     pub(crate) fn of(replica: &replica::Replica) -> Self {
-        let (mut status, health) = (Self::from(replica.status()), replica.health());
+        let mut status = Self::from(replica.status());
+        let health = replica.health();
         for member in &mut status.members {
             let node = replica::core::NodeId(u128::from_str_radix(&member.node, 16).unwrap_or(0));
             member.machine_version = health.machine_versions.get(&node).copied().unwrap_or(0);

@@ -132,9 +132,14 @@ impl Drop for Telemetry {
     fn drop(&mut self) {
         self.status.send_modify(|status| {
             State::Idle.as_str().clone_into(&mut status.state);
-            (status.leader, status.leader_address, status.waiting_calls) = (None, None, 0);
-            (status.tolerates, status.stalled_ms, status.lease_ms) = (None, None, None);
-            (status.pending_write, status.pending_apply_ms) = (None, None);
+            status.leader = None;
+            status.leader_address = None;
+            status.waiting_calls = 0;
+            status.tolerates = None;
+            status.stalled_ms = None;
+            status.lease_ms = None;
+            status.pending_write = None;
+            status.pending_apply_ms = None;
             for peer in &mut status.peers {
                 peer.connected = false;
                 peer.address_reachable = peer.address_reachable.and(Some(false));

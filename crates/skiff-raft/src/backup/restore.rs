@@ -164,7 +164,8 @@ pub fn restore_from<M: Snapshots>(
     restore: &Restore,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<Restored, RestoreError> {
-    let (format, restore) = (MachineFormat::of::<M>(), restore.validated()?);
+    let format = MachineFormat::of::<M>();
+    let restore = restore.validated()?;
     run(&format, &mut backup, Path::new(label), data_dir, restore, &mut progress)
 }
 
@@ -191,7 +192,8 @@ fn run(
         options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random_u128()?) },
     };
     let new_dirs: Vec<&Path> = data_dir.ancestors().take_while(|dir| !dir.exists()).collect();
-    let (disk, mut progress) = (FileDisk::new(data_dir), |done| progress(done, info.size));
+    let disk = FileDisk::new(data_dir);
+    let mut progress = |done| progress(done, info.size);
     skiff_wal::backup::restore_from(disk, &mut backup, &member, &mut progress).map_err(
         |error| {
             let _not_empty = new_dirs.into_iter().try_for_each(fs::remove_dir);
@@ -202,8 +204,10 @@ fn run(
             }
         },
     )?;
-    let (position, size) = (info.meta.position, info.size);
-    let (index, term) = (position.index, position.term);
+    let position = info.meta.position;
+    let size = info.size;
+    let index = position.index;
+    let term = position.term;
     Ok(Restored { cluster, instance, backed_up: info.meta.instance, index, term, size })
 }
 
@@ -233,7 +237,8 @@ pub(crate) fn check_machine_format(
     known: &MachineFormat,
     meta: &SnapshotMeta,
 ) -> Result<(), RestoreError> {
-    let (codec, version) = (&meta.codec, meta.machine_version);
+    let codec = &meta.codec;
+    let version = meta.machine_version;
     if meta.is_stub() {
         let reason = "the file is a stub without content, from a node with snapshots on demand; \
                       take a backup of that node instead";
@@ -279,7 +284,8 @@ mod tests {
     #[test]
     fn new_names_are_checked() {
         let restore = |name: &str, cluster: Option<&str>| {
-            let (name, cluster) = (name.to_owned(), cluster.map(str::to_owned));
+            let name = name.to_owned();
+            let cluster = cluster.map(str::to_owned);
             Restore { name, address: String::new(), cluster }.validated()
         };
         assert!(restore("a", None).is_ok() && restore("a", Some("b")).is_ok());

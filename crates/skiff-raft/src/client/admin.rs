@@ -67,7 +67,8 @@ impl<M> Client<M> {
     /// If no member has this name, the learner has no address or is not connected to the leader, or
     /// the promotion does not complete in time.
     pub async fn promote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
-        let (name, status) = (name.into(), |timeout| self.leader_status(timeout));
+        let name = name.into();
+        let status = |timeout| self.leader_status(timeout);
         match Status::prepare_promotion(&name, self.timeout, status).await? {
             Some((change, timeout)) => self.change_within(Ask::Change(change), timeout).await,
             None => Ok(()),
@@ -158,7 +159,8 @@ impl<M> Client<M> {
     /// If no node responds in time.
     pub async fn outcome(&self, position: EntryPosition) -> Result<CommitStatus, CommandError> {
         let deadline = Instant::now() + self.timeout;
-        let (instance, place) = (position.instance.0, position.place());
+        let instance = position.instance.0;
+        let place = position.place();
         let ask = Ask::Fate { instance, position: place };
         // An earlier `Undecided` is the result if no later attempt gets an answer in time.
         let mut last_known =

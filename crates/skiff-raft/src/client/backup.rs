@@ -46,8 +46,8 @@ impl SnapshotProvider for RemoteNode<'_> {
             );
             is_transient && Instant::now() + RETRY_DELAY < end
         };
-        let (route, policy) =
-            (Route::Download(self.address, timeout), Policy::IdempotentWhile(&mut again));
+        let route = Route::Download(self.address, timeout);
+        let policy = Policy::IdempotentWhile(&mut again);
         download_result(self.cluster.retry(&ask, route, policy, end).await.1)
     }
 }

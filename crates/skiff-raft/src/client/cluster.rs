@@ -236,7 +236,8 @@ impl Cluster {
             let first = self.first();
             let at = self.addresses.iter().position(|one| *one == first).unwrap_or(0);
             let (before, after) = self.addresses.split_at(at);
-            let (mut refused, mut may_connect) = (None, false);
+            let mut refused = None;
+            let mut may_connect = false;
             for address in [&first].into_iter().chain(after).chain(before) {
                 match self.link(address) {
                     Ok(link) if link.is_up() => return Ok((address.clone(), link)),
@@ -321,7 +322,8 @@ impl Cluster {
     }
 
     fn dial(&self, address: &str, redials: Redials) -> Result<Arc<Link>, Refused> {
-        let (instances, on_hello) = (Arc::clone(&self.instances), self.up.clone());
+        let instances = Arc::clone(&self.instances);
+        let on_hello = self.up.clone();
         Link::open(&*self.transport, address, &self.name, instances, on_hello, redials)
             .map_err(|error| refusal("EADDRESS", error.to_string()))
     }

@@ -138,7 +138,8 @@ impl Link {
             waiting: Mutex::default(),
         });
         // The connection owns the inbox, so a strong reference would form a cycle.
-        let (to, weak) = (Arc::clone(&state), Arc::downgrade(&connection));
+        let to = Arc::clone(&state);
+        let weak = Arc::downgrade(&connection);
         connection.listen(Inbox::new(move |signal| {
             if let Some(connection) = weak.upgrade() {
                 to.on_signal(&*connection, signal);
@@ -236,7 +237,8 @@ impl Link {
     /// Sends a command that requires this state machine version. An older node could not tell, and
     /// might silently ignore the fields that it does not know.
     pub(super) async fn submit(&self, ask: Ask, required: u32, deadline: Instant) -> Attempt {
-        let (address, version) = (&self.state.address, self.state.version.load(Ordering::Relaxed));
+        let address = &self.state.address;
+        let version = self.state.version.load(Ordering::Relaxed);
         if version < required {
             let reason = format!(
                 "the command requires state machine version {required}, but the node at {address} \
@@ -250,7 +252,8 @@ impl Link {
 
     /// The error to report if the node belongs to another cluster or instance, or TLS fails.
     pub(super) fn refused(&self) -> Option<Refused> {
-        let (address, ours) = (&self.state.address, &self.state.cluster);
+        let address = &self.state.address;
+        let ours = &self.state.cluster;
         match &*self.state.node.borrow() {
             Node::OtherCluster(theirs) => Some(refusal(
                 "EOTHERCLUSTER",
@@ -294,7 +297,8 @@ impl Link {
         let Some(id) = self.state.register(reply, &ask) else { return Attempt::NotSent };
         let request = Request { id, timeout_ms, hops: 0, ask };
         let request = envelope(Body::Request(Box::new(request)));
-        let (size, limit) = (request.content_len(), self.limit);
+        let size = request.content_len();
+        let limit = self.limit;
         if let Err(error) = self.connection.send(request) {
             self.state.waiting().requests.remove(&id);
             return match error {

@@ -75,7 +75,8 @@ impl Pool {
             };
             pooled.number += 1;
             let used_before = mem::replace(&mut pooled.used, Instant::now());
-            let (session, number) = (pooled.id.0, pooled.number);
+            let session = pooled.id.0;
+            let number = pooled.number;
             // The session returns to the pool even if this future is dropped. Its next command then
             // supersedes this one.
             let lease = Lease { pool: self, pooled: Some(pooled) };

@@ -95,7 +95,8 @@ pub(crate) struct Callers {
 
 impl Callers {
     pub(crate) fn new(metrics: RequestCounters, wakeups: Wakeups) -> Self {
-        let (queue, stragglers) = (VecDeque::new(), BTreeMap::new());
+        let queue = VecDeque::new();
+        let stragglers = BTreeMap::new();
         Self { first: 1, queue, stragglers, waiting: 0, wakeups, metrics }
     }
 

@@ -88,7 +88,8 @@ impl Driver {
     /// The receiver of an ordered command is detached, so it never cancels.
     #[inline(never)]
     fn submit_run(&mut self, commands: impl Iterator<Item = Command>) {
-        let (mut run, first) = (mem::take(&mut self.run), self.callers.next_token());
+        let mut run = mem::take(&mut self.run);
+        let first = self.callers.next_token();
         for Command { bytes, mode, timeout, reply } in commands {
             if !reply.is_cancelled() {
                 self.callers.insert(Caller::Command(reply));
@@ -118,7 +119,8 @@ impl Driver {
             }
             Request::Entries { range, reply } => self.storage.read_entries(range, reply),
             Request::History { index, reply } => {
-                let (log, store) = (self.machine.applied_log(), self.storage.feed());
+                let log = self.machine.applied_log();
+                let store = self.storage.feed();
                 self.storage.workers().spawn_blocking(move || {
                     let _gone = reply.send(log.history.read(&*store, index));
                 });
@@ -146,7 +148,8 @@ impl Driver {
         if caller.is_gone() {
             return;
         }
-        let (token, deadline) = (self.callers.insert(caller), self.now.after(nanos(timeout)));
+        let token = self.callers.insert(caller);
+        let deadline = self.now.after(nanos(timeout));
         self.advance(|replica, now| replica.request(now, token, request, deadline));
         self.watch(token);
     }

@@ -116,11 +116,13 @@ impl Driver {
                 self.submit(Work::Close { index, reason });
             }
             Job::TakeSnapshot { meta } if task.is_stream => {
-                let (log, streams) = (self.storage.reader(), self.storage.streams().clone());
+                let log = self.storage.reader();
+                let streams = self.storage.streams().clone();
                 self.submit(Work::StreamSnapshot { meta, log, streams });
             }
             Job::TakeSnapshot { meta } => {
-                let (log, removes_stubs) = (self.storage.reader(), task.removes_stubs);
+                let log = self.storage.reader();
+                let removes_stubs = task.removes_stubs;
                 self.submit(Work::TakeSnapshot { meta, log, removes_stubs });
             }
             Job::Query { token, query, until } => {

@@ -155,7 +155,8 @@ impl MachineLane {
         let (work, queue) = mpsc::unbounded_channel();
         let own_thread = |(runtime, pool): (&Handle, _)| {
             let (running, exit) = ExitWait::new(EXIT_TIMEOUT);
-            let (runtime, subscriber) = (runtime.clone(), threads::subscriber());
+            let runtime = runtime.clone();
+            let subscriber = threads::subscriber();
             (OwnThread { runtime, subscriber, pool, running }, exit)
         };
         let (runtime, relay) =
@@ -172,11 +173,16 @@ impl MachineLane {
         let spawn = {
             let interrupt = interrupt.clone();
             let files = Arc::clone(&files);
-            let (mailbox, wakeups) = (mailbox.clone(), Wakeups::new(relay.flatten()));
-            let (is_abandoned, applied) = (Arc::clone(&is_abandoned), Arc::clone(&applied));
-            let (done, latency) = (metrics.local.done.clone(), metrics.apply.clone());
-            let (sessions, (store, snapshots)) = (metrics.session_gauges(), storage.snapshots());
-            let (workers, runs_timers) = (storage.workers().clone(), options.timers);
+            let mailbox = mailbox.clone();
+            let wakeups = Wakeups::new(relay.flatten());
+            let is_abandoned = Arc::clone(&is_abandoned);
+            let applied = Arc::clone(&applied);
+            let done = metrics.local.done.clone();
+            let latency = metrics.apply.clone();
+            let sessions = metrics.session_gauges();
+            let (store, snapshots) = storage.snapshots();
+            let workers = storage.workers().clone();
+            let runs_timers = options.timers;
             let queries = DeferredQueries::new(options.max_deferred_queries, workers.clone());
             let feed = Arc::downgrade(&storage.feed());
             move |machine| {
@@ -284,7 +290,8 @@ impl MachineLane {
     pub(super) fn apply(&mut self, apply: Committed, callers: Option<BatchWaiters>, now: Instant) {
         if let Some(last) = apply.entries.last() {
             if self.batches.is_empty() {
-                (self.busy_since, self.progressed_at) = (Some(now), now);
+                self.busy_since = Some(now);
+                self.progressed_at = now;
             }
             self.batches.push_back((last.index, callers.clone()));
         }
@@ -295,7 +302,8 @@ impl MachineLane {
     pub(super) fn applied(&mut self, index: Index, now: Instant) {
         let done = self.batches.partition_point(|(last, _)| *last <= index);
         self.batches.drain(..done);
-        (self.busy_since, self.progressed_at) = (Some(now), now);
+        self.busy_since = Some(now);
+        self.progressed_at = now;
     }
 
     /// Nanoseconds since the state machine last made progress, if it has a batch to apply.
@@ -395,7 +403,8 @@ mod tests {
 
     #[tokio::test]
     async fn each_slow_batch_is_reported_once() {
-        let (mut lane, limit) = (lane(BatchWaiters::default()), Duration::from_nanos(10));
+        let mut lane = lane(BatchWaiters::default());
+        let limit = Duration::from_nanos(10);
         assert_eq!(lane.check_slow(Instant(10), limit), None);
         assert_eq!(lane.check_slow(Instant(11), limit), Some(Index(5)));
         assert_eq!(lane.check_slow(Instant(50), limit), None);

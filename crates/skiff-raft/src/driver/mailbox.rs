@@ -192,7 +192,8 @@ impl Mailbox {
     /// Creates a mailbox that holds up to `limit` bytes of commands, and its receiver.
     pub(crate) fn new(limit: usize) -> (Self, Receiver) {
         let mailbox = Self(Arc::new(Mutex::new(Queues { limit, ..Queues::default() })));
-        let (messages, requests) = (VecDeque::new(), VecDeque::new());
+        let messages = VecDeque::new();
+        let requests = VecDeque::new();
         (
             mailbox.clone(),
             Receiver { mailbox, messages, requests, commands: VecDeque::new(), handled: 0 },
@@ -362,7 +363,8 @@ impl Receiver {
                 }
                 let mut queues = self.mailbox.queues();
                 if queues.messages.is_empty() && queues.requests.is_empty() {
-                    (queues.driver, queues.awaits_apply) = (Some(context.waker().clone()), true);
+                    queues.driver = Some(context.waker().clone());
+                    queues.awaits_apply = true;
                     return Poll::Pending;
                 }
             }
@@ -409,7 +411,8 @@ impl Receiver {
         transfer(&mut queues.requests, &mut self.requests);
         transfer(&mut queues.commands, &mut self.commands);
         let (waker, awaits_apply) = waiter.filter(|_| self.is_empty()).unzip();
-        (queues.driver, queues.awaits_apply) = (waker.cloned(), awaits_apply == Some(true));
+        queues.driver = waker.cloned();
+        queues.awaits_apply = awaits_apply == Some(true);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -476,7 +479,8 @@ mod tests {
 
     #[test]
     fn a_batch_wakes_the_driver_once() {
-        let ((mailbox, mut receiver), count) = (Mailbox::new(1 << 20), Arc::new(Count::default()));
+        let (mailbox, mut receiver) = Mailbox::new(1 << 20);
+        let count = Arc::new(Count::default());
         receiver.take(Some((&Arc::clone(&count).into(), false)));
         (0..100).for_each(|_| send(&mailbox, 1).unwrap());
         mailbox.input(Input::Timeout);
@@ -488,7 +492,8 @@ mod tests {
     #[test]
     fn an_applied_batch_wakes_the_driver_only_if_work_waits_for_it() {
         for awaits_apply in [false, true] {
-            let ((mailbox, mut receiver), count) = (Mailbox::new(1), Arc::new(Count::default()));
+            let (mailbox, mut receiver) = Mailbox::new(1);
+            let count = Arc::new(Count::default());
             receiver.take(Some((&Arc::clone(&count).into(), awaits_apply)));
             (1..=2).for_each(|index| mailbox.applied(Index(index)));
             mailbox.put_all(&mut Vec::new());

@@ -15,7 +15,8 @@ impl Memory {
     /// Returns `None` on systems other than Linux.
     pub(super) fn measure(&mut self, now: Instant) -> Option<u64> {
         if cfg!(target_os = "linux") && now >= self.due {
-            (self.bytes, self.due) = (resident_bytes(), now.after(INTERVAL));
+            self.bytes = resident_bytes();
+            self.due = now.after(INTERVAL);
         }
         self.bytes
     }

@@ -219,7 +219,8 @@ impl Network {
     }
 
     fn measure_clients(&mut self, now: Instant, node: &impl LocalNode) {
-        let (links, backlog) = (&self.links, &self.backlog);
+        let links = &self.links;
+        let backlog = &self.backlog;
         let queued =
             |link| backlog.bytes_of(link) + links.get(&link).map_or(0, |one| one.queued_bytes());
         for link in self.clients.measure(now, node.apply_backlog(), queued) {
@@ -239,7 +240,8 @@ impl Network {
                 Some(Input::Signal { link, signal: Signal::Received(envelope) })
             }
             Decision::Refuse { id, reason } => {
-                let ((from, boot), to) = (node.sender(), NodeId::default());
+                let (from, boot) = node.sender();
+                let to = NodeId::default();
                 let body = Body::Answer(Box::new(Answer { id, result: Err(reason.into()) }));
                 self.requests.refused(Outcome::NotApplied);
                 self.enqueue(link, Envelope { group: 0, from, to, boot, body }, now, node);

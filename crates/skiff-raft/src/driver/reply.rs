@@ -232,7 +232,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_value_is_visible_before_its_delayed_wakeup() {
-        let ((reply, mut receiver), count) = (channel(), Arc::new(Count::default()));
+        let (reply, mut receiver) = channel();
+        let count = Arc::new(Count::default());
         let waker = Waker::from(Arc::clone(&count));
         assert!(Pin::new(&mut receiver).poll(&mut Context::from_waker(&waker)).is_pending());
         let wakeup = reply.send(7);
@@ -253,7 +254,8 @@ pub(super) mod tests {
     #[test]
     fn a_dropped_receiver_cancels_unless_it_is_detached() {
         for is_detached in [false, true] {
-            let ((reply, mut receiver), count) = (channel::<u8>(), Arc::new(Count::default()));
+            let (reply, mut receiver) = channel::<u8>();
+            let count = Arc::new(Count::default());
             reply.on_cancel(Arc::clone(&count).into());
             if is_detached {
                 receiver.detach();

@@ -36,8 +36,8 @@ pub(crate) struct Stopper {
 impl Stopper {
     pub(crate) async fn stop(self) -> Result<(), NodeError> {
         self.mailbox.control(Input::Leave);
-        let (deadline, late) =
-            (deadline_after(self.timeout), |_| NodeError::StopTimeout(self.timeout));
+        let deadline = deadline_after(self.timeout);
+        let late = |_| NodeError::StopTimeout(self.timeout);
         let ended = timeout_at(deadline, self.stopped()).await.map_err(late)?;
         let released = timeout_at(deadline, self.workers.all_ended()).await;
         ended.and_then(|()| released.map_err(late))

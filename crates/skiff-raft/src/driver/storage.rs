@@ -200,7 +200,9 @@ impl Storage {
     ) -> Option<Input> {
         self.write_times.start(write.id, entries.size(), now);
         let hold = self.lane.may_block().then(|| self.clock.hold(now)).flatten();
-        let (id, mailbox, began) = (write.id, self.mailbox.clone(), std::time::Instant::now());
+        let id = write.id;
+        let mailbox = self.mailbox.clone();
+        let began = std::time::Instant::now();
         let latency = self.write_latency.clone();
         let done = Done::new(move |result| {
             latency.record(Since(began));
@@ -240,7 +242,9 @@ impl Storage {
     }
 
     pub(super) fn load(&self, load: LoadId, range: (Index, Index), bytes_max: usize, span: Span) {
-        let (reader, mailbox, from) = (self.reader(), self.mailbox.clone(), range.0);
+        let reader = self.reader();
+        let mailbox = self.mailbox.clone();
+        let from = range.0;
         let bytes_max = bytes_max.min(LOAD_BYTES);
         self.workers.spawn(async move {
             let result = loading::load(reader, range, bytes_max, || !mailbox.is_closed()).await;
@@ -259,7 +263,8 @@ impl Storage {
     /// Reads entries for a feed. The task holds the reader, so a feed that is not polled cannot keep
     /// the store open.
     pub(super) fn read_entries(&self, range: (Index, Index), reply: EntriesReply) {
-        let (reader, mailbox) = (self.reader(), self.mailbox.clone());
+        let reader = self.reader();
+        let mailbox = self.mailbox.clone();
         self.workers.spawn(async move {
             let entries = loading::load(reader, range, FEED_BYTES, || !mailbox.is_closed()).await;
             if let Some(fault) = entries.as_ref().err().and_then(checks::read_error) {
@@ -286,8 +291,10 @@ impl Storage {
         bytes_max: usize,
         is_stream: bool,
     ) {
-        let (store, mailbox) = (Arc::clone(&self.snapshots), self.mailbox.clone());
-        let (streams, sent) = (is_stream.then(|| self.streams.clone()), self.bytes_out.clone());
+        let store = Arc::clone(&self.snapshots);
+        let mailbox = self.mailbox.clone();
+        let streams = is_stream.then(|| self.streams.clone());
+        let sent = self.bytes_out.clone();
         self.workers.spawn_blocking(move || {
             let read = || match streams {
                 Some(streams) => streams.read(position, offset, bytes_max),
@@ -333,7 +340,8 @@ impl Storage {
         if self.is_busy() || std::mem::replace(&mut self.is_checking_space, true) {
             return;
         }
-        let (reader, mailbox) = (self.reader(), self.mailbox.clone());
+        let reader = self.reader();
+        let mailbox = self.mailbox.clone();
         let may_block = self.blocking == Blocking::All;
         let data_size = may_block.then(|| self.data_size.clone());
         // Weak, so that a check that hangs does not keep the data directory locked.
@@ -466,7 +474,8 @@ mod tests {
 
     #[tokio::test]
     async fn closing_finishes_the_queued_jobs() {
-        let (mut storage, (ran, order)) = (storage(), channel());
+        let mut storage = storage();
+        let (ran, order) = channel();
         for (job, ran) in [ran.clone(), ran].into_iter().enumerate() {
             storage.run(move |_| ran.send(job).ok().and(None));
         }

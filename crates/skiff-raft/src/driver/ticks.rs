@@ -37,7 +37,8 @@ impl Driver {
             return NEVER;
         }
         if falls_dormant || self.now.since(self.ticked_at) >= self.interval {
-            (self.ticked_at, self.is_resting) = (self.now, is_dormant);
+            self.ticked_at = self.now;
+            self.is_resting = is_dormant;
             self.network.transport().tick(self.now);
             self.report_wall_clock();
             if let Some(given) = self.machine.check_slow(self.now, self.slow_apply) {
@@ -117,8 +118,8 @@ impl Driver {
 
     pub(super) fn publish(&mut self, with_process: bool) {
         self.published_at = self.now;
-        let (counts, batches) =
-            (self.network.transport().counts(), self.machine.batches_in_flight());
+        let counts = self.network.transport().counts();
+        let batches = self.machine.batches_in_flight();
         let status = self.status(with_process);
         let is_joining = status.leader.is_some() && !status.is_ready();
         let summary = self.replica.group().map(|group| GroupStatus::of(group, &status));

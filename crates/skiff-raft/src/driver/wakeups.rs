@@ -44,7 +44,8 @@ fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
 
 impl Relay {
     pub(crate) fn spawn(runtime: &Handle) -> Self {
-        let (queue, (task, mut requests)) = (Arc::default(), mpsc::channel(1));
+        let queue = Arc::default();
+        let (task, mut requests) = mpsc::channel(1);
         let shared = Arc::downgrade(&queue);
         runtime.spawn(async move {
             while requests.recv().await.is_some()

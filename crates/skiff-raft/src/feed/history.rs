@@ -103,7 +103,9 @@ impl History {
         let is_compacted = state.bounds.first > Index::ZERO && state.bounds.first != first;
         state.is_save_due |= state.is_needed && is_compacted;
         state.bounds.expected_from = expected_from;
-        (state.bounds.instance, state.node, state.bounds.first) = (instance, node, first);
+        state.bounds.instance = instance;
+        state.node = node;
+        state.bounds.first = first;
     }
 
     /// Records a state that was opened or restored, and includes the entries up to `last`.
@@ -152,7 +154,8 @@ impl History {
     /// Reads the history from an index that is not [in memory](Self::recent). Blocks.
     pub(crate) fn read(&self, store: &dyn FeedStore, index: Index) -> Result<Window, StoreError> {
         let state = self.state();
-        let (owner, last) = (state.owner(), state.bounds.last.max(index));
+        let owner = state.owner();
+        let last = state.bounds.last.max(index);
         let in_memory = state.segments.iter().map(|one| one.first).find(|first| *first > index);
         drop(state);
         let (earlier, later): (Vec<_>, _) = store.list()?.into_iter().partition(|at| *at <= index);
@@ -227,7 +230,8 @@ impl History {
     /// Writes the segments that are in memory now, while further batches may be recorded.
     fn write(&self, store: &dyn FeedStore, writer: &mut Writer) -> Result<(), StoreError> {
         let mut state = self.state();
-        let (count, owner) = (state.segments.len(), state.owner());
+        let count = state.segments.len();
+        let owner = state.owner();
         if !state.is_needed {
             state.segments.drain(..count.saturating_sub(1));
             return Ok(());
@@ -340,7 +344,8 @@ mod tests {
     fn memory_is_bounded_also_while_the_store_fails() {
         let items = Emitted(vec![0; 300 << 10].into());
         for (is_full, bound) in [(false, SEGMENT_BYTES), (true, UNSAVED_BYTES_MAX)] {
-            let (history, store) = (History::default(), Sink { is_full });
+            let history = History::default();
+            let store = Sink { is_full };
             history.require();
             for index in (1..200).map(Index) {
                 let payload = Payload::Command(Bytes::new());

@@ -84,13 +84,15 @@ impl<M: Snapshots> Node<M> {
 
     async fn change_hold(&self, change: HoldChange) -> Result<(), FeedError> {
         if !change.has_valid_name() {
-            let (length, limit) = (change.name().len(), FeedHold::NAME_MAX);
+            let length = change.name().len();
+            let limit = FeedHold::NAME_MAX;
             let reason = format!(
                 "invalid name of {length} bytes: use 1 to {limit} bytes without control characters"
             );
             return Err(FeedError::InvalidHold { reason });
         }
-        let ((reply, answer), timeout) = (reply::channel(), self.options().command_timeout);
+        let (reply, answer) = reply::channel();
+        let timeout = self.options().command_timeout;
         let request = Request::Hold { change: Box::new(change), timeout, reply };
         self.shared.mailbox.request(request).map_err(FeedError::Write)?;
         let gone = CommandError::Stopped { outcome: Outcome::Unknown, position: None };

@@ -315,7 +315,8 @@ impl Reader {
 
     /// Reports that the entries up to `through` cannot be delivered.
     fn skip(&mut self, through: Index) -> Result<FeedItem<Bytes>, FeedError> {
-        let (from, first) = (self.passed.next(), self.log.history.bounds().first);
+        let from = self.passed.next();
+        let first = self.log.history.bounds().first;
         if !self.is_strict() {
             self.pass(through);
             Ok(FeedItem::Skipped { from, through })

@@ -55,7 +55,8 @@ struct TwoGroups([GroupTransport; 2]);
 
 impl Transport for TwoGroups {
     fn open(&self, local: Local, to: Accepted) -> Result<Option<String>, TransportError> {
-        let (_entered, kept) = (RUNTIME.enter(), Mutex::new(Vec::new()));
+        let _entered = RUNTIME.enter();
+        let kept = Mutex::new(Vec::new());
         self.0[0].mux.listen(local.clone(), Arc::new(|_, _| {}))?;
         self.0[1].open(local.clone(), Accepted::new(move |it| lock(&kept).push(it)))?;
         self.0[0].open(local, Accepted::new(move |it| to.accept(Arc::new(Greeter(it, None)))))
@@ -108,7 +109,8 @@ fn a_bulk_request_waits_for_the_hello_that_it_overtook() {
     let listener = Listener { accepted: Accepted::new(drop), client_commands: true };
     let ask = Ask::Command(vec![0; 20_000].into());
     let request = Body::Request(Box::new(Request { id: 1, timeout_ms: 1, hops: 0, ask }));
-    let (open, hello) = (Body::Channel(Channel::Open(7)), Body::Hello(Box::default()));
+    let open = Body::Channel(Channel::Open(7));
+    let hello = Body::Hello(Box::default());
     let envelopes = [(1, &open), (1, &request), (1, &hello)];
     let listeners = Mutex::new([(7, listener)].into());
     assert!(received(&mut Channels::default(), &listeners, &envelopes) == [hello, request]);
@@ -127,7 +129,8 @@ fn a_late_envelope_does_not_reach_a_reopened_channel() {
 
 #[test]
 fn a_trunk_has_only_a_few_channels_to_one_group() {
-    let (mut channels, open) = (Channels::default(), Body::Channel(Channel::Open(7)));
+    let mut channels = Channels::default();
+    let open = Body::Channel(Channel::Open(7));
     let opens: Vec<_> = (1..100).map(|number| (number, &open)).collect();
     received(&mut channels, &Listeners::default(), &opens);
     assert_eq!((1..100).filter(|number| channels.is_current(*number)).count(), 16);

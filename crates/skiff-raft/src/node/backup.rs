@@ -59,7 +59,8 @@ impl<M: Snapshots> Node<M> {
         &self,
         mut to: impl AsyncWrite + Send + Unpin,
     ) -> Result<BackedUp, BackupError> {
-        let (download, mut sink) = (self.download(false).await, Sink::new(&mut to));
+        let download = self.download(false).await;
+        let mut sink = Sink::new(&mut to);
         let limit = self.options().backup_timeout;
         let streamed = timeout(limit, download.stream(&mut sink, &mut |_, _| {})).await;
         streamed.map_err(|_| SnapshotError::Timeout)?

@@ -44,7 +44,8 @@ impl<M: Snapshots> Node<M> {
     /// After [`ChangeError::Timeout`] the promotion may be pending, as for
     /// [`add_voter`](Self::add_voter); [`add_learner`](Self::add_learner) cancels it.
     pub async fn promote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
-        let (name, timeout) = (name.into(), self.options().change_timeout);
+        let name = name.into();
+        let timeout = self.options().change_timeout;
         let status = |_| async {
             let status = self.status().await;
             let has_stopped = self.shared.stopper.ended.borrow().is_some();
@@ -88,7 +89,8 @@ impl<M: Snapshots> Node<M> {
         name: impl Into<String>,
         address: impl Into<String>,
     ) -> Result<(), ChangeError> {
-        let (name, address) = (name.into(), address.into());
+        let name = name.into();
+        let address = address.into();
         self.change(MemberChange::Replace { name, address }).await
     }
 

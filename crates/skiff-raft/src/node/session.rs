@@ -49,7 +49,8 @@ impl<M: Snapshots> fmt::Debug for Session<M> {
 impl<M: Snapshots> Session<M> {
     pub(crate) async fn begin(node: Node<M>) -> Result<Self, CommandError> {
         let options = node.options();
-        let (timeout, deadline) = (options.session_timeout, options.command_timeout);
+        let timeout = options.session_timeout;
+        let deadline = options.command_timeout;
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1);
         let answer =
             node.in_session(SessionAsk::Begin { timeout_ms }, deadline_after(deadline)).await?;
@@ -113,7 +114,8 @@ impl<M: Snapshots> Session<M> {
         let deadline = deadline_after(self.node.options().command_timeout);
         let Some(pending) = &mut self.pending else { return Err(CommandError::Acknowledged) };
         loop {
-            let (session, number) = (self.id.0, self.number);
+            let session = self.id.0;
+            let number = self.number;
             let ask = SessionAsk::Command { session, number, command: pending.command.clone() };
             // If this future is dropped during the attempt, the outcome is unknown.
             let before = pending.doubt.replace(IN_DOUBT);

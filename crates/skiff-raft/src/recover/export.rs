@@ -47,7 +47,8 @@ pub fn backup<M: Snapshots>(
         Checkpoint::new(meta.instance, NodeId::default(), meta.position, meta.membership.clone());
     let mut content = SnapshotStream::new(survivor.snapshot());
     applier.restore_from(&mut content, mark.with_version(meta.machine_version)).map_err(replay)?;
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     let corruption = survivor.entries(|entry| {
         advance(&mut meta, &entry);
         bytes += entry.size();
@@ -98,7 +99,8 @@ pub(super) fn advance(meta: &mut SnapshotMeta, entry: &Entry) {
     if entry.term != meta.position.term {
         meta.terms.push((entry.index, entry.term));
     }
-    (meta.position, meta.time) = (entry.position(), entry.time);
+    meta.position = entry.position();
+    meta.time = entry.time;
     if let Payload::Membership(members) = &entry.payload {
         meta.membership.clone_from(members);
     }

@@ -64,13 +64,16 @@ impl<M: Snapshots> State<M> {
         } else if survivor.identity().is_some_and(|identity| identity.node != mark.node) {
             return Err(unusable("it belongs to another node"));
         } else if base.is_stub() && mark.position.index < base.position.index {
-            let (found, needed) = (mark.position.index, base.position.index);
+            let found = mark.position.index;
+            let needed = base.position.index;
             return Err(unusable(format!("its checkpoint is at entry {found}, before {needed}")));
         } else if mark.version > M::VERSION {
-            let (found, known) = (mark.version, M::VERSION);
+            let found = mark.version;
+            let known = M::VERSION;
             return Err(unusable(format!("its data has version {found}, which is above {known}")));
         }
-        let (term, level) = (mark.position.term, mark.membership.level);
+        let term = mark.position.term;
+        let level = mark.membership.level;
         Ok(Self { applier: Applier::new(machine), term, level })
     }
 
@@ -85,7 +88,8 @@ impl<M: Snapshots> State<M> {
         survivor: &Survivor,
         salvages: bool,
     ) -> Result<(SnapshotMeta, SnapshotWriter), RecoverError> {
-        let (applied, codec) = (self.applied(), M::CODEC.to_owned());
+        let applied = self.applied();
+        let codec = M::CODEC.to_owned();
         let base = survivor.snapshot().info().meta.clone();
         let mut meta = SnapshotMeta { machine_version: M::VERSION, codec, ..base };
         // The state machine has these entries already, so they only update the sessions.
@@ -101,7 +105,8 @@ impl<M: Snapshots> State<M> {
             if !salvages {
                 return Err(ends_early(meta.position.index, applied));
             }
-            let (term, time) = (meta.position.term.max(self.term), meta.time);
+            let term = meta.position.term.max(self.term);
+            let time = meta.time;
             replay(Entry { term, index: applied, time, payload: Payload::Noop }, &mut meta)?;
             meta.membership.level = meta.membership.level.max(self.level);
         }

@@ -61,7 +61,8 @@ impl Drop for Dispatcher {
 
 impl Pool {
     pub(crate) fn new(application: Handle, watcher: Handle, parallelism: usize) -> Arc<Self> {
-        let (subscriber, (state, wake)) = (threads::subscriber(), Default::default());
+        let subscriber = threads::subscriber();
+        let (state, wake) = Default::default();
         Arc::new(Self { application, watcher, subscriber, parallelism, state, wake })
     }
 
@@ -102,9 +103,11 @@ impl Pool {
             if state.threads == THREADS_MAX || spawn().is_err() {
                 return false;
             }
-            (state.threads, state.idle) = (state.threads + 1, state.idle + 1);
+            state.threads += 1;
+            state.idle += 1;
         }
-        (state.active, state.called) = (state.active + 1, state.called + 1);
+        state.active += 1;
+        state.called += 1;
         self.wake.notify_one();
         true
     }
@@ -114,7 +117,8 @@ impl Pool {
             sleep(WAIT_MAX).await;
             let mut state = lock(&self.state);
             if state.taken == taken {
-                (state.generation, state.active) = (state.generation + 1, state.called);
+                state.generation += 1;
+                state.active = state.called;
             }
             if state.taken.wrapping_sub(taken) < waiting && state.active < self.parallelism {
                 self.call(&mut state);
@@ -133,7 +137,8 @@ impl Pool {
         let _entered = self.application.enter();
         let mut state = self.wait(lock(&self.state));
         while state.called > 0 {
-            (state.called, state.idle) = (state.called - 1, state.idle - 1);
+            state.called -= 1;
+            state.idle -= 1;
             let generation = state.generation;
             while generation == state.generation
                 && let Some(task) = state.queue.pop_front()
@@ -147,7 +152,8 @@ impl Pool {
             state.idle += 1;
             state = self.wait(state);
         }
-        (state.threads, state.idle) = (state.threads - 1, state.idle - 1);
+        state.threads -= 1;
+        state.idle -= 1;
     }
 
     fn wait<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {

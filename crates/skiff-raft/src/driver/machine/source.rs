@@ -124,7 +124,9 @@ impl DeferredOpen {
                 end.await.unwrap_or(Ok(()))
             }
             Err(error) => {
-                let (recoverable, damaged, reason) = (false, false, error.to_string());
+                let recoverable = false;
+                let damaged = false;
+                let reason = error.to_string();
                 let result = Err(NotMended { recoverable, damaged, reason });
                 self.mailbox.input(Input::BegunAnew { result });
                 Ok(())

@@ -30,7 +30,8 @@ pub(crate) fn guarded(
     mailbox: &Mailbox,
     is_stored: bool,
 ) -> SnapshotWriter {
-    let (log, mailbox) = (Arc::clone(log), mailbox.clone());
+    let log = Arc::clone(log);
+    let mailbox = mailbox.clone();
     Box::new(move |to| {
         let free = log.room().as_ref().map_or(0, available);
         let mut guard = Guard {

@@ -105,13 +105,15 @@ impl Usage {
 
     /// Reserves space for one more answer. Returns whether there was any.
     fn reserve(&mut self, client: &mut Client, now: Instant) -> bool {
-        let (own, estimate) = (client.committed(), client.estimate());
+        let own = client.committed();
+        let estimate = client.estimate();
         let window = if self.committed < self.budget / 8 { WIDE_WINDOW } else { NARROW_WINDOW };
         let fits = own + estimate <= ALLOWANCE
             || ((own <= ALLOWANCE || own + estimate <= window)
                 && self.committed <= self.share(client.pace));
         if fits {
-            (client.in_flight, client.active_at) = (client.in_flight + 1, now);
+            client.in_flight += 1;
+            client.active_at = now;
             self.committed += estimate;
         }
         fits
@@ -153,7 +155,8 @@ impl ClientQueues {
             Body::Request(request) if request.hops == 0 || envelope.from.0 == 0 => request,
             _ => return Some(Decision::Admit(envelope)),
         };
-        let (client, usage) = (self.clients.entry(link).or_default(), &mut self.usage);
+        let client = self.clients.entry(link).or_default();
+        let usage = &mut self.usage;
         // Operators need the status most when a node is overloaded.
         if matches!(request.ask, Ask::Status)
             || (client.waiting.is_empty() && usage.reserve(client, now))
@@ -217,12 +220,14 @@ impl ClientQueues {
         apply_backlog: Range<Index>,
         unsent: impl Fn(LinkId) -> usize,
     ) -> Vec<LinkId> {
-        (self.measured_at, self.may_admit) = (now, true);
+        self.measured_at = now;
+        self.may_admit = true;
         if self.applied.0 != apply_backlog.start || apply_backlog.is_empty() {
             self.applied = (apply_backlog.start, now);
         }
         let is_applying = !apply_backlog.is_empty() && now.since(self.applied.1) < STALL_TIMEOUT;
-        let (mut behind, mut starved) = (Vec::new(), None);
+        let mut behind = Vec::new();
+        let mut starved = None;
         for (link, client) in &mut self.clients {
             self.usage.update(client, |client| {
                 client.unsent = unsent(*link);
@@ -325,14 +330,15 @@ mod tests {
         let mut queues = ClientQueues::new(FIRST_ESTIMATE);
         for link in [1, 2] {
             let request = Request { id: 1, timeout_ms: 60_000, hops: 0, ask: Ask::Time };
-            let (from, body) = (NodeId(0), Body::Request(Box::new(request)));
+            let from = NodeId(0);
+            let body = Body::Request(Box::new(request));
             let envelope = Envelope { group: 0, from, to: from, boot: 0, body };
             let decision = queues.received(LinkId::Accepted(link), envelope, Instant(0));
             assert_eq!(decision.is_some(), link == 1);
         }
         for (count, &(ms, applied, committed)) in (1..).zip(measurements) {
-            let (now, admitted) =
-                (Instant(ms * MILLISECOND), usize::from(count == measurements.len()));
+            let now = Instant(ms * MILLISECOND);
+            let admitted = usize::from(count == measurements.len());
             queues.measure(now, Index(applied)..Index(committed), |_| 0);
             assert_eq!(queues.admit(now).len(), admitted);
         }

@@ -60,7 +60,8 @@ impl BackupStreams {
             true => Err("the node stopped".to_owned()),
             false => measured.read_at(offset, usize::MAX),
         })?;
-        let (position, mut content) = (meta.position, ViewStream::spawn(served)?);
+        let position = meta.position;
+        let mut content = ViewStream::spawn(served)?;
         // A writer may prepare for longer than a client waits for a chunk.
         content.read_at(0, 1)?;
         let mut streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,7 +84,8 @@ impl BackupStreams {
         let stream = usable
             .max_by_key(|stream| (stream.offset < offset, stream.offset))
             .ok_or("the backup stream has expired")?;
-        (stream.offset, stream.read_at) = (offset, Instant::now());
+        stream.offset = offset;
+        stream.read_at = Instant::now();
         stream.content.read_at(offset, bytes_max)
     }
 

@@ -139,7 +139,8 @@ pub(super) mod tests {
     #[tokio::test]
     async fn blocking_jobs_run_in_order_on_another_thread() {
         let mut lane = DiskLane::new(store().log, true);
-        let ((release, gate), driver) = (mpsc::channel(), thread::current().id());
+        let (release, gate) = mpsc::channel();
+        let driver = thread::current().id();
         lane.run(move |_| {
             assert_ne!(thread::current().id(), driver);
             gate.recv().ok()

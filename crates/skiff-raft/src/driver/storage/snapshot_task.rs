@@ -93,7 +93,8 @@ async fn run(
             SnapshotWork::Stop => break,
             SnapshotWork::Write { meta, view, removes_stubs } => {
                 while writing.try_join_next().is_some() {}
-                let (store, mailbox) = (Arc::clone(&store), mailbox.clone());
+                let store = Arc::clone(&store);
+                let mailbox = mailbox.clone();
                 let aborted = Arc::clone(&aborted);
                 let write = move || {
                     // Also abort if the runtime is shutting down, because it waits for this thread.

@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn one_slow_write_is_an_outlier_and_two_are_not() {
-        let (mut times, mut now) = (WriteTimes::default(), Instant(0));
+        let mut times = WriteTimes::default();
+        let mut now = Instant(0);
         let medians = [2, 3, 900, 800, 1, 1].map(|ms| {
             times.start(WriteId::default(), 0, now);
             now = now.after(ms * MILLISECOND);

@@ -103,13 +103,15 @@ impl Segment {
         let format = frame.try_get_u8().ok()?;
         let instance = InstanceId(frame.try_get_u128_le().ok()?);
         let node = NodeId(frame.try_get_u128_le().ok()?);
-        let (first, last) = (index(&mut frame)?, index(&mut frame)?);
+        let first = index(&mut frame)?;
+        let last = index(&mut frame)?;
         if format != FORMAT || (instance, node) != owner || first.prev() != self.last {
             return None;
         }
         let mut records = Vec::new();
         while !frame.is_empty() {
-            let (from, through) = (index(&mut frame)?, index(&mut frame)?);
+            let from = index(&mut frame)?;
+            let through = index(&mut frame)?;
             let length = usize::try_from(frame.try_get_u64_le().ok()?).ok()?;
             let items = (length <= frame.len()).then(|| Emitted(frame.split_to(length)))?;
             records.push(Record { from, through, items: (length > 0).then_some(items) });

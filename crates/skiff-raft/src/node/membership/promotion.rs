@@ -53,7 +53,8 @@ impl Status {
         });
         let Some(member @ MemberStatus { address, .. }) = member else {
             let names: Vec<_> = self.members.iter().map(|member| quoted(&member.name)).collect();
-            let (name, names) = (quoted(name), names.join(", "));
+            let name = quoted(name);
+            let names = names.join(", ");
             let message = format!("no member is named {name}; the members are {names}");
             return refuse(ChangeRejection::UnknownMember, message);
         };
