@@ -50,7 +50,8 @@ pub fn parse(text: &str, profile: Profile) -> Result<EnvFilter, String> {
 
 /// The directives in `EnvFilter`'s syntax, starting with the level for all other targets.
 pub fn directives(text: &str, profile: Profile) -> Result<Vec<String>, String> {
-    let (mut general, mut directives) = (None, Vec::new());
+    let mut general = None;
+    let mut directives = Vec::new();
     for directive in text.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
         match directive.rsplit_once('=').filter(|_| !directive.ends_with(']')) {
             Some((target, name)) => {

@@ -104,7 +104,8 @@ impl Campaign {
         threads: usize,
         proceed: impl Fn(&Totals) -> bool + Sync,
     ) -> (Totals, Coverage) {
-        let (mut totals, mut coverage) = (Totals::default(), Coverage::default());
+        let mut totals = Totals::default();
+        let mut coverage = Coverage::default();
         let run = |number| {
             let plan = self.sim_plan(self.first + number);
             (run_and_recheck(&plan, workload), plan)
@@ -130,7 +131,8 @@ fn run_and_recheck<W: Workload>(plan: &SimPlan, workload: &W) -> (Report, Covera
                 "two runs of the same seed differ: hashes {} and {}",
                 report.hash, again.hash
             );
-            let (judge, at) = ("determinism".to_owned(), report.simulated);
+            let judge = "determinism".to_owned();
+            let at = report.simulated;
             report.failure = Some(Failure { judge, text, at });
         }
     }
@@ -145,7 +147,9 @@ impl Totals {
         self.simulated += report.simulated;
         self.reached.add(&report.reached);
         if let Some(failure) = report.failure {
-            let (seed, mode, canary) = (plan.seed, plan.mode, plan.canary);
+            let seed = plan.seed;
+            let mode = plan.mode;
+            let canary = plan.canary;
             self.failed.push(Failed { seed, mode, failure, canary });
         }
     }

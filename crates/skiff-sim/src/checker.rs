@@ -247,7 +247,8 @@ impl Checkers {
         let verdict = self.no_storm.sends(node, self.now);
         self.named("no_storm", verdict)?;
         let log = &self.logs[node];
-        let (me, verdict) = (log.node, durability::sends(log, to, term, message));
+        let me = log.node;
+        let verdict = durability::sends(log, to, term, message);
         self.named("durable_before_told", verdict)?;
         match message {
             Message::Vote { .. } => {
@@ -279,7 +280,9 @@ impl Checkers {
         let verdict = self.processes[node].election_timer.observe(raft);
         self.strict("election_timer", verdict)?;
         let observed = self.observed[node];
-        let (term, leads, committed) = (raft.term(), raft.is_leader(), raft.committed());
+        let term = raft.term();
+        let leads = raft.is_leader();
+        let committed = raft.committed();
         let begins = leads && !(observed.leads && observed.term == term);
         let elected = if begins { last_index_at_election(raft) } else { observed.elected };
         let now = Observed { term, leads, committed, elected, last: raft.last() };
@@ -388,7 +391,8 @@ impl Checkers {
         response: Option<&Bytes>,
     ) -> Checked {
         let response = response.map(|bytes| hash::of(bytes));
-        let (at, hash) = (entry.position(), entry_hash(entry));
+        let at = entry.position();
+        let hash = entry_hash(entry);
         let first = self.state_machine_safety.is_first(at.index);
         let verdict = self.state_machine_safety.applied(node, at, hash, response);
         self.strict("state_machine_safety", verdict)?;

@@ -88,8 +88,11 @@ impl From<&Plan> for SimPlan {
             ClientCall { kind, ..ClientCall::new(call.at, seed, request, call.patience) }
         };
         let mut plan = Self::new(old.seed, old.nodes, old.nanos);
-        (plan.mode, plan.permanent_fault, plan.canary) = (old.mode, old.ailment, old.canary);
-        (plan.knobs, plan.sessions) = (old.knobs.clone(), old.sessions.clone());
+        plan.mode = old.mode;
+        plan.permanent_fault = old.ailment;
+        plan.canary = old.canary;
+        plan.knobs = old.knobs.clone();
+        plan.sessions = old.sessions.clone();
         plan.features = decode_features(&old.knobs);
         plan.actions = old.faults.iter().map(|(at, fault)| (*at, decode_fault(*fault))).collect();
         plan.calls = old.calls.iter().map(decode_call).collect();
@@ -111,7 +114,8 @@ impl From<&SimPlan> for Plan {
         };
         let calls = plan.calls.iter().map(encode_call).collect();
         let faults = plan.actions.iter().filter_map(|(at, it)| Some((*at, encode_action(*it)?)));
-        let (faults, ailment) = (faults.collect(), plan.permanent_fault);
+        let faults = faults.collect();
+        let ailment = plan.permanent_fault;
         Self { seed, mode, nodes, nanos, knobs, faults, calls, sessions, ailment, canary }
     }
 }

@@ -42,7 +42,8 @@ pub(crate) fn command_seed(seed: u64, kind: CommandKind) -> u64 {
 
 /// The inverse of [`command_seed`].
 pub(crate) const fn split_seed(seed: u64) -> (u64, CommandKind) {
-    let (delay, times) = ((seed >> 24 & 0xfff) * MS, seed >> 36 & 0xf);
+    let delay = (seed >> 24 & 0xfff) * MS;
+    let times = seed >> 36 & 0xf;
     match (seed >> 32, seed >> 40) {
         (BULK, _) => (seed & 0xffff_ffff, CommandKind::Bulk),
         (_, TIMER) => (seed & 0xff_ffff, CommandKind::Timer { delay, times }),

@@ -54,7 +54,8 @@ struct Search<'s, W> {
 impl<W: Workload> Search<'_, W> {
     /// Tries each kind of reduction once.
     fn pass(&mut self) -> Option<()> {
-        let (at, nanos) = (self.best.failure.at, self.best.plan.nanos);
+        let at = self.best.failure.at;
+        let nanos = self.best.plan.nanos;
         self.attempt(|plan| {
             plan.actions.retain(|(from, _)| *from <= at);
             plan.calls.retain(|call| call.at <= at);
@@ -75,7 +76,8 @@ impl<W: Workload> Search<'_, W> {
             self.attempt(|plan| simplify(&mut plan.knobs, &plain))?;
         }
         let reset_timing = |plan: &mut SimPlan| {
-            (plan.stall_timeout, plan.commit_interval) = (None, 0);
+            plan.stall_timeout = None;
+            plan.commit_interval = 0;
             plan.knobs.disk_max = plain.disk_max;
             plan.knobs.machine_max = plain.machine_max;
             plan.knobs.latency_max = plain.latency_max;
@@ -101,7 +103,8 @@ impl<W: Workload> Search<'_, W> {
 
     /// Keeps a change to the best plan if the same checker still fails. Returns whether it did.
     fn attempt(&mut self, change: impl FnOnce(&mut SimPlan)) -> Option<bool> {
-        let (mut plan, best) = (self.best.plan.clone(), &mut self.best);
+        let mut plan = self.best.plan.clone();
+        let best = &mut self.best;
         change(&mut plan);
         if plan == best.plan {
             return Some(false);
@@ -111,7 +114,9 @@ impl<W: Workload> Search<'_, W> {
         let report = plan.run(self.workload);
         let same = report.failure.filter(|failure| failure.judge == best.failure.judge);
         let Some(failure) = same else { return Some(false) };
-        (best.plan, best.failure, best.events) = (plan, failure, report.events);
+        best.plan = plan;
+        best.failure = failure;
+        best.events = report.events;
         Some(true)
     }
 }

@@ -66,7 +66,8 @@ impl<'w> World<'w> {
         tracer: Option<Tracer<'t>>,
     ) -> Self {
         let cluster = Cluster::new(Context::new(plan, workload, tracer.map(|it| it as Tracer<'w>)));
-        let (clients, faults) = (Clients::new(plan), Faults::default());
+        let clients = Clients::new(plan);
+        let faults = Faults::default();
         Self { cluster, clients, faults, liveness: None, events: 0 }
     }
 
@@ -76,14 +77,19 @@ impl<'w> World<'w> {
         let cx = &self.cluster.cx;
         let result = cx.check("no_panic", result.map_err(|panic| panic_message(panic.as_ref())));
         let failure = result.and_then(|result| result).err();
-        let (mut reached, mut coverage, messages) =
-            (cx.reached, cx.coverage, cx.network.counters());
-        (reached.messages_lost, reached.messages_doubled) = (messages.lost, messages.duplicated);
-        (reached.messages_overtaken, coverage.bulk_requests) = (messages.reordered, messages.bulk);
+        let mut reached = cx.reached;
+        let mut coverage = cx.coverage;
+        let messages = cx.network.counters();
+        reached.messages_lost = messages.lost;
+        reached.messages_doubled = messages.duplicated;
+        reached.messages_overtaken = messages.reordered;
+        coverage.bulk_requests = messages.bulk;
         coverage.relaxed_seeds = u64::from(cx.checkers.is_relaxed);
         coverage.strict_seeds = 1 - coverage.relaxed_seeds;
         coverage.timers_fired = cx.checkers.timers.fired;
-        let (events, simulated, hash) = (self.events, cx.now(), cx.hash.value());
+        let events = self.events;
+        let simulated = cx.now();
+        let hash = cx.hash.value();
         (Report { failure, events, simulated, hash, reached }, coverage)
     }
 

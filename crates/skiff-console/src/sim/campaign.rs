@@ -58,7 +58,8 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     }
     let (unexpected, missed) = totals.unexpected();
     if !unexpected.is_empty() || missed > 0 {
-        let (failed, canaries) = (unexpected.len(), totals.canaries);
+        let failed = unexpected.len();
+        let canaries = totals.canaries;
         return Err(Failure::corrupt(format!(
             "{failed} of {} seeds failed, and {missed} of {canaries} canaries went undetected",
             totals.seeds
@@ -106,7 +107,8 @@ fn unreached(totals: &Totals, coverage: Coverage) -> Vec<&'static str> {
 fn report_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
     let (unexpected, _) = totals.unexpected();
     for failed in unexpected.iter().take(MAX_REPORTED_FAILURES) {
-        let (seed, command) = (failed.seed, args.replay_command(failed));
+        let seed = failed.seed;
+        let command = args.replay_command(failed);
         let commit = crate::COMMIT;
         output::note(format_args!(
             "seed {seed} failed: {}\n  {command}  (commit {commit})",

@@ -44,7 +44,8 @@ fn parse(text: &str) -> serde_json::Result<SimPlan> {
         return Ok(SimPlan::from(&serde_json::from_str::<Plan>(text)?));
     }
     let plan: SimPlan = serde_json::from_str(text)?;
-    let (knobs, known) = (&plan.knobs, serde_json::to_value(&plan.knobs)?);
+    let knobs = &plan.knobs;
+    let known = serde_json::to_value(&plan.knobs)?;
     let mut names = json["knobs"].as_object().into_iter().flat_map(|knobs| knobs.keys());
     let problem = if let Some(name) = names.find(|name| known.get(name).is_none()) {
         format!("unknown field {name:?} in `knobs`")
@@ -73,7 +74,8 @@ fn run(args: &Sim, plan: &SimPlan, name: &str) -> Result<(), Failure> {
         let failed = report.failure.is_some();
         output::json(&RunResult { seed: plan.seed, failed, report: &report })?;
     } else {
-        let (events, hash) = (report.events, report.hash);
+        let events = report.events;
+        let hash = report.hash;
         output::line(format_args!(
             "{name}: {} nodes, {events} events, hash {hash:016x}",
             plan.nodes

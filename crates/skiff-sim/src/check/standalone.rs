@@ -35,17 +35,20 @@ pub(super) fn check<M: Snapshots>(
         let second = duplicate.apply(number, &command)?;
         if first != second {
             let cause = Cause::of(&first, &second);
-            let (first, second) = (preview(&first), preview(&second));
+            let first = preview(&first);
+            let second = preview(&second);
             return Err(Finding::NotDeterministic { number, first, second, cause });
         }
         let third = from_snapshot.apply(number, &command)?;
         if crate::checker::snapshots::is_reordered(&first, &third) {
             let cause = Cause::Order;
-            let (first, second) = (preview(&first), preview(&third));
+            let first = preview(&first);
+            let second = preview(&third);
             return Err(Finding::NotDeterministic { number, first, second, cause });
         }
         if first != third {
-            let (first, second) = (preview(&first), preview(&third));
+            let first = preview(&first);
+            let second = preview(&third);
             return Err(Finding::SnapshotForgets { restored, number, first, second });
         }
         compare_items([&original, &duplicate, &from_snapshot], restored, number)?;
@@ -54,7 +57,8 @@ pub(super) fn check<M: Snapshots>(
             return Err(Finding::TimersDiffer { number });
         }
         if number % SNAPSHOT_INTERVAL == 0 {
-            let (first, second) = (original.capture(number)?, duplicate.capture(number)?);
+            let first = original.capture(number)?;
+            let second = duplicate.capture(number)?;
             if !is_same_content(&first, &second) {
                 return Err(Finding::StatesDiffer { number, cause: Cause::of(&first, &second) });
             }
@@ -138,7 +142,8 @@ impl<M: Snapshots> Instance<M> {
 
     /// Applies one command and returns the encoded response.
     fn apply(&mut self, number: u64, command: &Bytes) -> Result<Bytes, Finding> {
-        let (index, fails) = (Index(number), |reason| Finding::Fails { number, reason });
+        let index = Index(number);
+        let fails = |reason| Finding::Fails { number, reason };
         let entry = Entry {
             term: Term(1),
             index,

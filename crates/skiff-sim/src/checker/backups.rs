@@ -16,7 +16,8 @@ pub(crate) fn covers(floor: Index, index: Index) -> Verdict {
 pub(crate) fn matches_reference(at: Position, state: &[u8], applied: &[u8]) -> Verdict {
     must(state == applied, || {
         let offset = state.iter().zip(applied).take_while(|(one, other)| one == other).count();
-        let (actual, expected) = (state.len(), applied.len());
+        let actual = state.len();
+        let expected = applied.len();
         format!(
             "the state after {at} ({actual} bytes) differs from the reference state ({expected} bytes) \
              at byte {offset}"

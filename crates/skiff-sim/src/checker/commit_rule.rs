@@ -6,7 +6,8 @@ use crate::failure::{Verdict, must};
 
 /// A leader has advanced its commit index from `before`.
 pub(crate) fn advanced(raft: &Raft, before: Index) -> Verdict {
-    let (term, committed) = (raft.term(), raft.committed());
+    let term = raft.term();
+    let committed = raft.committed();
     must(raft.term_at(committed) == Some(term), || {
         let of = raft.term_at(committed);
         format!(

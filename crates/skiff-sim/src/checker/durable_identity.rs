@@ -45,7 +45,8 @@ impl DurableIdentity {
             }
         }
         let newest = opened.snapshots.newest().map_err(|error| error.to_string())?;
-        let (newest, saved) = (newest.map(|(meta, _)| meta.position.index), self.snapshot);
+        let newest = newest.map(|(meta, _)| meta.position.index);
+        let saved = self.snapshot;
         must(newest >= saved, || {
             format!("the snapshot at {saved:?} was reported durable, but recovery found {newest:?}")
         })

@@ -102,7 +102,8 @@ impl DurableLog {
 
     /// A write has become durable.
     pub(crate) fn written(&mut self, write: &Write) {
-        (self.in_flight, self.superseded) = (None, None);
+        self.in_flight = None;
+        self.superseded = None;
         self.apply(write, write.entries.len());
         self.hard = write.hard_state;
     }
@@ -166,7 +167,9 @@ impl DurableLog {
         let is_partial = recovered.last.term > self.hard.term && recovered.hard_state == raised;
         let either = recovered.hard_state == self.hard || recovered.hard_state == write.hard_state;
         must(either || is_partial, || {
-            let (old, new, recovered) = (self.hard, write.hard_state, recovered.hard_state);
+            let old = self.hard;
+            let new = write.hard_state;
+            let recovered = recovered.hard_state;
             format!(
                 "{old:?} was durable and {new:?} was being written, but recovery found {recovered:?}"
             )

@@ -16,7 +16,8 @@ pub(crate) struct ElectionTimer {
 
 impl ElectionTimer {
     pub(crate) fn observe(&mut self, raft: &Raft) -> Verdict {
-        let (id, term) = (raft.id(), raft.term());
+        let id = raft.id();
+        let term = raft.term();
         if raft.leader().is_some() {
             self.led_in = term;
         }

@@ -107,7 +107,8 @@ impl Holds {
         }
         let base = raft.base().index;
         let node = self.nodes.entry(raft.id()).or_insert((applied, base));
-        let (from, base_before) = (node.0.min(raft.last().index), node.1);
+        let from = node.0.min(raft.last().index);
+        let base_before = node.1;
         *node = (from.max(applied), base);
         // An installed snapshot replaces the log.
         if base <= base_before || base > from || is_exempt {

@@ -11,7 +11,8 @@ pub(crate) fn elected(raft: &Raft, newest: Position) -> Verdict {
         return Ok(());
     }
     must(raft.term_at(newest.index) == Some(newest.term), || {
-        let (term, last) = (raft.term(), raft.last());
+        let term = raft.term();
+        let last = raft.last();
         format!(
             "the leader of term {term} lacks {newest}, which is committed; its log ends at {last}"
         )

@@ -32,7 +32,9 @@ impl LogMatching {
         let mut latest =
             self.at(prev.index, prev.term).map_or(LogTime::ZERO, |observed| observed.time);
         for entry in entries {
-            let (at, hash, time) = (entry.position(), entry_hash(entry), entry.time);
+            let at = entry.position();
+            let hash = entry_hash(entry);
+            let time = entry.time;
             must(time >= latest, || {
                 format!("log time decreased from {latest:?} to {time:?} at entry {at}")
             })?;
@@ -55,7 +57,8 @@ impl LogMatching {
                     })?;
                 }
             }
-            (before, latest) = (entry.term, time);
+            before = entry.term;
+            latest = time;
         }
         Ok(())
     }

@@ -52,7 +52,8 @@ impl LogTimes {
         self.checked = entry.index;
         // There is no record if the leader crashed in the step that appended the entry.
         let Some(fastest) = self.appended_at(entry.position()) else { return Ok(()) };
-        let (lead, (lowest, since)) = (i128::from(entry.time.0) - i128::from(fastest), self.lowest);
+        let lead = i128::from(entry.time.0) - i128::from(fastest);
+        let (lowest, since) = self.lowest;
         // Other entries may carry an earlier time than that of their append.
         if lead < lowest && matches!(entry.payload, Payload::Command(_) | Payload::Session(_)) {
             self.lowest = (lead, entry.index);

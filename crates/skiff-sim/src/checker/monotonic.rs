@@ -19,12 +19,14 @@ impl Monotonic {
     }
 
     pub(crate) fn observe(&mut self, raft: &Raft) -> Verdict {
-        let (term, committed) = (raft.term(), raft.committed());
+        let term = raft.term();
+        let committed = raft.committed();
         must(term >= self.term, || format!("the term decreased from {} to {term}", self.term))?;
         must(committed >= self.committed, || {
             format!("the commit index decreased from {} to {committed}", self.committed)
         })?;
-        (self.term, self.committed) = (term, committed);
+        self.term = term;
+        self.committed = committed;
         Ok(())
     }
 

@@ -66,7 +66,9 @@ impl NoStorm {
         if now / WINDOW == *window {
             *count += 1;
         } else {
-            (*window, *count, *limit) = (now / WINDOW, 1, SENDS_MAX);
+            *window = now / WINDOW;
+            *count = 1;
+            *limit = SENDS_MAX;
         }
         must(count < limit, || format!("a node sent {count} messages within {} ms", WINDOW / MS))
     }

@@ -26,7 +26,9 @@ impl OneVote {
 
     /// Checks that a new leader has the votes of a quorum.
     pub(crate) fn elected(&self, raft: &Raft) -> Verdict {
-        let (me, term, members) = (raft.id(), raft.term(), raft.membership());
+        let me = raft.id();
+        let term = raft.term();
+        let members = raft.membership();
         let is_for_it = |id| id == me || self.votes.get(&(id, term)) == Some(&me);
         must(members.has_quorum(is_for_it), || {
             let halves = [&members.voters, &members.outgoing];

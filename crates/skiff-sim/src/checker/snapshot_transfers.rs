@@ -43,7 +43,8 @@ impl SnapshotTransfers {
     }
 
     pub(crate) fn sends_chunk(&self, chunk: &SnapshotPiece, window: u64) -> Verdict {
-        let (offset, bytes) = (chunk.offset, self.acknowledged.get(&chunk.transfer).unwrap_or(&0));
+        let offset = chunk.offset;
+        let bytes = self.acknowledged.get(&chunk.transfer).unwrap_or(&0);
         must(offset < bytes + window, || {
             format!(
                 "a snapshot chunk at offset {offset} was sent with {bytes} bytes acknowledged, the \
@@ -98,7 +99,8 @@ impl SnapshotTransfers {
         if !chunk.is_last() {
             return Ok(());
         }
-        let (mut content, info) = (Bytes::from(std::mem::take(&mut self.stored)), &chunk.info);
+        let mut content = Bytes::from(std::mem::take(&mut self.stored));
+        let info = &chunk.info;
         let measured = measure(|_| Ok::<_, String>(std::mem::take(&mut content)))?;
         must(measured == (info.size, info.checksum), || {
             format!("the chunks that n{node} received do not match snapshot {}", info.meta.position)
@@ -115,7 +117,8 @@ impl SnapshotTransfers {
     ) -> Verdict {
         let status = replica.status();
         status.sending.iter().try_for_each(|sending| {
-            let (to, at) = (sending.node, sending.position);
+            let to = sending.node;
+            let at = sending.position;
             let peer = status.core.as_ref().and_then(|core| core.peers.get(&to));
             // A member that is already past the snapshot cannot use it, and gets another.
             let is_waiting = peer.is_some_and(|peer| {

@@ -25,7 +25,8 @@ impl Stalls {
     }
 
     pub(crate) fn progressed(&mut self, now: Instant, has_entries: bool) {
-        (self.progressed_at, self.waiting_since) = (now, has_entries.then_some(now));
+        self.progressed_at = now;
+        self.waiting_since = has_entries.then_some(now);
         self.must_resume = self.is_reported;
     }
 
@@ -40,7 +41,8 @@ impl Stalls {
 
     pub(crate) fn resumed(&mut self) -> Verdict {
         let is_true = self.must_resume;
-        (self.is_reported, self.must_resume) = (false, false);
+        self.is_reported = false;
+        self.must_resume = false;
         must(is_true, || "a state machine resumed without a stall or without progress".to_owned())
     }
 

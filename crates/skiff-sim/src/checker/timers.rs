@@ -40,8 +40,8 @@ impl Timers {
         if let Some((due, command)) = timer {
             let new = Scheduled { due: *due, set_at: index, fired_at: Index::ZERO };
             let scheduled = self.scheduled.entry(hash::of(command)).or_insert(new);
-            (scheduled.due, scheduled.set_at) =
-                (scheduled.due.min(*due), scheduled.set_at.max(index));
+            scheduled.due = scheduled.due.min(*due);
+            scheduled.set_at = scheduled.set_at.max(index);
         }
         let offset = usize::try_from(index.0).unwrap_or(usize::MAX);
         if self.observed.len() <= offset {
@@ -59,7 +59,8 @@ impl Timers {
     /// The command with this hash is committed. Returns `None` if it was never a timer's, and an
     /// error if no timer accounts for it. A client may have sent an equal command.
     pub(crate) fn committed(&mut self, command: u64, entry: &Entry) -> Option<Verdict> {
-        let (scheduled, index) = (self.scheduled.get_mut(&command)?, entry.index);
+        let scheduled = self.scheduled.get_mut(&command)?;
+        let index = entry.index;
         if entry.time < scheduled.due {
             let early = scheduled.due.0 - entry.time.0;
             return Some(Err(format!("a timer fired {early} ns early, at index {index}")));

@@ -27,7 +27,8 @@ pub(crate) fn observe(transfer: Option<(NodeId, Instant)>, now: Instant) -> Verd
 
 /// A leader sends `TimeoutNow` to `to`.
 pub(crate) fn sends_timeout_now(logs: &[DurableLog], raft: &Raft, to: NodeId) -> Verdict {
-    let (last, committed) = (raft.last(), raft.committed());
+    let last = raft.last();
+    let committed = raft.committed();
     // A node whose data directory has been wiped has no log to check.
     let Some(log) = logs.iter().find(|log| log.node == to) else {
         return Ok(());

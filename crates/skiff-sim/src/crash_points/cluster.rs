@@ -116,7 +116,8 @@ impl ClusterScript {
     /// Schedules `count` commands, and a read after every third.
     pub(super) fn calls(mut self, from: u64, every: u64, count: u64) -> Self {
         for number in 0..count {
-            let (at, timeout) = (from + number * every, 1_000 * MS);
+            let at = from + number * every;
+            let timeout = 1_000 * MS;
             let seed = from + number;
             self.plan.calls.push(ClientCall::new(at, seed, Request::Command, timeout));
             if number % 3 == 2 {
@@ -193,7 +194,8 @@ impl ClusterScript {
             ("a transfer", |reached| reached.transfers_done, 1),
             ("a third leader", |reached| reached.leaders_elected, 3),
         ];
-        let (at, to) = (BOOTSTRAPPED_BY + 100 * MS, Successor::Node(Who::Node(0)));
+        let at = BOOTSTRAPPED_BY + 100 * MS;
+        let to = Successor::Node(Who::Node(0));
         // Longer than the heartbeat interval, shorter than any election timeout.
         let delay = 80 * MS;
         // The clock jumps by `max_election_timeout`.
@@ -219,7 +221,9 @@ impl ClusterScript {
     /// The leader's disk is slow, so the followers persist entries before the leader does.
     pub(crate) fn slow_leader_disk() -> Self {
         let expects: &[Expected] = &[("answers", |reached| reached.commands_answered, 8)];
-        let (who, each, nanos) = (Who::Leader, 5 * MS, 100 * MS);
+        let who = Who::Leader;
+        let each = 5 * MS;
+        let nanos = 100 * MS;
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 100 * MS, expects)
             .fault(BOOTSTRAPPED_BY + 5 * MS, Fault::SlowDisk { who, each, nanos })
             .calls(BOOTSTRAPPED_BY + 10 * MS, 4 * MS, 8)

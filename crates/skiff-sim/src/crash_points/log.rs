@@ -202,7 +202,8 @@ impl Run<'_, '_> {
                 self.write(&(0..count).map(write).collect::<Vec<_>>())
             }
             Action::Vote => {
-                let (term, vote) = (model.hard_state.term.next(), Some(NodeId(9)));
+                let term = model.hard_state.term.next();
+                let vote = Some(NodeId(9));
                 self.write(&[Write { hard_state: HardState { term, vote }, ..Write::default() }])
             }
             Action::Overwrite(cut, count) => self.write(&[model.overwrite(cut, count, 300)]),

@@ -20,7 +20,8 @@ impl ClusterScript {
             ("a node that learns of its removal", |reached| reached.removals, 1),
             ("responses", |reached| reached.commands_answered, 6),
         ];
-        let (asked, who) = (Who::Follower(1), Who::Follower(0));
+        let asked = Who::Follower(1);
+        let who = Who::Follower(0);
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 80 * MS, expects)
             .calls(BOOTSTRAPPED_BY + 5 * MS, 4 * MS, 6)
             .fault(BOOTSTRAPPED_BY + 12 * MS, Fault::Remove { asked, who, stays: FOREVER })
@@ -33,7 +34,8 @@ impl ClusterScript {
             ("another leader", |reached| reached.leaders_elected, 2),
             ("responses", |reached| reached.commands_answered, 3),
         ];
-        let (asked, who) = (Who::Leader, Who::Leader);
+        let asked = Who::Leader;
+        let who = Who::Leader;
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 150 * MS, expects)
             .calls(BOOTSTRAPPED_BY + 5 * MS, 4 * MS, 4)
             .fault(BOOTSTRAPPED_BY + 12 * MS, Fault::Remove { asked, who, stays: FOREVER })
@@ -48,7 +50,8 @@ impl ClusterScript {
             ("an admission", |reached| reached.admissions, 1),
             ("a promotion", |reached| reached.promotions, 1),
         ];
-        let (asked, who) = (Who::Leader, Who::Follower(0));
+        let asked = Who::Leader;
+        let who = Who::Follower(0);
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 600 * MS, expects)
             .with(snapshot_every(4))
             .with(|knobs| knobs.genesis_bytes = Some(0))
@@ -62,7 +65,8 @@ impl ClusterScript {
             ("a removal and two invitations", |reached| reached.changes_done, 3),
             ("a promotion", |reached| reached.promotions, 1),
         ];
-        let (asked, who) = (Who::Follower(1), Who::Follower(0));
+        let asked = Who::Follower(1);
+        let who = Who::Follower(0);
         let since = BOOTSTRAPPED_BY + 200 * MS;
         Self::new(3, since, since + 700 * MS, expects)
             .with(|knobs| knobs.invited = true)
@@ -79,7 +83,9 @@ impl ClusterScript {
             ("removals", |reached| reached.removals, 2),
             ("a promotion", |reached| reached.promotions, 1),
         ];
-        let (asked, who, by) = (Who::Leader, Who::Follower(0), Who::Follower(1));
+        let asked = Who::Leader;
+        let who = Who::Follower(0);
+        let by = Who::Follower(1);
         Self::new(4, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 700 * MS, expects)
             .calls(BOOTSTRAPPED_BY + 2 * MS, 4 * MS, 3)
             .fault(BOOTSTRAPPED_BY + 20 * MS, Fault::Remove { asked, who: by, stays: 20 * MS })
@@ -98,7 +104,8 @@ impl ClusterScript {
             ("a removal", |reached| reached.changes_done, 1),
             ("responses", |reached| reached.commands_answered, 8),
         ];
-        let (asked, who) = (Who::Leader, Who::Follower(2));
+        let asked = Who::Leader;
+        let who = Who::Follower(2);
         let joint = BOOTSTRAPPED_BY + 100 * MS;
         Self::new(5, joint, joint + 250 * MS, expects)
             .with(snapshot_every(3))
@@ -116,8 +123,10 @@ impl ClusterScript {
             ("a rejoin after data loss", |reached| reached.begun_after_loss, 1),
             ("a promotion after data loss", |reached| reached.back_after_loss, 1),
         ];
-        let (who, damage) = (Who::Node(1), Damage::LoseFile);
-        let (since, down) = (BOOTSTRAPPED_BY + REPLACE_TIMEOUT - 3_200 * MS, 10 * MS);
+        let who = Who::Node(1);
+        let damage = Damage::LoseFile;
+        let since = BOOTSTRAPPED_BY + REPLACE_TIMEOUT - 3_200 * MS;
+        let down = 10 * MS;
         Self::new(3, since, since + SECOND, expects)
             .calls(BOOTSTRAPPED_BY + 2 * MS, 4 * MS, 3)
             .fault(BOOTSTRAPPED_BY + 30 * MS, Fault::Damage { who, damage, place, down })
@@ -130,7 +139,8 @@ impl ClusterScript {
             ("a stale data directory", |reached| reached.old_copies, 1),
             ("a rejoin after data loss", |reached| reached.begun_after_loss, 1),
         ];
-        let (who, damage) = (Who::Node(1), Damage::RollBack);
+        let who = Who::Node(1);
+        let damage = Damage::RollBack;
         let at = BOOTSTRAPPED_BY + 1_500 * MS;
         Self::new(3, at, at + 100 * MS, expects)
             .calls(BOOTSTRAPPED_BY + 2 * MS, 4 * MS, 3)
@@ -145,8 +155,10 @@ impl ClusterScript {
             ("a wiped data directory", |reached| reached.wiped, 1),
             ("a rejoin after the wipe", |reached| reached.back_after_wipe, 1),
         ];
-        let (who, damage) = (Who::Node(1), Damage::Wipe);
-        let (since, down) = (BOOTSTRAPPED_BY + REPLACE_TIMEOUT - 3_200 * MS, 10 * MS);
+        let who = Who::Node(1);
+        let damage = Damage::Wipe;
+        let since = BOOTSTRAPPED_BY + REPLACE_TIMEOUT - 3_200 * MS;
+        let down = 10 * MS;
         Self::new(3, since, since + SECOND, expects)
             .calls(BOOTSTRAPPED_BY + 2 * MS, 4 * MS, 3)
             .fault(BOOTSTRAPPED_BY + 30 * MS, Fault::Damage { who, damage, place: 0, down })

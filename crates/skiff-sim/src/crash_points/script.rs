@@ -55,7 +55,8 @@ enum Kind {
 impl Script {
     /// The names of all scripts.
     pub(crate) const NAMES: &[&str] = &{
-        let (mut names, mut index) = ([""; SCRIPTS.len()], 0);
+        let mut names = [""; SCRIPTS.len()];
+        let mut index = 0;
         while index < names.len() {
             names[index] = SCRIPTS[index].0;
             index += 1;

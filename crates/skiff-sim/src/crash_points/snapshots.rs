@@ -37,7 +37,8 @@ impl ClusterScript {
             .with(|knobs| knobs.segment_bytes = 4 << 10)
             .with(|knobs| {
                 if let Some(snapshots) = &mut knobs.snapshots {
-                    (snapshots.keep_entries, snapshots.keep_bytes) = (2, 1 << 20);
+                    snapshots.keep_entries = 2;
+                    snapshots.keep_bytes = 1 << 20;
                 }
             })
             .calls(BOOTSTRAPPED_BY + 10 * MS, 4 * MS, 12)
@@ -98,7 +99,8 @@ impl ClusterScript {
             .with(snapshot_every(3))
             .with(|knobs| {
                 if let Some(snapshots) = &mut knobs.snapshots {
-                    (snapshots.piece_bytes, snapshots.rate) = (20, Some(1_500));
+                    snapshots.piece_bytes = 20;
+                    snapshots.rate = Some(1_500);
                 }
             })
             .fault(BOOTSTRAPPED_BY + 10 * MS, isolate(Who::Follower(0), 150 * MS))

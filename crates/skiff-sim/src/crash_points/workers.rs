@@ -23,7 +23,8 @@ pub(super) struct Workers<'s> {
 impl<'s> Workers<'s> {
     /// Runs each script without a power cut.
     pub(super) fn new(settings: &CrashPoints, scripts: &'s [Script], part: Part) -> Self {
-        let (mut points, mut reports) = (Vec::new(), Vec::new());
+        let mut points = Vec::new();
+        let mut reports = Vec::new();
         for (number, script) in scripts.iter().enumerate() {
             let outcome = script.run(None, None);
             let crash_points = crash_points(&outcome.ranges);

@@ -20,7 +20,8 @@ impl Disk {
 
     /// Applies a write atomically. Returns the invariant that it violates, if any.
     pub(super) fn write(&mut self, write: &Write) -> Result<(), &'static str> {
-        let (old, new) = (self.hard, write.hard_state);
+        let old = self.hard;
+        let new = write.hard_state;
         if new.term < old.term {
             return Err("the persisted term never decreases");
         }

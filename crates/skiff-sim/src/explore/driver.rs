@@ -125,7 +125,8 @@ impl<'a> Driver<'a> {
     fn deliver_event(&mut self, event: &Event<'_>) -> Result<bool, Invariant> {
         match event {
             Event::Message(Envelope { from, term, message, .. }) => {
-                let (term, message) = (*term, message.clone());
+                let term = *term;
+                let message = message.clone();
                 self.step(Input::Message { from: id(*from), term, message });
             }
             Event::ElectionTimeout => return self.election_timeout(),
@@ -143,7 +144,8 @@ impl<'a> Driver<'a> {
                 self.step(Input::Applied { index: Index::ZERO });
             }
             Event::Propose => {
-                let (token, time) = (Token::ZERO, LogTime::ZERO);
+                let token = Token::ZERO;
+                let time = LogTime::ZERO;
                 let payload = Payload::Command(Bytes::new());
                 self.step(Input::Propose { token, payload, time });
             }

@@ -75,7 +75,8 @@ impl History {
     fn newly_committed(&self, raft: &Raft) -> Result<Vec<(Term, Term)>, Invariant> {
         let mut more = Vec::new();
         for offset in 0..raft.committed().0 {
-            let (index, known) = (Index(offset + 1), usize::try_from(offset).unwrap_or(usize::MAX));
+            let index = Index(offset + 1);
+            let known = usize::try_from(offset).unwrap_or(usize::MAX);
             let term = raft.term_at(index).unwrap_or_default();
             match self.committed.get(known) {
                 None => more.push((term, raft.term())),

@@ -47,7 +47,8 @@ impl Setup {
         config.min_election_timeout = ELECTION_TIMEOUT_MIN;
         config.max_election_timeout = ELECTION_TIMEOUT_MAX;
         if self.bounds.one_by_one {
-            (config.append_bytes, config.write_bytes) = (1, 1);
+            config.append_bytes = 1;
+            config.write_bytes = 1;
         }
         config.seed = RNG_SEED;
         config.options = self.bounds.options;
@@ -80,7 +81,8 @@ impl Member {
     pub(super) fn new(setup: &Setup, me: Node) -> Result<Self, Invariant> {
         let disk = Disk::default();
         let raft = setup.start(me, &disk)?;
-        let (now, fingerprints) = (Instant(0), [0; DIRECTIONS.len()]);
+        let now = Instant(0);
+        let fingerprints = [0; DIRECTIONS.len()];
         let mut member = Self { raft, disk, writing: None, now, fingerprints };
         while member.raft.poll().is_some() {}
         member.fingerprints = member.fingerprint(me);

@@ -61,7 +61,8 @@ fn describe(message: &Message, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             for entry in &append.entries {
                 write!(f, "{} ", entry.position())?;
             }
-            let (prev, commit) = (append.prev, append.commit);
+            let prev = append.prev;
+            let commit = append.commit;
             write!(f, "after {prev}, commit {commit} (seq {}, ", append.seq)?;
             write!(f, "round {})", append.round)
         }
@@ -72,7 +73,8 @@ fn describe(message: &Message, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                     write!(f, "AppendReply mismatch at {prev}, hint {hint}, ")?;
                 }
             }
-            let (seq, round) = (reply.seq, reply.round);
+            let seq = reply.seq;
+            let round = reply.round;
             write!(f, "last {} (seq {seq}, round {round})", reply.last)
         }
         other => write!(f, "{other:?}"),

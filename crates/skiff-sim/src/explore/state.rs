@@ -30,7 +30,8 @@ impl State {
     pub(super) fn initial(setup: &Setup) -> Result<Self, Invariant> {
         let member = |me| Member::new(setup, me).map(Arc::new);
         let members = [member(0)?, member(1)?, member(2)?];
-        let (history, usage) = (Arc::default(), Usage::default());
+        let history = Arc::default();
+        let usage = Usage::default();
         Ok(Self { members, in_flight: Vec::new(), history, usage })
     }
 
@@ -170,12 +171,13 @@ impl State {
             let member = self.members[usize::from(me)].fingerprints[direction as usize];
             fingerprint = fingerprint.wrapping_add(mix(member ^ mix(index)));
         }
-        let (mut link, mut age) = (None, 0);
+        let mut link = None;
+        let mut age = 0;
         for envelope in &self.in_flight {
             age = if link == Some(envelope.link()) { age + 1 } else { 0 };
             link = Some(envelope.link());
-            let (from, to) =
-                (direction.position(first, envelope.from), direction.position(first, envelope.to));
+            let from = direction.position(first, envelope.from);
+            let to = direction.position(first, envelope.to);
             let route = mix(u64::from_le_bytes([from, to, age, 1, 0, 0, 0, 0]));
             fingerprint = fingerprint.wrapping_add(mix(envelope.fingerprint ^ route));
         }

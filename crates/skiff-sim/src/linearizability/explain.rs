@@ -22,14 +22,17 @@ pub(super) fn violation<M: Model>(
 ) -> Violation<M::Key> {
     let prefixes = Prefixes::new(items);
     // The prefix at `good` is linearizable or inconclusive; the prefix at `bad` is a violation.
-    let (mut good, mut bad) = (0, prefixes.responses.len());
-    let (mut ordered, mut order) = (0, Vec::new());
+    let mut good = 0;
+    let mut bad = prefixes.responses.len();
+    let mut ordered = 0;
+    let mut order = Vec::new();
     while good + 1 < bad {
         let middle = good.midpoint(bad);
         let problem = Problem::new(model, &key, prefixes.prefix(middle));
         match search::run(&problem, states_max) {
             Outcome::Found(found) => {
-                (good, ordered) = (middle, middle);
+                good = middle;
+                ordered = middle;
                 order = found.into_iter().map(|op| problem.items[op].number).collect();
             }
             Outcome::Impossible => bad = middle,

@@ -34,7 +34,8 @@ pub(super) struct Placement<'p, 'h, M: Model> {
 
 impl<'p, 'h, M: Model> Placement<'p, 'h, M> {
     pub(super) fn new(problem: &'p Problem<'h, M>) -> Self {
-        let (count, states) = (problem.items.len(), problem.states.len());
+        let count = problem.items.len();
+        let states = problem.states.len();
         let completed = (0..count).filter_map(|op| {
             let item = &problem.items[op];
             item.returned.map(|(returned, _)| (op, item.invoked, returned))

@@ -116,7 +116,8 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
             let Some(op) = self.choices.pop() else { return Outcome::Impossible };
             let Some(after) = self.problem.step(&state, op) else { continue };
             self.placement.place(op);
-            let (placed, hash) = (&self.placement.placed, self.placement.hash);
+            let placed = &self.placement.placed;
+            let hash = self.placement.hash;
             if self.placement.is_dead_end(&after) || !self.memo.is_new(placed, hash, &after) {
                 self.placement.undo_place(op);
                 continue;

@@ -37,10 +37,12 @@ impl Window {
         let mut window = Self { after: vec![end; end + 1], before: vec![end; end + 1], end, times };
         let mut last = end;
         for index in order {
-            (window.after[last], window.before[index]) = (index, last);
+            window.after[last] = index;
+            window.before[index] = last;
             last = index;
         }
-        (window.after[last], window.before[end]) = (end, last);
+        window.after[last] = end;
+        window.before[end] = last;
         window
     }
 
@@ -66,8 +68,10 @@ impl Window {
     pub(super) fn remove(&mut self, op: usize) {
         let (invocation, response) = indexes(op);
         for index in [invocation, response] {
-            let (before, after) = (self.before[index], self.after[index]);
-            (self.after[before], self.before[after]) = (after, before);
+            let before = self.before[index];
+            let after = self.after[index];
+            self.after[before] = after;
+            self.before[after] = before;
         }
     }
 
@@ -75,8 +79,10 @@ impl Window {
     pub(super) fn reinsert(&mut self, op: usize) {
         let (invocation, response) = indexes(op);
         for index in [response, invocation] {
-            let (before, after) = (self.before[index], self.after[index]);
-            (self.after[before], self.before[after]) = (index, index);
+            let before = self.before[index];
+            let after = self.after[index];
+            self.after[before] = index;
+            self.before[after] = index;
         }
     }
 }

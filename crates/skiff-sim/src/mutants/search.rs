@@ -90,7 +90,8 @@ impl Hunt {
     /// Generates the plan for `seed`.
     #[must_use]
     pub fn sim_plan(seed: u64) -> SimPlan {
-        let (mode, nodes) = (None, None);
+        let mode = None;
+        let nodes = None;
         let nanos = 10 * SECOND;
         Campaign { first: 0, count: None, mode, nodes, nanos, canary: false }.sim_plan(seed)
     }

@@ -22,11 +22,13 @@ impl SimPlan {
 
     pub(crate) fn node_settings(&self, node: usize) -> NodeSettings {
         let random = &mut stream(self.seed, 100 + node as u64);
-        let (is_chosen, priority) = (random.bool(), random.u32(0..4));
+        let is_chosen = random.bool();
+        let priority = random.u32(0..4);
         let timeout = pick(random, &[100 * MS, 150 * MS, 220 * MS]);
         let has_leases = self.has(Feature::Leases) || is_chosen && self.has(Feature::SomeLeases);
         let mut policy = Policy::default();
-        (policy.stall_timeout, policy.commit_interval) = (self.stall_timeout, self.commit_interval);
+        policy.stall_timeout = self.stall_timeout;
+        policy.commit_interval = self.commit_interval;
         policy.feed_hold_bytes = u64::MAX;
         policy.copy_held_feed = true;
         policy.sleep = self.has(Feature::Sleep);

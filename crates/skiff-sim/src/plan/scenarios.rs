@@ -108,9 +108,10 @@ fn restarted_voter(mut draft: Draft) -> Draft {
 /// Node 2 wins a pre-vote while node 1 has no leader, but is slow to store its term. Node 1 has
 /// renewed its promise when it receives that term, in a reply that overtakes the vote request.
 fn raised_term(mut draft: Draft) -> Draft {
-    let (nanos, each) =
-        (draft.random.u64(300 * MS..450 * MS), draft.random.u64(250 * MS..400 * MS));
-    (draft.plan.knobs.check_quorum, draft.plan.knobs.reorder) = (false, true);
+    let nanos = draft.random.u64(300 * MS..450 * MS);
+    let each = draft.random.u64(250 * MS..400 * MS);
+    draft.plan.knobs.check_quorum = false;
+    draft.plan.knobs.reorder = true;
     draft
         .with(Feature::Leases)
         .partition(START - 100 * MS, Cut::Pair { one: 0, other: 2 }, 2 * LONG)
@@ -142,7 +143,8 @@ fn fast_followers(mut draft: Draft) -> Draft {
 
 /// The leader changes under commands and lease reads, while the state machines lag.
 fn busy_failover(mut draft: Draft) -> Draft {
-    (draft.plan.knobs.machine_max, draft.plan.knobs.disk_max) = (10 * MS, 5 * MS);
+    draft.plan.knobs.machine_max = 10 * MS;
+    draft.plan.knobs.disk_max = 5 * MS;
     draft.with(Feature::Leases).calls(Request::LeaseRead).partition(
         START,
         Cut::Isolate(LEADER),
@@ -175,7 +177,8 @@ fn interrupted_demotion(mut draft: Draft) -> Draft {
 
 /// Without pre-vote, a follower that stops receiving messages campaigns in ever higher terms.
 fn deaf_candidate(mut draft: Draft) -> Draft {
-    (draft.plan.knobs.pre_vote, draft.plan.permanent_fault) = (false, Ailment::Deaf(Who::Node(2)));
+    draft.plan.knobs.pre_vote = false;
+    draft.plan.permanent_fault = Ailment::Deaf(Who::Node(2));
     draft
 }
 
@@ -246,7 +249,8 @@ fn idle_full_disks(mut draft: Draft) -> Draft {
 
 /// Node 1 restarts in a sleeping group. Its connections open, but their first hellos are lost.
 fn lost_hellos(mut draft: Draft) -> Draft {
-    let (restart, nanos) = (START + LONG, 200 * MS);
+    let restart = START + LONG;
+    let nanos = 200 * MS;
     for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 1)] {
         draft = draft.fault(restart - MS, Fault::Clog { from, to, nanos });
     }
@@ -277,7 +281,8 @@ fn idle_timers(draft: Draft) -> Draft {
 fn isolated_sleeper(mut draft: Draft) -> Draft {
     let requests = [Request::Command, Request::Command, Request::Read, Request::LeaseRead];
     for (number, request) in (0..).zip(requests) {
-        let (at, seed) = (START + (100 + number * 400) * MS, draft.random.u64(..));
+        let at = START + (100 + number * 400) * MS;
+        let seed = draft.random.u64(..);
         draft.plan.calls.push(ClientCall::new(at, seed, request, SECOND));
     }
     draft.with(Feature::Sleep).with(Feature::Leases).partition(
@@ -370,7 +375,8 @@ impl Draft {
     /// Alternates commands and this request, from shortly before the faults.
     fn calls(mut self, request: Request) -> Self {
         for number in 0..300 {
-            let (at, seed) = (START - 100 * MS + number * 3 * MS, self.random.u64(..));
+            let at = START - 100 * MS + number * 3 * MS;
+            let seed = self.random.u64(..);
             let request = if number % 2 == 0 { Request::Command } else { request };
             self.plan.calls.push(ClientCall::new(at, seed, request, SECOND));
         }

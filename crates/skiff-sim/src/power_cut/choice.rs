@@ -70,7 +70,8 @@ impl Choice {
             let fate = |one: &Unsynced| left(indexes.next().unwrap_or(usize::MAX)).fate(one);
             return disk.crash_in_order(|_| order.clone(), fate);
         }
-        let (mut indexes, current) = (0.., Cell::new(Survival::Nothing));
+        let mut indexes = 0..;
+        let current = Cell::new(Survival::Nothing);
         let fate = |one: &Unsynced| {
             current.set(left(indexes.next().unwrap_or(usize::MAX)));
             current.get().fate(one)

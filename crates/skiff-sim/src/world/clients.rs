@@ -187,7 +187,9 @@ impl Clients {
 
     /// The presumed leader or a random node.
     fn choose_node(&self, cluster: &mut Cluster<'_>, call: usize) -> usize {
-        let (nodes, plan, random) = (cluster.all(), cluster.cx.plan, &mut cluster.cx.random.client);
+        let nodes = cluster.all();
+        let plan = cluster.cx.plan;
+        let random = &mut cluster.cx.random.client;
         let ClientCall { at, request, .. } = plan.calls[call];
         if request == plan::Request::OrderedCommand && plan.knobs.forward {
             // A pipelining client stays with one node for a while.
@@ -215,7 +217,8 @@ impl Clients {
             self.redirect(node, None);
             return Ok(None);
         }
-        let (cx, mut command) = (&mut cluster.cx, Bytes::new());
+        let cx = &mut cluster.cx;
+        let mut command = Bytes::new();
         call.seed = command_seed(call.seed, call.kind);
         if !call.is_read() {
             command = cx.workload.command(call.seed);
@@ -238,7 +241,8 @@ impl Clients {
 
     fn step_session(&mut self, cluster: &mut Cluster<'_>, client: usize) -> Step {
         for attempt in self.sessions[client].redundant_attempts(&cluster.cx) {
-            let (&Attempt { node, token, .. }, cx) = (self.attempt(attempt), &mut cluster.cx);
+            let &Attempt { node, token, .. } = self.attempt(attempt);
+            let cx = &mut cluster.cx;
             let cancels = self.attempts.is_waiting(attempt) && !cx.random.client.bool();
             // A paused or busy node may still respond when it resumes.
             if cancels && cluster.nodes[node].inbox.buffer(&mut cx.queue, node).is_none() {
@@ -298,7 +302,8 @@ impl Clients {
             }
             _ => None,
         };
-        let (number, now) = (self.attempts.all().len(), cluster.cx.now());
+        let number = self.attempts.all().len();
+        let now = cluster.cx.now();
         let token = self.attempts.open(node, (now, now + timeout), purpose, read);
         self.deliver(cluster, (node, token), request, timeout).map(|()| Some(number))
     }
@@ -310,7 +315,8 @@ impl Clients {
         request: LocalRequest,
         timeout: u64,
     ) -> Step {
-        let (workload, cx) = (cluster.cx.workload, &mut cluster.cx);
+        let workload = cluster.cx.workload;
+        let cx = &mut cluster.cx;
         cx.checkers.request_received(node);
         cx.trace(node, || super::trace::request(workload, token, &request));
         let deadline = cluster.nodes[node].now(cx).after(timeout);

@@ -55,7 +55,8 @@ impl<'w> Cluster<'w> {
 
     /// The number of the node that a fault targets.
     pub(crate) fn find(&self, target: Who) -> usize {
-        let (count, leader) = (self.nodes.len(), self.leader().unwrap_or(0));
+        let count = self.nodes.len();
+        let leader = self.leader().unwrap_or(0);
         match target {
             Who::Node(node) => node % count,
             Who::Leader => leader,
@@ -125,9 +126,11 @@ impl<'w> Cluster<'w> {
 
     /// Runs the checkers on a node's current state.
     pub(crate) fn observe(&mut self, number: usize) -> Step {
-        let (node, cx) = (&self.nodes[number], &mut self.cx);
+        let node = &self.nodes[number];
+        let cx = &mut self.cx;
         let (Some(replica), Some(raft)) = (node.replica(), node.raft()) else { return Ok(()) };
-        let (now, local_now) = (cx.now(), node.now(cx));
+        let now = cx.now();
+        let local_now = node.now(cx);
         if raft.transferring().is_some() && now > node.inbox.resumed_at() + transfers::SLACK {
             cx.check("transfers", transfers::observe(raft.transferring(), node.now(cx)))?;
         }
@@ -170,12 +173,13 @@ impl<'w> Cluster<'w> {
 
     /// Checks that a node about to quarantine its files does not hold the only copy of any data.
     pub(crate) fn check_quarantine(&self, node: usize) -> Step {
-        let (checkers, logs) = (&self.cx.checkers, &self.cx.checkers.logs);
+        let checkers = &self.cx.checkers;
+        let logs = &self.cx.checkers.logs;
         let newest = self.rafts().max_by_key(|raft| raft.committed_membership().0);
         let newest = newest.ok_or("a node quarantined its files while no other member was running");
         let members = &self.cx.check("set_aside", newest)?.committed_membership().1;
-        let (at, others) =
-            (checkers.last_committed(), || self.all().filter(|other| *other != node));
+        let at = checkers.last_committed();
+        let others = || self.all().filter(|other| *other != node);
         let is_intact = |other: usize, at| {
             // A running node has its log, even if a restart would reject the rest of its directory.
             let state = &self.nodes[other];
@@ -208,7 +212,8 @@ impl<'w> Cluster<'w> {
             if let Some(raft) = node.raft()
                 && let Some(lease) = raft.lease().filter(|lease| node.now(&self.cx) < lease.until)
             {
-                let (elected, committed) = (checkers.elected, checkers.last_committed().index);
+                let elected = checkers.elected;
+                let committed = checkers.last_committed().index;
                 let verdict = leases::held((number, raft.term()), lease, elected, committed);
                 checkers.strict("leases", verdict)?;
             }

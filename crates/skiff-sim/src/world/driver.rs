@@ -131,7 +131,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
     }
 
     fn handle(&mut self, event: ProcessEvent) -> Step {
-        let (Cluster { cx, nodes, .. }, number) = (&mut *self.cluster, self.node);
+        let Cluster { cx, nodes, .. } = &mut *self.cluster;
+        let number = self.node;
         let (node, end) = (&mut nodes[number], |link| End { node: number, link });
         match event {
             ProcessEvent::Wake => node.wake(cx),
@@ -188,7 +189,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
     }
 
     fn run_job(&mut self, job: Job) -> Step {
-        let (cluster, number) = (&mut *self.cluster, self.node);
+        let cluster = &mut *self.cluster;
+        let number = self.node;
         if let Job::BeginAnew(_) = job {
             cluster.check_quarantine(number)?;
         }

@@ -58,8 +58,11 @@ impl Liveness {
     /// Ends the fault phase.
     pub(crate) fn begin(cluster: &mut Cluster<'_>, clients: &mut Clients) -> Step<Self> {
         let conditions = Conditions::establish(cluster, clients)?;
-        let (progress, timer_trial) = (Progress::new(cluster, &conditions), TimerTrial::Pending);
-        let (stability, stall_trial, transfer_trial) = (None, None, None);
+        let progress = Progress::new(cluster, &conditions);
+        let timer_trial = TimerTrial::Pending;
+        let stability = None;
+        let stall_trial = None;
+        let transfer_trial = None;
         let keeps_members =
             |it: &Action| matches!(it, Action::Demote { .. }) || !it.changes_membership();
         let is_unaided = cluster.cx.plan.has(Feature::Sleep)
@@ -136,7 +139,9 @@ impl Stages {
     /// Returns to the first stage, with its timeout extended by `extension`.
     fn restart(&mut self, cx: &mut Context<'_>, extension: u64) {
         self.progress.restart(cx.now() + extension);
-        (self.stability, self.stall_trial, cx.checkers.commit_delay) = (None, None, None);
+        self.stability = None;
+        self.stall_trial = None;
+        cx.checkers.commit_delay = None;
     }
 
     /// Returns the time until the next step, or `None` once all stages have passed.
@@ -205,7 +210,8 @@ impl Stages {
             return Ok(());
         }
         let Subject { cluster, conditions, .. } = subject;
-        let (is_placed, cx) = (!conditions.is_outranked(cluster, leader), &mut cluster.cx);
+        let is_placed = !conditions.is_outranked(cluster, leader);
+        let cx = &mut cluster.cx;
         cx.coverage.leaders_placed += u64::from(is_placed && cx.plan.has(Feature::Priorities));
         if let Ailment::Away(_) = conditions.fault {
             cx.network.end_partition(None);

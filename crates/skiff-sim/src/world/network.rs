@@ -114,7 +114,8 @@ impl<'w> Network<'w> {
         }
         self.hosts[node].accepted += 1;
         let to = End { node, link: LinkId::Accepted(self.hosts[node].accepted) };
-        let (connection, mut delay) = (self.connections.len(), 0);
+        let connection = self.connections.len();
+        let mut delay = 0;
         self.connections.push(Some([from, to]));
         [from, to].iter().for_each(|end| self.hosts[end.node].links.push((end.link, connection)));
         // The accepting side learns of a connection before anything is sent on it.
@@ -271,9 +272,11 @@ impl<'w> Network<'w> {
 
     /// Makes the network fast and reliable.
     pub(crate) fn end_faults(&mut self) {
-        (self.knobs, self.partitions) = (None, Vec::new());
+        self.knobs = None;
+        self.partitions = Vec::new();
         for route in self.hosts.iter_mut().flat_map(|host| &mut host.routes) {
-            (route.partitions, route.clogged_until) = (0, 0);
+            route.partitions = 0;
+            route.clogged_until = 0;
         }
     }
 

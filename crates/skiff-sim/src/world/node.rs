@@ -211,9 +211,14 @@ impl Node {
     }
 
     pub(crate) fn launcher<'w>(&self, cx: &Context<'w>) -> Launcher<'w> {
-        let (&Context { plan, workload, .. }, History { starts, wipes, .. }) = (cx, &self.history);
-        let (node, settings, now) = (self.number, self.settings, self.now(cx));
-        let (address, starts, wipes) = (cx.network.address(node), *starts, *wipes);
+        let &Context { plan, workload, .. } = cx;
+        let History { starts, wipes, .. } = &self.history;
+        let node = self.number;
+        let settings = self.settings;
+        let now = self.now(cx);
+        let address = cx.network.address(node);
+        let starts = *starts;
+        let wipes = *wipes;
         Launcher { plan, workload, settings, node, address, now, starts, wipes }
     }
 
@@ -232,7 +237,8 @@ impl Node {
             Event::MemberPromoted { node, .. }
                 if self.history.is_rejoining && self.id() == Some(node) =>
             {
-                (self.history.is_rejoining, self.history.gaps) = (false, Some(Vec::new()));
+                self.history.is_rejoining = false;
+                self.history.gaps = Some(Vec::new());
                 cx.reached.back_after_loss += 1;
             }
             _ => {}
@@ -290,7 +296,8 @@ impl Node {
 
     /// Records that the cluster can no longer rely on this node's data.
     fn record_data_loss(&mut self, cx: &mut Context<'_>) {
-        (self.history.is_rejoining, self.history.gaps) = (true, None);
+        self.history.is_rejoining = true;
+        self.history.gaps = None;
         cx.activity.identities_lost += 1;
     }
 }

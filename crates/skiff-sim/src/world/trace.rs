@@ -27,7 +27,8 @@ pub(super) fn write(write: &Write) -> String {
     if let (Some(first), Some(last)) = (write.entries.first(), write.entries.last()) {
         text += &format!(", {} to {}", first.position(), last.position());
     }
-    let (term, vote) = (write.hard_state.term, write.hard_state.vote);
+    let term = write.hard_state.term;
+    let vote = write.hard_state.vote;
     let vote = vote.map_or_else(|| "none".to_owned(), |id| id.to_string());
     text + &format!(", term {term}, vote {vote}")
 }
@@ -52,7 +53,9 @@ pub(super) fn body(body: &Body) -> String {
         Body::Request(request) => format!("Request {}", request.id),
         Body::Fetch(fetch) => format!("Fetch {}: {} to {}", fetch.id, fetch.from, fetch.last),
         Body::Fetched(fetched) => {
-            let (id, found, count) = (fetched.id, fetched.found, fetched.entries.len());
+            let id = fetched.id;
+            let found = fetched.found;
+            let count = fetched.entries.len();
             format!("Fetched {id}: {found:?}, {count} entries after {}", fetched.prev)
         }
         Body::Answer(answer) => format!("Answer {}, ok: {}", answer.id, answer.result.is_ok()),
@@ -69,7 +72,9 @@ fn message(message: &Message) -> String {
     match message {
         Message::Append(append) => {
             let last = append.entries.last().map_or(append.prev, |entry| entry.position());
-            let (prev, commit, round) = (append.prev, append.commit, append.round);
+            let prev = append.prev;
+            let commit = append.commit;
+            let round = append.round;
             format!(
                 "Append after {prev} to {last}, commit {commit}, round {round}, #{}",
                 append.seq

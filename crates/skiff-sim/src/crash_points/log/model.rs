@@ -22,7 +22,8 @@ pub(super) struct Model {
 impl Model {
     /// Reads the contents of an open log.
     pub(super) fn of(opened: &Opened<SimDisk>) -> Result<Self, StoreError> {
-        let (base, last) = (opened.recovered.base, opened.recovered.last);
+        let base = opened.recovered.base;
+        let last = opened.recovered.last;
         let entries = if base == last {
             Vec::new()
         } else {
@@ -37,13 +38,15 @@ impl Model {
 
     /// Builds a write that appends `count` entries of `size` bytes in the next term.
     pub(super) fn append(&self, count: u64, size: usize) -> Write {
-        let (term, last) = (self.hard_state.term.next(), self.last().index.0);
+        let term = self.hard_state.term.next();
+        let last = self.last().index.0;
         Self::write(term, last + 1..last + 1 + count, size)
     }
 
     /// Builds a write that truncates the last `truncated` entries and appends `count` new ones.
     pub(super) fn overwrite(&self, truncated: u64, count: u64, size: usize) -> Write {
-        let (term, last) = (self.hard_state.term.next(), self.last().index.0);
+        let term = self.hard_state.term.next();
+        let last = self.last().index.0;
         let from = (last + 1).saturating_sub(truncated).max(self.base.index.0 + 1);
         let truncate_from = (truncated > 0).then_some(Index(from));
         Write { truncate_from, ..Self::write(term, from..from + count, size) }
@@ -51,7 +54,8 @@ impl Model {
 
     /// Builds a write that resets the log to `ahead` entries past its end, as after a snapshot.
     pub(super) fn begin_after(&self, ahead: u64, count: u64, size: usize) -> Write {
-        let (term, index) = (self.hard_state.term.next(), self.last().index.0 + ahead);
+        let term = self.hard_state.term.next();
+        let index = self.last().index.0 + ahead;
         let begin_after = Some(Position::new(term.0, index));
         Write { begin_after, ..Self::write(term, index + 1..index + 1 + count, size) }
     }
@@ -67,7 +71,8 @@ impl Model {
         let mut state = self.clone();
         let mut all = vec![state.clone()];
         if let Some(base) = write.begin_after {
-            (state.base, state.entries) = (base, Vec::new());
+            state.base = base;
+            state.entries = Vec::new();
             all.push(state.with_term());
         }
         if let Some(from) = write.truncate_from {
@@ -112,7 +117,8 @@ fn entry(term: Term, index: Index, size: usize) -> Entry {
 
 impl fmt::Debug for Model {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (term, vote) = (self.hard_state.term, self.hard_state.vote);
+        let term = self.hard_state.term;
+        let vote = self.hard_state.vote;
         write!(f, "term {term}, vote {vote:?}, after {}", self.base)?;
         self.entries.iter().try_for_each(|entry| write!(f, " {}", entry.position()))
     }

@@ -41,7 +41,8 @@ fn message(error: StoreError) -> String {
 
 /// Creates a log with `entries` entries, each in its own batch.
 fn log_with(entries: u64, segment_size: u64) -> Result<(SimDisk, Opened<SimDisk>, Model), String> {
-    let (disk, mut model) = (SimDisk::new(), Model::default());
+    let disk = SimDisk::new();
+    let mut model = Model::default();
     let mut opened = open(&disk, segment_size).map_err(message)?;
     for _ in 0..entries {
         append_one(&mut opened, &mut model)?;

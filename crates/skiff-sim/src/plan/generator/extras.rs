@@ -53,7 +53,8 @@ impl SimPlan {
     }
 
     fn add_features(&mut self, random: &mut Rng) {
-        let (has_leases, on_some) = (one_in(random, 3), one_in(random, 3));
+        let has_leases = one_in(random, 3);
+        let on_some = one_in(random, 3);
         let features = [
             (Feature::Staleness, random.u32(0..9) < 5),
             (Feature::Leases, has_leases && !on_some),
@@ -133,7 +134,8 @@ impl SimPlan {
                 if random.bool() { Who::Leader } else { Who::Node(random.usize(0..self.nodes)) }
             });
             self.add(at, Action::Demote { receiver: asked, target: who });
-            let (soon, nanos) = (at + random.u64(0..20 * MS), random.u64(MS..SECOND));
+            let soon = at + random.u64(0..20 * MS);
+            let nanos = random.u64(MS..SECOND);
             let cut = Fault::Cut { cut: Cut::Isolate(victim), reset: random.bool(), nanos };
             let crash = Fault::Crash { who: victim, power: true, down: nanos };
             if let Some(fault) = pick(random, &[Some(cut), Some(crash), None]) {
@@ -186,7 +188,8 @@ impl SimPlan {
                 let mut call =
                     ClientCall::new(at, random.u64(..), Request::OrderedCommand, timeout);
                 if has_bulk && one_in(random, 10) {
-                    (call.seed, call.kind) = (call.seed >> 32, CommandKind::Bulk);
+                    call.seed >>= 32;
+                    call.kind = CommandKind::Bulk;
                 }
                 if at < self.nanos {
                     self.calls.push(call);

@@ -91,7 +91,8 @@ impl<'p> Generator<'p> {
         let mut at = 2 * SECOND + self.random.u64(0..gap);
         while at < self.plan.nanos {
             let stays = if one_in(&mut self.random, 4) { u64::MAX } else { self.duration() };
-            let (asked, who) = (self.target(), self.target());
+            let asked = self.target();
+            let who = self.target();
             let asked = if self.random.bool() { Who::Leader } else { asked };
             let fault = match self.random.u32(0..8) {
                 0..4 => Fault::Remove { asked, who, stays },
@@ -110,7 +111,8 @@ impl<'p> Generator<'p> {
     /// Targets a fault at the joint configuration, or just before it.
     fn fault_during_change(&mut self, at: u64) {
         let sides = self.random.u64(..) & ((1 << self.nodes) - 1);
-        let (down, reset) = (self.duration(), self.random.bool());
+        let down = self.duration();
+        let reset = self.random.bool();
         let cut = |cut| Fault::Cut { cut, reset, nanos: down };
         let fault = match self.random.u32(0..4) {
             0 => Fault::Crash { who: Who::Leader, power: true, down },
@@ -130,7 +132,9 @@ impl<'p> Generator<'p> {
         }
         let who = Who::Node(self.random.usize(0..self.nodes));
         let at = self.random.u64(3 * SECOND..self.plan.nanos);
-        let (damage, place, down) = (Damage::Wipe, at % 3, self.duration());
+        let damage = Damage::Wipe;
+        let place = at % 3;
+        let down = self.duration();
         self.plan.add(at, Fault::Damage { who, damage, place, down });
         true
     }
@@ -181,12 +185,14 @@ impl<'p> Generator<'p> {
     }
 
     fn crash(&mut self) -> Fault {
-        let (who, down) = (self.target(), self.duration());
+        let who = self.target();
+        let down = self.duration();
         Fault::Crash { who, power: self.random.bool(), down }
     }
 
     fn crash_at(&mut self) -> Fault {
-        let (who, down) = (self.target(), self.duration());
+        let who = self.target();
+        let down = self.duration();
         let operations = self.random.u64(0..4);
         let point = match self.random.u32(0..6) {
             0 => Point::BeforeWrite,
@@ -200,7 +206,9 @@ impl<'p> Generator<'p> {
     }
 
     fn partition(&mut self) -> Fault {
-        let (who, nanos, nodes) = (self.target(), self.duration(), self.nodes);
+        let who = self.target();
+        let nanos = self.duration();
+        let nodes = self.nodes;
         let sides = self.random.u64(..) & ((1 << nodes) - 1);
         let [one, other] = [0, 0].map(|_| self.random.usize(0..nodes));
         let cut = match self.random.u32(0..9) {
@@ -228,7 +236,8 @@ impl<'p> Generator<'p> {
     }
 
     fn pause_or_clock_jump(&mut self) -> Fault {
-        let (who, nanos) = (self.target(), self.duration());
+        let who = self.target();
+        let nanos = self.duration();
         if one_in(&mut self.random, 4) {
             Fault::Leap { who, nanos: pick(&mut self.random, &[100 * MS, SECOND, 3600 * SECOND]) }
         } else {
@@ -237,7 +246,8 @@ impl<'p> Generator<'p> {
     }
 
     fn slow_disk(&mut self) -> Fault {
-        let (who, nanos) = (self.target(), self.duration());
+        let who = self.target();
+        let nanos = self.duration();
         let each = pick(&mut self.random, &[20 * MS, 200 * MS, 360 * MS, 10 * SECOND]);
         if one_in(&mut self.random, 5) {
             Fault::SlowDisks { each: each.min(400 * MS), nanos }
@@ -249,7 +259,8 @@ impl<'p> Generator<'p> {
     }
 
     fn broken_disk(&mut self) -> Fault {
-        let (who, nanos) = (self.target(), self.duration());
+        let who = self.target();
+        let nanos = self.duration();
         match self.random.u32(0..6) {
             0..=2 => Fault::FullDisk { who, nanos },
             3 => Fault::FailSync { who, nth: self.random.u64(1..8) },
@@ -265,7 +276,8 @@ impl<'p> Generator<'p> {
     }
 
     fn snapshot(&mut self) -> Fault {
-        let (who, piece) = (self.target(), pick(&mut self.random, &[1 << 20, 400, 60]));
+        let who = self.target();
+        let piece = pick(&mut self.random, &[1 << 20, 400, 60]);
         let is_backup = one_in(&mut self.random, 3);
         if is_backup { Fault::BackUp { who, piece } } else { Fault::Snapshot { who } }
     }
@@ -327,7 +339,8 @@ impl<'p> Generator<'p> {
                 1 => Lie::Astray(self.random.u64(1..20)),
                 _ => Lie::Stale(self.duration()),
             };
-            let (who, place) = (self.target(), self.random.u64(..));
+            let who = self.target();
+            let place = self.random.u64(..);
             let at = self.random.u64(from.min(self.plan.nanos - 1)..self.plan.nanos);
             self.plan.add(at, Fault::Lie { who, lie, place });
         }

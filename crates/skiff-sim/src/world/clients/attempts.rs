@@ -109,7 +109,8 @@ impl Attempts {
         read: Option<(Consistency, Index)>,
     ) -> Token {
         let token = self.new_token(node, Some(self.all.len()));
-        let (state, responded_at) = (State::Waiting, 0);
+        let state = State::Waiting;
+        let responded_at = 0;
         let attempt =
             Attempt { node, invoked, deadline, state, token, purpose, read, responded_at };
         self.all.push(attempt);
@@ -127,7 +128,8 @@ impl Attempts {
         number: usize,
         response: &Response,
     ) -> Step<bool> {
-        let (cx, attempt) = (&cluster.cx, &mut self.all[number]);
+        let cx = &cluster.cx;
+        let attempt = &mut self.all[number];
         let token = attempt.token;
         if attempt.state != State::Waiting {
             // The replica may reject a request that its state machine answered at the same instant.

@@ -83,7 +83,8 @@ impl Backup {
                     && (why == NoSnapshot::Gone || why == NoSnapshot::Failed && self.info.is_some())
                 {
                     self.check_snapshot_dropped(cx, node)?;
-                    (self.info, self.content) = (None, Vec::new());
+                    self.info = None;
+                    self.content = Vec::new();
                 }
                 self.retry(cx);
                 return Ok(());
@@ -128,7 +129,8 @@ impl Backup {
     /// A complete backup must be intact, match the applied state at its index, and suffice to
     /// bootstrap a new cluster instance.
     fn check_complete(&self, cx: &mut Context<'_>, node: &Node, info: &SnapshotInfo) -> Step {
-        let (disk, at) = (SimDisk::new(), info.meta.position);
+        let disk = SimDisk::new();
+        let at = info.meta.position;
         let file = BackupWriter::on(disk.clone(), "backup", "sim", info).and_then(|mut writer| {
             writer.write(&self.content)?;
             writer.complete()?.place()?;

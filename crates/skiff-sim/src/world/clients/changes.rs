@@ -103,7 +103,8 @@ impl Changes {
     ) -> Step {
         // The checkers have not yet seen the entries that this node committed in its current step.
         let committed = cluster.raft(node).map(Raft::committed).unwrap_or_default();
-        let (cx, change) = (&mut cluster.cx, self.requests.get(&(node, token)));
+        let cx = &mut cluster.cx;
+        let change = self.requests.get(&(node, token));
         let change = change.ok_or_else(|| format!("response to unknown request {token}"));
         match *cx.check("answers", change)? {
             _ if !is_done => cx.reached.changes_refused += 1,

@@ -31,7 +31,8 @@ impl History {
         effect: Effect,
         answer: Option<Bytes>,
     ) {
-        let (read, returned) = (matches!(effect, Effect::Read(_)), answer.as_ref().map(|_| now));
+        let read = matches!(effect, Effect::Read(_));
+        let returned = answer.as_ref().map(|_| now);
         self.operations.push(Operation { seed, read, invoked, returned, answer, place: None });
         self.effects.push(effect);
     }

@@ -56,7 +56,8 @@ impl InDoubt {
         }
         // The checkers must first see the entries that the node has just committed.
         cluster.observe(node)?;
-        let (has_stopped, cx) = (cluster.raft(node).is_none(), &mut cluster.cx);
+        let has_stopped = cluster.raft(node).is_none();
+        let cx = &mut cluster.cx;
         let response = response.map_err(|it| format!("n{node} rejected a status query: {it:?}"));
         let status = String::from_utf8_lossy(&cx.check(CHECKER, response)?).parse();
         let status: CommitStatus = cx.check(CHECKER, status)?;

@@ -44,7 +44,8 @@ pub(super) fn consistency(call: ClientCall, Index(committed): Index) -> Consiste
 
 /// The index that a read must see if it begins now.
 pub(super) fn floor(cluster: &Cluster<'_>, node: usize, consistency: Consistency) -> Index {
-    let (node, cx) = (&cluster.nodes[node], &cluster.cx);
+    let node = &cluster.nodes[node];
+    let cx = &cluster.cx;
     match consistency {
         Consistency::Local => Index::ZERO,
         Consistency::AtLeast(index) => index,
@@ -58,11 +59,13 @@ pub(super) fn floor(cluster: &Cluster<'_>, node: usize, consistency: Consistency
 
 /// Serves a read that the replica reports as ready at `index`.
 pub(super) fn serve(cluster: &mut Cluster<'_>, attempt: &Attempt, index: Index) -> Step<Bytes> {
-    let (number, (node, cx)) = (attempt.node, cluster.node(attempt.node));
+    let number = attempt.node;
+    let (node, cx) = cluster.node(attempt.node);
     let read = attempt.read.zip(node.machine()).ok_or("a request was wrongly served as a read");
     let ((consistency, floor), machine) = cx.check("reads", read)?;
     // A restart hides nothing that the node had applied, unless its disk lost it.
-    let (applied, before) = (machine.applier().applied(), node.highest_applied());
+    let applied = machine.applier().applied();
+    let before = node.highest_applied();
     let verdict = must(applied >= before || node.disk.is_corrupt(), || {
         format!("n{number} served a read at {applied}, but had applied {before} before a restart")
     });
@@ -70,7 +73,8 @@ pub(super) fn serve(cluster: &mut Cluster<'_>, attempt: &Attempt, index: Index) 
     cx.checkers.strict("reads", reads::served(floor, index, applied))?;
     // A round trip takes time.
     let has_peers = node.raft().is_some_and(|raft| raft.membership().voters.len() > 1);
-    let (is_immediate, follows) = (attempt.invoked == cx.now() && has_peers, !node.is_leader());
+    let is_immediate = attempt.invoked == cx.now() && has_peers;
+    let follows = !node.is_leader();
     match consistency {
         Consistency::Local => cx.reached.reads_local += 1,
         Consistency::AtLeast(_) => cx.coverage.reads_at_least += 1,

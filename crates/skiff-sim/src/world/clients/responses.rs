@@ -119,7 +119,8 @@ impl Clients {
     ) -> Step {
         cx.reached.busy += u64::from(matches!(refused, Refused::Busy { .. }));
         cx.reached.no_room += u64::from(matches!(refused, Refused::Full { .. }));
-        let (error, is_command) = (CommandError::from(refused), attempt.read.is_none());
+        let error = CommandError::from(refused);
+        let is_command = attempt.read.is_none();
         if error.outcome() != Outcome::NotApplied {
             cx.reached.unknown += 1;
             if error.outcome() == Outcome::AppliedResponseLost {

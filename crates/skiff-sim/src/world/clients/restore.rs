@@ -32,7 +32,8 @@ pub(super) fn check(
     content: &[u8],
 ) -> Fallible {
     let mut node = start(launcher, backup, cx.seed(0xbac).into())?;
-    let (mut command, mut input) = (Some(cx.workload.command(cx.seed(0))), None);
+    let mut command = Some(cx.workload.command(cx.seed(0)));
+    let mut input = None;
     let index = backup.info().meta.position.index;
     node.now = Instant(SECOND);
     for _ in 0..WAKEUPS_MAX {
@@ -56,17 +57,20 @@ pub(super) fn check(
             input = Some(Input::Call { token: TOKEN, call, deadline: node.now.after(SECOND) });
         } else {
             let deadline = node.replica().deadline().ok_or("the node has no work and no timer")?;
-            (node.now, input) = (node.now.max(deadline), Some(Input::Timeout));
+            node.now = node.now.max(deadline);
+            input = Some(Input::Timeout);
         }
     }
     Err(format!("the node does not serve: {:?}", node.replica().status()).into())
 }
 
 fn start(launcher: &Launcher<'_>, backup: &Backup<SimDisk>, seed: u128) -> Fallible<Standalone> {
-    let (disk, options) =
-        (SimDisk::new(), Options { fresh_log: LogId(seed), ..launcher.options() });
-    let (cluster, name) = ("sim".to_owned(), "restored".to_owned());
-    let (node, instance) = (NodeId(seed << 2 | 1), InstanceId(seed << 1 | 1));
+    let disk = SimDisk::new();
+    let options = Options { fresh_log: LogId(seed), ..launcher.options() };
+    let cluster = "sim".to_owned();
+    let name = "restored".to_owned();
+    let node = NodeId(seed << 2 | 1);
+    let instance = InstanceId(seed << 1 | 1);
     let new = Restore { cluster, name, address: String::new(), node, instance, options };
     let identity = restore(disk.clone(), backup, &new)?;
     let opening = Opening { cluster: new.cluster, name: Some(new.name), ..Opening::default() };

@@ -135,11 +135,13 @@ impl Session {
                 cx.reached.session_commands += 1;
             }
         } else if self.id.is_none() && single {
-            (self.id, self.number) = (Some(SessionId::drawn(cx.random.client.u64(1..))), 0);
+            self.id = Some(SessionId::drawn(cx.random.client.u64(1..)));
+            self.number = 0;
             self.until = value + timeout;
             cx.checkers.sessions.time_received(value, ELECTION_TIMEOUT);
         } else if self.id.is_none() {
-            (self.id, self.number) = (Some(SessionId(value)), 0);
+            self.id = Some(SessionId(value));
+            self.number = 0;
             cx.reached.sessions_begun += 1;
         }
         Ok(())

@@ -65,9 +65,11 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
 }
 
 fn count(cluster: &mut Cluster<'_>, number: usize, event: &Event) {
-    let (leader, has_wiped_member) = (cluster.leader(), cluster.has_wiped_member());
+    let leader = cluster.leader();
+    let has_wiped_member = cluster.has_wiped_member();
     let Cluster { cx, nodes, .. } = cluster;
-    let (node, reached) = (&nodes[number], &mut cx.reached);
+    let node = &nodes[number];
+    let reached = &mut cx.reached;
     let is_own = |name: &String| *name == format!("n{number}");
     let is_joint = |node: usize| nodes[node].raft().is_some_and(|it| it.membership().is_joint());
     match event {

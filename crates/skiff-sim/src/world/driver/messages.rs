@@ -63,7 +63,8 @@ pub(super) fn receive(
     };
     cx.trace(to.node, || format!("<- n{from}  {}", trace::body(&envelope.body)));
     cx.checkers.processes[to.node].sleep.receives(to.link, &envelope);
-    let (now, transfers) = (node.now(cx), &mut cx.checkers.processes[to.node].transfers);
+    let now = node.now(cx);
+    let transfers = &mut cx.checkers.processes[to.node].transfers;
     match &envelope.body {
         Body::Got(reply) => transfers.receives_acknowledgement(reply),
         Body::Offer(offer) => transfers.receives_offer(replica, envelope.from, offer),
@@ -92,7 +93,9 @@ fn check_leader_message(
     (from, to): (usize, NodeId),
     message: &Message,
 ) -> Step {
-    let (now, plan, checkers) = (cx.now(), cx.plan, &mut cx.checkers);
+    let now = cx.now();
+    let plan = cx.plan;
+    let checkers = &mut cx.checkers;
     match message {
         // In other modes, corruption may have destroyed acknowledged entries.
         Message::TimeoutNow if plan.mode == Mode::Crash => {

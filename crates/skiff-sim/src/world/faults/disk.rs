@@ -45,7 +45,8 @@ pub(super) fn inject(
             start_lying(cluster, cluster.find(who), lie, place)
         }
         Action::Fault(Fault::Damage { who, damage: kind, place: seed, down }) => {
-            let (number, (node, cx)) = (cluster.find(who), cluster.target(who));
+            let number = cluster.find(who);
+            let (node, cx) = cluster.target(who);
             if kind == Damage::Wipe && cx.plan.mode == Mode::Crash {
                 // The cluster must survive, so all other nodes must be members already.
                 let are_members = cx.checkers.logs.iter().all(|it| it.last() > Index::ZERO);

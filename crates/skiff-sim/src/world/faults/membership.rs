@@ -44,7 +44,8 @@ pub(super) fn inject(
         }
         Action::Fault(Fault::Move { who, down }) => {
             let have_started = cluster.nodes.iter().all(|node| node.history().starts > 0);
-            let (number, (node, cx)) = (cluster.find(who), cluster.target(who));
+            let number = cluster.find(who);
+            let (node, cx) = cluster.target(who);
             if have_started && node.is(Standing::Member) {
                 node.crash(cx, Crash::PowerCut, down);
                 cx.network.change_address(number);

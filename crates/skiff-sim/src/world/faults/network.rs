@@ -6,10 +6,12 @@ use crate::{
 };
 
 pub(super) fn inject(cluster: &mut Cluster<'_>, number: usize, action: Action) -> bool {
-    let (now, count) = (cluster.cx.now(), cluster.nodes.len());
+    let now = cluster.cx.now();
+    let count = cluster.nodes.len();
     match action {
         Action::Fault(Fault::Cut { cut, reset, nanos }) => {
-            let (routes, cx) = (blocked_routes(cluster, cut), &mut cluster.cx);
+            let routes = blocked_routes(cluster, cut);
+            let cx = &mut cluster.cx;
             cx.reached.cuts += 1;
             cx.trace(0, || format!("partition: {routes:?}"));
             if reset {
@@ -22,8 +24,10 @@ pub(super) fn inject(cluster: &mut Cluster<'_>, number: usize, action: Action) -
             cluster.cx.network.clog((from % count, to % count), now.saturating_add(nanos));
         }
         Action::Fault(Fault::LateAnswers { who, nanos }) => {
-            let (node, routes) = (cluster.find(who), blocked_routes(cluster, Cut::Outbound(who)));
-            let (cx, until) = (&mut cluster.cx, now.saturating_add(nanos));
+            let node = cluster.find(who);
+            let routes = blocked_routes(cluster, Cut::Outbound(who));
+            let cx = &mut cluster.cx;
+            let until = now.saturating_add(nanos);
             cx.reached.late_answers += 1;
             cx.trace(node, || "incoming messages are delayed, outgoing messages are lost".into());
             routes.iter().for_each(|(_, peer)| cx.network.clog((*peer, node), until));

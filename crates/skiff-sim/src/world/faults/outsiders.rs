@@ -83,7 +83,9 @@ impl Contact<'_, '_> {
             let members = &raft.membership().nodes;
             members.len() > 1 && members.values().any(|member| member.address == address)
         });
-        let (member, mut signals, mut error) = (self.member, vec![Signal::Up], None);
+        let member = self.member;
+        let mut signals = vec![Signal::Up];
+        let mut error = None;
         signals.extend(self.send(Signal::Up)?);
         while !signals.is_empty() && error.is_none() {
             let inputs =

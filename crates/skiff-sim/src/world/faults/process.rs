@@ -34,7 +34,8 @@ pub(super) fn inject(
             cluster.target(who).0.triggers.arm(point, after, down);
         }
         Action::Fault(Fault::Pause { who, nanos }) => {
-            let (number, (node, cx)) = (cluster.find(who), cluster.target(who));
+            let number = cluster.find(who);
+            let (node, cx) = cluster.target(who);
             if node.is_responsive() {
                 node.inbox.pause();
                 cx.reached.pauses += 1;
@@ -50,7 +51,8 @@ pub(super) fn inject(
             Driver::new(cluster, clients, node).deliver(ProcessEvent::Wake)?;
         }
         Action::Fault(Fault::Slip { who }) => {
-            let (number, (node, cx)) = (cluster.find(who), cluster.target(who));
+            let number = cluster.find(who);
+            let (node, cx) = cluster.target(who);
             if node.machine().is_some_and(|machine| machine.applier().diverge()) {
                 cx.reached.slips += 1;
                 cx.trace(number, || "state machine diverges".to_owned());

@@ -32,7 +32,8 @@ pub(super) fn inject(
             clients.request(cluster, node, Call::Read(how.into()))?;
         }
         Action::HoldFeed { receiver, consumer, lag } => {
-            let (number, name) = (cluster.find(receiver), consumer.to_string());
+            let number = cluster.find(receiver);
+            let name = consumer.to_string();
             let node = &cluster.nodes[number];
             let instance = node.replica().and_then(|replica| replica.identity().instance);
             let change = match (lag, instance, node.applied()) {

@@ -104,7 +104,8 @@ impl Conditions {
 
     /// The nodes that must make progress, or `None` if corruption has left no intact majority.
     pub(super) fn survivors(&self, cluster: &Cluster<'_>) -> Option<Vec<usize>> {
-        let (mode, nodes) = (cluster.cx.plan.mode, &cluster.nodes);
+        let mode = cluster.cx.plan.mode;
+        let nodes = &cluster.nodes;
         // With a recoverable majority, every node that can start can bootstrap, repair or rejoin.
         let all_start = nodes.iter().all(|node| !node.history().is_retired);
         if mode == Mode::Crash || (mode == Mode::Recoverable && all_start) {
@@ -127,7 +128,8 @@ impl Conditions {
     /// A minority may stay down, counting the node with the permanent fault. That fault applies only
     /// if the cluster's settings and size require it to be tolerated.
     fn choose(cluster: &mut Cluster<'_>) -> Self {
-        let (plan, count) = (cluster.cx.plan, cluster.nodes.len());
+        let plan = cluster.cx.plan;
+        let count = cluster.nodes.len();
         let unharmed =
             || Self { healthy: (0..count).collect(), fault: Ailment::None, faulty: None };
         let mut chosen = unharmed();

@@ -46,12 +46,15 @@ impl DistantTimerTrial {
 
     /// Returns the next state; `None` once the trial is over.
     pub(super) fn advance(self, subject: &mut Subject<'_, '_>) -> Step<Option<Self>> {
-        let (now, Subject { cluster, clients, conditions }) = (subject.now(), subject);
+        let now = subject.now();
+        let Subject { cluster, clients, conditions } = subject;
         let leading = cluster.leader().and_then(|leader| Some((leader, cluster.raft(leader)?)));
         Ok(match (self, leading) {
             (Self::Setting(it), _) if clients.attempt(it).state == State::Waiting => Some(self),
             (Self::Setting(_), Some((leader, raft))) => {
-                let (term, last, time) = (raft.term(), raft.last().index, raft.last_time());
+                let term = raft.term();
+                let last = raft.last().index;
+                let time = raft.last_time();
                 // Another workload's command may set any timer, or none.
                 let due = cluster.nodes[leader].timer().filter(|due| due.0 > time.0 + DELAY / 2);
                 due.map(|_| Self::Idle { leader, term, last, time, until: now + IDLE })

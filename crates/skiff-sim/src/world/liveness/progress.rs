@@ -71,7 +71,8 @@ impl Progress {
     /// Restarts the check, with a full timeout from the given time.
     pub(super) fn restart(&mut self, from: u64) {
         self.quiet_at = self.quiet_at.max(from);
-        (self.deadline, self.round) = (self.quiet_at + TIMEOUT, Round::default());
+        self.deadline = self.quiet_at + TIMEOUT;
+        self.round = Round::default();
     }
 
     /// Whether the run has waited long enough for an intact majority. It waits longer if one existed.
@@ -86,7 +87,8 @@ impl Progress {
             let text = || format!("{unmet} {} ms after the fault phase", millis(now - self.since));
             return subject.cluster.require("liveness", now <= self.deadline, text).map(|()| None);
         }
-        let (Subject { cluster, conditions, .. }, round) = (subject, &mut self.round);
+        let Subject { cluster, conditions, .. } = subject;
+        let round = &mut self.round;
         let leader = cluster.leader().unwrap_or_default();
         // Unfit voters need time to write one more command and withdraw their priorities, and a
         // transfer that started before must end.
@@ -114,7 +116,8 @@ impl Progress {
     }
 
     fn first_unmet(&mut self, subject: &mut Subject<'_, '_>) -> Step<Option<&'static str>> {
-        let (cluster, healthy) = (&*subject.cluster, &mut subject.conditions.healthy);
+        let cluster = &*subject.cluster;
+        let healthy = &mut subject.conditions.healthy;
         let Some(leader) = cluster.leader() else { return Ok(Some("there is no leader")) };
         if cluster.has_churn() {
             *healthy = cluster.all().filter(|node| is_member(cluster, leader, *node)).collect();
@@ -209,7 +212,8 @@ fn is_member(cluster: &Cluster<'_>, leader: usize, node: usize) -> bool {
 
 fn unsettled_membership(cluster: &Cluster<'_>, leader: usize) -> Option<&'static str> {
     let is_changing = cluster.raft(leader).is_some_and(|raft| {
-        let (members, committed) = (raft.membership(), &raft.committed_membership().1);
+        let members = raft.membership();
+        let committed = &raft.committed_membership().1;
         !members.is_voter(raft.id()) || members.is_joint() || committed != members
     });
     let outside = cluster.all().filter(|node| !is_member(cluster, leader, *node));

@@ -57,7 +57,8 @@ pub(super) struct SleepTrial {
 
 impl SleepTrial {
     pub(super) fn begin(subject: &Subject<'_, '_>) -> Option<Self> {
-        let (now, plan) = (subject.now(), subject.cluster.cx.plan);
+        let now = subject.now();
+        let plan = subject.cluster.cx.plan;
         // Without a no-op, a new leader cannot commit its log.
         let is_fair = plan.knobs.noop
             && plan.knobs.pre_vote
@@ -72,7 +73,9 @@ impl SleepTrial {
 
     /// Returns whether the trial has passed.
     pub(super) fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<bool> {
-        let (now, cluster, stage) = (subject.now(), &*subject.cluster, self.stage);
+        let now = subject.now();
+        let cluster = &*subject.cluster;
+        let stage = self.stage;
         let require =
             |holds, text| cluster.require("sleep", holds, || format!("after {stage:?}, {text}"));
         if let Stage::LeaderCrashed { leader, outranked } = stage {
@@ -125,9 +128,11 @@ impl SleepTrial {
             "a member sleeps while it lags",
         )?;
         let followers: Vec<_> = subject.conditions.successors(cluster, leader).collect();
-        let (term, time, pre_votes_lost) =
-            (raft.term(), raft.last_time(), cluster.cx.reached.pre_votes_lost);
-        (self.began_at, self.rest.0) = (now, now);
+        let term = raft.term();
+        let time = raft.last_time();
+        let pre_votes_lost = cluster.cx.reached.pre_votes_lost;
+        self.began_at = now;
+        self.rest.0 = now;
         self.stage = match stage {
             Stage::Requests if cluster.cx.plan.knobs.reserve_bytes > Some(SMALL_DISK) => {
                 cluster.nodes.iter().for_each(|it| it.disk.files().limit(Some(SMALL_DISK)));
@@ -164,8 +169,8 @@ impl SleepTrial {
                     return Ok(true);
                 }
                 let outranked = followers.iter().copied().find(|node| {
-                    let (checkers, own) =
-                        (&cluster.cx.checkers, cluster.nodes[*node].policy().priority);
+                    let checkers = &cluster.cx.checkers;
+                    let own = cluster.nodes[*node].policy().priority;
                     let known = &checkers.processes[*node].sleep;
                     followers.iter().any(|it| known.priority_of(checkers.logs[*it].node) > own)
                 });

@@ -64,8 +64,11 @@ impl Stability {
     }
 
     pub(super) fn check(&mut self, subject: &mut Subject<'_, '_>) -> Step<Status> {
-        let (now, cluster, conditions) = (subject.now(), &*subject.cluster, &*subject.conditions);
-        let (leader, term) = (cluster.leader(), highest_term(cluster));
+        let now = subject.now();
+        let cluster = &*subject.cluster;
+        let conditions = &*subject.conditions;
+        let leader = cluster.leader();
+        let term = highest_term(cluster);
         let stays = leader == Some(self.leader);
         let has_returned = matches!(conditions.fault, Ailment::Away(_));
         cluster.require(
@@ -110,8 +113,10 @@ impl Stability {
 
     /// A timer that is due must fire within the timeout of a request.
     fn check_timer(&mut self, subject: &Subject<'_, '_>, leader: usize) -> Step {
-        let (now, cluster) = (subject.now(), &*subject.cluster);
-        let (checkers, time) = (&cluster.cx.checkers, cluster.raft(leader).map(Raft::last_time));
+        let now = subject.now();
+        let cluster = &*subject.cluster;
+        let checkers = &cluster.cx.checkers;
+        let time = cluster.raft(leader).map(Raft::last_time);
         let is_due = cluster.nodes[leader].timer().is_some_and(|due| Some(due) <= time);
         let earlier = self.overdue.filter(|(_, fired)| *fired == checkers.timers.fired);
         self.overdue = is_due.then_some(earlier.unwrap_or((now, checkers.timers.fired)));

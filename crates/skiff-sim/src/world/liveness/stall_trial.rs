@@ -37,7 +37,9 @@ impl StallTrial {
 
     /// Checks the stage that has ended. Returns the duration of the next, if there is one.
     pub(super) fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<Option<u64>> {
-        let (now, cluster, leader) = (subject.now(), &mut *subject.cluster, self.leader);
+        let now = subject.now();
+        let cluster = &mut *subject.cluster;
+        let leader = self.leader;
         let timeout = cluster.cx.plan.stall_timeout.unwrap_or_default();
         // Clocks drift, and a transfer may take an election timeout.
         let stall = timeout + timeout / 10 + ELECTION_TIMEOUT + SETTLE;

@@ -87,16 +87,19 @@ pub(super) struct SuccessionTrial {
 impl SuccessionTrial {
     /// Returns `None` unless all voters are healthy and the leader has a choice.
     pub(super) fn begin(subject: &mut Subject<'_, '_>) -> Option<Self> {
-        let (since, Subject { cluster, conditions, .. }) = (subject.now(), subject);
+        let since = subject.now();
+        let Subject { cluster, conditions, .. } = subject;
         let leader = cluster.leader()?;
-        let (raft, others) =
-            (cluster.raft(leader)?, Vec::from_iter(conditions.successors(cluster, leader)));
+        let raft = cluster.raft(leader)?;
+        let others = Vec::from_iter(conditions.successors(cluster, leader));
         if others.len() < 2 || others.len() + 1 < raft.membership().voters.len() {
             return None;
         }
-        let (term, random) = (raft.term(), &mut stream(cluster.cx.plan.seed, 60));
+        let term = raft.term();
+        let random = &mut stream(cluster.cx.plan.seed, 60);
         let cause = Cause::sample(random, cluster.cx.plan.stall_timeout.is_some());
-        let (handicap, decoy) = (Handicap::sample(random, cause), pick(random, &others));
+        let handicap = Handicap::sample(random, cause);
+        let decoy = pick(random, &others);
         cluster.cx.checkers.commit_delay = None;
         cluster.cx.trace(leader, || format!("succession trial: {cause:?}, n{decoy}: {handicap:?}"));
         Some(Self {
@@ -117,13 +120,16 @@ impl SuccessionTrial {
 
     /// Returns whether the trial is over.
     pub(super) fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<bool> {
-        let (now, waited, stage) = (subject.now(), subject.now() - self.since, self.stage);
+        let now = subject.now();
+        let waited = subject.now() - self.since;
+        let stage = self.stage;
         match stage {
             Stage::Settling if waited < SETTLE => self.set_priorities(subject)?,
             Stage::Settling if !self.is_settled(subject) => return Ok(true),
             Stage::Settling => {
                 self.inject_handicap(subject)?;
-                (self.stage, self.since) = (Stage::Handicapped, now);
+                self.stage = Stage::Handicapped;
+                self.since = now;
             }
             Stage::Handicapped if waited < LEAD_TIME => self.send_command(subject)?,
             // The decoy catches up, so that only its latency counts against it.
@@ -134,7 +140,8 @@ impl SuccessionTrial {
                     self.unknown_before_hang = Some(subject.cluster.cx.reached.unknown);
                 }
                 self.inject_cause(subject)?;
-                (self.stage, self.since) = (Stage::Transferring, now);
+                self.stage = Stage::Transferring;
+                self.since = now;
             }
             Stage::Transferring if self.check(subject.cluster, waited)? => {
                 let has_successor =
@@ -193,7 +200,8 @@ impl SuccessionTrial {
     }
 
     fn inject_cause(&self, subject: &mut Subject<'_, '_>) -> Step {
-        let (leader, Subject { cluster, clients, .. }) = (self.leader, &mut *subject);
+        let leader = self.leader;
+        let Subject { cluster, clients, .. } = &mut *subject;
         let period = cluster.cx.plan.stall_timeout.unwrap_or_default() * 3 / 4;
         match self.cause {
             Cause::Request => drop(clients.transfer(cluster, leader, Successor::Anybody)?),
@@ -275,7 +283,8 @@ impl SuccessionTrial {
 
     /// Returns how long the leader has had a backlog that it must notice.
     fn observe_backlog(&mut self, cluster: &Cluster<'_>, timeout: u64) -> u64 {
-        let (now, applied) = (cluster.cx.now(), cluster.nodes[self.leader].applied());
+        let now = cluster.cx.now();
+        let applied = cluster.nodes[self.leader].applied();
         self.was_overtaken |= cluster.nodes.iter().any(|node| node.applied() > applied);
         self.backlog.extend(cluster.raft(self.leader).map(|raft| (raft.committed(), now)));
         self.backlog.retain(|(index, _)| Some(*index) > applied);

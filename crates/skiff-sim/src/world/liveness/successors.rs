@@ -51,7 +51,8 @@ fn check_member(cx: &Context<'_>, original: &Node, node: usize) -> Fallible {
     };
     let unrelated = Lineage::of(InstanceId(random(2))).recovered(random(3));
     let proof = Hello { instance: Some(successor.0), ..member.clone() };
-    let (name, address) = ("other".to_owned(), "elsewhere".to_owned());
+    let name = "other".to_owned();
+    let address = "elsewhere".to_owned();
     let instance = Some(ours.restored(random(4)).0);
     for (link, hello, claim) in [
         (LinkId::Accepted(1), proof.clone(), "a successor that dialled the member"),
@@ -96,7 +97,8 @@ impl Probe {
 
     /// The connection to another member's address, and a hello with its name and address.
     fn absent_member(&self) -> Option<(LinkId, Hello)> {
-        let (raft, identity) = (self.process.replica().raft()?, self.process.replica().identity());
+        let raft = self.process.replica().raft()?;
+        let identity = self.process.replica().identity();
         let (link, address) = self.dials.first()?.clone();
         let mut at_address =
             raft.membership().nodes.iter().filter(|(_, one)| one.address == address);
@@ -114,7 +116,8 @@ impl Probe {
     }
 
     fn send_hello(&mut self, link: LinkId, hello: Hello) -> Fallible {
-        let (from, body) = (NodeId(u128::MAX), Body::Hello(Box::new(hello)));
+        let from = NodeId(u128::MAX);
+        let body = Body::Hello(Box::new(hello));
         let envelope = Envelope { group: 0, from, to: NodeId(0), boot: 1, body };
         let signals = [Signal::Up, Signal::Received(envelope)];
         self.run(signals.map(|signal| Input::Signal { link, signal }))
@@ -124,7 +127,8 @@ impl Probe {
     fn refuses_all(&mut self) -> Fallible<bool> {
         let reads = [Consistency::Linearizable, Consistency::Local].map(Call::Read);
         let calls = reads.into_iter().chain([Call::Command(bytes::Bytes::new())]);
-        let (calls, deadline) = ((1..).map(Token).zip(calls), self.process.now.after(SECOND));
+        let calls = (1..).map(Token).zip(calls);
+        let deadline = self.process.now.after(SECOND);
         self.run(calls.map(|(token, call)| Input::Call { token, call, deadline }))?;
         Ok(self.refusals == 3 && self.process.replica().raft().is_none())
     }

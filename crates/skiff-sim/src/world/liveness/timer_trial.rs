@@ -97,7 +97,8 @@ impl TimerTrial {
     }
 
     fn idle(subject: &mut Subject<'_, '_>, leader: usize) -> Step<Self> {
-        let (now, Subject { cluster, clients, conditions }) = (subject.now(), subject);
+        let now = subject.now();
+        let Subject { cluster, clients, conditions } = subject;
         let time = cluster.raft(leader).map(Raft::last_time).unwrap_or_default();
         let due = cluster.nodes[leader].timer().unwrap_or_default();
         let remaining = due.0.saturating_sub(time.0);
@@ -130,7 +131,8 @@ impl TimerTrial {
             "timers",
             late <= LOSS_MAX + leaderless.min(ELECTION_MAX) + SLACK,
             || {
-                let (gap, late) = (millis(leaderless), millis(late));
+                let gap = millis(leaderless);
+                let late = millis(late);
                 format!(
                     "after a full restart and {gap} ms without a leader, a timer is {late} ms late"
                 )

@@ -40,8 +40,10 @@ impl TransferTrial {
 
     /// Returns whether the trial has passed.
     pub(super) fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<bool> {
-        let (cluster, attempt) = (&*subject.cluster, subject.clients.attempt(self.attempt));
-        let (node, waited) = (self.successor, subject.now() - attempt.invoked);
+        let cluster = &*subject.cluster;
+        let attempt = subject.clients.attempt(self.attempt);
+        let node = self.successor;
+        let waited = subject.now() - attempt.invoked;
         let require = |holds, text: &str| {
             cluster.require("liveness", holds, || format!("without any fault, n{node} {text}"))
         };

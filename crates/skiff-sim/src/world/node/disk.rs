@@ -72,7 +72,8 @@ impl Disk {
 
     /// Records a corruption. Returns whether there was another since the node last started.
     pub(crate) const fn corrupted(&mut self, tail: TailEvidence) -> bool {
-        (self.is_corrupt, self.tail) = (true, tail);
+        self.is_corrupt = true;
+        self.tail = tail;
         std::mem::replace(&mut self.is_newly_corrupt, true)
     }
 
@@ -103,7 +104,8 @@ impl Disk {
     }
 
     pub(super) const fn batch_appended(&mut self) {
-        (self.tail.is_recorded, self.tail.is_batch_corrupt) = (false, false);
+        self.tail.is_recorded = false;
+        self.tail.is_batch_corrupt = false;
     }
 
     pub(super) const fn synced_position_recorded(&mut self) {
@@ -132,7 +134,9 @@ impl Disk {
 
     /// Keeps, drops or tears each unsynced operation, and may destroy its pages.
     pub(super) fn cut_power(&self, cx: &mut Context<'_>, node: usize) {
-        let (random, pages, mut destroyed) = (&mut cx.random.disk, &mut cx.random.pages, 0);
+        let random = &mut cx.random.disk;
+        let pages = &mut cx.random.pages;
+        let mut destroyed = 0;
         let destroy = |_: &Unsynced, _| {
             let byte = (pages.u32(0..4) == 0).then(|| if pages.bool() { 0 } else { pages.u8(..) });
             destroyed += u64::from(byte.is_some());

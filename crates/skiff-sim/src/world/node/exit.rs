@@ -122,7 +122,8 @@ impl Node {
         // The request may have arrived during a pause.
         let deadline = since.max(self.inbox.resumed_at()) + SHUTDOWN_TIMEOUT + SLACK;
         cx.require("leaving", self.inbox.is_paused() || cx.now() <= deadline, || {
-            let (node, waited) = (self.number, millis(cx.now() - since));
+            let node = self.number;
+            let waited = millis(cx.now() - since);
             format!("n{node} is still running {waited} ms after a shutdown request")
         })
     }
@@ -216,7 +217,8 @@ impl Node {
 
     /// Applies the queued entries and takes the final checkpoint, so that a restart reapplies nothing.
     fn flush_machine(&mut self, cx: &mut Context<'_>) -> Step {
-        let (node, now) = (self.number, self.now(cx));
+        let node = self.number;
+        let now = self.now(cx);
         let Some(process) = &mut self.process else { return Ok(()) };
         let (machine, mut host) = process.split(now, &self.disk);
         while let Some(job) = machine.take_job() {

@@ -60,7 +60,8 @@ impl Node {
 
     /// Queues a job for the log, the snapshot store or the state machine.
     pub(crate) fn enqueue(&mut self, cx: &mut Context<'_>, job: Job) -> Step {
-        let (node, disk) = (self.number, &self.disk);
+        let node = self.number;
+        let disk = &self.disk;
         let Some(Process { replica, log, snapshots, machine, .. }) = &mut self.process else {
             return Ok(());
         };

@@ -126,7 +126,8 @@ impl LogIo {
                 match log.append(std::slice::from_ref(write)).error {
                     None => Input::Persisted { write: write.id },
                     Some(error) => {
-                        let (recoverable, reason) = (error.is_recoverable(), error.to_string());
+                        let recoverable = error.is_recoverable();
+                        let reason = error.to_string();
                         Input::WriteFailed { write: write.id, recoverable, reason }
                     }
                 }
@@ -155,7 +156,8 @@ impl LogIo {
             Directory::Lost(lost) => lost.clone(),
         };
         let opened = lost.begin_anew(identity, self.options)?;
-        (self.reader, self.snapshots) = (opened.log.reader(), opened.snapshots);
+        self.reader = opened.log.reader();
+        self.snapshots = opened.snapshots;
         self.directory = Directory::Open(Box::new(opened.log));
         Ok(opened.recovered.remarks)
     }

@@ -234,7 +234,8 @@ impl Machine {
 
     /// Applies entries, checks every response, and responds to waiting clients.
     fn apply(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>, apply: Apply) -> Step<Index> {
-        let (node, before) = (self.node, self.applier.applied());
+        let node = self.node;
+        let before = self.applier.applied();
         // Entries that the state machine has already stored are not reapplied.
         let is_new = |entry: &&Entry| entry.index > before;
         let mut waiting = apply.tokens.iter().copied().peekable();
@@ -248,7 +249,8 @@ impl Machine {
             waiting.next_if(|(index, _)| *index == entry.index).or(fallback)
         });
         let apply = Apply { tokens: tokens.collect(), entries: apply.entries };
-        let (mut responses, replayed) = (Vec::new(), self.applier.sessions_at());
+        let mut responses = Vec::new();
+        let replayed = self.applier.sessions_at();
         let index = cx.check("state_machine", self.applier.apply(&apply, &mut responses))?;
         let answers = self.applier.take_answers();
         if !self.applier.sessions().is_empty() || !answers.is_empty() {
@@ -256,7 +258,8 @@ impl Machine {
             cx.checkers.strict("sessions", verdict)?;
         }
         cx.reference.record(host.replica.identity().instance.unwrap_or_default(), &apply.entries);
-        let (mut responses, mut answers) = (responses.into_iter(), answers.into_iter());
+        let mut responses = responses.into_iter();
+        let mut answers = answers.into_iter();
         for entry in apply.entries.iter().filter(is_new) {
             let (token, result): (_, Response) = match &entry.payload {
                 Payload::Command(_) => {

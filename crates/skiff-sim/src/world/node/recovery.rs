@@ -48,7 +48,8 @@ pub(super) fn check(
     disk: &Disk,
     opened: &Opened<SimDisk>,
 ) -> Step {
-    let (log, reached) = (&opened.recovered, &mut cx.reached);
+    let log = &opened.recovered;
+    let reached = &mut cx.reached;
     match cx.checkers.recovered(node, opened.identity.node, log)? {
         Survival::NoWrite => {}
         Survival::Lost => reached.writes_lost += 1,

@@ -37,7 +37,8 @@ impl Node {
         has_churn: bool,
         was_removed: bool,
     ) -> Step {
-        let (node, launcher) = (self.number, self.launcher(cx));
+        let node = self.number;
+        let launcher = self.launcher(cx);
         let crash = self.triggers.pass(|point| matches!(point, Point::InRecovery(_)));
         if let Some((Point::InRecovery(count), down)) = crash {
             cx.reached.crashes_in_recovery += 1;
@@ -80,8 +81,10 @@ impl Node {
         opened: Opened<SimDisk>,
         has_churn: bool,
     ) -> Step {
-        let (node, is_rejoining) = (self.number, self.history.is_rejoining);
-        let (identity, log) = (&opened.identity, &opened.recovered);
+        let node = self.number;
+        let is_rejoining = self.history.is_rejoining;
+        let identity = &opened.identity;
+        let log = &opened.recovered;
         let before = cx.checkers.logs[node].node;
         if before != NodeId::default() && before != identity.node && (has_churn || is_rejoining) {
             // A node that was removed or lost its data rejoins with a new identity.
@@ -101,8 +104,12 @@ impl Node {
             // An operator who resets a node also resets its state machine.
             self.store.wipe();
         }
-        let (id, boot, remarks) = (identity.node, identity.boot, log.remarks.join("; "));
-        let (state, base, last) = (log.hard_state, log.base, log.last);
+        let id = identity.node;
+        let boot = identity.boot;
+        let remarks = log.remarks.join("; ");
+        let state = log.hard_state;
+        let base = log.base;
+        let last = log.last;
         let process = match Process::new(&self.launcher(cx), opened.into(), &self.store) {
             Ok(process) => process,
             Err(error) => return self.fail_start(cx, &error, false),
@@ -125,7 +132,8 @@ impl Node {
     /// Handles a directory that cannot be opened. If it is corrupt, the node starts passively, waits
     /// until the cluster no longer needs its data, and then rejoins.
     fn start_without_data(&mut self, cx: &mut Context<'_>, error: StoreError) -> Step {
-        let (reason, launcher) = (error.to_string(), self.launcher(cx));
+        let reason = error.to_string();
+        let launcher = self.launcher(cx);
         if !error.is_damage() || (self.disk.may_fail() && !self.disk.is_corrupt()) {
             return self.fail_start(cx, &reason, true);
         }
@@ -143,7 +151,8 @@ impl Node {
 
     /// Retries after an injected I/O error, and retires a node with a corrupt disk.
     fn fail_start(&mut self, cx: &mut Context<'_>, reason: &str, is_io_error: bool) -> Step {
-        let (node, is_corrupt) = (self.number, self.disk.is_corrupt());
+        let node = self.number;
+        let is_corrupt = self.disk.is_corrupt();
         cx.trace(node, || format!("cannot start: {reason}"));
         if self.disk.may_fail() && (is_io_error || !is_corrupt) {
             self.disk.files().kill();
@@ -152,7 +161,8 @@ impl Node {
         }
         cx.require("recovery", is_corrupt, || format!("n{node} cannot start: {reason}"))?;
         cx.reached.damage_found += 1;
-        (self.history.is_retired, self.history.gaps) = (true, None);
+        self.history.is_retired = true;
+        self.history.gaps = None;
         Ok(())
     }
 
