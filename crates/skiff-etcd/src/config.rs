@@ -215,7 +215,8 @@ impl Config {
 
     pub(crate) async fn resolve(&self) -> Result<(Vec<SocketAddr>, Security), ConfigError> {
         self.check_values()?;
-        let (mut resolved, mut exposed) = (Vec::new(), None);
+        let mut resolved = Vec::new();
+        let mut exposed = None;
         for address in self.addresses() {
             let found = lookup_host(address.as_str()).await.and_then(|mut all| {
                 all.next().ok_or_else(|| io::Error::other("the host name has no address"))

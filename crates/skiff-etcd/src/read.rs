@@ -76,7 +76,8 @@ impl<'a> Reader<'a> {
     /// Executes a transaction that has no put or delete.
     pub(crate) fn read_txn(&mut self, txn: &TxnRequest) -> Result<TxnResponse, Error> {
         let Plan { branches, .. } = Plan::new(self.store, txn, &mut self.work)?;
-        let (revision, first_change) = (self.store.revision(), self.store.keys().history().end());
+        let revision = self.store.revision();
+        let first_change = self.store.keys().history().end();
         self.applied_txn(txn, &Outcome { revision, first_change, branches, ..Outcome::default() })
     }
 
@@ -166,7 +167,8 @@ impl<'a> Reader<'a> {
         count: u64,
         wants_previous: bool,
     ) -> Result<Vec<KeyValue>, Error> {
-        let (history, start) = (self.store.keys().history(), replay.position);
+        let history = self.store.keys().history();
+        let start = replay.position;
         if count > 0 {
             replay.revision = history.get(start).ok_or(Error::Timeout)?.revision;
             replay.position += count;

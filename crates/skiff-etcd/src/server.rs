@@ -68,7 +68,8 @@ impl Server {
     /// [`Config::insecure`] is not set, or the address cannot be bound.
     pub async fn bind(config: Config) -> Result<Self, ConfigError> {
         let (resolved, security) = config.resolve().await?;
-        let (mut listeners, mut addresses) = (Vec::new(), Vec::new());
+        let mut listeners = Vec::new();
+        let mut addresses = Vec::new();
         for (given, address) in config.addresses().zip(resolved) {
             if security.is_open_by_default() && !address.ip().is_loopback() {
                 tracing::warn!(target: crate::LOG_TARGET, %address,
@@ -79,7 +80,8 @@ impl Server {
             addresses.push(listener.local_addr().map_err(failed)?);
             listeners.push(listener);
         }
-        let (service, security) = (Mutex::default(), Arc::new(security));
+        let service = Mutex::default();
+        let security = Arc::new(security);
         Ok(Self { listeners, address: addresses[0], addresses, service, security, config })
     }
 
@@ -163,9 +165,10 @@ impl Server {
             snapshot_format: self.config.snapshot_format,
         };
         let cluster = node.cluster().to_owned();
-        let (service, (close, closing)) =
-            (Service::new(node.clone(), settings), watch::channel(false));
-        let (security, uploads) = (Arc::clone(&self.security), Uploads::new(&self.config));
+        let service = Service::new(node.clone(), settings);
+        let (close, closing) = watch::channel(false);
+        let security = Arc::clone(&self.security);
+        let uploads = Uploads::new(&self.config);
         let shared = Shared::new(
             Arc::clone(&service),
             uploads,
@@ -175,7 +178,8 @@ impl Server {
             self.config.metrics,
         );
         *lock(&self.service) = Arc::downgrade(&service);
-        let (limit, mut connections) = (accept::connections_max(node.options()), JoinSet::new());
+        let limit = accept::connections_max(node.options());
+        let mut connections = JoinSet::new();
         let mut running = pin!(service.run());
         let is_running = tokio::select! {
             () = &mut running => false,

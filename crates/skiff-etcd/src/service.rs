@@ -186,7 +186,8 @@ impl Service {
     }
 
     pub(crate) async fn call(self: Arc<Self>, call: Call) -> Result<Reply, Error> {
-        let (deadline, measured) = (call.deadline, self.metrics.start(call.spec.method));
+        let deadline = call.deadline;
+        let measured = self.metrics.start(call.spec.method);
         let reply = tokio::select! {
             biased;
             reply = self.execute_call(call) => reply,
@@ -209,7 +210,8 @@ impl Service {
         self.backend.check_serving().await?;
         let user = self.admit(spec.access, &caller, token).await?;
         caller.authorize(spec.role, &user, spec.grpc)?;
-        let (resources, evict) = (Arc::clone(&self.resources), Arc::clone(&caller.evict));
+        let resources = Arc::clone(&self.resources);
+        let evict = Arc::clone(&caller.evict);
         let output = Output { resources, format, evict };
         if !spec.method.is_stream() {
             // The request stream holds the memory reservation of the request, so it is kept.

@@ -90,7 +90,8 @@ impl<R: Read> SnapshotFile<R> {
         let remaining =
             info.as_ref().ok().map(|info| info.size.saturating_add(header.len() as u64));
         let codec = info.ok().map(|info| info.meta.codec);
-        let (from, trailer) = (Cursor::new(header).chain(from), Trailer::new());
+        let from = Cursor::new(header).chain(from);
+        let trailer = Trailer::new();
         Self { from, codec, remaining, trailer, unexpected: Cursor::default() }
     }
 

@@ -33,7 +33,8 @@ impl<'a> Export<'a> {
     ///
     /// If a value is too large for etcd's database.
     pub fn new(store: &'a Store) -> io::Result<Self> {
-        let (keys, compacted) = (store.keys(), store.compacted());
+        let keys = store.keys();
+        let compacted = store.compacted();
         let base = keys.scan(KeyRange::ALL, keys.history().position_at(compacted)).flatten();
         let mut base: Vec<_> = base.filter(|record| record.mod_revision() < compacted).collect();
         base.sort_by_cached_key(|record| record.mod_revision());
@@ -60,7 +61,8 @@ impl<'a> Export<'a> {
     }
 
     fn database(&self, emit: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<Layout> {
-        let (store, auth) = (self.store, self.store.auth());
+        let store = self.store;
+        let auth = self.store.auth();
         let mut writer = Writer::new(self.layout, emit)?;
         writer.bucket("key", self.versions())?;
 
@@ -95,12 +97,14 @@ impl<'a> Export<'a> {
     }
 
     fn versions(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-        let (history, current) = (self.store.keys().history(), self.store.revision());
+        let history = self.store.keys().history();
+        let current = self.store.revision();
         let base = self.base.iter().map(|one| (one.mod_revision(), false, one.to_message()));
         let changes =
             history.between(history.position_at(self.store.compacted() - 1)..history.end());
         let changes = changes.map(|change| {
-            let (kv, is_delete) = (change.to_event().kv.unwrap_or_default(), change.is_delete());
+            let kv = change.to_event().kv.unwrap_or_default();
+            let is_delete = change.is_delete();
             (
                 change.revision,
                 is_delete,

@@ -109,7 +109,8 @@ impl Import {
             io::Result::Ok(sessions.len() as u64 + self.store.write_to(to)?)
         };
         let mut measured = Crc32cWriter::new(io::sink());
-        let (size, checksum) = (content(&mut measured)?, measured.crc32c());
+        let size = content(&mut measured)?;
+        let checksum = measured.crc32c();
         let meta = SnapshotMeta {
             instance: InstanceId(u128::from_le_bytes(random()?)),
             // Index 1 is a cluster's initial state, which is not sent in chunks.
@@ -124,7 +125,8 @@ impl Import {
 }
 
 fn check_hash(file: &mut (impl Read + Seek), length: u64) -> Result<(), ImportError> {
-    let (mut computed, mut stored) = (Trailer::new(), Vec::new());
+    let mut computed = Trailer::new();
+    let mut stored = Vec::new();
     file.rewind()?;
     io::copy(&mut BufReader::with_capacity(64 << 10, file.by_ref().take(length)), &mut computed)?;
     file.read_to_end(&mut stored)?;

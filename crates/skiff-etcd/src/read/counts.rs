@@ -56,7 +56,8 @@ impl Counts {
             if entries.len() == ENTRIES_MAX {
                 entries.pop_front();
             }
-            let (start, end) = (range.key.to_vec(), range.end.to_vec());
+            let start = range.key.to_vec();
+            let end = range.end.to_vec();
             entries.push_back(Entry { start, end, position, count });
         }
         Ok(count)
@@ -118,11 +119,13 @@ mod tests {
     #[test]
     fn paging_under_writes_is_exact_and_linear() {
         for is_pinned in [true, false] {
-            let (mut store, counts, mut rng) =
-                (Store::new(), Counts::default(), fastrand::Rng::with_seed(1));
+            let mut store = Store::new();
+            let counts = Counts::default();
+            let mut rng = fastrand::Rng::with_seed(1);
             (0..5000).for_each(|number| put(&mut store, 2 * number));
             let revision = if is_pinned { store.revision() } else { 0 };
-            let (key, range_end) = (key(0), "l".into());
+            let key = key(0);
+            let range_end = "l".into();
             let mut request =
                 RangeRequest { key, range_end, limit: 100, revision, ..RangeRequest::default() };
             let mut examined = 0;

@@ -63,7 +63,8 @@ impl<'a> Reader<'a> {
             () => usize::MAX,
         };
         let range = KeyRange::new(&request.key, &request.range_end);
-        let (mut records, mut count) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut count = 0;
         for record in self.store.keys().scan(range, position) {
             self.spend(1)?;
             let Some(record) = record else { continue };
@@ -93,7 +94,8 @@ fn is_in_key_order(request: &RangeRequest) -> bool {
 
 fn passes_filters(request: &RangeRequest, record: &Record) -> bool {
     let is_within = |value, min, max| (min == 0 || value >= min) && (max == 0 || value <= max);
-    let (created, modified) = (record.create_revision(), record.mod_revision());
+    let created = record.create_revision();
+    let modified = record.mod_revision();
     is_within(modified, request.min_mod_revision, request.max_mod_revision)
         && is_within(created, request.min_create_revision, request.max_create_revision)
 }

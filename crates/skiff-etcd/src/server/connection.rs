@@ -121,7 +121,8 @@ impl Shared {
             common_name: credential.common_name(),
             evict: Arc::default(),
         });
-        let (is_trusted, drain) = (AtomicBool::new(true), Notify::new());
+        let is_trusted = AtomicBool::new(true);
+        let drain = Notify::new();
         let mut connection = pin!(route::serve(self, stream, &drain, || {
             is_used.store(true, Ordering::Relaxed);
             is_trusted.load(Ordering::Relaxed).then(|| Arc::clone(&caller))
@@ -169,7 +170,8 @@ impl Shared {
         let mut first = [0; 3];
         socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
         if first[0] != TLS_HANDSHAKE {
-            let (credential, is_http2) = (Credential::Plaintext, first == *b"PRI");
+            let credential = Credential::Plaintext;
+            let is_http2 = first == *b"PRI";
             return Some(Ok(Opened { stream: Box::new(socket), credential, is_http2 }));
         }
         let accepted = self.security.accept(socket, self.service.is_serving()).await;

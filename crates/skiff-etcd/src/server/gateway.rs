@@ -162,7 +162,8 @@ fn with_json_type(mut response: Response) -> Response {
 
 fn failure(status: Option<StatusCode>, error: Error) -> Response {
     let error = Status::from(error);
-    let (code, message) = (error.code(), error.message());
+    let code = error.code();
+    let message = error.message();
     let body = json!({ "error": message, "code": code as i32, "message": message });
     json_response(status.unwrap_or_else(|| http_status(code)), body.to_string())
 }

@@ -66,7 +66,8 @@ pub(super) async fn serve(
     let last_received = Arc::new(Mutex::new(Instant::now()));
     let mut vanished = pin!(vanished(pings, keepalive, &last_received));
     let mut evicted = pin!(unread.evicted());
-    let (mut drain, mut calls) = (pin!(drain.fuse()), Calls::default());
+    let mut drain = pin!(drain.fuse());
+    let mut calls = Calls::default();
     poll_fn(|cx| {
         if vanished.poll_unpin(cx).is_ready() {
             connection.abrupt_shutdown(Reason::NO_ERROR);
@@ -204,7 +205,8 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_ignores_a_ping_is_disconnected() {
         const PING: [u8; 9] = [0, 0, 8, 6, 0, 0, 0, 0, 0];
-        let ((mut client, server), mut received) = (duplex(1024), Vec::new());
+        let (mut client, server) = duplex(1024);
+        let mut received = Vec::new();
         client.write_all(PREFACE).await.unwrap();
         let unread = Unread::new(Pool::new(0), Arc::default());
         let ended = serve(server, Duration::from_millis(50), unread, pending(), |_, _| None).await;

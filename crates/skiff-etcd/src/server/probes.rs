@@ -43,7 +43,8 @@ pub(super) async fn handle(
         "/health" => {
             let is_excluded = |alarm: AlarmType| has("exclude", alarm.as_str_name());
             let health = probe(service, has("serializable", "true"), is_excluded).await;
-            let (is_ok, reason) = (health.is_ok(), health.as_ref().err().cloned());
+            let is_ok = health.is_ok();
+            let reason = health.as_ref().err().cloned();
             let mut body =
                 json!({ "health": is_ok.to_string(), "reason": reason.unwrap_or_default() });
             if let Some(conditions) = health.ok().filter(|all| !all.is_empty()) {

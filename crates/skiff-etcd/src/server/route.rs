@@ -52,7 +52,8 @@ pub(super) async fn serve(
         return http2::serve(socket, KEEPALIVE_INTERVAL, unread, drain, begin).await;
     }
     let handler = service_fn(|request: Request<Incoming>| {
-        let (caller, has_length) = (admit(), request.body().size_hint().exact().is_some());
+        let caller = admit();
+        let has_length = request.body().size_hint().exact().is_some();
         let request = request.map(|body| {
             let chunks =
                 BodyDataStream::new(body).map_err(|error| Error::other(Code::Cancelled, error));

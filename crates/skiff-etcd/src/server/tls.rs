@@ -113,7 +113,8 @@ impl Security {
             };
             let problem =
                 format!("new etcd TLS files rejected; keeping the previous ones: {error}");
-            let (code, remedy) = ("etcd-tls-reload-failed", "correct them before a restart");
+            let code = "etcd-tls-reload-failed";
+            let remedy = "correct them before a restart";
             rejected = Some(Condition::new(code, Impact::Warning, problem, remedy));
         }
         std::future::pending().await
@@ -130,7 +131,8 @@ impl Security {
             }
             Ok(())
         };
-        let (server, trust) = (read_server(&self.config), read_trust(&self.config));
+        let server = read_server(&self.config);
+        let trust = read_trust(&self.config);
         let new_server = server.as_ref().ok().and_then(Option::as_ref).unwrap_or(&old.server);
         let new_trust = trust.as_ref().unwrap_or(&old.trust);
         install(new_server, new_trust).or_else(|error: ConfigError| {

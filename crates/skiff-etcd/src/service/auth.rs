@@ -83,7 +83,8 @@ impl Service {
         caller: &Caller,
     ) -> Result<AuthenticateResponse, Error> {
         let store = self.backend.latest().await?;
-        let (header, auth) = (self.backend.header(store.revision()), Arc::clone(store.auth()));
+        let header = self.backend.header(store.revision());
+        let auth = Arc::clone(store.auth());
         drop(store);
         let secrets = auth.secrets().ok_or(Rejection::AuthNotEnabled)?;
         let user = auth.user(&name).ok().filter(|user| user.has_password());
@@ -146,7 +147,8 @@ impl Service {
         output: &Output,
     ) -> Result<Bytes, Error> {
         let store = self.backend.latest().await?;
-        let (header, auth) = (self.backend.header(store.revision()), store.auth());
+        let header = self.backend.header(store.revision());
+        let auth = store.auth();
         let grants = auth.grants(user)?;
         match (method, grants.root()) {
             (Method::UserGet, _) => {
@@ -163,7 +165,8 @@ impl Service {
             }
             (_, Err(denied)) => Err(denied.into()),
             (Method::AuthStatus, _) => {
-                let (enabled, auth_revision) = (auth.secrets().is_some(), auth.revision());
+                let enabled = auth.secrets().is_some();
+                let auth_revision = auth.revision();
                 output.one(AuthStatusResponse { header, enabled, auth_revision }).await
             }
             (Method::UserList, _) => {

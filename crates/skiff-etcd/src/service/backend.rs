@@ -136,7 +136,8 @@ impl Backend {
     }
 
     async fn read(&self, consistency: Consistency) -> Result<Store, Error> {
-        let (began, mut left) = (Instant::now(), self.timeout());
+        let began = Instant::now();
+        let mut left = self.timeout();
         loop {
             match self.node.read_within(consistency, left, Store::clone).await {
                 Err(ReadError::NotLeader { .. } | ReadError::Disconnected)
@@ -180,7 +181,8 @@ impl Backend {
 
     /// Repeats a command only if it certainly had no effect.
     async fn propose(&self, command: Command) -> Result<Outcome, Error> {
-        let (began, mut left) = (Instant::now(), self.timeout());
+        let began = Instant::now();
+        let mut left = self.timeout();
         loop {
             match self.node.command_within(command.clone(), left).await {
                 Err(CommandError::NotLeader { .. }) if left > RETRY_INTERVAL && !self.is_out() => {}

@@ -96,7 +96,8 @@ impl Series {
             counter!(HANDLED, "grpc_code" => code, "grpc_method" => name, "grpc_service" => service, "grpc_type" => kind)
         });
         let waits = method.is_stream() || matches!(method, Method::Lock | Method::Campaign);
-        let (started, duration) = (counter!(STARTED, &labels), (!waits).then(OnceLock::new));
+        let started = counter!(STARTED, &labels);
+        let duration = (!waits).then(OnceLock::new);
         Arc::new(Self { labels, started, handled: handled.collect(), duration })
     }
 }

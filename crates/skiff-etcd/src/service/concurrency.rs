@@ -81,7 +81,9 @@ impl Contenders {
 
 /// A transaction that executes `then` if a field of `key` has a value.
 fn if_equal(key: &Bytes, target: CompareTarget, value: TargetUnion, then: Request) -> Kind {
-    let (key, target, target_union) = (key.clone(), target.into(), Some(value));
+    let key = key.clone();
+    let target = target.into();
+    let target_union = Some(value);
     let compare = vec![Compare { key, target, target_union, ..Compare::default() }];
     let success = vec![RequestOp { request: Some(then) }];
     Kind::Txn(TxnRequest { compare, success, failure: Vec::new() })
@@ -168,7 +170,8 @@ impl Service {
     ) -> Result<LeaderResponse, Error> {
         let contenders = Contenders::of(&request.name);
         let store = contenders.readable(self.backend.latest().await?, user)?;
-        let (header, end) = (self.backend.header(store.revision()), store.keys().history().end());
+        let header = self.backend.header(store.revision());
+        let end = store.keys().history().end();
         match contenders.first(store, end).await? {
             Some(leader) => Ok(LeaderResponse { header, kv: Some(leader.to_message()) }),
             None => Err(Error::other(Code::Unknown, "election: no leader")),

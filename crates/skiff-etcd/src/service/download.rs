@@ -154,7 +154,8 @@ impl Service {
     }
 
     async fn count(&self, store: &Arc<Store>, range: &RangeRequest) -> Result<i64, Error> {
-        let (store, counts) = (Arc::clone(store), Arc::clone(&self.counts));
+        let store = Arc::clone(store);
+        let counts = Arc::clone(&self.counts);
         let range = RangeRequest { count_only: true, ..range.clone() };
         let count = move || Reader::new(&store, &counts, store.work_limit()).range(&range);
         Ok(self.resources.large_job(count).await?.0.count)
@@ -165,7 +166,8 @@ impl Service {
         let turn = turn.map_err(|_| Error::TooManyRequests)?;
         let store = self.backend.latest().await?;
         store.auth().grants(user)?.root()?;
-        let (node, header) = (self.backend.node.clone(), self.backend.header(store.revision()));
+        let node = self.backend.node.clone();
+        let header = self.backend.header(store.revision());
         Ok(match self.settings.snapshot_format {
             SnapshotFormat::Skiff => download(output, |chunks| async move {
                 let (writer, reader) = tokio::io::duplex(CHUNK_BYTES);
@@ -198,7 +200,8 @@ struct Blobs {
 impl Blobs {
     async fn send(&mut self, blob: Vec<u8>) -> Result<(), Error> {
         self.remaining = self.remaining.saturating_sub(blob.len() as u64);
-        let (header, remaining_bytes) = (self.header, self.remaining);
+        let header = self.header;
+        let remaining_bytes = self.remaining;
         let response = SnapshotResponse { header, remaining_bytes, blob: blob.into() };
         let place = self.chunks.ready().await?;
         place.send(self.chunks.output.one(response).await?);
@@ -207,7 +210,8 @@ impl Blobs {
 
     /// Sends a backup, followed by the trailer that etcd's clients expect.
     async fn forward(mut self, mut backup: impl AsyncReadExt + Unpin) -> Result<(), Error> {
-        let (mut trailer, mut is_first) = (Trailer::new(), true);
+        let mut trailer = Trailer::new();
+        let mut is_first = true;
         while is_first || self.remaining > 0 {
             let mut chunk = Vec::new();
             let mut next = (&mut backup).take(2 * CHUNK_BYTES as u64);

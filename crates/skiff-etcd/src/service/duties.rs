@@ -110,7 +110,8 @@ async fn compact(backend: &Backend, retention: Option<Retention>) {
         })
         .await;
         let Ok(store) = backend.local().await else { continue };
-        let (current, compacted) = (store.revision(), store.compacted());
+        let current = store.revision();
+        let compacted = store.compacted();
         drop(store);
         let revision = match retention {
             Retention::Revisions(count) => current.saturating_sub_unsigned(count),

@@ -61,9 +61,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_shares_only_a_read_that_starts_after_it_arrives() {
-        let (reads, (start, mut started)) = (Reads::default(), mpsc::unbounded_channel());
+        let reads = Reads::default();
+        let (start, mut started) = mpsc::unbounded_channel();
         let arrive = || {
-            let (start, (finish, result)) = (start.clone(), oneshot::channel());
+            let start = start.clone();
+            let (finish, result) = oneshot::channel();
             let mut request = Box::pin(reads.share(move || {
                 start.send(finish).unwrap();
                 result.map(Result::unwrap)
@@ -71,7 +73,9 @@ mod tests {
             assert!((&mut request).now_or_never().is_none());
             request
         };
-        let (cancelled, first, second) = (arrive(), arrive(), arrive());
+        let cancelled = arrive();
+        let first = arrive();
+        let second = arrive();
         drop(cancelled);
         let early_read = started.recv().await.unwrap();
         let mut late = arrive();

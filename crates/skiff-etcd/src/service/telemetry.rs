@@ -29,7 +29,8 @@ fn set(name: &'static str, description: &'static str, value: impl TryInto<u64>) 
 
 async fn count_leaders(backend: &Backend) {
     let changes = described_counter("etcd_server_leader_changes_seen_total", "Leaders seen");
-    let (mut statuses, mut term) = (backend.node.watch(), 0);
+    let mut statuses = backend.node.watch();
+    let mut term = 0;
     while let Some(status) = statuses.wait_for(|new| new.leader.is_some() && new.term != term).await
     {
         term = status.term;
@@ -75,7 +76,8 @@ async fn follow_store(backend: &Backend, settings: &Settings) {
     });
     loop {
         if let Ok(store) = backend.local().await {
-            let (used, quota) = (store.used_bytes(), store.quota().unwrap_or(DEFAULT_QUOTA));
+            let used = store.used_bytes();
+            let quota = store.quota().unwrap_or(DEFAULT_QUOTA);
             used_bytes.set(used as f64);
             quota_bytes.set(quota as f64);
             revision.set(store.revision() as f64);
@@ -131,7 +133,9 @@ fn conditions(store: &Store, quota: u64) -> Vec<Condition> {
     const FREE: &str = "delete keys and run `etcdctl compact REVISION`, or raise `--etcd-quota`. \
                         `--etcd-keep-history` compacts automatically";
     const DISARM: &str = "remove its cause, then run `etcdctl alarm disarm`";
-    let (alarms, used, mut conditions) = (store.alarms(), store.used_bytes(), Vec::new());
+    let alarms = store.alarms();
+    let used = store.used_bytes();
+    let mut conditions = Vec::new();
     if alarms.is_raised(AlarmType::Corrupt) {
         let problem = "the etcd alarm CORRUPT is raised, so reads and writes are refused";
         conditions.push(Condition::new(CORRUPT, Impact::Unready, problem, DISARM));

@@ -285,7 +285,8 @@ impl WatchStream {
                     positions.end
                 }
                 Step::LargeRevision(positions) if due.is_empty() => {
-                    (watch.cursor, watch.is_quiet) = (Some(positions.end), false);
+                    watch.cursor = Some(positions.end);
+                    watch.is_quiet = false;
                     self.behind.push_back(id);
                     let filter = Arc::clone(filter);
                     let build = move || Ok(filter.responses(&view, positions, header));

@@ -47,7 +47,8 @@ impl Alarms {
         &mut self,
         request: &AlarmRequest,
     ) -> Result<Option<AlarmMember>, Rejection> {
-        let (kind, member_id) = (request.alarm(), request.member_id);
+        let kind = request.alarm();
+        let member_id = request.member_id;
         let is_done = match request.action() {
             AlarmAction::Activate if kind != AlarmType::None => {
                 if self.raised.len() >= ALARMS_MAX {

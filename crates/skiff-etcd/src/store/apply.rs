@@ -145,7 +145,8 @@ impl Store {
             Kind::Compact(request) => self.compact(request.revision)?,
             Kind::Grant(request) => {
                 let (id, ttl) = self.grant(request, at.random)?;
-                (outcome.lease, outcome.ttls) = (id, vec![ttl]);
+                outcome.lease = id;
+                outcome.ttls = vec![ttl];
             }
             Kind::Revoke(lease) => drop(self.revoke(lease.id).ok_or(Rejection::LeaseNotFound)?),
             Kind::Renew(renewals) => {
@@ -243,7 +244,8 @@ impl Store {
         let mut count = 0;
         for record in records {
             self.erase(record.key(), revision);
-            (self.revision, count) = (revision, count + 1);
+            self.revision = revision;
+            count += 1;
         }
         count
     }
@@ -271,15 +273,16 @@ impl Store {
     }
 
     fn schedule_sweep(&mut self) {
-        let (due, next) = (self.time.saturating_add(SWEEP_DELAY), self.keys.history().first());
+        let due = self.time.saturating_add(SWEEP_DELAY);
+        let next = self.keys.history().first();
         self.sweep.get_or_insert(Sweep { due, revision: self.compacted, next });
     }
 
     fn sweep(&mut self, sweep: Sweep) {
         // A watch may start at the compacted revision, so the changes of that revision stay.
         let history = self.keys.history();
-        let (kept, end) =
-            (history.position_at(sweep.revision - 1), history.position_at(sweep.revision));
+        let kept = history.position_at(sweep.revision - 1);
+        let end = history.position_at(sweep.revision);
         let next = end.min(sweep.next + TICK_WORK);
         self.keys.release(kept.min(next));
         self.keys.release_values(kept.max(sweep.next)..next);
@@ -336,7 +339,8 @@ impl Store {
             self.client_urls.insert(member.name, member.urls);
         }
         if ![0, self.quota].contains(&publish.quota) {
-            (self.quota, self.alarms.is_full) = (publish.quota, false);
+            self.quota = publish.quota;
+            self.alarms.is_full = false;
         }
         if self.cluster_id == 0 {
             self.cluster_id = publish.cluster_id;

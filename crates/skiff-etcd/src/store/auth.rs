@@ -116,7 +116,8 @@ impl Auth {
 
     /// Returns whether etcd counts the change as a revision.
     fn change(&mut self, change: Change) -> Result<bool, Rejection> {
-        let (is_enabled, generation) = (self.secrets.is_some(), self.changes);
+        let is_enabled = self.secrets.is_some();
+        let generation = self.changes;
         let protect = |is_root| require(!(is_enabled && is_root), Rejection::InvalidAuthChange);
         match change {
             Change::Enable(secrets) => {

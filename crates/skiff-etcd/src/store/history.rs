@@ -155,7 +155,8 @@ impl History {
 
     pub(super) fn pop_first(&mut self) -> Option<Change> {
         let change = self.changes.pop_front()?;
-        (self.first, self.base) = (self.first + 1, change.totals);
+        self.first += 1;
+        self.base = change.totals;
         Some(change)
     }
 }

@@ -175,7 +175,8 @@ mod tests {
     #[test]
     fn historical_scan_matches_the_model_at_that_position() {
         let mut rng = fastrand::Rng::with_seed(1);
-        let (mut keys, mut model) = (Keyspace::default(), BTreeMap::new());
+        let mut keys = Keyspace::default();
+        let mut model = BTreeMap::new();
         let mut copies = vec![model.clone()];
         for revision in 1..3000 {
             let key = vec![rng.u8(1..200)];
@@ -189,7 +190,8 @@ mod tests {
             copies.push(model.clone());
             keys.release(keys.history.end().saturating_sub(rng.u64(500..1000)));
             let position = rng.u64(keys.history.first()..=keys.history.end());
-            let (start, end) = ([rng.u8(1..200)], [rng.u8(..200)]);
+            let start = [rng.u8(1..200)];
+            let end = [rng.u8(..200)];
             let range = KeyRange::new(&start, &end[..rng.usize(..2)]);
             let found = keys.scan(range, position).flatten();
             let copy = copies[usize::try_from(position).unwrap()].iter();

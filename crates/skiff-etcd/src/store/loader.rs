@@ -11,7 +11,8 @@ pub(crate) struct Loader(Store);
 
 impl Loader {
     pub(crate) fn new(compacted: i64, auth: StoredAuth) -> Self {
-        let (revision, auth) = (compacted.max(1), Arc::new(Auth::restore(auth)));
+        let revision = compacted.max(1);
+        let auth = Arc::new(Auth::restore(auth));
         // The state comes from another cluster, so a restore bump applies. No cluster has this ID.
         Self(Store { revision, compacted, auth, cluster_id: u64::MAX, ..Store::new() })
     }

@@ -84,7 +84,8 @@ impl<'a> Plan<'a> {
 
 /// Whether a comparison holds for every key in its range.
 fn holds(store: &Store, compare: &Compare, work: &mut Work) -> Result<bool, Rejection> {
-    let (keys, range) = (store.keys(), KeyRange::new(&compare.key, &compare.range_end));
+    let keys = store.keys();
+    let range = KeyRange::new(&compare.key, &compare.range_end);
     let mut is_empty = true;
     for record in keys.scan(range, keys.history().end()).flatten() {
         work.spend(1)?;

@@ -132,7 +132,8 @@ fn write_all(
     to: &mut impl Write,
     messages: impl IntoIterator<Item = impl Message>,
 ) -> io::Result<u64> {
-    let (mut buffer, mut size) = (Vec::new(), 0);
+    let mut buffer = Vec::new();
+    let mut size = 0;
     for message in messages {
         buffer.clear();
         message.encode(&mut buffer)?;
@@ -151,12 +152,14 @@ fn read_all<T: Send + 'static>(
     decode: impl Fn(Bytes, u64) -> io::Result<T> + Copy + Send + 'static,
     mut add: impl FnMut(T),
 ) -> io::Result<()> {
-    let (mut numbers, mut decoders) = (0..count, VecDeque::new());
+    let mut numbers = 0..count;
+    let mut decoders = VecDeque::new();
     let join = |decoder: thread::JoinHandle<io::Result<Vec<T>>>| {
         decoder.join().unwrap_or_else(|panic| resume_unwind(panic))
     };
     loop {
-        let (mut batch, mut messages) = (Vec::new(), Vec::new());
+        let mut batch = Vec::new();
+        let mut messages = Vec::new();
         while batch.len() + messages.len() < BATCH_BYTES
             && let Some(number) = numbers.next()
         {
@@ -228,9 +231,11 @@ mod tests {
 
     #[test]
     fn a_snapshot_of_many_batches_restores_every_position() {
-        let (mut store, mut bytes) = (Store::new(), Vec::new());
+        let mut store = Store::new();
+        let mut bytes = Vec::new();
         for mod_revision in 0..600_i64 {
-            let (key, value) = ((mod_revision % 251).to_string().into(), vec![7; 60_000].into());
+            let key = (mod_revision % 251).to_string().into();
+            let value = vec![7; 60_000].into();
             store.write(&KeyValue { key, value, mod_revision, ..KeyValue::default() });
             store.erase((mod_revision % 7).to_string().as_bytes(), mod_revision);
         }

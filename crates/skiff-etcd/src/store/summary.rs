@@ -34,7 +34,8 @@ impl Summary {
     ///
     /// If the snapshot is unreadable or malformed.
     pub fn read(from: impl Read) -> io::Result<Self> {
-        let (from, buffer) = (&mut BufReader::new(from), &mut Vec::new());
+        let from = &mut BufReader::new(from);
+        let buffer = &mut Vec::new();
         let header: SnapshotHeader = read(from, buffer)?;
         for _ in 0..header.leases.saturating_add(header.keys) {
             read::<Empty>(from, buffer)?;

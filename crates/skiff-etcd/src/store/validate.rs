@@ -122,7 +122,8 @@ impl Writes<'_> {
 /// transaction exclude each other. As in etcd, a nested transaction may delete a key that an
 /// earlier nested transaction has put.
 fn writes(branch: &[RequestOp]) -> Result<Writes<'_>, Rejection> {
-    let (mut all, mut own_deletes) = (Writes::default(), Vec::new());
+    let mut all = Writes::default();
+    let mut own_deletes = Vec::new();
     for request in requests(branch) {
         match request {
             Request::RequestPut(put) if !all.puts.insert(&put.key) => {
@@ -134,7 +135,8 @@ fn writes(branch: &[RequestOp]) -> Result<Writes<'_>, Rejection> {
     }
     for request in requests(branch).rev() {
         let Request::RequestTxn(nested) = request else { continue };
-        let (mut either, mut failure) = (writes(&nested.success)?, writes(&nested.failure)?);
+        let mut either = writes(&nested.success)?;
+        let mut failure = writes(&nested.failure)?;
         either.puts.append(&mut failure.puts);
         either.deletes.append(&mut failure.deletes);
         all.check(&either.deletes)?;

@@ -46,7 +46,8 @@ impl Meta {
         let page = read_at(file, offset, META_BYTES as u64)?;
         let mut fields = page.slice(UNIT + 4..);
         let [version, page_size, _flags] = [(); 3].map(|()| fields.get_u32_le());
-        let (root, page_size) = (fields.split_to(UNIT), page_size.into());
+        let root = fields.split_to(UNIT);
+        let page_size = page_size.into();
         let [_free_list, pages, transaction, sum] = [(); 4].map(|()| fields.get_u64_le());
         if !has_magic(&page) || sum != checksum(&page[UNIT..META_BYTES - 8]) {
             return Ok(None);
@@ -61,7 +62,8 @@ impl Meta {
 impl<R: Read + Seek> Reader<R> {
     /// Opens the database in the first `length` bytes of `file`, as of its last transaction.
     pub(crate) fn open(mut file: R, length: u64) -> Result<Self> {
-        let (first, mut second) = (Meta::read(&mut file, 0, length)?, None);
+        let first = Meta::read(&mut file, 0, length)?;
+        let mut second = None;
         for size in PAGE_SIZES {
             if second.is_none() && first.as_ref().is_none_or(|meta| meta.page_size == size) {
                 second = Meta::read(&mut file, size, length)?;
@@ -99,12 +101,14 @@ impl<R: Read + Seek> Reader<R> {
 
     fn walk(&mut self, bucket: Bytes, visit: &mut dyn FnMut(Bytes, Bytes) -> Result) -> Result {
         let root = bucket.get(..UNIT).ok_or_else(|| corrupt("a bucket is too short"))?.get_u64_le();
-        let (mut pending, mut last_key) = (vec![root], Bytes::new());
+        let mut pending = vec![root];
+        let mut last_key = Bytes::new();
         while let Some(number) = pending.pop() {
             let page = if root == 0 { bucket.slice(UNIT..) } else { self.page(number)? };
             let invalid = || corrupt(format_args!("page {number} is malformed"));
             let mut header = page.get(8..UNIT).ok_or_else(invalid)?;
-            let (kind, count) = (header.get_u16_le(), usize::from(header.get_u16_le()));
+            let kind = header.get_u16_le();
+            let count = usize::from(header.get_u16_le());
             let mut used = UNIT + count * UNIT;
             let elements = page.get(UNIT..used).ok_or_else(invalid)?.chunks(UNIT);
             if kind == BRANCH && root != 0 && count > 0 {

@@ -64,7 +64,9 @@ impl<'a> Writer<'a> {
         name: &str,
         rows: impl IntoIterator<Item = Row>,
     ) -> io::Result<()> {
-        let (mut level, mut leaf, mut bytes) = (Vec::new(), Vec::new(), UNIT);
+        let mut level = Vec::new();
+        let mut leaf = Vec::new();
+        let mut bytes = UNIT;
         for row in rows {
             let size = UNIT + row.0.len() + row.1.len();
             if !leaf.is_empty() && bytes + size > LEAF_BYTES {
@@ -77,7 +79,8 @@ impl<'a> Writer<'a> {
         level.push(self.leaf(0, &leaf)?);
         while level.len() > 1 {
             // Divide evenly, because bbolt requires two children in each branch.
-            let (all, parts) = (level.len(), level.len().div_ceil(CHILDREN_MAX));
+            let all = level.len();
+            let parts = level.len().div_ceil(CHILDREN_MAX);
             let start = |part: usize| part * (all / parts) + part.min(all % parts);
             let branches = (0..parts).map(|part| self.branch(&level[start(part)..start(part + 1)]));
             level = branches.collect::<io::Result<_>>()?;
@@ -109,7 +112,8 @@ impl<'a> Writer<'a> {
     fn branch(&mut self, children: &[(Vec<u8>, u64)]) -> io::Result<(Vec<u8>, u64)> {
         let mut page = vec![0; UNIT + children.len() * UNIT];
         for (at, (key, child)) in (UNIT..).step_by(UNIT).zip(children) {
-            let (offset, mut element) = (narrow(page.len() - at)?, &mut page[at..]);
+            let offset = narrow(page.len() - at)?;
+            let mut element = &mut page[at..];
             element.put_u32_le(offset);
             element.put_u32_le(narrow(key.len())?);
             element.put_u64_le(*child);
@@ -120,7 +124,8 @@ impl<'a> Writer<'a> {
 
     /// Fills in the header, writes the page, and returns its number.
     fn page(&mut self, kind: u16, elements: usize, mut page: Vec<u8>) -> io::Result<u64> {
-        let (number, pages) = (self.pages, page.len().div_ceil(PAGE_SIZE as usize));
+        let number = self.pages;
+        let pages = page.len().div_ceil(PAGE_SIZE as usize);
         page.resize(pages * PAGE_SIZE as usize, 0);
         let mut header = &mut page[..];
         header.put_u64_le(number);

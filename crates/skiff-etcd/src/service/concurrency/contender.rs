@@ -107,13 +107,15 @@ impl Contender {
             service.backend.execute(&user, Kind::Put(put(&key, value.clone(), lease))).await?;
         let store = service.backend.after(&outcome).await?;
         let rev = store.keys().get(&key).ok_or_else(expired)?.create_revision();
-        let (own, entered) = (LeaderKey { name: Bytes::new(), key, rev, lease }, outcome.revision);
+        let own = LeaderKey { name: Bytes::new(), key, rev, lease };
+        let entered = outcome.revision;
         Ok(Self { service, user, others, own, value, entered, may_withdraw: rev == entered })
     }
 
     /// Waits until no earlier key is left, and returns the revision then.
     async fn win(&mut self) -> Result<i64, Error> {
-        let (backend, LeaderKey { key, rev, lease, .. }) = (&self.service.backend, &self.own);
+        let backend = &self.service.backend;
+        let LeaderKey { key, rev, lease, .. } = &self.own;
         loop {
             let store = self.others.readable(backend.latest().await?, &self.user)?;
             let is_latest =
@@ -156,7 +158,8 @@ impl Contender {
     /// Deletes the key unless another call has put it. A key that stays would block the lock for as
     /// long as its lease is renewed, and the condition makes it safe to try again.
     async fn withdraw(&self) {
-        let (key, entered) = (&self.own.key, TargetUnion::ModRevision(self.entered));
+        let key = &self.own.key;
+        let entered = TargetUnion::ModRevision(self.entered);
         let txn =
             if_equal(key, CompareTarget::Mod, entered, Request::RequestDeleteRange(delete(key)));
         while self.may_withdraw && self.service.backend.execute_as_root(txn.clone()).await.is_err()

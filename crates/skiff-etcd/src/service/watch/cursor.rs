@@ -89,7 +89,8 @@ impl Filter {
     /// Starts the watch at `revision`, or after the view if that is 0. Returns its cursor, if it
     /// starts in the past.
     pub(super) fn start(&mut self, id: i64, revision: i64, view: &View) -> Option<u64> {
-        (self.id, self.compacted) = (id, view.compacted);
+        self.id = id;
+        self.compacted = view.compacted;
         self.start_revision = if revision == 0 { view.revision + 1 } else { revision };
         let is_past = self.start_revision <= view.revision;
         is_past.then(|| view.history.position_at(self.start_revision - 1))
@@ -103,7 +104,8 @@ impl Filter {
             return Step::Compacted;
         }
         let start = position.max(history.first());
-        let (mut end, mut revision) = (start, None);
+        let mut end = start;
+        let mut revision = None;
         let mut has_events = false;
         for change in history.between(start..history.end()) {
             if revision.replace(change.revision) != Some(change.revision) {
@@ -115,7 +117,8 @@ impl Filter {
                     return Step::LargeRevision(start..history.position_at(change.revision));
                 }
             }
-            (end, budget.changes) = (end + 1, budget.changes + 1);
+            end += 1;
+            budget.changes += 1;
             if self.selects(change) {
                 has_events = true;
                 budget.bytes += change.cost() + self.previous(change).map_or(0, Record::cost);
@@ -146,7 +149,8 @@ impl Filter {
         {
             return if events.is_empty() { Vec::new() } else { vec![Response(empty(), events)] };
         }
-        let (mut responses, mut bytes) = (Vec::<Response>::new(), 0);
+        let mut responses = Vec::<Response>::new();
+        let mut bytes = 0;
         for change in view.history.between(positions).filter(|change| self.selects(change)) {
             let event = event(change, self.previous(change));
             // A tag and a length precede each event.

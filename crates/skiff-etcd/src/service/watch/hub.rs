@@ -88,7 +88,8 @@ impl Hub {
     /// Takes over a newer store, and wakes the watches that its changes concern.
     pub(super) fn advance(&self, store: &Store) {
         let State { view, index, subscribers, .. } = &mut *lock(&self.0);
-        let (history, from) = (store.keys().history(), view.history.end());
+        let history = store.keys().history();
+        let from = view.history.end();
         let newer = (store.revision(), store.compacted(), history.first(), store.auth().changes());
         if newer <= (view.revision, view.compacted, view.history.first(), view.auth.changes()) {
             return;
@@ -108,7 +109,8 @@ impl Hub {
             }
         } else if !index.is_empty() {
             // A cursor must be at the start of a revision.
-            let (mut start, mut revision) = (from, 0);
+            let mut start = from;
+            let mut revision = 0;
             let keys = (from..).zip(history.between(from..history.end())).map(|(at, change)| {
                 if mem::replace(&mut revision, change.revision) != change.revision {
                     start = at;
@@ -123,7 +125,9 @@ impl Hub {
             });
         }
         let events = (matches > 1).then(|| Arc::new(SharedEvents::new(history, from)));
-        let (history, revision, compacted) = (history.clone(), newer.0, newer.1);
+        let history = history.clone();
+        let revision = newer.0;
+        let compacted = newer.1;
         let previous = mem::replace(view, View { history, revision, compacted, auth, events });
         if is_jump {
             // After a snapshot, this is the last reference to the old history.
@@ -134,7 +138,8 @@ impl Hub {
     pub(crate) fn subscribe(self: &Arc<Self>) -> Subscription {
         let (mut state, subscriber) = (lock(&self.0), Subscriber::default());
         state.next_id += 1;
-        let (id, wake) = (state.next_id, Arc::clone(&subscriber.wake));
+        let id = state.next_id;
+        let wake = Arc::clone(&subscriber.wake);
         state.subscribers.insert(id, subscriber);
         Subscription { hub: Arc::clone(self), id, wake }
     }
