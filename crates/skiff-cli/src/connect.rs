@@ -112,7 +112,8 @@ impl Nodes {
             (Some(_), _) => "the certificate's cluster".to_owned(),
             (None, name) => format!("cluster `{}`", name.as_deref().unwrap_or(DEFAULT_CLUSTER)),
         };
-        let (addresses, timeout) = (self.addresses(), self.timeout);
+        let addresses = self.addresses();
+        let timeout = self.timeout;
         let group = self.group.map(|group| format!(" of group {group}")).unwrap_or_default();
         format!(
             "no response from {addresses} within {timeout:?}; are the nodes{group} running, and in {cluster}?"
@@ -161,7 +162,8 @@ pub(crate) fn check_instances(
     is_fatal: impl Fn(&Status) -> bool,
 ) -> Result<(), Failure> {
     let statuses = replies.iter().filter_map(|(at, reply)| Some((at, reply.as_ref().ok()?)));
-    let (mut conflicts, mut fails) = (Vec::new(), false);
+    let mut conflicts = Vec::new();
+    let mut fails = false;
     for (address, status) in statuses.clone() {
         fails |= is_fatal(status);
         conflicts.extend(status.conflicts.iter().map(|one| format!("{address}: {}", escaped(one))));

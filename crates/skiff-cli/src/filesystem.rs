@@ -47,7 +47,8 @@ impl Drop for KeepOwner {
 pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
     let existing = dir.ancestors().find(|path| path.exists());
     if let Some(file) = existing.filter(|path| !path.is_dir()) {
-        let (dir, file) = (dir.display(), file.display());
+        let dir = dir.display();
+        let file = file.display();
         return Err(Failure::failed(format!(
             "cannot use {dir} as a data directory: {file} is not a directory; choose another path"
         )));

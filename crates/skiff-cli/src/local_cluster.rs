@@ -225,7 +225,8 @@ fn without_middle(text: &[u8]) -> Option<Vec<u8>> {
     if text.len() <= 4 * OUTPUT_KEPT {
         return None;
     }
-    let (head, tail) = (&text[..OUTPUT_KEPT], &text[text.len() - OUTPUT_KEPT..]);
+    let head = &text[..OUTPUT_KEPT];
+    let tail = &text[text.len() - OUTPUT_KEPT..];
     let end = head.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
     let start = tail.iter().position(|byte| *byte == b'\n').map_or(tail.len(), |at| at + 1);
     Some([&head[..end], b"[older lines removed]\n", &tail[start..]].concat())
@@ -233,7 +234,8 @@ fn without_middle(text: &[u8]) -> Option<Vec<u8>> {
 
 /// Runs `skiff cert init`, and returns the directory that it fills.
 fn create_certificates(dir: &Path, cluster: &str) -> Result<PathBuf, Failure> {
-    let (certs, mut init) = (dir.join("certs"), Command::new(std::env::current_exe()?));
+    let certs = dir.join("certs");
+    let mut init = Command::new(std::env::current_exe()?);
     init.args(["cert", "init", "--nodes", "n1,n2,n3", "--cluster", cluster]).arg(&certs);
     match init.output()? {
         output if output.status.success() => Ok(certs),

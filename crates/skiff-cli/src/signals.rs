@@ -54,7 +54,8 @@ pub(crate) fn shutdown_requested() -> Result<impl Future<Output = ()>, Failure> 
 
 /// Like [`shutdown_requested`], for a command that also cleans up when its terminal is closed.
 pub(crate) fn terminated() -> Result<impl Future<Output = ()>, Failure> {
-    let (shutdown, hangup) = (shutdown_requested()?, platform::hangup_signal()?);
+    let shutdown = shutdown_requested()?;
+    let hangup = platform::hangup_signal()?;
     Ok(async {
         tokio::select! {
             () = shutdown => {}

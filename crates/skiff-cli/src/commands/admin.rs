@@ -139,7 +139,8 @@ pub(crate) async fn compare(args: Compare) -> Result<(), Failure> {
     if comparison.different.is_empty() {
         return Ok(());
     }
-    let (index, diverged) = (comparison.index, names(&comparison.different));
+    let index = comparison.index;
+    let diverged = names(&comparison.different);
     Err(Failure::new(
         Exit::Corrupt,
         match comparison.equal.is_empty() {

@@ -207,7 +207,8 @@ impl Job<'_> {
     }
 
     fn download_error(&self, error: &BackupError, client: &Client<Kv>) -> Failure {
-        let (failed, nodes) = (&self.failed, &self.args.nodes);
+        let failed = &self.failed;
+        let nodes = &self.args.nodes;
         match error {
             BackupError::Snapshot(cause)
                 if matches!(cause, SnapshotError::Disconnected)
@@ -220,7 +221,8 @@ impl Job<'_> {
     }
 
     fn error(&self, error: &BackupError) -> Failure {
-        let (failed, nodes) = (&self.failed, &self.args.nodes);
+        let failed = &self.failed;
+        let nodes = &self.args.nodes;
         match error {
             BackupError::Exists { .. } => Failure::usage(format!(
                 "{error}; use --force to replace it, or choose another name"

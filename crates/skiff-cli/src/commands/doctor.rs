@@ -47,7 +47,8 @@ pub(crate) struct Doctor {
 pub(crate) async fn run(args: Doctor) -> Result<(), Failure> {
     let mut survey = confirmed_survey(&args.nodes.client()?, &args.nodes).await;
     survey.flags = args.nodes.flags();
-    let (mut findings, notes) = (diagnose(&survey), notes(&survey));
+    let mut findings = diagnose(&survey);
+    let notes = notes(&survey);
     if let Some(group) = args.nodes.group {
         findings.iter_mut().for_each(|finding| for_group(finding, group, &survey.flags));
     }

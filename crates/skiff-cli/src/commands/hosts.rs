@@ -30,12 +30,15 @@ pub(crate) struct Hosts {
 }
 
 pub(crate) async fn run(Hosts { mut nodes, json }: Hosts) -> Result<(), Failure> {
-    let (only, client) = (nodes.group.take(), nodes.client()?);
+    let only = nodes.group.take();
+    let client = nodes.client()?;
     let requests = nodes.nodes.iter().map(|address| {
-        let (client, address) = (client.clone(), address.clone());
+        let client = client.clone();
+        let address = address.clone();
         tokio::spawn(async move { client.host_status(&address).await })
     });
-    let (mut hosts, mut errors) = (Vec::new(), Vec::new());
+    let mut hosts = Vec::new();
+    let mut errors = Vec::new();
     for (address, request) in nodes.nodes.iter().zip(requests.collect::<Vec<_>>()) {
         let object = match request.await.map_err(Failure::failed)? {
             Ok(mut status) => {
@@ -72,7 +75,8 @@ pub(crate) async fn run(Hosts { mut nodes, json }: Hosts) -> Result<(), Failure>
 fn print(hosts: &[HostStatus]) {
     let rows = hosts.iter().map(|host| {
         let count = |holds: fn(&GroupStatus) -> bool| host.count(holds).to_string();
-        let (id, address) = (escaped(&host.id), escaped(&host.address));
+        let id = escaped(&host.id);
+        let address = escaped(&host.address);
         [
             id,
             address,

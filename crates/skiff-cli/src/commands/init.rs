@@ -52,12 +52,14 @@ pub(crate) async fn run(args: Init) -> Result<(), Failure> {
     // Templates leave SKIFF_CLUSTER empty.
     let cluster = args.cluster.as_deref().filter(|name| !name.is_empty());
     let names = Names::new(args.id.as_deref(), cluster, certificate.as_ref())?;
-    let (dir, cluster) = (&args.data_dir, names.cluster.as_deref().unwrap_or("skiff"));
+    let dir = &args.data_dir;
+    let cluster = names.cluster.as_deref().unwrap_or("skiff");
     filesystem::check_directory(dir)?;
     filesystem::kind(dir)?;
     let _owner = filesystem::KeepOwner::of(dir);
     let admission = skiff::Admission::from(args.admission);
-    let (address, id) = (addresses.advertised(), names.id.as_deref());
+    let address = addresses.advertised();
+    let id = names.id.as_deref();
     let first = FirstNode { dir, address, id, cluster, admission };
     // Both key-value engines read the same snapshots, so `serve` may choose either.
     let instance = match args.etcd {

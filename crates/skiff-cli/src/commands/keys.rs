@@ -126,7 +126,8 @@ pub(crate) async fn list(args: List) -> Result<(), Failure> {
     let mut remaining = args.limit.unwrap_or(usize::MAX);
     let mut after = None;
     while remaining > 0 {
-        let (prefix, limit) = (args.prefix.clone(), remaining.min(MAX_PAGE));
+        let prefix = args.prefix.clone();
+        let limit = remaining.min(MAX_PAGE);
         let query = Query::List { prefix, after, limit };
         let answer = args.mode.query(&client, &args.nodes, query).await?;
         let Answer::Page { pairs, more } = answer else { return Err(unexpected()) };

@@ -115,8 +115,8 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
         output::note(&plan);
     }
     // A log that does not continue the snapshot may have followed a stub that is lost.
-    let (database, is_cut_off) =
-        (database_file(dir), plan.last == plan.snapshot && !plan.warnings.is_empty());
+    let database = database_file(dir);
+    let is_cut_off = plan.last == plan.snapshot && !plan.warnings.is_empty();
     let uses_database = only_copy(dir).is_some() || (is_cut_off && database.exists());
     if uses_database && !plan.warnings.is_empty() {
         output::note(format_args!(

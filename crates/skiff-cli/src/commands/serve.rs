@@ -122,7 +122,8 @@ async fn serve<M: Snapshots>(
     etcd: Option<Arc<skiff_etcd::Server>>,
 ) -> Result<(), Failure> {
     let args = &config.args;
-    let (signal, orphaned) = (signals::shutdown_requested()?, stdin_closed(args.stop_with_stdin));
+    let signal = signals::shutdown_requested()?;
+    let orphaned = stdin_closed(args.stop_with_stdin);
     let is_shutting_down = Cell::new(false);
     let shutdown = async {
         tokio::select! {
@@ -144,7 +145,8 @@ async fn serve<M: Snapshots>(
     };
     let (current, node) = watch::channel(None);
     let supervisor = async {
-        let (mut has_run, mut has_reported) = (false, false);
+        let mut has_run = false;
+        let mut has_reported = false;
         loop {
             let builder = builder(config, tls, machine());
             let restart =
@@ -205,8 +207,8 @@ async fn run_node<M: Snapshots>(
         node.address().unwrap_or_default(),
         describe_tls(tls),
     ));
-    let ((request_drain, drain), (report_drained, drained)) =
-        (oneshot::channel(), oneshot::channel::<()>());
+    let (request_drain, drain) = oneshot::channel();
+    let (report_drained, drained) = oneshot::channel::<()>();
     let served = async { front_end(node.clone(), drain).await.map(|()| drop(report_drained)) };
     let drain = async {
         drop(request_drain);
@@ -255,8 +257,8 @@ async fn supervise<M: Snapshots>(
 /// Whether the node learns of its removal at its start, before it finds a leader. A node that is
 /// removed later stays out, even with `--rejoin`.
 async fn was_removed_before<M: Snapshots>(node: &Node<M>) -> bool {
-    let (mut watch, is_removed) =
-        (node.watch(), |status: &Status| status.standing() == NodeStanding::Removed);
+    let mut watch = node.watch();
+    let is_removed = |status: &Status| status.standing() == NodeStanding::Removed;
     let decided = watch.wait_for(|status| is_removed(status) || status.leader.is_some());
     timeout(REJOIN_WINDOW, decided).await.ok().flatten().as_ref().is_some_and(is_removed)
 }
@@ -321,7 +323,8 @@ fn start_error(args: &Serve, error: StartError) -> Failure {
     let is_foreign = error.is_of_another_machine();
     let failure = Failure::start(error);
     let Some(dir) = args.data_dir.as_ref().filter(|_| is_foreign) else { return failure };
-    let (file, dir) = (database_file(dir), dir.display());
+    let file = database_file(dir);
+    let dir = dir.display();
     let file = file.display();
     Failure::new(
         failure.exit,
@@ -349,7 +352,8 @@ async fn serve_http<M: Snapshots>(
 
 /// Prints status changes until the node stops by itself.
 async fn report_changes<M: Snapshots>(node: &Node<M>) -> Result<(), NodeError> {
-    let (mut watch, mut tracker) = (node.watch(), ChangeTracker::default());
+    let mut watch = node.watch();
+    let mut tracker = ChangeTracker::default();
     loop {
         tokio::select! {
             biased;

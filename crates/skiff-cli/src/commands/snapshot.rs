@@ -103,7 +103,9 @@ async fn take(args: &Take) -> Result<(), Failure> {
                 continue;
             }
         };
-        let (index, term, size) = (taken.index, taken.term, taken.size);
+        let index = taken.index;
+        let term = taken.term;
+        let size = taken.size;
         if args.json {
             output::json(&json!({
                 "node": address, "index": index.0, "term": term.0, "size": size,

@@ -167,7 +167,8 @@ impl EtcdArgs {
         };
         let mut config = Config::new(listen.clone());
         config.also_listen = others.to_vec();
-        (config.tls, config.insecure) = (tls.cloned(), insecure);
+        config.tls = tls.cloned();
+        config.insecure = insecure;
         config.advertise.clone_from(&self.etcd_advertise);
         config.cert_file.clone_from(&self.cert_file);
         config.key_file.clone_from(&self.key_file);

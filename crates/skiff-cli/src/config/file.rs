@@ -59,7 +59,8 @@ impl ConfigFile {
         entries.sort_by_key(|(name, _)| name.span().start);
         let mut settings = Settings::new();
         for (name, value) in entries {
-            let (source, name) = (self.source(name.span().start), name.get_ref());
+            let source = self.source(name.span().start);
+            let name = name.get_ref();
             let arg = find(definition, name, value.get_ref()).map_err(|why| source.error(why))?;
             if let Some(first) = settings.get(key(arg)) {
                 let first = &first.source;

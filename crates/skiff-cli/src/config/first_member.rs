@@ -26,7 +26,8 @@ pub(super) fn with_defaults(command: Command) -> Result<Command, Failure> {
             "dir" => "data-dir",
             _ => options::key(&arg),
         };
-        let (value, is_switch) = (settings.get(key), !arg.get_action().takes_values());
+        let value = settings.get(key);
+        let is_switch = !arg.get_action().takes_values();
         match value.map(|setting| setting.value.clone()) {
             // `serve --etcd` takes addresses.
             Some(value) if is_switch => arg.default_value((!value.is_empty()).to_string()),

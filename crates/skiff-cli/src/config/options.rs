@@ -165,7 +165,8 @@ pub(super) fn setting(arg: &Arg, mut value: OsString, source: Source) -> Result<
 /// Why clap rejected a value, without its usage text.
 pub(super) fn reason(error: &clap::Error) -> String {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let (value, choices) = (context(ContextKind::InvalidValue), context(ContextKind::ValidValue));
+    let value = context(ContextKind::InvalidValue);
+    let choices = context(ContextKind::ValidValue);
     match error.source() {
         Some(reason) => reason.to_string(),
         None if !choices.is_empty() => {

@@ -63,7 +63,8 @@ pub(super) fn refusals(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         findings.push(Finding::warning("tls-refused", problem, remedy, SHOW_CERTIFICATE).on(name));
     }
     for member in &cluster.members {
-        let (name, query) = (member.name, cluster.failed_query(member));
+        let name = member.name;
+        let query = cluster.failed_query(member);
         let refused = query.filter(|node| node.refusal == Some(Refusal::Tls));
         if let Some(error) = refused.and_then(|node| node.error.as_ref())
             && !is_explained(findings, name)
@@ -79,7 +80,8 @@ pub(super) fn refusals(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
 /// Running members that did not respond, so that their health is unknown.
 pub(super) fn unchecked(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     for member in cluster.members.iter().filter(|one| one.is_running && one.status.is_none()) {
-        let (name, address) = (member.name, &member.entry.address);
+        let name = member.name;
+        let address = &member.entry.address;
         if is_explained(findings, name) || address.is_empty() {
             continue;
         }

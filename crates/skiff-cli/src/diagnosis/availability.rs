@@ -116,7 +116,8 @@ pub(super) fn consequences(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
 }
 
 fn describe(cluster: &Cluster<'_>, member: &Member<'_>) -> String {
-    let (name, address) = (member.name, &member.entry.address);
+    let name = member.name;
+    let address = &member.entry.address;
     let at_address = cluster.survey.nodes.iter().find(|node| node.address == *address);
     match member.status.or_else(|| at_address?.status.as_ref()) {
         Some(status) if status.node == member.entry.node => {

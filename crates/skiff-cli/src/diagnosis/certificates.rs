@@ -15,7 +15,8 @@ use crate::output::{
 
 /// Certificates that are invalid now, which is the cause of any refused connection.
 pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
-    let (now, mut findings) = (survey.taken_at, Vec::new());
+    let now = survey.taken_at;
+    let mut findings = Vec::new();
     for node in &survey.nodes {
         let tls = node.status.as_ref().and_then(|status| status.tls.as_ref());
         if tls.is_some_and(|tls| tls.certificate.not_after >= now) {
@@ -50,9 +51,11 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
 
 /// Problems that do not affect the cluster's connections yet.
 pub(super) fn maintenance(survey: &Survey) -> Vec<Finding> {
-    let (now, mut findings) = (survey.taken_at, Vec::new());
+    let now = survey.taken_at;
+    let mut findings = Vec::new();
     for (status, tls) in nodes(survey) {
-        let (name, own) = (&status.id, &tls.certificate);
+        let name = &status.id;
+        let own = &tls.certificate;
         if let Some(reason) = &tls.reload_error {
             let problem = format!(
                 "`{name}` rejected its changed TLS files and still uses the previous ones, so a \
@@ -94,7 +97,9 @@ fn issuer(tls: &TlsStatus, now: i64) -> Option<Finding> {
         ca.not_after < now || (ca.is_expiring(now) && ca.subject != ca.issuer)
     };
     let ca = tls.issuers.iter().filter(is_due).min_by_key(|ca| ca.not_after)?;
-    let (name, at, has_expired) = (&ca.subject, date(ca.not_after, now), ca.not_after < now);
+    let name = &ca.subject;
+    let at = date(ca.not_after, now);
+    let has_expired = ca.not_after < now;
     let (code, problem) = match has_expired {
         true => ("ca-expired", format!("the CA `{name}` expired at {at}, so new connections fail")),
         false => ("ca-expiring", format!("the intermediate CA `{name}` expires at {at}")),

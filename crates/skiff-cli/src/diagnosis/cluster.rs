@@ -80,7 +80,8 @@ impl<'a> Cluster<'a> {
 
     /// A command line for this cluster. `name` is a member's name, and `rest` follows it.
     pub(super) fn member_command(&self, action: &str, name: &str, rest: &str) -> String {
-        let (flags, operands) = (&self.survey.flags, format!("{} {rest}", quoted(name)));
+        let flags = &self.survey.flags;
+        let operands = format!("{} {rest}", quoted(name));
         let operands = operands.trim_end();
         if name.starts_with('-') {
             return format!("skiff member {action} {flags} -- {operands}");

@@ -35,7 +35,9 @@ impl Finding {
         remedy: impl Into<String>,
         command: impl Into<String>,
     ) -> Self {
-        let (problem, remedy, command) = (problem.into(), remedy.into(), command.into());
+        let problem = problem.into();
+        let remedy = remedy.into();
+        let command = command.into();
         Self { code, severity: Severity::Warning, node: None, problem, remedy, command }
     }
 

@@ -32,17 +32,20 @@ pub(super) fn check(cluster: &Cluster<'_>, startup_ms: u64, findings: &mut Vec<F
         }
         findings.extend(finding);
     }
-    let (mut one_way, mut both_ways) = (Vec::new(), Vec::new());
+    let mut one_way = Vec::new();
+    let mut both_ways = Vec::new();
     for (at, a) in members.iter().enumerate() {
         for b in &members[at + 1..] {
-            let (ab, ba) = (hears(cluster, b, a), hears(cluster, a, b));
+            let ab = hears(cluster, b, a);
+            let ba = hears(cluster, a, b);
             let is_diallable = |member: &Member<'_>| !undiallable.contains(&member.name);
             match (ab, ba) {
                 _ if !is_diallable(a) && !is_diallable(b) => {}
                 (Some(false), Some(true)) => one_way.push(lost_messages(a, b)),
                 (Some(true), Some(false)) => one_way.push(lost_messages(b, a)),
                 (Some(false), _) | (_, Some(false)) => {
-                    let (one, other) = (a.name, b.name);
+                    let one = a.name;
+                    let other = b.name;
                     let reason = reason(a, b).or_else(|| reason(b, a)).unwrap_or_default();
                     both_ways.push((format!("`{one}` and `{other}`{reason}"), [one, other]));
                 }
@@ -75,7 +78,8 @@ fn unreachable_address(
     member: &Member<'_>,
     members: &[&Member<'_>],
 ) -> Option<Finding> {
-    let (name, address) = (member.name, &member.entry.address);
+    let name = member.name;
+    let address = &member.entry.address;
     let others = || members.iter().filter(|other| other.name != name);
     let diallers: Vec<_> = others().filter(|other| dials(other, member).is_some()).collect();
     let is_unreachable = !address.is_empty()
@@ -147,7 +151,8 @@ fn lost_messages<'a>(from: &Member<'a>, to: &Member<'a>) -> Broken<'a> {
 }
 
 fn failed_dial<'a>(from: &Member<'a>, to: &Member<'a>) -> Broken<'a> {
-    let (address, reason) = (&to.entry.address, reason(from, to).unwrap_or_default());
+    let address = &to.entry.address;
+    let reason = reason(from, to).unwrap_or_default();
     let text = format!("`{}` cannot connect to `{}` at {address}{reason}", from.name, to.name);
     (text, [from.name, to.name])
 }

@@ -39,7 +39,8 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         findings.push(Finding::critical("replica-diverged", problem, remedy, REJOIN).on(name));
     }
     if let Some(found) = comparisons().find(|_| decided().next().is_none()) {
-        let (members, index) = (names(&found.different), found.index);
+        let members = names(&found.different);
+        let index = found.index;
         findings.push(Finding::critical(
             "replica-diverged",
             format!("the states of {members} differ at index {index}, and no majority agrees"),
@@ -68,7 +69,8 @@ pub(super) fn progress(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
 
 fn stuck(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
     let ms = status.stalled_ms.or_else(|| status.pending_apply_ms.filter(|ms| *ms > STUCK_MS))?;
-    let (name, time) = (&status.id, HumanDuration(ms));
+    let name = &status.id;
+    let time = HumanDuration(ms);
     let problem = format!(
         "the state machine of `{name}` has made no progress for {time}: it has applied {} of {} \
          committed entries",
@@ -110,7 +112,8 @@ fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
         problem += &format!(", the oldest from {} ago", HumanDuration(ms));
     }
     if let Some(transfer) = peer.transfer {
-        let (kept, size) = (HumanBytes(transfer.kept), HumanBytes(transfer.size));
+        let kept = HumanBytes(transfer.kept);
+        let size = HumanBytes(transfer.size);
         problem += &format!(", and has received {kept} of a snapshot of {size}");
     }
     let remedy = "wait if the lag shrinks. Otherwise check the member's network and the leader's \

@@ -70,7 +70,8 @@ fn space(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
         return Some(full(cluster, problem));
     }
     (free < LOW_BYTES.min(total / LOW_DIVISOR)).then(|| {
-        let (free, total) = (HumanBytes(free), HumanBytes(total));
+        let free = HumanBytes(free);
+        let total = HumanBytes(total);
         let problem = format!("the disk of `{name}` is nearly full: {free} of {total} are free");
         Finding { code: "disk-low", ..full(cluster, problem) }
     })
@@ -92,7 +93,8 @@ fn speed(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
     let evidence = pending
         .map(|time| format!("a log write has been pending for {time}"))
         .or_else(|| typical.map(|time| format!("recent log writes took {time}")))?;
-    let (name, is_alone) = (&status.id, cluster.voters().count() == 1);
+    let name = &status.id;
+    let is_alone = cluster.voters().count() == 1;
     let remedy = "check the device, and stop other programs that use it";
     let (remedy, command) = if is_alone {
         (

@@ -90,7 +90,8 @@ impl SurveyedNode {
     fn record(&mut self, reply: Result<Status, ReadError>) {
         match reply {
             Ok(status) => {
-                (self.name, self.node) = (Some(status.id.clone()), Some(status.node.clone()));
+                self.name = Some(status.id.clone());
+                self.node = Some(status.node.clone());
                 self.status = Some(status);
             }
             Err(ReadError::Disconnected | ReadError::Timeout) => {
@@ -127,11 +128,13 @@ pub(crate) async fn survey_within(
     limit: Duration,
 ) -> Survey {
     let mut nodes: Vec<_> = seeds.iter().map(|at| SurveyedNode::new(at.clone(), None)).collect();
-    let (mut queries, mut started) = (JoinSet::new(), 0);
+    let mut queries = JoinSet::new();
+    let mut started = 0;
     let mut deadline = Instant::now() + limit;
     loop {
         for (position, node) in nodes.iter().enumerate().skip(started) {
-            let (client, address) = (client.clone(), node.address.clone());
+            let client = client.clone();
+            let address = node.address.clone();
             queries.spawn(async move { (position, client.status(&address).await) });
             deadline = Instant::now() + limit;
         }
@@ -216,7 +219,8 @@ async fn identify(nodes: &mut [SurveyedNode], members: &[MemberStatus]) {
     };
     for node in nodes.iter_mut().filter(|node| node.node.is_none() && !node.discovered) {
         for member in members {
-            let (given, known) = (resolve(&node.address).await, resolve(&member.address).await);
+            let given = resolve(&node.address).await;
+            let known = resolve(&member.address).await;
             if given.iter().any(|address| known.contains(address)) {
                 assign(node, Some(member));
                 break;

@@ -35,7 +35,8 @@ fn surveyed(change: impl FnOnce(&mut Vec<Value>)) -> Survey {
     change(&mut statuses);
     let node = |status: Value| {
         let status: skiff::Status = serde_json::from_value(status).unwrap();
-        let (address, node) = (status.address.clone(), Some(status.node.clone()));
+        let address = status.address.clone();
+        let node = Some(status.node.clone());
         let name = Some(status.id.clone());
         SurveyedNode { address, node, name, status: Some(status), ..SurveyedNode::default() }
     };

@@ -53,7 +53,8 @@ impl<'a> Version<'a> {
 
     fn describe(&self) -> String {
         let Some(text) = self.text else { return "an older release".to_owned() };
-        let (level, machine) = (self.feature_level.unwrap_or(0), self.machine.unwrap_or(0));
+        let level = self.feature_level.unwrap_or(0);
+        let machine = self.machine.unwrap_or(0);
         format!("{text} (feature level {level}, state machine {machine})")
     }
 }

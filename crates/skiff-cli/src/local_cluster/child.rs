@@ -101,7 +101,8 @@ impl Child {
             return self.restart();
         }
         let exit = if port_taken { Exit::Listen } else { Exit::Failed };
-        let (name, tail) = (&self.name, self.log_tail());
+        let name = &self.name;
+        let tail = self.log_tail();
         Err(Failure::new(exit, format_args!("{name} exited unexpectedly ({status}):\n{tail}")))
     }
 

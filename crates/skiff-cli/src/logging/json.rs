@@ -35,7 +35,8 @@ struct Record<'a> {
 
 impl<'a> Record<'a> {
     fn new(level: Level, target: &'a str, message: Value) -> Self {
-        let (fields, spans) = (Map::new(), Map::new());
+        let fields = Map::new();
+        let spans = Map::new();
         Self { timestamp: timestamp(), level: level.as_str(), target, message, fields, spans }
     }
 

@@ -25,7 +25,8 @@ impl fmt::Display for NextSteps<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |address: Option<&Address>| quoted(address.map_or("ADDRESS", Address::as_str));
         let dir = quoted(self.dir);
-        let (listen, address) = (text(self.listen), text(self.advertise.or(self.listen)));
+        let listen = text(self.listen);
+        let address = text(self.advertise.or(self.listen));
         let advertise = self.advertise.map_or(String::new(), |_| format!(" --advertise {address}"));
         let cluster = match self.cluster {
             "skiff" => String::new(),
@@ -86,8 +87,10 @@ mod tests {
 
     #[test]
     fn the_commands_work_off_loopback() {
-        let (listen, advertise) = (Address::listen("0.0.0.0:1").unwrap(), "a:1".parse().unwrap());
-        let (listen, advertise) = (Some(&listen), Some(&advertise));
+        let listen = Address::listen("0.0.0.0:1").unwrap();
+        let advertise = "a:1".parse().unwrap();
+        let listen = Some(&listen);
+        let advertise = Some(&advertise);
         let steps = NextSteps {
             dir: Path::new("d"),
             config: None,

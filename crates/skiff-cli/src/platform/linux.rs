@@ -103,7 +103,8 @@ pub(crate) fn open_files() -> Option<(u64, u64)> {
 /// The limit on this process's memory of which the largest part is used.
 pub(crate) fn memory_limit() -> Option<MemoryLimit> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let (status, memory) = (read("/proc/self/status"), read("/proc/meminfo"));
+    let status = read("/proc/self/status");
+    let memory = read("/proc/meminfo");
     let of_cgroup = cgroup_limit(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup"));
     let limits = [
         ("the host's memory", "RssAnon:", kibibytes(&memory, "MemTotal:")),

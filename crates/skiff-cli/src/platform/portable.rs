@@ -34,7 +34,8 @@ pub(crate) fn resident_memory(pid: u32) -> u64 {
 }
 
 fn memory(pid: u32) -> Option<u64> {
-    let (mut system, pid) = (System::new(), Pid::from_u32(pid));
+    let mut system = System::new();
+    let pid = Pid::from_u32(pid);
     system.refresh_processes(ProcessesToUpdate::Some(&[pid]), true);
     system.process(pid).map(Process::memory)
 }

@@ -110,7 +110,8 @@ pub(crate) fn give_files_to_owner(
         let Ok(named) = statat(&handle, &name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
         let found = fstat(&file)?;
         let is_only_link = (named.st_ino, named.st_nlink) == (found.st_ino, 1);
-        let (metadata, mut magic) = (file.metadata()?, [0; 5]);
+        let metadata = file.metadata()?;
+        let mut magic = [0; 5];
         let is_ours = metadata.modified()? >= since
             || (file.read_exact_at(&mut magic, 0).is_ok() && magic == *b"SKIFF");
         if metadata.is_file() && metadata.uid() == 0 && is_only_link && is_ours {

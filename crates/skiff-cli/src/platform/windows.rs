@@ -9,8 +9,10 @@ use windows_sys::Win32::{
 
 /// Catches the console events that end a process. The future completes when one arrives.
 pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
-    let (mut interrupt, mut abort) = (ctrl_c()?, ctrl_break()?);
-    let (mut close, mut shutdown) = (ctrl_close()?, ctrl_shutdown()?);
+    let mut interrupt = ctrl_c()?;
+    let mut abort = ctrl_break()?;
+    let mut close = ctrl_close()?;
+    let mut shutdown = ctrl_shutdown()?;
     Ok(async move {
         tokio::select! {
             _ = interrupt.recv() => {}

@@ -127,7 +127,8 @@ impl EventLog {
     }
 
     fn diff_links(&mut self, before: &Status, now: &Status, changes: &mut Changes) {
-        let (was, is) = (connected_members(before), connected_members(now));
+        let was = connected_members(before);
+        let is = connected_members(now);
         for &peer in was.symmetric_difference(&is) {
             let mut pair = [now.id.clone(), peer.to_owned()];
             pair.sort();
@@ -255,7 +256,8 @@ mod tests {
 
     #[test]
     fn a_failover_is_logged_once_although_two_nodes_report_it() {
-        let (mut log, none) = (EventLog::default(), Status::default());
+        let mut log = EventLog::default();
+        let none = Status::default();
         let (a, b) = (node("a", 2, Some("a"), true), node("b", 2, Some("a"), true));
         assert_eq!(
             observe(&mut log, &none, &a),
@@ -298,7 +300,8 @@ mod tests {
 
     #[test]
     fn the_log_and_its_names_are_bounded() {
-        let (mut log, name) = (EventLog::default(), "é".repeat(10_000));
+        let mut log = EventLog::default();
+        let name = "é".repeat(10_000);
         for at_ms in 0..1000 {
             log.push(at_ms, Kind::Node, Tone::Good, Sentence::new("{}", &[&name]));
         }

@@ -57,12 +57,13 @@ pub(crate) async fn serve<F: Future<Output = Response> + Send>(
             displaced.abort();
             let _cancelled = displaced.await;
         }
-        let (handler, (activity, observed)) =
-            (handler.clone(), watch::channel(Activity::Idle(Instant::now())));
+        let handler = handler.clone();
+        let (activity, observed) = watch::channel(Activity::Idle(Instant::now()));
         let task = tokio::spawn(async move {
             let service = service_fn(|request| {
                 activity.send_replace(Activity::Busy(Instant::now()));
-                let (response, activity) = (handler(request), activity.clone());
+                let response = handler(request);
+                let activity = activity.clone();
                 async move {
                     let response = response.await;
                     activity.send_replace(Activity::Idle(Instant::now()));

@@ -200,8 +200,10 @@ impl State {
 
     fn report(&self, now_ms: u64) -> Report<'_> {
         let unix = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let (view, reference) = (self.view(), self.reference());
-        let (view, diagnosis) = (view.as_ref(), self.diagnosis.as_ref().map(Result::as_ref));
+        let view = self.view();
+        let reference = self.reference();
+        let view = view.as_ref();
+        let diagnosis = self.diagnosis.as_ref().map(Result::as_ref);
         let leader = view.and_then(View::leader);
         Report {
             now_ms,

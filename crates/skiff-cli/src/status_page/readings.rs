@@ -70,8 +70,10 @@ impl Histogram {
     /// Interpolates within a bucket, like Prometheus. The result is capped at the sum, which no
     /// single duration exceeds; beyond the last bound it is at least the mean.
     pub(super) fn quantile(&self, quantile: f64) -> Option<f64> {
-        let (mean, rank) = (self.mean()?, quantile * self.count);
-        let (mut lower, mut below) = (0.0, 0.0);
+        let mean = self.mean()?;
+        let rank = quantile * self.count;
+        let mut lower = 0.0;
+        let mut below = 0.0;
         for (bound, &count) in &self.buckets {
             let upper = f64::from_bits(*bound);
             if count >= rank && upper.is_finite() {
@@ -79,7 +81,8 @@ impl Histogram {
                 return Some(estimate.min(self.sum));
             }
             if upper.is_finite() {
-                (lower, below) = (upper, count);
+                lower = upper;
+                below = count;
             }
         }
         Some(mean.max(lower))

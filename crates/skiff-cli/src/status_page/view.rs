@@ -214,15 +214,16 @@ mod tests {
 
     #[test]
     fn the_demo_has_no_leader_while_followers_still_name_the_killed_one() {
-        let (follower, none) = (node("b", "follower", "a", &json!([])), BTreeMap::new());
+        let follower = node("b", "follower", "a", &json!([]));
+        let none = BTreeMap::new();
         assert_eq!(view(Source::Demo, &[&follower], &none).condition(), Condition::NoLeader);
         assert_eq!(view(Source::Node, &[&follower], &none).condition(), Condition::Serving);
     }
 
     #[test]
     fn a_deposed_leader_is_not_shown_as_leader() {
-        let (new, mut old) =
-            (node("a", "leader", "a", &json!([])), node("b", "leader", "b", &json!([])));
+        let new = node("a", "leader", "a", &json!([]));
+        let mut old = node("b", "leader", "b", &json!([]));
         old.term = 2;
         let none = BTreeMap::new();
         let members = view(Source::Node, &[&new, &old], &none).members(0);

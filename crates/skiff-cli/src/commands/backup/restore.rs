@@ -88,7 +88,8 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
             "note: this backup is of cluster `{old}`, which is renamed to `{new}`"
         ));
     }
-    let (dir, instance) = (args.data_dir.display(), format!("{:032x}", done.instance.0));
+    let dir = args.data_dir.display();
+    let instance = format!("{:032x}", done.instance.0);
     if args.json {
         return output::json(&json!({
             "data_dir": dir.to_string(), "cluster": done.cluster, "instance": instance,
@@ -165,7 +166,8 @@ fn copy(args: &Restore, member: &backup::Restore) -> Result<(Restored, Option<Im
         let import =
             etcd::import(&args.file, reader, !args.skip_hash_check, args.quiet, &is_interrupted);
         let import = import.map_err(|error| etcd::failure(&label, &error))?;
-        let ((reader, writer), source) = (io::pipe()?, import.clone());
+        let (reader, writer) = io::pipe()?;
+        let source = import.clone();
         // If the writer fails, the restore finds a truncated backup.
         thread::Builder::new().spawn(move || source.write_backup(writer))?;
         let reader = Interruptible::new(Box::new(reader), &is_interrupted)?;

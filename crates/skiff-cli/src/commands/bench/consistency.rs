@@ -94,10 +94,12 @@ async fn rounds(
     nodes: &[Node<Counter>],
     duration: Duration,
 ) -> Result<Vec<[f64; LEVELS.len()]>, Failure> {
-    let (started, mut rounds) = (Instant::now(), Vec::new());
+    let started = Instant::now();
+    let mut rounds = Vec::new();
     while rounds.is_empty() || started.elapsed() < duration {
         let leader = leader(nodes).await?;
-        let (term, mut round) = (leader.term(), [0.0; LEVELS.len()]);
+        let term = leader.term();
+        let mut round = [0.0; LEVELS.len()];
         // Each round starts with another level.
         for level in (0..LEVELS.len()).map(|turn| (turn + rounds.len()) % LEVELS.len()) {
             round[level] = turn(&leader, LEVELS[level].1).await.map_err(Failure::failed)?;
@@ -110,7 +112,8 @@ async fn rounds(
 }
 
 async fn turn(leader: &Node<Counter>, consistency: Consistency) -> Result<f64, ReadError> {
-    let (started, mut reads) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut reads = 0;
     loop {
         for _ in 0..BATCH {
             black_box(leader.read(black_box(consistency), |counter| counter.count).await?);

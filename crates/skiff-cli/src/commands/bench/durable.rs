@@ -43,7 +43,8 @@ impl Setup {
         clients: u32,
         duration: Duration,
     ) -> impl Future<Output = Result<Measurement, Failure>> + use<> {
-        let (client, processes) = (self.client.clone(), self.processes.clone());
+        let client = self.client.clone();
+        let processes = self.processes.clone();
         let call = move |number| put(client.clone(), number);
         async move { closed_loop::measure(clients, duration, &processes, call).await }
     }
@@ -54,7 +55,8 @@ impl Setup {
         extra: Extra,
     ) -> Result<Self, Failure> {
         let mut cluster = LocalCluster::start(args.dir.as_deref(), false, options, extra).await?;
-        let (dir, kind) = (cluster.dir(), cluster.file_system());
+        let dir = cluster.dir();
+        let kind = cluster.file_system();
         output::note(format_args!("started three nodes in {} ({kind})", dir.display()));
         let (leader, _) = cluster.leader().await?;
         let client = cluster.client().clone().with_timeout(COMMAND_TIMEOUT);
@@ -97,7 +99,8 @@ pub(crate) async fn measure_reads(args: &Bench, report: Report<'_>) -> Result<()
     for clients in &args.clients {
         // Two round trips: client to follower, and follower to leader.
         let before = 2 * floor::round_trip()?;
-        let (client, followers) = (setup.client.clone(), Arc::clone(&followers));
+        let client = setup.client.clone();
+        let followers = Arc::clone(&followers);
         let call = move |number: u32| get(client.clone(), Arc::clone(&followers), number);
         let measurement =
             closed_loop::measure(*clients, args.seconds, &setup.processes, call).await?;

@@ -42,7 +42,8 @@ impl Process {
         let mut command = Command::new(env::current_exe()?);
         command.args(["bench", "--durable", "--dir"]).arg(dir).arg("--skeleton");
         command.args(followers.iter().map(ToString::to_string)).stdout(Stdio::piped());
-        let (mut process, mut line) = (Self(command.spawn()?), String::new());
+        let mut process = Self(command.spawn()?);
+        let mut line = String::new();
         if let Some(stdout) = process.0.stdout.take() {
             BufReader::new(stdout).read_line(&mut line)?;
         }
@@ -86,7 +87,9 @@ pub(super) async fn serve(dir: &Path, followers: &[SocketAddr]) -> io::Result<()
     output::line(listener.local_addr()?);
     let (client, _) = timeout(CONNECT_TIMEOUT, listener.accept()).await??;
     let mut client = attach(client, Event::Request, events)?;
-    let (mut synced, mut acknowledged, mut answered) = (0, vec![0; peers.len()], 0);
+    let mut synced = 0;
+    let mut acknowledged = vec![0; peers.len()];
+    let mut answered = 0;
     while let Some(event) = inbox.recv().await {
         match event {
             Event::Request => {

@@ -56,7 +56,8 @@ async fn fill(client: &Client<Kv>, bytes: u64) -> Result<(), Failure> {
     for first in (0..count).step_by(CONCURRENT_WRITES) {
         let mut writes = JoinSet::new();
         for number in first..count.min(first + CONCURRENT_WRITES as u64) {
-            let (client, value) = (client.clone(), value.clone());
+            let client = client.clone();
+            let value = value.clone();
             let write = Command::put(format!("large-{number}"), value);
             writes.spawn(async move { client.command(write).await });
         }

@@ -33,7 +33,9 @@ pub(super) async fn measure(args: &Bench, report: Report<'_>) -> Result<(), Fail
             rows.sort_by(|one, other| one.ops_per_second.total_cmp(&other.ops_per_second));
             report(rows.swap_remove(ROUNDS / 2))?;
         }
-        let (low, median, high) = (ratios[0], ratios[ROUNDS / 2], ratios[ROUNDS - 1]);
+        let low = ratios[0];
+        let median = ratios[ROUNDS / 2];
+        let high = ratios[ROUNDS - 1];
         output::note(format_args!(
             "TLS / plaintext, {clients} clients: median {median:.2}, range {low:.2} to {high:.2}"
         ));

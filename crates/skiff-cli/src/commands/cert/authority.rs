@@ -81,7 +81,8 @@ impl Authority {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let cert = params.signed_by(&key, &self.issuer)?;
         let serial = parse_x509_certificate(cert.der())?.1.serial.to_bytes_be();
-        let (ca, not_before) = (self.ca.id.clone(), params.not_before.unix_timestamp());
+        let ca = self.ca.id.clone();
+        let not_before = params.not_before.unix_timestamp();
         let issued = Issued { holder, serial, ca, not_before, not_after, revoked_at: None };
         Ok(Credentials { issued, cert: cert.pem(), key: key.serialize_pem() })
     }

@@ -68,7 +68,8 @@ fn create(args: &Init, nodes: &[String], command: &str) -> Result<Option<Tree>, 
 }
 
 pub(super) fn add(args: &Add) -> Result<(), Failure> {
-    let (names, hosts) = (distinct(&args.names)?, names::flatten(&args.host));
+    let names = distinct(&args.names)?;
+    let hosts = names::flatten(&args.host);
     check_hosts(args.role, &hosts)?;
     let command = format!("add {} {} {}", args.role, names.join(","), hosts.join(","));
     let mut tree = Tree::open(&args.dir, command.trim_end())?;
@@ -92,7 +93,8 @@ pub(super) fn add(args: &Add) -> Result<(), Failure> {
 }
 
 pub(super) fn renew(args: &Renew) -> Result<(), Failure> {
-    let (mut names, hosts) = (distinct(&args.names)?, names::flatten(&args.host));
+    let mut names = distinct(&args.names)?;
+    let hosts = names::flatten(&args.host);
     let selection = if args.all { "--all".to_owned() } else { names.join(",") };
     let command = format!("renew {selection} {}", hosts.join(","));
     let mut tree = Tree::open(&args.dir, command.trim_end())?;

@@ -120,7 +120,8 @@ impl Summary {
     }
 
     pub(super) fn reject(&mut self, state: State, problem: String) {
-        (self.state, self.problem) = (state, Some(problem));
+        self.state = state;
+        self.problem = Some(problem);
     }
 
     fn describe(&mut self, dir: &Path) -> Result<()> {
@@ -134,7 +135,8 @@ impl Summary {
                     let Ok(identity) = uri.parse::<Identity>() else { continue };
                     certificate.subject = identity.to_string();
                     self.role = Some(identity.role.as_str());
-                    (self.cluster, self.name) = (Some(identity.cluster), Some(identity.name));
+                    self.cluster = Some(identity.cluster);
+                    self.name = Some(identity.name);
                 }
                 GeneralName::DNSName(host) if host != PEER_DNS_NAME => self.hosts.push(host.into()),
                 GeneralName::IPAddress(bytes) => self.hosts.extend(ip_address(bytes)),

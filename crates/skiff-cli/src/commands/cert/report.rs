@@ -88,7 +88,8 @@ pub(super) fn revoked(tree: &Tree, names: &[String]) {
 
 /// Prints the instructions for the rotation step that was completed last.
 pub(super) fn rotated(tree: &Tree) {
-    let (root, signer) = (quoted(&tree.root), &tree.record.signer.subject);
+    let root = quoted(&tree.root);
+    let signer = &tree.record.signer.subject;
     let trust = match tree.record.crl {
         Some(_) => format!("{} and {}", tree.ca_file(CA).display(), tree.ca_file(CRL).display()),
         None => tree.ca_file(CA).display().to_string(),

@@ -113,12 +113,15 @@ fn summarise(root: &Path, record: &Record, issued: &Issued) -> Summary {
     let Issued { holder, serial, .. } = issued;
     let dir = root.join(&holder.name);
     let mut summary = Summary::read(&dir);
-    (summary.name, summary.role) = (Some(holder.name.clone()), Some(holder.role.as_str()));
+    summary.name = Some(holder.name.clone());
+    summary.role = Some(holder.role.as_str());
     let is_other = summary.certificate.as_ref().is_some_and(|own| own.serial != hex(serial));
     if issued.revoked_at.is_some() {
-        (summary.state, summary.problem) = (State::Revoked, None);
+        summary.state = State::Revoked;
+        summary.problem = None;
     } else if !files::exists(&dir) {
-        (summary.state, summary.problem) = (State::Absent, None);
+        summary.state = State::Absent;
+        summary.problem = None;
     } else if is_other {
         let renew = format!("skiff cert renew {} {}", quoted(root), quoted(&holder.name));
         let problem = format!("{CERT} is not this holder's latest certificate; run `{renew}`");
@@ -126,7 +129,8 @@ fn summarise(root: &Path, record: &Record, issued: &Issued) -> Summary {
     }
     if !files::exists(&dir) {
         summary.certificate = Some(recorded(record, issued));
-        (summary.cluster, summary.hosts) = (Some(record.cluster.clone()), holder.hosts.clone());
+        summary.cluster = Some(record.cluster.clone());
+        summary.hosts = holder.hosts.clone();
     }
     summary
 }
@@ -138,7 +142,8 @@ fn recorded(record: &Record, issued: &Issued) -> CertificateStatus {
     status.subject = identity.map(|identity| identity.to_string()).unwrap_or_default();
     status.issuer = authority::subject(&record.cluster, ca);
     status.serial = hex(&issued.serial);
-    (status.not_before, status.not_after) = (issued.not_before, issued.not_after);
+    status.not_before = issued.not_before;
+    status.not_after = issued.not_after;
     status
 }
 

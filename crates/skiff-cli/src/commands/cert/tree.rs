@@ -171,7 +171,8 @@ impl Tree {
     }
 
     fn new(root: &Path, record: Record, command: &str, lock: File) -> Self {
-        let (root, command) = (root.to_owned(), command.to_owned());
+        let root = root.to_owned();
+        let command = command.to_owned();
         Self { root, record, command, is_resumed: false, staged: Vec::new(), _lock: lock }
     }
 
@@ -216,7 +217,8 @@ impl Tree {
         let previous =
             self.record.issued.iter().rev().filter(|old| old.holder.name == *name).nth(1);
         let Some(revoked) = previous.filter(|old| old.revoked_at.is_some()) else { return Ok(()) };
-        let (dir, archive) = (self.holder_dir(name), self.archive_dir(revoked));
+        let dir = self.holder_dir(name);
+        let archive = self.archive_dir(revoked);
         // The archive also marks this step as done, so it is created even if it stays empty.
         match (files::exists(&archive), files::exists(&dir)) {
             (true, _) => Ok(()),

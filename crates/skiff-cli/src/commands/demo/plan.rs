@@ -40,7 +40,8 @@ impl Plan {
         let mut phases = Vec::new();
         let length = commands / (kills + 1);
         for number in 0..kills {
-            let (from, until) = (number * length, (number + 1) * length);
+            let from = number * length;
+            let until = (number + 1) * length;
             let after = from + random.u64(length / 4..length * 5 / 8);
             let allowed_before = after + (until - after) / 2;
             phases.push(Phase { until, kill: Some(Kill { after, allowed_before }) });

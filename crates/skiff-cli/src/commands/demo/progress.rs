@@ -48,7 +48,8 @@ impl Progress {
 
     /// Shows the number of acknowledged commands until the guard is dropped.
     pub(crate) fn show_progress(&self, ledger: &Arc<Ledger>) -> ProgressGuard {
-        let (ledger, progress) = (Arc::clone(ledger), self.clone());
+        let ledger = Arc::clone(ledger);
+        let progress = self.clone();
         let interval = if self.bar.is_some() { BAR_INTERVAL } else { LINE_INTERVAL };
         let task = tokio::spawn(async move {
             loop {

@@ -46,7 +46,8 @@ impl ReadMode {
 
     fn explain(&self, error: &ReadError, client: &Client<Kv>, nodes: &Nodes) -> String {
         let first = nodes.nodes.first().map_or("", String::as_str);
-        let (timeout, causes) = (nodes.timeout, causes(client));
+        let timeout = nodes.timeout;
+        let causes = causes(client);
         let remedy = format!(
             "Check `skiff status {}`, or use --local for a possibly stale read{causes}",
             nodes.flags()

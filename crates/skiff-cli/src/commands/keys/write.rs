@@ -29,7 +29,8 @@ pub(super) async fn execute(nodes: &Nodes, command: Command) -> Result<Response,
 }
 
 fn write_error(nodes: &Nodes, client: &Client<Kv>, error: &CommandError) -> Failure {
-    let (flags, timeout) = (nodes.flags(), nodes.timeout);
+    let flags = nodes.flags();
+    let timeout = nodes.timeout;
     match error.outcome() {
         // `NotLeader` means that the client reached only non-leaders until the timeout.
         Outcome::NotApplied

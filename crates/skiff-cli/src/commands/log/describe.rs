@@ -56,7 +56,9 @@ pub(super) fn entries(first: Index, last: Index) -> String {
 
 /// Describes a gap: the lost entries, their location, and the evidence that they were durable.
 pub(super) fn gap(gap: &Hole) -> String {
-    let (path, offset, reason) = (gap.path.display(), gap.offset, &gap.reason);
+    let path = gap.path.display();
+    let offset = gap.offset;
+    let reason = &gap.reason;
     let are = if gap.first == gap.last.index { "is" } else { "are" };
     let entries = entries(gap.first, gap.last.index);
     format!("{entries} {are} corrupt: {path} at byte {offset}: {reason}")

@@ -87,7 +87,8 @@ fn files(diagnosis: &Diagnosis, errors: &mut Vec<Failure>) -> Vec<Line> {
         errors.extend(meta.as_ref().err().cloned().map(Failure::store));
     }
     for segment in diagnosis.inspection.segments() {
-        let (path, size) = (segment.path.display().to_string(), segment.size);
+        let path = segment.path.display().to_string();
+        let size = segment.size;
         // A segment without a header is unfinished or corrupt; the walk determines which.
         let number = segment.header.as_ref().ok().map(|header| header.number);
         let remark = segment.header.as_ref().err().map(|reason| format!(", {reason}"));
@@ -125,8 +126,11 @@ fn lines(finding: &Finding<'_>) -> Vec<Line> {
 }
 
 fn batch(path: &str, header: &BatchHeader) -> Line {
-    let (number, boot, offset) = (header.number, header.boot, header.place.offset);
-    let (term, vote) = (header.hard_state.term, header.hard_state.vote);
+    let number = header.number;
+    let boot = header.boot;
+    let offset = header.place.offset;
+    let term = header.hard_state.term;
+    let vote = header.hard_state.vote;
     let voted = vote.map(|node| format!(", vote for {node}")).unwrap_or_default();
     Line {
         text: format!(
@@ -154,7 +158,8 @@ fn record(offset: u64, record: &Record<'_>) -> Line {
                 Ok(entry) => describe::content(&entry.payload),
                 Err(error) => format!("undecodable: {error}"),
             };
-            let (position, time) = (raw.position, raw.time);
+            let position = raw.position;
+            let time = raw.time;
             simple(
                 format!("entry {position}  {content}"),
                 json!({

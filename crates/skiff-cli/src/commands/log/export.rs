@@ -10,7 +10,8 @@ use crate::{error::Failure, output};
 pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
     let survey = diagnosis.inspection.survey();
     report_log_start(diagnosis, survey.base().index);
-    let (mut missing, mut uncertain) = (0_u32, None);
+    let mut missing = 0_u32;
+    let mut uncertain = None;
     survey.parts(|part| match part {
         Part::Entry { entry, is_certain } => {
             if !is_certain {
@@ -80,7 +81,9 @@ fn report_log_start(diagnosis: &Diagnosis, base: Index) {
 }
 
 fn print(entry: &Entry, is_certain: bool, json: bool) {
-    let (position, time, kind) = (entry.position(), entry.time, entry.payload.kind());
+    let position = entry.position();
+    let time = entry.time;
+    let kind = entry.payload.kind();
     let content = describe::content(&entry.payload);
     if json {
         return output::line(json!({

@@ -41,7 +41,8 @@ fn print_text(diagnosis: &Diagnosis, torn: Option<&Torn>) {
     }
     for gap in diagnosis.gaps() {
         row("corrupt", describe::gap(gap));
-        let (entries, term) = (describe::entries(gap.first, gap.last.index), gap.last.term);
+        let entries = describe::entries(gap.first, gap.last.index);
+        let term = gap.last.term;
         let others = diagnosis.other_voters();
         if !others.is_empty() {
             let sources = names(&others);

@@ -71,8 +71,9 @@ impl HttpServer {
     pub(crate) async fn serve<M: Snapshots>(&self, node: CurrentNode<M>) -> Infallible {
         let monitor = Arc::new(Monitor::new(Source::Node));
         let handler = {
-            let (metrics, monitor, node) =
-                (self.metrics.clone(), Arc::clone(&monitor), node.clone());
+            let metrics = self.metrics.clone();
+            let monitor = Arc::clone(&monitor);
+            let node = node.clone();
             let etcd = self.etcd.clone();
             move |request| {
                 let node = node.borrow().clone();
@@ -93,7 +94,8 @@ async fn handle<M: Snapshots>(
     node: Option<Node<M>>,
     etcd: Option<Arc<Server>>,
 ) -> Response {
-    let (path, query) = (request.uri().path(), request.uri().query());
+    let path = request.uri().path();
+    let query = request.uri().query();
     let is_etcds = path == "/health" || path.starts_with("/readyz/") || path.starts_with("/livez/");
     if let Some(etcd) = etcd.as_ref().filter(|_| is_etcds) {
         if let Some(rejection) = listener::reject_method(&request) {

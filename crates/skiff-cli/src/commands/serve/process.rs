@@ -51,7 +51,8 @@ pub(super) async fn monitor<M: Snapshots>(node: CurrentNode<M>) -> Infallible {
 /// that is safe.
 fn shortage(&MemoryLimit { name, used, limit }: &MemoryLimit) -> Option<Condition> {
     (used > limit / 2).then(|| {
-        let (used, limit) = (HumanBytes(used), HumanBytes(limit));
+        let used = HumanBytes(used);
+        let limit = HumanBytes(limit);
         let problem = format!(
             "the process uses {used} of {limit}, {name}; installing a snapshot can take twice as much"
         );
@@ -64,7 +65,8 @@ pub(super) fn check_etcd_quota(quota: u64) {
     if let Some(MemoryLimit { name, limit, .. }) =
         platform::memory_limit().filter(|it| it.limit < quota)
     {
-        let (quota, limit) = (HumanBytes(quota), HumanBytes(limit));
+        let quota = HumanBytes(quota);
+        let limit = HumanBytes(limit);
         tracing::warn!(
             target: crate::logging::TARGET,
             "the etcd quota of {quota} exceeds {limit}, {name}; the store is held in memory, so \
@@ -82,7 +84,8 @@ pub(super) async fn monitor_backups<M: Snapshots>(
     const NAME: &str = "skiff_backup_timestamp_seconds";
     let Some(dir) = dir else { return pending().await };
     describe_gauge!(NAME, "Unix time of the newest backup in --backup-dir, or 0 if there is none");
-    let (mut interval, mut has_warned) = (INTERVAL, false);
+    let mut interval = INTERVAL;
+    let mut has_warned = false;
     loop {
         let instance = node.borrow().as_ref().and_then(Node::instance);
         if let Some(instance) = instance {
@@ -91,7 +94,8 @@ pub(super) async fn monitor_backups<M: Snapshots>(
             if let (Err(error), false) = (&newest, has_warned) {
                 tracing::warn!(?dir, %error, "cannot read --backup-dir");
             }
-            (interval, has_warned) = (BACKUP_INTERVAL, newest.is_err());
+            interval = BACKUP_INTERVAL;
+            has_warned = newest.is_err();
             gauge!(NAME).set(newest.ok().flatten().unwrap_or(0) as f64);
         }
         sleep(interval).await;

@@ -63,14 +63,16 @@ fn export(args: &Export, input: Input, is_interrupted: &dyn Fn() -> bool) -> Res
     let write = |file: &mut dyn io::Write| {
         export.write(Tracked { file, progress: &progress, is_interrupted })
     };
-    let (name, is_stdout) = (args.file.display(), temporary.is_none());
+    let name = args.file.display();
+    let is_stdout = temporary.is_none();
     let written = match temporary {
         Some(mut file) => write(&mut file).and_then(|()| place(file, args)),
         None => write(&mut io::stdout()),
     };
     written.with_context(|| format!("cannot write {name}"))?;
     drop(progress);
-    let (summary, size) = (store.summary(), export.size());
+    let summary = store.summary();
+    let size = export.size();
     let result = match args.json {
         true => json!({ "path": name.to_string(), "size": size, "etcd": summary }).to_string(),
         false => format!("{name}: {}; {}", etcd::describe(&summary), size::format(size)),

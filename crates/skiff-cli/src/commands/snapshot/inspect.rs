@@ -73,9 +73,11 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), Failure> {
     let found =
         content::read(&mut backup, false, |state| is_store.then(|| Summary::read(state).ok())?);
     let (sessions, summary) = found.clone().ok().flatten().unzip();
-    let (summary, verified) = (summary.flatten(), found.map(drop).map_err(Failure::store));
+    let summary = summary.flatten();
+    let verified = found.map(drop).map_err(Failure::store);
     let info = backup.info();
-    let (meta, position) = (&info.meta, info.meta.position);
+    let meta = &info.meta;
+    let position = info.meta.position;
     let cluster = backup.cluster().or(cluster);
     let corruption = verified.as_ref().err().map(ToString::to_string);
     let instance = format!("{:032x}", meta.instance.0);
@@ -105,7 +107,9 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), Failure> {
     for (row, member) in members(&meta.membership).iter().enumerate() {
         let title = if row == 0 { "members" } else { "" };
         let text = |key: &str| escaped(member[key].as_str().unwrap_or_default());
-        let (node, address, role) = (text("name"), text("address"), text("role"));
+        let node = text("name");
+        let address = text("address");
+        let role = text("role");
         output::line(format_args!("  {title:<9}  `{node}` at {address}, {role}"));
     }
     let sessions = sessions.map_or_else(|| "unknown".to_owned(), |count| count.to_string());
@@ -135,7 +139,8 @@ fn show_etcds(path: &Path, reader: impl Read, json: bool) -> Result<(), Failure>
     let name = path.display().to_string();
     let found = etcd::import(path, reader, true, false, &|| false).map(|import| import.store);
     if json {
-        let (store, corruption) = (found.as_ref().ok(), found.as_ref().err());
+        let store = found.as_ref().ok();
+        let corruption = found.as_ref().err();
         output::line(json!({
             "path": name, "whole": found.is_ok(), "damage": corruption.map(ToString::to_string),
             "etcd": store.map(Store::summary), "etcd_used_bytes": store.map(Store::used_bytes),

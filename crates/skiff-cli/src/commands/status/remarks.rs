@@ -22,7 +22,8 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
         remarks.push(format!("a majority had equal state at index {index}, checked {ago} ago"));
     }
     if let Some(found) = survey.statuses().find_map(|status| status.divergence.as_ref()) {
-        let (members, index) = (names(&found.different), found.index);
+        let members = names(&found.different);
+        let index = found.index;
         remarks.push(format!("the state of {members} diverged at index {index}"));
     }
     for (condition, nodes) in reported(survey) {
@@ -57,7 +58,8 @@ fn leadership(survey: &Survey) -> Option<String> {
 }
 
 fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
-    let (address, error) = (&node.address, node.error.as_deref().unwrap_or("no response"));
+    let address = &node.address;
+    let error = node.error.as_deref().unwrap_or("no response");
     // These errors name the address already.
     let line = if matches!(node.refusal, Some(Refusal::Tls | Refusal::Group)) {
         error.to_owned()

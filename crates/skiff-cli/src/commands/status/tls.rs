@@ -14,7 +14,8 @@ use crate::{
 };
 
 pub(super) fn remarks(survey: &Survey) -> Vec<String> {
-    let (now, mut remarks) = (survey.taken_at, Vec::new());
+    let now = survey.taken_at;
+    let mut remarks = Vec::new();
     let mut authorities = BTreeMap::<_, Vec<_>>::new();
     for (id, tls) in configured(survey) {
         tls.authorities.iter().for_each(|ca| authorities.entry(ca).or_default().push(id));
@@ -45,7 +46,9 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
         ));
     }
     for (ca, nodes) in authorities {
-        let (subject, until, nodes) = (&ca.subject, date(ca.not_after, now), names(nodes));
+        let subject = &ca.subject;
+        let until = date(ca.not_after, now);
+        let nodes = names(nodes);
         remarks.push(format!("CA `{subject}`, valid until {until}, is trusted by {nodes}"));
     }
     remarks
@@ -56,7 +59,8 @@ pub(super) fn nodes(survey: &Survey) -> Table {
     let rows = survey.statuses().map(|status| {
         let id = status.id.clone();
         let Some(tls) = &status.tls else { return [&*id, "off", "-", "-", "-"].map(escaped) };
-        let (own, revoked) = (&tls.certificate, tls.revoked.to_string());
+        let own = &tls.certificate;
+        let revoked = tls.revoked.to_string();
         let expiry = date(tls.first_to_expire().not_after, survey.taken_at);
         [&id, &tls.mode, &own.issuer, &expiry, &revoked].map(|cell| escaped(cell))
     });
@@ -72,8 +76,8 @@ pub(super) fn links(survey: &Survey) -> Table {
             |one| [one.subject.clone(), one.issuer.clone(), date(one.not_after, survey.taken_at)],
         );
         let direction = if link.incoming { "in" } else { "out" };
-        let (peer, count) =
-            (if link.client { "(client)" } else { &link.name }, link.count.to_string());
+        let peer = if link.client { "(client)" } else { &link.name };
+        let count = link.count.to_string();
         [&**id, direction, peer, &link.address, &identity, &issuer, &expiry, &count].map(escaped)
     });
     let header = ["ID", "LINK", "PEER", "ADDRESS", "IDENTITY", "ISSUER", "EXPIRES", "COUNT"];

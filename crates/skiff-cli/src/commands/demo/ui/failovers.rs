@@ -59,7 +59,8 @@ impl Failovers<'_> {
         self.monitor.narrate(Step::Killed, Sentence::new(text, &[name]), None);
 
         let (_, leader) = self.cluster.leader().await?;
-        let (millis, term) = (killed.elapsed().as_millis(), leader.term);
+        let millis = killed.elapsed().as_millis();
+        let term = leader.term;
         self.progress.line(format_args!("{} leads in term {term} after {millis} ms", leader.id));
         sleep(READING_TIME.saturating_sub(killed.elapsed())).await;
         let text = format!(

@@ -25,7 +25,8 @@ pub(super) fn start(cluster: &LocalCluster, monitor: &Arc<Monitor>) -> JoinSet<(
     let mut tasks = JoinSet::new();
     for index in 0..NODES {
         let client = cluster.client().clone().with_timeout(STATUS_TIMEOUT);
-        let (name, address) = (cluster.name(index).to_owned(), cluster.address(index).to_owned());
+        let name = cluster.name(index).to_owned();
+        let address = cluster.address(index).to_owned();
         tasks.spawn(poll_status(Arc::clone(monitor), client, name, address));
     }
     tasks.spawn(sample(Arc::clone(monitor), cluster.metrics_addresses().to_vec()));
