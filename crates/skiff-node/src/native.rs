@@ -368,8 +368,10 @@ async fn run<P: Profile>(idle: Idle<Machine<P>>, link: Arc<Link>, requests: Requ
     };
     let running = node.clone();
     link.set_cursor(Arc::new(move || running.cursor()));
-    let (id, cluster) = (node.id().to_owned(), node.cluster().to_owned());
-    let (mut watch, mut mirror) = (node.watch(), Mirror::default());
+    let id = node.id().to_owned();
+    let cluster = node.cluster().to_owned();
+    let mut watch = node.watch();
+    let mut mirror = Mirror::default();
     if let Some(status) = watch.next().await {
         mirror.update_members(&link, &status);
     }
@@ -388,7 +390,8 @@ async fn run<P: Profile>(idle: Idle<Machine<P>>, link: Arc<Link>, requests: Requ
         let Some(event) = event else { break };
         if matches!(event, Event::Lagged(_)) {
             // The missed events may have changed the role, leader or term.
-            let (leader, term) = (node.leader().map(|leader| leader.name), node.term());
+            let leader = node.leader().map(|leader| leader.name);
+            let term = node.term();
             link.put(Job::Enter { state: State::from(node.role()).as_str(), term });
             link.put(Job::Follow { leader, term });
         }

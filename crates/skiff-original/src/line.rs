@@ -48,7 +48,8 @@ enum About {
 
 impl Line {
     pub(crate) fn new(id: NodeId, name: String, patience: u64) -> Self {
-        let (calls, waiting) = (BTreeMap::new(), VecDeque::new());
+        let calls = BTreeMap::new();
+        let waiting = VecDeque::new();
         let shortest_patience = patience.min(PATIENCE_MAX);
         Self { id, name, calls, waiting, patience, shortest_patience, refusals: 0 }
     }
@@ -61,7 +62,8 @@ impl Line {
             && (!last.entries.is_empty() || last.prev.index > next.prev.index)
         {
             // A sign of life adds nothing to what waits but this.
-            (last.round, last.commit) = (next.round, next.commit);
+            last.round = next.round;
+            last.commit = next.commit;
             return;
         }
         let is_empty = |one: &Message| matches!(one, Message::Append(a) if a.entries.is_empty());
@@ -153,7 +155,8 @@ impl Line {
     pub(crate) fn expire(&mut self, now: Instant) -> bool {
         let mut expired = false;
         for sent in self.calls.values_mut().filter(|sent| !sent.given_up && sent.until <= now) {
-            (sent.given_up, expired) = (true, true);
+            sent.given_up = true;
+            expired = true;
             if let About::Vote { last } = sent.about {
                 self.waiting.push_back((sent.term, Message::Vote { last, transfer: false }));
             }

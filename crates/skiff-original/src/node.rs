@@ -99,7 +99,8 @@ impl Node {
         match input {
             Input::Joined { name } => self.join(name),
             Input::Command { token, command } => {
-                let (token, payload) = (Token(token), Payload::Command(command));
+                let token = Token(token);
+                let payload = Payload::Command(command);
                 self.tell(CoreInput::Propose { token, payload, time: LogTime::ZERO });
             }
             Input::Cancelled { token } => self.tell(CoreInput::Cancel { token: Token(token) }),
@@ -270,7 +271,8 @@ impl Node {
             return self.out.push_back(refuse(call, Unanswered::Conflict));
         }
         self.appends += 1;
-        let (seq, round) = (self.appends, Round(self.appends));
+        let seq = self.appends;
+        let round = Round(self.appends);
         let end = entries.last().map_or(prev.index, |last| last.index);
         let commit = Index(asked.leader_commit.unwrap_or_default());
         self.remember(call, from, term, About::Append { seq, end });
@@ -295,8 +297,10 @@ impl Node {
     }
 
     fn next_call(&mut self) -> Option<Output> {
-        let (now, number) = (self.now, self.calls + 1);
-        let (term, state) = (self.raft.term(), self.raft.state());
+        let now = self.now;
+        let number = self.calls + 1;
+        let term = self.raft.term();
+        let state = self.raft.state();
         self.lines.iter_mut().for_each(|line| line.forget(term, state));
         let Settings { id, calls_at_once, .. } = &self.settings;
         let mut lines = self.lines.iter_mut().enumerate();
@@ -424,7 +428,8 @@ impl Node {
 }
 
 fn config(me: NodeId, settings: &Settings) -> Config {
-    let (one, other) = (settings.min_election_timeout, settings.max_election_timeout);
+    let one = settings.min_election_timeout;
+    let other = settings.max_election_timeout;
     let at_once = settings.calls_at_once.max(1);
     Config {
         heartbeat_interval: settings.heartbeat_interval.max(1_000_000),

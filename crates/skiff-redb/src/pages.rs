@@ -115,7 +115,8 @@ impl Pages {
                 break;
             };
             // Without the lock, a concurrent write or truncation can look like corruption.
-            let (first, bytes) = (chunk * SCRUB_PAGES, &mut buffer[..expected.len() * PAGE]);
+            let first = chunk * SCRUB_PAGES;
+            let bytes = &mut buffer[..expected.len() * PAGE];
             let failed = pages.file.read(offset_of(first), bytes).is_err();
             for (number, (page, expected)) in (first..).zip(bytes.chunks_mut(PAGE).zip(expected)) {
                 if failed || ![UNKNOWN, hash(page)].contains(&expected) {

@@ -16,7 +16,8 @@ pub(crate) fn write(from: &ReadTransaction, health: &Health, to: &mut dyn Write)
     let count = pairs.len().map_err(io::Error::other)?;
     let count = usize::try_from(count).map_err(io::Error::other)?;
     let sums = from.open_table(SUM).map_err(io::Error::other)?;
-    let (stored, mut sum) = (tables::sum(&sums).map_err(io::Error::other)?, 0_u64);
+    let stored = tables::sum(&sums).map_err(io::Error::other)?;
+    let mut sum = 0_u64;
     content::write(to, count, |tell| {
         for pair in pairs.iter().map_err(io::Error::other)? {
             let (key, value) = pair.map_err(io::Error::other)?;

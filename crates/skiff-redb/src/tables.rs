@@ -28,7 +28,8 @@ pub(crate) struct Pairs<'t> {
 
 impl<'t> Pairs<'t> {
     pub(crate) fn open(transaction: &'t WriteTransaction) -> DbResult<Self> {
-        let (pairs, sums) = (transaction.open_table(PAIRS)?, transaction.open_table(SUM)?);
+        let pairs = transaction.open_table(PAIRS)?;
+        let sums = transaction.open_table(SUM)?;
         let sum = sum(&sums)?;
         Ok(Self { pairs, sums, sum })
     }
@@ -41,7 +42,8 @@ impl<'t> Pairs<'t> {
     /// Checks that every pair can be found by its key, and that all match the stored count and sum.
     /// Page checksums are not enough: earlier releases renewed them when writing to a corrupt page.
     pub(crate) fn verify(&self) -> DbResult<()> {
-        let (mut count, mut sum) = (0, 0_u64);
+        let mut count = 0;
+        let mut sum = 0_u64;
         for pair in self.pairs.iter()? {
             let (key, value) = pair?;
             count += u64::from(self.pairs.get(key.value())?.is_some());
@@ -156,10 +158,12 @@ pub(crate) fn page(
         Some(after) if after >= prefix => Bound::Excluded(after),
         _ => Bound::Included(prefix),
     };
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     for pair in pairs.range::<&str>((first, Bound::Unbounded))? {
         let (key, value) = pair?;
-        let (key, value) = (key.value(), value.value());
+        let key = key.value();
+        let value = value.value();
         if !key.starts_with(prefix) {
             break;
         }

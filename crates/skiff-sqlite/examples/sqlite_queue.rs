@@ -93,9 +93,11 @@ async fn outbox(node: &Node<Sqlite<Queue>>, sink: &str) -> Result {
     let last = "SELECT after FROM effects ORDER BY rowid DESC";
     let last: Option<String> = sink.query_row(last, [], |row| row.get(0)).optional()?;
     let mut cursor = last.map_or(Ok(Cursor::START), |text| text.parse())?;
-    let (mut feed, mut hold_at) = (node.feed_from(cursor).await?, 0);
+    let mut feed = node.feed_from(cursor).await?;
+    let mut hold_at = 0;
     while let Some(item) = feed.next().await? {
-        let (effect, next) = (item.emitted::<String>()?.pop(), feed.cursor());
+        let effect = item.emitted::<String>()?.pop();
+        let next = feed.cursor();
         let is_hold_due = next.index().0 >= hold_at;
         if effect.is_some() || is_hold_due {
             let row = (effect, cursor.to_string(), next.to_string());

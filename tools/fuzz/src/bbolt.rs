@@ -41,7 +41,8 @@ fn export(store: &Store) -> Vec<u8> {
 /// A store with rows in every bucket that is imported, a branch page and overflow pages.
 fn sample() -> Store {
     let put = |key: &'static str, size| {
-        let (key, value) = (key.into(), vec![1; size].into());
+        let key = key.into();
+        let value = vec![1; size].into();
         Kind::Put(PutRequest { key, value, lease: 1, ..PutRequest::default() })
     };
     let perm = Some(Permission { perm_type: 2, key: "a".into(), range_end: "b".into() });

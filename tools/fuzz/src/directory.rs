@@ -150,7 +150,8 @@ fn seal_snapshot(bytes: &mut [u8]) {
     let rest = u32::from_le_bytes([bytes[28], bytes[29], bytes[30], bytes[31]]);
     let end = SNAPSHOT_HEAD.saturating_add(usize::try_from(rest).unwrap_or(usize::MAX));
     let Some(content) = bytes.get(end..) else { return };
-    let (checksum, length) = (crc32c(content), content.len() as u64);
+    let checksum = crc32c(content);
+    let length = content.len() as u64;
     bytes[16..20].copy_from_slice(&checksum.to_le_bytes());
     bytes[20..28].copy_from_slice(&length.to_le_bytes());
     seal_head(&mut bytes[..end]);
@@ -168,7 +169,8 @@ impl State {
     /// Reads the log and checks that it matches the state reported by recovery.
     pub(crate) fn of(opened: &Opened<SimDisk>) -> Self {
         let recovered = &opened.recovered;
-        let (base, last) = (recovered.base, recovered.last);
+        let base = recovered.base;
+        let last = recovered.last;
         let entries = if base.index == last.index {
             Vec::new()
         } else {
@@ -201,7 +203,8 @@ impl State {
         let mut states = vec![self.clone()];
         let mut now = self.clone();
         if let Some(base) = write.begin_after {
-            (now.base, now.entries) = (base, Vec::new());
+            now.base = base;
+            now.entries = Vec::new();
             states.push(now.with_raised_term());
         }
         if let Some(from) = write.truncate_from {
@@ -264,7 +267,8 @@ pub(crate) fn check(disk: &SimDisk) -> Option<State> {
 pub(crate) fn check_with_gaps(disk: &SimDisk) -> Option<(HardState, Position)> {
     let Opened { recovered, log, .. } = try_open_with(disk, OnLostData::Mend).ok()?;
     let reader = log.reader();
-    let (first, last) = (recovered.base.index.next(), recovered.last.index);
+    let first = recovered.base.index.next();
+    let last = recovered.last.index;
     // A directory of this size cannot hold more entries.
     for index in (first.0..=last.0).take(10_000).map(Index) {
         let read = reader.read(index, index.next(), 0);

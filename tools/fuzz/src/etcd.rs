@@ -68,7 +68,8 @@ async fn run(data: &[u8]) {
     node.ready().await.expect("a leader");
     let config = Config::new(Address::listen("127.0.0.1:0").expect("a valid address"));
     let server = Server::bind(config).await.expect("a free port");
-    let (address, served) = (server.address(), node.clone());
+    let address = server.address();
+    let served = node.clone();
     tokio::spawn(async move { server.serve(served).await });
     let mut control = Client::new(address).await;
     control.check_serving().await;
@@ -94,7 +95,9 @@ async fn run(data: &[u8]) {
         sleep(Duration::from_millis(1)).await;
     }
     control.check_serving().await;
-    let (store, mut copy, mut snapshot) = (read(&node).await, Store::new(), Vec::new());
+    let store = read(&node).await;
+    let mut copy = Store::new();
+    let mut snapshot = Vec::new();
     store.snapshot().expect("a snapshot")(&mut snapshot).expect("a snapshot in memory");
     copy.restore(&mut &snapshot[..], 0, Checkpoint::default()).expect("the snapshot is valid");
     assert_eq!(copy.digest(), store.digest());
@@ -103,12 +106,13 @@ async fn run(data: &[u8]) {
 /// Checks that each call gets a well-formed response, a rejected call changes no key, an accepted
 /// call uses at most one revision, and a value that was put can be read.
 async fn make_calls(address: SocketAddr, node: &Node<Store>, calls: Vec<&[u8]>) {
-    let (mut client, mut open, mut has_contenders) =
-        (Client::new(address).await, Vec::new(), false);
+    let mut client = Client::new(address).await;
+    let mut open = Vec::new();
+    let mut has_contenders = false;
     for call in calls {
         let end = call.iter().position(|byte| *byte == b'\n').unwrap_or(call.len());
-        let (path, message) =
-            (String::from_utf8_lossy(&call[..end]), &call[call.len().min(end + 1)..]);
+        let path = String::from_utf8_lossy(&call[..end]);
+        let message = &call[call.len().min(end + 1)..];
         let is_any = |words: &[&str]| words.iter().any(|word| path.to_lowercase().contains(word));
         let before = read(node).await;
         let Some(response) = client.send(&path, message).await else { continue };
@@ -118,7 +122,8 @@ async fn make_calls(address: SocketAddr, node: &Node<Store>, calls: Vec<&[u8]>) 
             settle().await;
             continue;
         }
-        let (code, after) = (code_of(response).await, read(node).await);
+        let code = code_of(response).await;
+        let after = read(node).await;
         trace(&(&path, code, &after));
         assert_ne!(code, INTERNAL, "{path}");
         // Lock or election waiters and lease expiry can change keys at any time.

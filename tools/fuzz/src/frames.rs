@@ -36,14 +36,17 @@ pub fn target(data: &[u8]) {
 /// Decodes `sent` in chunks sized by `chunk_size`. Returns the payloads and the error, if any.
 fn decode(sent: &[u8], chunk_size: impl Fn(usize) -> usize) -> (Vec<Bytes>, Option<String>) {
     let mut decoder = Arriving::new(LIMIT);
-    let (mut payloads, mut rest, mut arrived) = (Vec::new(), sent, 0);
+    let mut payloads = Vec::new();
+    let mut rest = sent;
+    let mut arrived = 0;
     for at in 0.. {
         if rest.is_empty() {
             break;
         }
         let (now, later) = rest.split_at(chunk_size(at).min(rest.len()));
         let capacity = decoder.take(now);
-        (rest, arrived) = (later, arrived + now.len());
+        rest = later;
+        arrived += now.len();
         // A growing buffer's capacity may be twice its length.
         assert!(capacity <= 2 * arrived + 2 * READ_MAX, "{capacity} bytes for {arrived} received");
         loop {

@@ -10,7 +10,8 @@ const MAGIC: &[u8] = b"\x89SKIFF\r\n";
 /// Parses the input as a preamble or a welcome, optionally with a valid magic and checksum.
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
-    let (sealed, dials) = (source.flag(), source.flag());
+    let sealed = source.flag();
+    let dials = source.flag();
     match dials {
         true => check(seal(source.array::<PREAMBLE>(), sealed), preamble),
         false => check(seal(source.array::<WELCOME>(), sealed), welcome),

@@ -12,7 +12,9 @@ use crate::{
 /// Opens a directory whose identity file is arbitrary, belongs to another node, or is mutated.
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
-    let (fixes_checksums, alone, is_raw) = (source.flag(), source.flag(), source.flag());
+    let fixes_checksums = source.flag();
+    let alone = source.flag();
+    let is_raw = source.flag();
     let disk = if alone { SimDisk::new() } else { directory::example() };
     let mut content = if is_raw {
         [b"SKIFFIDE", source.rest()].concat()

@@ -76,7 +76,8 @@ fn owned((key, value): (&String, &Bytes)) -> (String, Bytes) {
 
 /// Applies encoded commands to the state machine and to a reference map, and compares them.
 fn check_against_map(source: &mut Source<'_>) {
-    let (mut kv, mut map) = (Kv::new(), BTreeMap::new());
+    let mut kv = Kv::new();
+    let mut map = BTreeMap::new();
     while !source.is_empty() {
         match source.pick(8) {
             0 => {

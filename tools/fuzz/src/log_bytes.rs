@@ -20,7 +20,8 @@ pub fn target(data: &[u8]) {
         if source.is_empty() {
             break;
         }
-        let (name, fixes_checksums) = (name(&mut source), source.flag());
+        let name = name(&mut source);
+        let fixes_checksums = source.flag();
         let mut content = disk.content(&name).unwrap_or_default();
         mutate(&mut content, &mut source);
         if fixes_checksums {

@@ -120,7 +120,8 @@ impl Harness {
 
     /// Generates a few writes, and every state from before the first to after the last.
     fn group(&mut self, source: &mut Source<'_>) -> (Vec<Write>, Vec<State>) {
-        let (mut writes, mut states) = (Vec::new(), vec![self.now.clone()]);
+        let mut writes = Vec::new();
+        let mut states = vec![self.now.clone()];
         let mut now = self.now.clone();
         for _ in 0..=source.pick(3) {
             let write = write(&now, &mut self.sizes, source);

@@ -44,7 +44,9 @@ pub(crate) fn node(source: &mut Source<'_>) -> NodeId {
 
 pub(crate) fn membership(source: &mut Source<'_>) -> Membership {
     let mut set = |max: usize| source.list(max, node).into_iter().collect();
-    let (voters, outgoing, learners) = (set(4), set(2), set(2));
+    let voters = set(4);
+    let outgoing = set(2);
+    let learners = set(2);
     let mut membership = Membership { voters, outgoing, learners, ..Membership::default() };
     membership.level = u32::from(membership.outgoing.len() > 1);
     let names: Vec<NodeId> = membership.members().collect();
@@ -72,7 +74,8 @@ pub(crate) fn payload(source: &mut Source<'_>) -> Payload {
         160..224 => Payload::Membership(Box::new(membership(source))),
         224..240 => Payload::Session(Bytes::copy_from_slice(source.bytes(200))),
         _ => {
-            let (kind, body) = (u32::from_le_bytes(source.array()), source.bytes(200));
+            let kind = u32::from_le_bytes(source.array());
+            let body = source.bytes(200);
             let body = Bytes::copy_from_slice(body);
             if kind < 5 { Payload::Digest } else { Payload::Unknown { kind, body } }
         }
@@ -81,7 +84,8 @@ pub(crate) fn payload(source: &mut Source<'_>) -> Payload {
 
 /// Generates entries after `prev`, usually with consecutive indexes and non-decreasing terms.
 fn entries(source: &mut Source<'_>, prev: Position, around: &Around<'_>) -> Vec<Entry> {
-    let (mut index, mut term) = (prev.index, prev.term);
+    let mut index = prev.index;
+    let mut term = prev.term;
     source.list(6, |source| {
         index = match source.byte() {
             0..250 => index.next(),
@@ -150,7 +154,8 @@ pub(crate) fn message(source: &mut Source<'_>, around: &Around<'_>) -> Message {
 
 /// Generates a term and a message that are biased towards the state of `raft`.
 pub(crate) fn message_for(source: &mut Source<'_>, raft: &Raft) -> (Term, Message) {
-    let (now, last) = (raft.term(), raft.last().index);
+    let now = raft.term();
+    let last = raft.last().index;
     let term_at = |index| raft.term_at(index);
     let around = Around { term: now, last, term_at: &term_at };
     let term = match source.byte() {
@@ -196,7 +201,8 @@ fn hello(source: &mut Source<'_>) -> Hello {
 
 /// Derives a hello's versions and digest from its other fields, so old inputs keep their meaning.
 pub(crate) fn version(hello: &mut Hello) {
-    let (index, value) = (hello.durable, hello.nonce);
+    let index = hello.durable;
+    let value = hello.nonce;
     hello.digest = (hello.farewell || hello.named).then_some(Digest { index, value });
     hello.machine_version = u32::from(hello.full);
     hello.level_in_use = hello.feature_level.saturating_sub(200);
@@ -321,12 +327,14 @@ pub(crate) fn body(source: &mut Source<'_>, around: &Around<'_>) -> Body {
             Body::Answer(Box::new(answer(source, id)))
         }
         4 if source.flag() => {
-            let (id, from) = (source.number(), Index(source.near(around.last.0)));
+            let id = source.number();
+            let from = Index(source.near(around.last.0));
             Body::Fetch(Box::new(Fetch { id, from, last: around.position(source) }))
         }
         4 => {
             use Found::{Committed, Compacted, Damaged, Differs, Entries};
-            let (id, prev) = (source.number(), around.position(source));
+            let id = source.number();
+            let prev = around.position(source);
             let found = source.choose(&[Entries, Committed, Differs, Damaged, Compacted]);
             let entries = entries(source, prev, around);
             Body::Fetched(Box::new(Fetched { id, found, prev, entries }))

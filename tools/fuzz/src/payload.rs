@@ -23,7 +23,8 @@ pub fn target(data: &[u8]) {
             membership(&source.mutate(value.to_vec()));
         }
         4 => {
-            let (instance, node) = (InstanceId(source.long().into()), messages::node(&mut source));
+            let instance = InstanceId(source.long().into());
+            let node = messages::node(&mut source);
             let position = Position::new(source.number(), source.number());
             let value =
                 Checkpoint::new(instance, node, position, messages::membership(&mut source));

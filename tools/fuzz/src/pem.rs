@@ -25,10 +25,12 @@ const FILES: [(&str, &str, &str); 4] = [
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
     let choice = source.pick(2 * FILES.len());
-    let (replaced, is_der) = (choice % FILES.len(), choice >= FILES.len());
+    let replaced = choice % FILES.len();
+    let is_der = choice >= FILES.len();
     let mut files = FILES.map(|(_, _, text)| text.as_bytes().to_vec());
     let running = Tls::from_pem(pem(&files)).expect("the original credentials are valid");
-    let (original, content) = (running.der(), source.rest());
+    let original = running.der();
+    let content = source.rest();
     files[replaced] = if is_der { section(FILES[replaced].1, content) } else { content.to_vec() };
 
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -36,7 +38,8 @@ pub fn target(data: &[u8]) {
         fs::write(dir.path().join(name), content).expect("a temporary file");
     }
     let loaded = Tls::from_dir(&dir);
-    let (reloaded, for_etcd) = (running.replace(pem(&files)), load_for_etcd(dir.path()));
+    let reloaded = running.replace(pem(&files));
+    let for_etcd = load_for_etcd(dir.path());
     trace(&(&loaded, &for_etcd));
     assert_eq!(reloaded.is_ok(), loaded.is_ok(), "{reloaded:?}, but {loaded:?}");
     match &loaded {
@@ -60,7 +63,8 @@ pub fn target(data: &[u8]) {
     if let Ok(text) = str::from_utf8(&files[replaced]) {
         let path = dir.path().join(FILES[replaced].0);
         let read = || (Der::read_authorities(&path), Der::read_crls(&path));
-        let (before, windows) = (read(), format!("\u{feff}{}", text.replace('\n', "\r\n")));
+        let before = read();
+        let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         let windows: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         fs::write(&path, windows).expect("a temporary file");
         assert_eq!(read(), before, "the encoding makes a difference");

@@ -15,7 +15,8 @@ const EXAMPLE: (u64, u64) = (40, 3);
 /// Reads an arbitrary file or a mutated valid one, with or without recomputed checksums.
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
-    let (fixes_checksums, is_mutated) = (source.flag(), source.flag());
+    let fixes_checksums = source.flag();
+    let is_mutated = source.flag();
     let mut content = match is_mutated {
         true => mutate(valid_file(&mut source), &mut source),
         false => [b"SKIFFSNA", source.rest()].concat(),

@@ -98,7 +98,8 @@ pub(crate) async fn run(encoding: &str, callers: usize, commands: u64) -> Result
 }
 
 async fn replicate<M: Summing>(callers: usize, commands: u64) -> Result<()> {
-    let (network, mut nodes) = (MemoryNetwork::new(), Vec::new());
+    let network = MemoryNetwork::new();
+    let mut nodes = Vec::new();
     for name in NAMES {
         let node = Node::builder().state_machine(M::default()).id(name).peers(NAMES);
         nodes.push(node.transport(network.transport()).start().await?);

@@ -93,7 +93,8 @@ pub fn records(root: &Path) -> Result<Vec<Record>> {
         if path.extension().is_none_or(|extension| extension != "toml") {
             continue;
         }
-        let (name, text) = (path.display(), read_text(&root.join(&path))?);
+        let name = path.display();
+        let text = read_text(&root.join(&path))?;
         let table = DeTable::parse(&text).map_err(|error| anyhow!("{name}: {error}"))?;
         let list = table.get_ref().get("record").and_then(|list| list.get_ref().as_array());
         for value in list.with_context(|| format!("{name} has no [[record]]"))?.iter() {
@@ -111,7 +112,8 @@ pub fn records(root: &Path) -> Result<Vec<Record>> {
 ///
 /// Lists every record whose original is missing, ambiguous, or overlaps that of another record.
 pub fn apply(root: &Path, records: &[Record]) -> Result<BTreeMap<PathBuf, String>> {
-    let (mut changed, mut errors) = (BTreeMap::new(), Vec::new());
+    let mut changed = BTreeMap::new();
+    let mut errors = Vec::new();
     for file in records.iter().map(|record| &record.file).collect::<BTreeSet<_>>() {
         let records: Vec<_> = records.iter().filter(|record| record.file == *file).collect();
         match read_text(&root.join(file)) {
@@ -138,7 +140,8 @@ fn patch(source: &str, records: &[&Record], errors: &mut Vec<anyhow::Error>) -> 
         }
     }
     found.sort_by_key(|(at, _)| *at);
-    let (mut patched, mut done) = (String::new(), 0);
+    let mut patched = String::new();
+    let mut done = 0;
     for (at, record) in found {
         if at < done {
             errors.push(record.error("overlaps that of another record"));

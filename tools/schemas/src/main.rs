@@ -14,7 +14,8 @@ fn main() -> Result<()> {
         _ => bail!("usage: cargo run -p skiff-schemas [-- --check]"),
     };
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
-    let (wire, etcd) = (crates.join("skiff-transport/proto"), crates.join("skiff-etcd/proto"));
+    let wire = crates.join("skiff-transport/proto");
+    let etcd = crates.join("skiff-etcd/proto");
     for (name, expected) in [
         ("skiff-transport/src/wire/generated.rs", code(&wire, "skiff.proto", "skiff.wire")?),
         ("skiff-etcd/src/proto/generated.rs", code(&etcd, "stored.proto", "skiff.etcd")?),

@@ -126,7 +126,9 @@ impl<P: Program> Cluster<P> {
 
     /// The arguments that serve a node under its name, address and directory, then `options`.
     pub fn serve_args(&self, node: usize, options: &[&str]) -> Vec<String> {
-        let (address, dir, id) = (self.address(node), self.dir(node), name(node));
+        let address = self.address(node);
+        let dir = self.dir(node);
+        let id = name(node);
         let own = ["serve", "--listen", address, "--data-dir", path(&dir), "--id", &id];
         own.iter().chain(options).map(|arg| (*arg).to_owned()).collect()
     }

@@ -151,7 +151,8 @@ pub fn finish(mut command: Command) -> Output {
     let is_closed = (0..2).all(|_| closed.recv_timeout(EXIT_TIMEOUT).is_ok());
     let status = if is_closed { end_of(&mut child) } else { None };
     let _already_ended = child.kill().and_then(|()| child.wait());
-    let (stdout, stderr) = (stdout.join().unwrap(), stderr.join().unwrap());
+    let stdout = stdout.join().unwrap();
+    let stderr = stderr.join().unwrap();
     let output = Output { status: status.unwrap_or_default(), stdout, stderr };
     assert!(status.is_some(), "{command:?} did not exit:\n{}", said(&output));
     output

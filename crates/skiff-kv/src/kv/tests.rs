@@ -78,7 +78,8 @@ fn command_outside_size_limits_is_rejected_without_changing_state() {
 }
 
 fn list(kv: &Kv, prefix: &str, after: Option<&str>, limit: usize) -> (Vec<String>, bool) {
-    let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
+    let prefix = prefix.to_owned();
+    let after = after.map(str::to_owned);
     match kv.query(Query::List { prefix, after, limit }) {
         Answer::Page { pairs, more } => (pairs.into_iter().map(|(key, _)| key).collect(), more),
         answer => panic!("{answer:?}"),

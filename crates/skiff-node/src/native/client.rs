@@ -93,7 +93,8 @@ impl NativeClient {
     #[napi]
     pub fn call(&mut self, token: u32, call: String, timeout: f64) -> Result<()> {
         let client = self.client.clone().ok_or_else(|| Error::from_reason("the client is closed"));
-        let (client, link) = (client?.with_timeout(span(timeout)), Arc::clone(&self.link));
+        let client = client?.with_timeout(span(timeout));
+        let link = Arc::clone(&self.link);
         while self.calls.try_join_next().is_some() {}
         let running = async move { settle(&link, token, execute(&client, &call).await) };
         self.calls.spawn_on(running, runtime()?.handle());

@@ -162,7 +162,8 @@ async fn feed<P: Profile>(
         Ok(feed) => feed,
         Err(error) => return settle(&link, token, Err(error.into())),
     };
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     loop {
         let item = {
             let mut next = pin!(feed.next());
@@ -173,7 +174,8 @@ async fn feed<P: Profile>(
             if !items.is_empty() && !matches!(polled, Poll::Ready(Ok(Some(_)))) {
                 settle(&link, token, Ok(to_json(&mem::take(&mut items))));
                 let Some((next_token, _)) = steps.recv().await else { return };
-                (token, bytes) = (next_token, 0);
+                token = next_token;
+                bytes = 0;
             }
             match polled {
                 Poll::Ready(item) => item,
@@ -189,7 +191,9 @@ async fn feed<P: Profile>(
                     Ok(all) => all.into_iter().map(|item| item.0).collect(),
                     Err(error) => vec![profile::Item::Dropped(error.reason)],
                 };
-                let (index, term, time) = (at.index.0, at.term.0, milliseconds(at.time));
+                let index = at.index.0;
+                let term = at.term.0;
+                let time = milliseconds(at.time);
                 match raw(&command.0) {
                     Ok(command) => {
                         items.push(Item::Command { command, index, term, time, cursor, emitted })

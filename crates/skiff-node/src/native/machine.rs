@@ -230,7 +230,8 @@ impl<P: Profile> Snapshots for Machine<P> {
             if commands.peek().is_none() {
                 return self.refresh_timer();
             }
-            (self.has_applied, self.is_timer_stale) = (true, true);
+            self.has_applied = true;
+            self.is_timer_stale = true;
             while commands.peek().is_some() {
                 self.run(&piece(&mut commands), &mut batch)?;
             }

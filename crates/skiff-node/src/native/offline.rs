@@ -100,7 +100,8 @@ impl Offline {
         &self,
         operation: impl FnOnce() -> std::result::Result<Bytes, Refusal> + Send + 'static,
     ) -> Result<()> {
-        let (runtime, link) = (runtime()?, Arc::clone(&self.link));
+        let runtime = runtime()?;
+        let link = Arc::clone(&self.link);
         let running = runtime.spawn_blocking(operation);
         runtime.spawn(async move {
             let panicked = |error| Err(Refusal::new(&error, "ESTORE", None));

@@ -82,7 +82,8 @@ pub(crate) async fn serve<P: Profile>(
         };
         // A long batch must not delay the heartbeats, which share this thread.
         tokio::task::coop::consume_budget().await;
-        let (node, link) = (node.clone(), Arc::clone(&link));
+        let node = node.clone();
+        let link = Arc::clone(&link);
         let request = match (token, request) {
             (Some(token), Request::Call(call)) => match *call {
                 Call::Open { handle, what } => {

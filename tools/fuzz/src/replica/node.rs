@@ -365,8 +365,11 @@ fn settings(situation: usize, source: &mut Source<'_>) -> Settings {
     config.seed = u64::from(source.byte());
     let bits = source.byte();
     if bits & 1 == 1 {
-        (config.cache_bytes, config.append_bytes, config.window_messages) = (80, 80, 2);
-        (config.uncommitted_bytes, config.command_bytes) = (300, 200);
+        config.cache_bytes = 80;
+        config.append_bytes = 80;
+        config.window_messages = 2;
+        config.uncommitted_bytes = 300;
+        config.command_bytes = 200;
     }
     let mut settings = Settings::new::<Kv>(config, 1, INSTANCE.0);
     settings.address = messages::address(ME);
@@ -422,7 +425,8 @@ fn start(
     let text = |error: skiff_storage::StoreError| error.to_string();
     let mut store = persistence.open(&opening()).map_err(text)?;
     let machine = Kv::new();
-    let (identity, log) = (store.identity.clone(), store.log.load().map_err(text)?);
+    let identity = store.identity.clone();
+    let log = store.log.load().map_err(text)?;
     let start = Start::of(identity, log, &*store.snapshots, machine.opened_at()).map_err(text)?;
     let replica = Replica::new(now, settings.clone(), start);
     Ok((replica.map_err(|error| error.to_string())?, store, Applier::new(machine)))

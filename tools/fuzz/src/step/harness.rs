@@ -264,7 +264,8 @@ impl Harness {
         self.pending = None;
         self.loads.clear();
         self.applying.clear();
-        (self.waiting, self.cancelled) = (BTreeSet::new(), BTreeSet::new());
+        self.waiting = BTreeSet::new();
+        self.cancelled = BTreeSet::new();
         if !self.is_durable {
             self.applied = self.store.base.index;
         }
@@ -303,9 +304,14 @@ fn config(source: &mut Source<'_>) -> Config {
         fixed_membership: !has(4),
     };
     if !has(5) {
-        (config.cache_bytes, config.append_bytes, config.write_bytes) = (80, 80, 80);
-        (config.apply_bytes, config.window_messages, config.window_bytes) = (80, 2, 200);
-        (config.uncommitted_bytes, config.command_bytes) = (300, 100);
+        config.cache_bytes = 80;
+        config.append_bytes = 80;
+        config.write_bytes = 80;
+        config.apply_bytes = 80;
+        config.window_messages = 2;
+        config.window_bytes = 200;
+        config.uncommitted_bytes = 300;
+        config.command_bytes = 100;
     }
     config
 }
@@ -324,7 +330,8 @@ fn log(source: &mut Source<'_>) -> Store {
         200..220 => Position::ZERO,
         _ => Position::new(source.number().clamp(1, u64::MAX >> 1), (source.number() >> 2).max(1)),
     };
-    let (mut term, mut index) = (base.term, base.index);
+    let mut term = base.term;
+    let mut index = base.index;
     let entries = source.list(8, |source| {
         index = index.next();
         term = Term(term.0 + u64::from(source.byte() % 4 == 3));
