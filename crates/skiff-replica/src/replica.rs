@@ -4,6 +4,10 @@
 //! core, `messages` for connections, `runs`, `routing` and `reads` for requests, `leadership` for
 //! the choice of a leader, `sleeping` for idle groups, `data_faults` for corrupt data, `feed` for
 //! the copy of a held feed, and `lifecycle` for changes of phase. They hold no state.
+//!
+//! A *step* handles one input or request. It ends with `finish_step`, which runs the checks that
+//! any change of state can make due, so that no handler has to call them. A step performs no I/O:
+//! it queues jobs, which the driver collects afterwards.
 
 mod data_faults;
 mod feed;
@@ -63,20 +67,25 @@ pub struct Replica {
     phase: Phase,
     pub(crate) cx: Context,
     bootstrap: Bootstrap,
+    /// The memberships seen at the end of the last step, to detect changes.
     roster: Roster,
     peer_list: PeerListCheck,
+    /// Leadership transfers. Snapshot transfers belong to `snapshots`.
     transfers: Transfers,
     application: Application,
     timer: Timer,
     environment: EnvironmentWriter,
+    /// Keeps the part of the log that consumers of the change feed still need.
     retention: Retention,
     pub(crate) snapshots: Snapshots,
     repair_server: RepairServer,
     /// Present until a restarted member has applied its log.
     replay: Option<Replay>,
+    /// Present from the start of a graceful shutdown.
     shutdown: Option<Shutdown>,
     /// The node was removed, and completes its commands in flight until this instant.
     removal: Option<Instant>,
+    /// The state machine's size in bytes, as the driver last reported it.
     quota_usage: u64,
     sleep: Sleep,
     /// Present once a member with a sound state has stopped.
@@ -110,9 +119,12 @@ impl Replica {
             settings.core.command_bytes = settings.core.command_bytes.max(Environment::BYTES);
         }
         if start.identity.standing == Standing::Member {
+            // A member needs a snapshot that covers everything before the start of its log.
             start.base_snapshot()?;
         }
         let Start { identity, log, snapshot, genesis, founders, remarks, mut machine } = start;
+        // After a recovery, a durable state machine's checkpoint may still name the old node and
+        // instance. The checks below must not take it for another node's data.
         if let Some(instance) = identity.instance {
             inherit(&mut machine, instance, identity.node);
         }
@@ -151,6 +163,8 @@ impl Replica {
                 let stored = restart::open(log, snapshot, genesis, machine, &replica.cx.local)?;
                 replica.restart(stored)?;
             }
+            // The node may have lost votes or acknowledged entries, so it takes a new ID. It
+            // creates no cluster: `try_bootstrap` only works out what it waits for.
             Standing::Lost => {
                 replica.bootstrap.rejoin(&log, snapshot.as_ref(), &mut replica.cx)?;
                 replica.try_bootstrap();
@@ -158,9 +172,11 @@ impl Replica {
             Standing::Removed => return Err(StartError::Removed { name }),
             Standing::Differs => return Err(StartError::Differs { name }),
         }
+        // A node that learned in an earlier run that its cluster was replaced must not serve again.
         if let Some(successor) = recorded_successor(&replica.cx.local) {
             replica.exit_superseded(successor);
         }
+        // The snapshot or a durable state machine may already cover the whole log.
         replica.check_replay();
         Ok(replica)
     }
@@ -267,6 +283,7 @@ impl Replica {
         self.finish_step();
     }
 
+    /// Runs the checks that any input may have made due.
     fn finish_step(&mut self) {
         if let Phase::New = self.phase {
             self.try_bootstrap();
@@ -284,10 +301,13 @@ impl Replica {
         let may_fire = !self.environment.is_blocked();
         self.timer.run(self.phase.member().filter(|_| may_fire), &mut self.cx);
         if let Some(member) = self.phase.member() {
+            // The call advances the log time, which the core needs for the entries that it appends
+            // itself.
             member.log_time(&self.cx.local);
             self.retention.finish_step(member, &mut self.cx);
         }
         self.cx.requests.trim();
+        // This comes last, because the checks above may have created work.
         if self.cx.local.policy.sleep {
             self.check_sleep();
         }
@@ -312,6 +332,7 @@ impl Replica {
                 let stall = member.stall_deadline(&self.cx.local);
                 let stall = stall.into_iter().chain(self.transfers.deadline());
                 (
+                    // The core's election and heartbeat timers are ignored during sleep.
                     self.wakes_at().or_else(|| member.raft.deadline()),
                     stall.chain(member.checkpoint_deadline()).chain(self.removal).min(),
                 )

@@ -1,4 +1,16 @@
 //! Tracks local and remote requests from their arrival to their one reply.
+//!
+//! A *token* identifies a request. The driver numbers local requests, and this module numbers
+//! remote ones in a separate range. Each open request has a deadline and a `Stage`, which says what
+//! it is waiting for. If the request ends without a response, the stage also decides what its
+//! caller is told: not applied, applied, or unknown.
+//!
+//! For example, a command on the leader goes from `New` to `Appended` to `Committed`. A timeout in
+//! `Appended` has an unknown outcome, because the entry may still be committed. On a follower, the
+//! command is `Held` until a leader is reachable, and then `Forwarded`.
+//!
+//! Replying closes the request, and a reply to a closed request does nothing. A timeout and a late
+//! response can therefore race without the caller getting both.
 
 mod deadlines;
 mod forwarding;
@@ -48,6 +60,7 @@ pub(crate) struct Origin {
     id: u64,
     /// How often the request was forwarded before it arrived here.
     hops: u32,
+    /// The request's share of `remote_bytes`.
     bytes: usize,
 }
 
@@ -62,7 +75,9 @@ pub(crate) enum Reply {
 pub(crate) struct Requests {
     local: Ring,
     remote: Ring,
+    /// The number of remote tokens issued so far.
     remote_count: u64,
+    /// The sender of each open remote request.
     origins: BTreeMap<Token, Origin>,
     deadlines: Deadlines,
     /// Local commands in the state machine: the first index of each run, and its tokens.
@@ -114,6 +129,7 @@ impl Requests {
             Slot { deadline: one.deadline, stage, is_ordered: one.mode == CommandMode::Ordered }
         };
         self.local.open(first, commands.iter().enumerate().map(slot));
+        // Neighbouring commands with the same deadline are recorded as one range.
         let mut tokens = first.0..first.0;
         for alike in commands.chunk_by(|one, next| one.deadline == next.deadline) {
             tokens = tokens.end..tokens.end + alike.len() as u64;
@@ -122,6 +138,8 @@ impl Requests {
     }
 
     /// Opens a remote request. Returns its deadline, or a refusal if the budget is exceeded.
+    ///
+    /// The request is opened in both cases, so that the refusal can be sent like any other reply.
     pub(crate) fn open_remote(
         &mut self,
         link: LinkId,
@@ -129,10 +147,13 @@ impl Requests {
         operation: &Operation,
         local: &Local,
     ) -> (Token, Result<Instant, Refused>) {
+        // The size before this request counts, so a request larger than the budget can still be
+        // served.
         let bytes = self.remote_bytes;
         let token = self.register_remote(Origin { link, id, hops, bytes: operation.size() });
         let deadline = local.now.after(timeout_ms.min(TIMEOUT_MAX_MS) * MILLISECOND);
         let is_command = matches!(operation, Operation::Command(_));
+        // A follower marks an ordered command by forwarding it with no hops left.
         self.open(token, deadline, is_command && hops >= local.settings.hops_max);
         (
             token,
@@ -186,11 +207,14 @@ impl Requests {
     /// Records that commands are committed, and removes those whose caller no longer waits.
     pub(crate) fn commit(&mut self, commands: &mut Vec<(Index, Token)>) {
         let mut waiting = 0;
+        // Commands with consecutive indexes and tokens are handled as one range.
         for run in commands.chunk_by(|one, next| (one.0.0 + 1, one.1.0 + 1) == (next.0.0, next.1.0))
         {
             let (index, first) = run[0];
             let tokens = first.0..first.0 + run.len() as u64;
             waiting += self.ring_mut(first).commit(tokens.clone());
+            // The driver answers local commands itself, so `applied` must close them. A remote
+            // command is closed when its response is sent.
             self.committed.extend((!is_remote(first)).then_some((index, tokens)));
         }
         if waiting < commands.len() {
@@ -201,6 +225,7 @@ impl Requests {
     /// Finishes the local commands up to `index`. The state machine's task has answered them.
     pub(crate) fn applied(&mut self, index: Index) {
         while let Some((first, tokens)) = self.committed.front_mut().filter(|run| run.0 <= index) {
+            // The state machine may have applied only the start of this range.
             let done =
                 tokens.start..tokens.end.min(tokens.start.saturating_add(index.next().0 - first.0));
             *first = index.next();
@@ -208,6 +233,7 @@ impl Requests {
             if tokens.is_empty() {
                 self.committed.pop_front();
             }
+            // The fast path closes the whole range at once, but does not clean up `indexed`.
             if self.indexed.is_empty() && self.local.close_oldest(done.clone()) {
                 continue;
             }
@@ -257,6 +283,7 @@ impl Requests {
         self.indexed.contains(&token)
     }
 
+    /// Finishes a request with its response. `None` if it was already finished.
     pub(crate) fn respond(&mut self, token: Token, mut response: Bytes) -> Option<Reply> {
         // The response to a forwarded command has its index already.
         if self.is_indexed(token)
@@ -272,6 +299,8 @@ impl Requests {
         })
     }
 
+    /// Finishes a request with an error. `None` if it was already finished, or is the replica's
+    /// own.
     pub(crate) fn refuse(&mut self, token: Token, reason: Refused) -> Option<Reply> {
         // The next leader may complete a membership change, so a rejected retry must report an
         // unknown outcome.
@@ -322,6 +351,7 @@ impl Requests {
         self.deadlines.next().into_iter().chain(self.retry_at).min()
     }
 
+    /// Returns an open request whose deadline has passed. The caller must finish it.
     pub(crate) fn take_expired(&mut self, now: Instant) -> Option<Token> {
         loop {
             let token = self.deadlines.take_due(now)?;

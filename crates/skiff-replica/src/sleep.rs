@@ -1,6 +1,40 @@
 //! Decides when an idle group stops its election, heartbeat and hello timers.
 //!
-//! Sleep proves nothing, so a fault here can cost availability but not data.
+//! # The problem
+//!
+//! A Raft cluster without requests still sends heartbeats, because they are its failure detector. A
+//! host runs thousands of clusters, called groups, and most are idle. Their heartbeats would keep
+//! the host busy, although they all test the same few connections.
+//!
+//! # The design
+//!
+//! An idle group *sleeps*: its replicas ignore their timers. The transport detects failures
+//! instead, by reporting a silent connection as down.
+//!
+//! - The leader decides. Once it has no work, and the connected members have acknowledged two more
+//!   heartbeat rounds, it sends `Sleep` and sleeps. It awaits no reply.
+//! - `Sleep` names a `Point`: the leader's term, heartbeat round and last entry. A follower that
+//!   is idle at that point sleeps too. A follower that still has work answers `Wake`.
+//! - A replica wakes for a request, a new or lost peer, or a message that means work. A follower
+//!   then sends `Wake` to its leader, because it expects heartbeats again.
+//! - A replica also wakes by itself after 10 to 20 minutes, or sooner if it is unfit to lead.
+//!
+//! Sleep confirms no read and extends no lease, so a fault here can cost availability but not data.
+//! For example, a follower that misses `Sleep` times out, and its pre-vote wakes the leader.
+//!
+//! This module holds the state. `replica/sleeping.rs` tests for idleness and sends the messages.
+//!
+//! # An example
+//!
+//! Node `a` leads a group with the followers `b` and `c`:
+//!
+//! 1. `a` finishes its last command in round 40. When both followers have acknowledged round 42,
+//!    `a` sends `Sleep`, and all three replicas sleep.
+//! 2. A client sends a command to `b`, which wakes, sends `Wake` to `a` and forwards the command.
+//! 3. `a` wakes and replicates the command. `c` finds that the group has moved past the point at
+//!    which it fell asleep, and wakes too.
+//! 4. A duplicate of the `Sleep` from step 1 reaches `b`, which ignores it. The group sleeps again
+//!    after two more idle rounds.
 
 use skiff_core::{Instant, Position, Raft, Round, Term};
 
@@ -38,9 +72,10 @@ impl Point {
 pub(crate) struct Sleep {
     /// Present while the replica sleeps.
     until: Option<Instant>,
-    /// Where it last fell asleep.
+    /// Where the replica last fell asleep. It is kept after waking, to recognise a repeated
+    /// `Sleep`.
     point: Point,
-    /// On a leader that is awake: where its work ended.
+    /// On a leader that is awake: the point since which it has had no work.
     idle_since: Option<Point>,
     /// The application needs this leader to notice a lost quorum promptly.
     pub(crate) is_prevented: bool,
@@ -51,14 +86,17 @@ impl Sleep {
         self.until
     }
 
+    /// Falls asleep at `point`. `is_fit` is whether this node is fit to lead.
     pub(crate) fn begin(&mut self, point: Point, is_fit: bool, local: &Local) {
         let unfit = local.timeouts.election.saturating_mul(UNFIT_TIMEOUTS);
         let least = if is_fit { DURATION } else { unfit };
+        // The nonce is a random number, which keeps replicas from all waking at the same instant.
         self.until = Some(local.now.after(least).after(local.settings.nonce % least));
         self.point = point;
         self.idle_since = None;
     }
 
+    /// Shortens the sleep so that it ends by `latest`. Does nothing on a replica that is awake.
     pub(crate) fn end_by(&mut self, latest: Option<Instant>) {
         self.until = self.until.map(|until| latest.map_or(until, |latest| until.min(latest)));
     }
@@ -69,14 +107,16 @@ impl Sleep {
         self.until.take().is_some()
     }
 
-    /// Whether an idle leader may sleep, now that its members have acknowledged this round.
+    /// Whether a leader that is idle at the point `now` may sleep, given the latest round that all
+    /// connected members have `acknowledged`. The first call starts the count of idle rounds.
     pub(crate) fn is_due(&mut self, now: Point, acknowledged: Round) -> bool {
+        // A new entry or term restarts the count.
         let since = self.idle_since.filter(|since| since.has_same_log(now)).unwrap_or(now);
         self.idle_since = (acknowledged.0 < since.round.0 + IDLE_ROUNDS).then_some(since);
         self.idle_since.is_none()
     }
 
-    /// Whether a leader's order is neither outdated nor a duplicate, which could undo a wake-up.
+    /// Whether a leader's `Sleep` is neither outdated nor a duplicate, which could undo a wake-up.
     pub(crate) fn is_new(&self, order: Point, raft: &Raft) -> bool {
         order.term == raft.term() && order.round >= raft.round() && order != self.point
     }

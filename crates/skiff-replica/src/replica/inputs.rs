@@ -25,9 +25,11 @@ impl Replica {
                 if let Some(member) = self.phase.member() {
                     self.timer.record_before_stop(member, cx);
                 }
+                // A repeated request must not extend the shutdown's deadline.
                 self.shutdown = self.shutdown.or_else(|| Some(Shutdown::new(&cx.local)))
             }
             Input::Stop => self.stop(Ok(())),
+            // A superseded node has stopped dialling for good.
             Input::Join { .. } if self.phase.superseded_by().is_some() => {}
             Input::Join { address } => {
                 if cx.peers.add_listed(&address, &mut cx.local) {
@@ -53,23 +55,30 @@ impl Replica {
                     Ok(response) => cx.respond(token, response),
                     Err(refused) => cx.refuse(token, refused),
                 }
+                // A request that was abandoned meanwhile has counted towards the memory limit until
+                // now.
                 cx.requests.served(token);
             }
             Input::Room { room } => {
+                // Retention needs the store's own figures, before they are adjusted below.
                 if let Some((room, member)) = room.as_ref().zip(self.phase.member()) {
                     self.retention.space_measured(room, member, cx);
                 }
                 let uncheckpointed =
                     self.phase.member().map_or(0, |member| member.uncheckpointed_bytes());
                 if cx.log.space_measured(room, uncheckpointed, &mut cx.local) {
+                    // The disk became full or free. Hellos carry that, and a leader refuses
+                    // commands while its quorum needs a full member.
                     self.broadcast_hello();
                     self.report_space_in_group();
                 }
                 if let Some(member) = self.phase.member() {
                     self.retention.tick(member, &mut self.cx);
                 }
+                // A leader with a full disk transfers leadership to a voter that has space.
                 self.seek_successor();
             }
+            // This read was made for a peer's repair, not for the core.
             Input::Loaded { load, result } if RepairServer::owns(load) => {
                 if let Some(from) = self.repair_server.loaded(load, result, self.phase.log(), cx) {
                     self.log_unreadable(from)?;
@@ -83,15 +92,19 @@ impl Replica {
                 if let Some(stored) =
                     receiver.chunk_stored((reception, upto), result, &mut cx.local)?
                 {
+                    // The final acknowledgement lets the leader resume replication after the
+                    // snapshot, so the core gets the snapshot first.
                     stored.complete.into_iter().for_each(|info| self.snapshot_received(info));
                     self.cx.peers.send_to(stored.sender, stored.ack, &mut self.cx.local);
                 }
             }
+            // The store has quarantined the files of a node that rejoins under a new ID.
             Input::BegunAnew { result } => {
                 if self.bootstrap.quarantined(result?, &mut cx.local)? {
                     self.broadcast_hello();
                 }
             }
+            // Corrupt stored data is not the fault of an entry, so the error must not name one.
             Input::MachineFailed { reason, .. }
                 if MachineErrorKind::of(&reason) == MachineErrorKind::Corruption =>
             {
@@ -118,6 +131,8 @@ impl Replica {
             }
             (Phase::Member(member), Input::WriteFailed { write, recoverable, reason }) => {
                 cx.log.write_failed(reason);
+                // The core retries a refused write, such as one on a full disk. Any other failure
+                // stops the node.
                 let fault =
                     if recoverable { Fault::WriteRefused { write } } else { Fault::StoreFailed };
                 member.raft.step(now, core::Input::Fault(fault));
@@ -162,6 +177,8 @@ impl Replica {
                 self.check_digests();
             }
             (Phase::Joining(_), input) => self.continue_joining(input)?,
+            // The core does not run during a repair. The only write is the repair's own compaction
+            // of the log up to a snapshot.
             (Phase::Repairing(repair), Input::Persisted { .. }) => repair.compacted(&mut cx.local),
             (Phase::Repairing(repair), Input::WriteFailed { recoverable, reason, .. }) => {
                 repair.compaction_failed(recoverable, reason, &mut cx.local)?;
@@ -174,6 +191,7 @@ impl Replica {
                 let next = repair.reloaded(result?, &mut cx.local);
                 self.continue_repair(next)?;
             }
+            // The store has recorded why the node exits.
             (Phase::Exiting(..), Input::Identified { result }) => self.exit_recorded(result)?,
             (Phase::Exiting(..), Input::Persisted { .. }) => cx.log.write_done(&mut cx.local),
             // The job was started in an earlier phase, and its result is no longer needed.
@@ -190,6 +208,8 @@ impl Replica {
         }
         self.cx.peers.tick(&mut self.cx.local);
         if self.cx.peers.next_hello_at() <= now {
+            // A diverged node has stayed up for one hello interval, so that its peers got its
+            // digest.
             self.stop_if_diverged()?;
             self.hello_interval();
         }
@@ -203,6 +223,7 @@ impl Replica {
         if self.cx.requests.is_retry_due(now) {
             self.release_held();
         }
+        // Other timers can fire during sleep, but must cause no heartbeat or election.
         if !self.is_asleep() && self.raft().and_then(Raft::deadline).is_some_and(|at| at <= now) {
             self.phase.step_core(now, core::Input::Timeout);
         }

@@ -37,12 +37,14 @@ impl Replica {
         });
     }
 
+    /// Continues the search for a successor, if this node leads and has a reason to stop leading.
     /// Called with each timeout, and with the events that should not wait for one.
     pub(super) fn seek_successor(&mut self) {
         let Some(member) = self.phase.member() else { return };
         let was_holding = self.transfers.holds_commands();
         member.sample_backlog(&self.cx.local);
         self.transfers.advance(member, &self.application, self.shutdown.is_some(), &mut self.cx);
+        // A full leader held its commands during the search. They are now routed or refused.
         if was_holding && !self.transfers.holds_commands() {
             self.release_held();
         }
@@ -67,6 +69,7 @@ impl Replica {
         }
     }
 
+    /// Runs `change` as a step, and sends the profile at once if it has changed.
     fn change_profile(&mut self, now: Instant, change: impl FnOnce(&mut Self)) {
         self.advance(now, None, |replica| {
             let before = replica.profile();
@@ -82,6 +85,8 @@ impl Replica {
         });
     }
 
+    /// The node's report to its peers: its fitness to lead, its priority, its lease promise and the
+    /// extent of its feed.
     pub(super) fn profile(&self) -> Profile {
         let local = &self.cx.local;
         let policy = &self.cx.local.policy;
@@ -103,6 +108,8 @@ impl Replica {
             || (policy.sleep
                 && !self.is_replaying()
                 && self.raft().is_some_and(|it| it.leader().is_some()));
+        // Otherwise the priority stays zero, so that it does not attract leadership to a node that
+        // could not serve.
         if profile.fitness == Fitness::Fit && is_current && !policy.last_resort {
             profile.priority = policy.priority;
         }

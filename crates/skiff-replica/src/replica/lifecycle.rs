@@ -1,4 +1,15 @@
 //! Moves the replica between its phases.
+//!
+//! ```text
+//! start of a fresh node --> New ---------> Joining --> Member --> Exiting
+//! start with gaps --------> Repairing --+     ^          ^
+//! start of a member --------------------+-----+----------+
+//! ```
+//!
+//! A restarted member passes through `Joining` if its state machine must load a snapshot first.
+//! Every phase can end in `Stopped`. `Exiting` is for a node that must take no further part: it was
+//! removed, its data is stale or has diverged, or a recovered cluster has superseded its own. The
+//! core is dropped at once, and the reason is stored so that a restart does not undo the exit.
 
 use std::mem;
 
@@ -60,12 +71,14 @@ impl Replica {
         self.create_cluster(vec![(self.cx.local.id(), self.cx.local.as_member())]);
     }
 
+    /// Starts to create a cluster with `members` as its voters.
     fn create_cluster(&mut self, members: Vec<(NodeId, Node)>) {
         self.snapshots.receiver.abort(JOINS_BY_GENESIS, &mut self.cx.local);
         let joining = Joining::create(members, &mut self.cx.local);
         self.transition(Phase::Joining(joining));
     }
 
+    /// Starts to join a cluster with its initial snapshot, the genesis, which a member has sent.
     pub(super) fn join(&mut self, genesis: Genesis) {
         self.snapshots.receiver.abort(JOINS_BY_GENESIS, &mut self.cx.local);
         let joining = Joining::from_genesis(genesis, &mut self.cx.local);
@@ -98,6 +111,7 @@ impl Replica {
         }
     }
 
+    /// Passes the result of a job to the `Joining` phase, and starts the core after its last step.
     pub(super) fn continue_joining(&mut self, input: Input) -> Result<(), ReplicaError> {
         let Phase::Joining(joining) = &mut self.phase else { return Ok(()) };
         let local = &mut self.cx.local;
@@ -109,6 +123,9 @@ impl Replica {
             Input::WriteFailed { reason, .. } => return Err(store_failed(reason)),
             Input::Identified { result } => {
                 let is_member = joining.identified(result, local)?;
+                // The membership is durable, so the peers may learn of it. The restore comes only
+                // now, so that a crash cannot leave a filled state machine beside a fresh
+                // directory.
                 if is_member {
                     let restore = joining.restore_job(local);
                     self.broadcast_hello();
@@ -117,6 +134,7 @@ impl Replica {
             }
             Input::Restored { result } if joining.is_restoring() => {
                 result.map_err(|reason| ReplicaError::MachineState { action: "take", reason })?;
+                // `New` is only a placeholder, to move the state out of the phase.
                 if let Phase::Joining(joining) = self.transition(Phase::New) {
                     self.start_member(joining.finish(&self.cx.local)?);
                 }
@@ -149,6 +167,7 @@ impl Replica {
         }
     }
 
+    /// Takes the step that the repair has asked for.
     pub(super) fn continue_repair(&mut self, next: Next) -> Result<(), StartError> {
         if next == Next::Finish
             && let Phase::Repairing(repair) = self.transition(Phase::New)
@@ -161,6 +180,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Starts a member from a usable log, at once or after its state machine has loaded a snapshot.
     fn resume(&mut self, stored: Stored) -> Result<(), StartError> {
         match restart::resume(stored, &mut self.cx.local)? {
             Resumed::Started(started) => self.start_member(*started),
@@ -169,6 +189,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Enters the `Member` phase, and catches up on the work that had to wait for the core.
     fn start_member(&mut self, Started { raft, genesis, newest, machine, is_new }: Started) {
         let local = &mut self.cx.local;
         self.bootstrap.finish(genesis, newest.size, is_new, local);
@@ -179,7 +200,10 @@ impl Replica {
         let mut member = Box::new(Member::new(raft, machine, local));
         self.retention.start(&mut member, &mut self.cx);
         self.transition(Phase::Member(member));
+        // Peers that were accepted before now could not be checked against this membership.
         self.reject_misnamed();
+        // New nodes that are already connected need not wait for their next hello to get the
+        // initial state.
         let waiting = self
             .cx
             .links()
@@ -191,6 +215,7 @@ impl Replica {
         self.release_held();
     }
 
+    /// Drops the core, and keeps its durable progress for the node's remaining hellos.
     fn exit(&mut self, exit: Exit) {
         self.removal = None;
         self.transition(Phase::Exiting(exit, self.phase.durable()));
@@ -208,13 +233,16 @@ impl Replica {
         }
     }
 
-    /// The node's removal is committed.
+    /// Leaves the cluster after a committed removal: ends all requests, and has the store record
+    /// it.
     pub(super) fn exit_removed(&mut self) {
+        // A node that was rejoining has its new ID only in memory. The store still has the old one.
         let node = self.bootstrap.abandon_rejoin().unwrap_or_else(|| self.cx.local.id());
         self.exit(Exit::Removed);
         let cx = &mut self.cx;
         for token in cx.requests.find(|_| true) {
             match cx.requests.stage(token) {
+                // A request to remove this very node has succeeded.
                 Some(
                     Stage::Changing(change)
                     | Stage::AbsenceCheck(change)
@@ -286,6 +314,8 @@ impl Replica {
                 )));
             }
             local.identity.standing = Standing::Differs;
+            // With connections, the node stays until its next hello, so that the peers get its
+            // digest.
             let has_peers = self.cx.links().open().next().is_some();
             return if has_peers { Ok(()) } else { self.stop_if_diverged() };
         }
@@ -294,6 +324,7 @@ impl Replica {
         if let Some(error) = self.phase.pending_error() {
             return Err(error.clone());
         }
+        // Only a removal is left. The node stays up, and keeps its clients' connections.
         let name = local.identity.name.clone();
         let node = local.id();
         let dialled = self.cx.peers.undial(None);
@@ -323,6 +354,8 @@ impl Replica {
         let may_stop = match &mut self.phase {
             _ if now >= shutdown.deadline() => true,
             Phase::Member(member) => {
+                // The announcement ends the intake of requests, so it waits for the next leader, to
+                // which callers can then be redirected.
                 if shutdown.awaits_leader(&mut member.raft, &self.cx) {
                     return;
                 }
@@ -343,14 +376,17 @@ impl Replica {
 
     /// Refuses every request, closes every connection, and emits the last job.
     pub(super) fn stop(&mut self, result: Result<(), ReplicaError>) {
+        // The removal must be recorded, because the cluster forgets it when it compacts its log.
         if self.removal.is_some() {
             self.exit_removed();
         }
         let result = result.and_then(|()| self.phase.pending_error().cloned().map_or(Ok(()), Err));
+        // This needs the member, which the transition removes.
         self.record_final_state(&result);
         match self.transition(Phase::Stopped) {
             Phase::Stopped => return,
             Phase::Member(mut member) if result.is_ok() => {
+                // A durable state machine then has nothing to replay at the next start.
                 member.checkpoint_all(&mut self.cx.local);
             }
             _ => {}

@@ -1,4 +1,13 @@
 //! Dispatches the events of connections and the messages of peers.
+//!
+//! A *link* is one connection. Each end first sends a *hello*, which describes the node, and
+//! repeats it periodically and whenever it changes. Other messages count only once the peer's hello
+//! is accepted. Because hellos repeat, they also serve as retries: each one prompts the receiver to
+//! resend what the peer still lacks, such as its initial state or the news of its removal.
+//!
+//! An *instance* is one lifetime of a cluster; a bootstrap, restore or recovery creates a new one.
+//! The *genesis* is its initial snapshot. A *profile* reports a node's fitness to lead, its
+//! priority and its lease promise.
 
 use skiff_core::{self as core, Membership, NodeId};
 use skiff_transport::{Admission, Body, Genesis, Offer, Signal};
@@ -17,6 +26,7 @@ use crate::{
 const REJECTED: &str = "the peer was rejected";
 
 impl Replica {
+    /// Handles an event of one connection: it came up, went down, or delivered an envelope.
     pub(super) fn signal(&mut self, link: LinkId, signal: Signal) -> Result<(), ReplicaError> {
         let cx = &mut self.cx;
         match signal {
@@ -29,6 +39,8 @@ impl Replica {
             }
             Signal::Down(reason) => {
                 self.disconnected(link, &reason);
+                // A dialled link stays, because the transport reconnects it. An accepted one never
+                // comes back.
                 if matches!(link, LinkId::Accepted(_)) && self.cx.links().get(link).is_some() {
                     self.cx.peers.close(link, false, &mut self.cx.local);
                 }
@@ -55,6 +67,12 @@ impl Replica {
         Ok(())
     }
 
+    /// Dispatches a message from a peer whose hello was accepted.
+    ///
+    /// Clients and nodes that have yet to join are accepted too, so the guards decide which senders
+    /// may use each message. `is_ours` means a peer that claims to be a member of this instance.
+    /// The local membership is not consulted, since a lagging log may not list a legitimate leader.
+    /// A message that fails its guard is counted and dropped.
     fn message(&mut self, link: LinkId, from: NodeId, body: Body) -> Result<(), ReplicaError> {
         let Some(peer) = self.cx.links().peer(link) else { return Ok(()) };
         let is_member = peer.is_member();
@@ -68,6 +86,8 @@ impl Replica {
         }
         match body {
             Body::Raft { term, message } if is_ours => {
+                // A reply counts towards a lease only with the promise made on its own connection.
+                // The peer may have restarted with other settings since an earlier one.
                 if self.cx.local.policy.lease_drift_ppm.is_some()
                     && let Some(member) = self.phase.member()
                 {
@@ -95,9 +115,12 @@ impl Replica {
             Body::Sleep { term, round, last } if is_ours => {
                 self.sleep_ordered(from, Point { term, round, last })
             }
+            // `wake_for` has already acted on a member's `Wake`.
             Body::Sleep { .. } | Body::Wake => {}
             Body::Request(request) => self.remote_request(link, *request),
             Body::Answer(answer) => self.answered(link, *answer),
+            // Another instance shows its membership. If that lists this node, the node may have
+            // created its own cluster by mistake.
             Body::Genesis(shown) if is_member && !is_ours && self.bootstrapped_alone() => {
                 self.other_instance_shown(link, &shown)?;
             }
@@ -106,6 +129,7 @@ impl Replica {
                     self.join(*genesis);
                 }
             }
+            // A node that is not a founder also needs the membership that lists it.
             Body::Admission(admission) if is_member => {
                 let Admission { membership, genesis } = *admission;
                 if is_new
@@ -134,6 +158,8 @@ impl Replica {
                     self.exit_removed();
                 }
             }
+            // This report makes the node give up its data directory, so the peer's claim to be a
+            // member is not enough: this node's own data must list the peer.
             Body::OldCopy { reason } if is_ours && self.phase.knows_member(from) => {
                 self.exit_stale(link, reason)
             }
@@ -144,6 +170,7 @@ impl Replica {
             }
             Body::Fetch(fetch) if is_ours => {
                 let Some(log) = self.phase.log() else { return Ok(()) };
+                // If the requested entries are compacted here, a snapshot must replace them.
                 if self.repair_server.fetch(link, *fetch, log, &mut self.cx) {
                     let newest = match &self.phase {
                         Phase::Repairing(repair) => repair.stored().snapshot.clone(),
@@ -161,6 +188,8 @@ impl Replica {
                     } else if let Some(member) =
                         self.phase.member().filter(|it| Some(it.submitted()) >= needed)
                     {
+                        // The newest snapshot is too old, but a new one would do. The peer asks
+                        // again.
                         self.snapshots.want(member, &mut self.cx);
                     }
                 }
@@ -177,6 +206,7 @@ impl Replica {
             Body::Piece(chunk) if may_admit => {
                 self.snapshots.receiver.chunk(link, from, *chunk, &mut self.cx)
             }
+            // A node that joins by snapshot acknowledges chunks before it is a member.
             Body::Got(ack) if is_ours || is_new_peer => {
                 self.snapshots.acknowledged(from, *ack, self.phase.member(), &mut self.cx);
             }
@@ -185,9 +215,12 @@ impl Replica {
         Ok(())
     }
 
+    /// Decides whether the current phase needs an offered snapshot, and has the receiver answer.
     fn snapshot_offered(&mut self, link: LinkId, from: NodeId, offer: Offer) {
         let admits =
             offer.admits.as_ref().is_some_and(|members| members.contains(self.cx.local.id()));
+        // The offer proves that this node's ID is in a committed membership. A node that lost its
+        // data can therefore quarantine its old files, and must do so before it stores anything.
         if admits && self.bootstrap.quarantine_if_lost(link, &mut self.cx) {
             return; // The sender repeats its offer.
         }
@@ -201,11 +234,15 @@ impl Replica {
         self.snapshots.receiver.offered((link, from), offer, is_needed, leader, &mut self.cx);
     }
 
+    /// Verifies a peer's hello, and accepts or rejects the peer.
     fn hello(&mut self, link: LinkId, peer: Peer) {
         let is_misnamed = self.phase.is_misnamed(&peer);
         let view = self.phase.view();
         let verdict = verify_hello(link, &peer, is_misnamed, self.cx.links(), view, &self.cx.local);
         let dialled = self.cx.links().dialled_at(link);
+        // A valid node may still be the wrong one for a member's address, for example through stale
+        // DNS. Closing the connection makes the address resolve again. An invited node is expected
+        // there, although it is not the member.
         if !matches!(verdict, Verdict::Reject(_))
             && let Some(reason) = addresses::wrong_node(&dialled, &peer, view, &self.cx.local)
             && changes::inviting(&dialled, &self.cx).is_empty()
@@ -235,15 +272,19 @@ impl Replica {
         if self.phase.member().is_some_and(|member| member.receive_digest(&peer)) {
             self.check_digests();
         }
+        // `None` if this is the first hello on the connection. It must be read before the new hello
+        // replaces the old one.
         let before = self.cx.links().peer(link).map(|before| before.hello.leaving);
         let starts_shutdown = peer.hello.leaving && before != Some(true);
         self.cx.peers.accept(link, peer, self.phase.view(), &mut self.cx.local);
+        // The peer may lead next, and needs the current log time to fire the timer punctually.
         if let Some(member) = self.phase.member().filter(|_| self.timer.is_set())
             && let Some(clock) = member.share_time(link, &self.cx)
         {
             self.cx.send(link, clock);
         }
         if let Some(raft) = self.raft().filter(|_| is_new_node) {
+            // Only a committed membership admits a node, since an uncommitted one may be truncated.
             let members = raft.committed_membership().1.clone();
             if members.contains(node) {
                 self.welcome(link, &members);
@@ -256,6 +297,7 @@ impl Replica {
             }
         }
         if starts_shutdown {
+            // The peer waits for this node's `farewell` before it stops.
             self.send_hello(link);
         } else if before.is_none() {
             self.send_profile(link);
@@ -264,6 +306,8 @@ impl Replica {
             removal::notify(link, node, &mut member.raft, &mut self.cx);
             admission::voter_returned(node, &mut member.raft, &self.cx.local);
         }
+        // This peer may be the leader that held requests wait for, a source of lost entries, or the
+        // receiver of an interrupted snapshot.
         self.release_held();
         self.request_repair();
         self.snapshots.peer_heard(node, before.is_none(), self.phase.member(), &mut self.cx);
@@ -299,6 +343,8 @@ impl Replica {
                 let contested = members.and_then(|members| {
                     member_at(members, &address).or_else(|| member_named(members, &peer.hello.name))
                 });
+                // The connection stays open briefly, so that the peer can be shown the membership
+                // and find out whether it was bootstrapped by mistake.
                 self.linger(link, peer, &reason);
                 if let Some(id) = contested {
                     let view = self.phase.view();
@@ -312,11 +358,13 @@ impl Replica {
                     }
                 }
             }
+            // The peer has less data than it reported earlier, and cannot know that by itself.
             (Refusal::OldData { .. } | Refusal::OldTerm { .. } | Refusal::OldLog { .. }, true) => {
                 self.linger(link, peer, &reason);
                 self.report_stale(link, reason.to_string());
             }
-            // Its replacement has taken its name.
+            // A removed member has returned after its replacement took its name. It must learn of
+            // its removal.
             (Refusal::NameTaken { .. }, true) if is_removed => {
                 self.linger(link, peer, &reason);
                 if let Some(member) = self.phase.member() {
@@ -333,6 +381,7 @@ impl Replica {
         self.cx.peers.report(&address, reason, &mut self.cx.local);
     }
 
+    /// Closes the connection of a rejected peer at once, and reports the reason.
     fn reject(&mut self, link: LinkId, address: &str, reason: Refusal) {
         self.disconnected(link, REJECTED);
         self.cx.peers.reject(link, &reason, &mut self.cx.local);
@@ -342,6 +391,7 @@ impl Replica {
         self.cx.peers.report(address, reason, &mut self.cx.local);
     }
 
+    /// Rejects a peer, but keeps its connection open briefly for a last message.
     fn linger(&mut self, link: LinkId, peer: Peer, reason: &Refusal) {
         self.disconnected(link, REJECTED);
         self.cx.peers.linger(link, peer, reason, &self.cx.local);
@@ -352,6 +402,8 @@ impl Replica {
         self.cx.send(link, Body::OldCopy { reason });
     }
 
+    /// Handles the membership that a node of another instance has sent. Fails if it shows that this
+    /// node bootstrapped by mistake.
     fn other_instance_shown(&mut self, link: LinkId, shown: &Genesis) -> Result<(), ReplicaError> {
         let is_alone = self.bootstrapped_alone();
         let Some(members) = self.phase.view().members else { return Ok(()) };
@@ -361,7 +413,9 @@ impl Replica {
     /// Ends everything that was in flight on a connection.
     fn disconnected(&mut self, link: LinkId, reason: &str) {
         let cx = &mut self.cx;
+        // A peer usually has two connections, and is lost only with the last one.
         if let Some(node) = cx.peers.disconnected(link, reason, self.phase.view(), &mut cx.local) {
+            // This precedes `Unreachable`, on which a follower schedules its campaign.
             self.prepare_failover(node);
             let cx = &mut self.cx;
             self.phase.step_core(cx.local.now, core::Input::Unreachable { node });
@@ -371,10 +425,13 @@ impl Replica {
             self.wake();
         }
         let cx = &mut self.cx;
+        // The leader may have appended these commands, so a retry could execute them twice.
+        // Membership changes are idempotent, and are retried.
         for token in cx.requests.forwarded_on(link) {
             cx.refuse(token, Refused::Disconnected);
         }
         changes::connection_lost(link, cx);
+        // The answers to the peer's own requests can no longer be delivered.
         for token in cx.requests.of_link(link) {
             self.cancel(token);
         }
@@ -412,6 +469,7 @@ impl Replica {
         }
     }
 
+    /// Closes the connections to addresses that this node no longer has a reason to dial.
     fn undial_others(&mut self) {
         let Some(member) = self.phase.member() else { return };
         let links = self.roster.undial_others(&member.raft, &mut self.cx);
@@ -424,6 +482,7 @@ impl Replica {
             membership::record_member_updates(&mut member.raft, &self.cx);
             addresses::hinted(&member.raft, self.cx.links(), &self.cx.local)
         });
+        // A hint is the address at which a peer reaches a member that this node cannot reach.
         for address in hints.into_iter().flatten() {
             if self.cx.links().dials().iter().all(|dial| dial.address != address) {
                 // Outdated hints must not pile up.
@@ -439,6 +498,8 @@ impl Replica {
         self.check_digests();
     }
 
+    /// Runs once per `max_election_timeout`: does the periodic work, and sends a hello and a
+    /// profile on every connection.
     pub(super) fn hello_interval(&mut self) {
         self.periodic_work();
         if let Some(member) =
@@ -449,6 +510,7 @@ impl Replica {
         self.wake_peers_if_leaderless();
         for link in self.cx.peers.start_hello_round(&self.cx.local) {
             self.send_hello(link);
+            // During a shutdown, `send_hello` has sent the profile already.
             if self.shutdown.is_none() {
                 self.send_profile(link);
             }

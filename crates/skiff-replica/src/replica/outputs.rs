@@ -44,6 +44,8 @@ impl Replica {
         Some(Task { job, is_repair, is_stream, is_final, removes_stubs })
     }
 
+    /// Returns the next job. The queue is emptied before the core is polled again, so the jobs that
+    /// one output causes precede those of the next.
     #[inline]
     fn next_job(&mut self, entries: &mut Run) -> Option<Job> {
         loop {
@@ -74,6 +76,8 @@ impl Replica {
                 return Some(Job::Load { load, from, to, bytes_max });
             }
             Output::Apply(mut apply) => {
+                // The jobs that the calls below queue follow the `Apply`, so a digest, snapshot or
+                // checkpoint sees the state after exactly these entries.
                 cx.requests.commit(&mut apply.tokens);
                 member.submit(entries, cx);
                 self.snapshots.entries_submitted(entries, member, cx);
@@ -81,8 +85,11 @@ impl Replica {
                 return Some(Job::Apply(apply));
             }
             Output::Send { to, term, message } => {
+                // Without a connection the message is dropped, which Raft tolerates.
                 let link = cx.links().path(to)?;
-                // A candidate needs the time before it stamps its first entry.
+                // These messages can make the receiver the leader, and it needs the current log
+                // time before it stamps its first entry. The clock is returned and the message
+                // queued, so the clock is sent first.
                 let may_elect =
                     matches!(message, Message::VoteReply { granted: true } | Message::TimeoutNow);
                 let mut envelope = cx.local.envelope(to, Body::Raft { term, message });
@@ -96,8 +103,11 @@ impl Replica {
                 return Some(self.snapshots.restore(position, member, &cx.local));
             }
             Output::SendSnapshot { to, position } => self.snapshots.send(to, position, member, cx),
+            // `REFRESH` is the node's own read, which bounds the staleness of its state.
             Output::ReadReady { token: REFRESH, .. } => member.refresh_completed(),
             Output::Rejected { token: REFRESH, .. } => member.refresh_failed(),
+            // Backups and membership checks also use reads, to learn that this node's state is
+            // current. The stage tells which kind of request waits.
             Output::ReadReady { token, index } => match *cx.requests.stage(token)? {
                 Stage::BackupBarrier => {
                     self.snapshots.await_snapshot(token, index, true, member, cx)
@@ -132,7 +142,9 @@ impl Replica {
         };
         Some(match event {
             core::Event::State(state @ StateName::Leader) => {
+                // A leader has all committed entries, and must not replace its log with a snapshot.
                 self.snapshots.receiver.abort("this node became the leader", &mut cx.local);
+                // The call records the election in the clock, and sets the log time for this term.
                 member.log_time(&cx.local);
                 Event::State(state.into())
             }
@@ -146,12 +158,15 @@ impl Replica {
                     member.refresh(cx.local.now);
                 }
                 self.seek_successor();
+                // Requests that waited for a leader can be routed if one is known.
                 self.release_held();
                 Event::LeaderChanged {
                     leader: leader.and_then(|id| self.phase.view().contact(id)),
                     term,
                 }
             }
+            // A follower has lost entries that it acknowledged. It may have lost a vote too, so it
+            // must learn that its data directory is stale.
             core::Event::Reverted { node, matched, last } => {
                 if let Some(link) = cx.links().path(node) {
                     let reason = format!(
@@ -163,6 +178,8 @@ impl Replica {
                 Event::Reverted { node, matched, last }
             }
             core::Event::Removed { .. } => {
+                // The node stays a little longer, so that its commands in flight get their
+                // responses.
                 self.removal = Some(cx.local.now.after(cx.local.timeouts.election));
                 self.continue_removal();
                 return None;
@@ -178,6 +195,7 @@ impl Replica {
             core::Event::TransferDone { to } => {
                 Event::TransferDone { to: named(self.phase.view(), to) }
             }
+            // The commands that were held for the next leader must be routed again.
             core::Event::TransferAborted { to, why } => {
                 self.release_held();
                 Event::TransferAborted { to: named(self.phase.view(), to), why }

@@ -14,6 +14,8 @@ use crate::{
 };
 
 impl Replica {
+    /// Serves a read or query. If a lease has expired or the state is too stale, the read falls
+    /// back to a linearizable one.
     pub(super) fn read(&mut self, token: Token, read: Operation) {
         let now = self.cx.local.now;
         let has_leases = self.cx.local.policy.lease_drift_ppm.is_some();
@@ -25,6 +27,8 @@ impl Replica {
                 self.cx.refuse(token, Refused::Unsupported { what });
             }
             (Consistency::Lease, Some(member)) => match member.raft.lease() {
+                // The lease replaces the heartbeat round, but the state machine must still reach
+                // the commit index.
                 Some(lease) if now < lease.until => self.read_at(token, read, lease.index),
                 _ => self.route(token, read),
             },
@@ -32,6 +36,7 @@ impl Replica {
                 if member.is_current_within(ms.saturating_mul(MILLISECOND), now) {
                     return self.read_locally(token, read);
                 }
+                // The node's own read renews the bound, so that later reads are local again.
                 member.refresh(now);
                 self.route(token, read);
             }
@@ -39,6 +44,7 @@ impl Replica {
         }
     }
 
+    /// Serves a read once the state machine has applied `index`, without contacting another node.
     fn read_at(&mut self, token: Token, read: Operation, index: Index) {
         let Some(member) = self.phase.member() else {
             return self.cx.refuse(token, Refused::NotLeader { leader: None });
@@ -47,6 +53,7 @@ impl Replica {
         member.raft.read_at(token, index);
     }
 
+    /// Serves a read from the state machine as it is.
     fn read_locally(&mut self, token: Token, read: Operation) {
         let index = match &self.phase {
             Phase::Member(member) => member.applied(),

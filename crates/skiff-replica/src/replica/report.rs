@@ -21,6 +21,7 @@ use crate::{
     view::View,
 };
 
+/// The node's role, progress and peers, and what it is waiting for.
 pub(super) fn status(
     phase: &Phase,
     bootstrap: &Bootstrap,
@@ -66,6 +67,7 @@ pub(super) fn status(
     }
 }
 
+/// The conditions that restrict what the node serves.
 pub(super) fn health(
     phase: &Phase,
     replaying: bool,
@@ -144,6 +146,10 @@ fn fault_tolerance(raft: &Raft, cx: &Context) -> usize {
     halves.into_iter().filter(|half| !half.is_empty()).map(spare).min().unwrap_or(0)
 }
 
+/// Builds the handshake message for `link`. `leaving` announces a graceful shutdown.
+///
+/// Peers remember the term and the indexes, and reject a later run that reports less. The hello
+/// therefore reports only durable progress, which a crash cannot take back.
 pub(super) fn hello(
     link: LinkId,
     leaving: bool,
@@ -161,6 +167,7 @@ pub(super) fn hello(
         name: identity.name.clone(),
         address: settings.address.clone(),
         standing: match identity.standing {
+            // A node that lost its data asks for admission under a new ID, like any new node.
             Standing::Fresh | Standing::Lost => wire::Standing::Fresh,
             Standing::Member | Standing::Differs => wire::Standing::Member,
             Standing::Removed => wire::Standing::Removed,

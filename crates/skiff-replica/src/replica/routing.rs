@@ -1,4 +1,14 @@
 //! Routes each request: to the core, to a component, to the leader, or into a queue.
+//!
+//! Every request passes `handle_request`, which applies the rules that concern the whole node, and
+//! then `serve`, which dispatches by kind. A request that needs the leader continues to `route`.
+//!
+//! A request that cannot proceed yet is *held*, and routed again when a leader is reachable.
+//! `route` may therefore see a request several times, but a command must enter the log at most
+//! once. A forwarded command is retried only if the answer proves that it was not appended.
+//!
+//! The *replay* is the time after a restart until the state machine has applied the stored log
+//! again. Requests that would see the older state wait for its end.
 
 use bytes::Bytes;
 use skiff_core::{self as core, Instant, NodeId, Raft, Reject, Token};
@@ -20,6 +30,7 @@ use crate::{
 const REPLAY_WAIT_MS: u64 = 5_000;
 
 impl Replica {
+    /// Opens and handles a request from a client, or one that another node has forwarded.
     pub(super) fn remote_request(&mut self, link: LinkId, request: Request) {
         let Request { id, mut timeout_ms, hops, ask } = request;
         let is_indexed = matches!(ask, Ask::IndexedCommand(_));
@@ -33,6 +44,8 @@ impl Replica {
             timeout_ms -= timeout_ms / 4;
             timeout_ms = timeout_ms.min(self.leader().map_or(REPLAY_WAIT_MS, |_| u64::MAX));
         }
+        // Only a forwarded request has hops. The refusal is safe to retry, since nothing is
+        // appended.
         let is_unwanted =
             hops > 0 && matches!(operation, Operation::Command(_)) && self.is_being_removed(link);
         let cx = &mut self.cx;
@@ -60,7 +73,9 @@ impl Replica {
 
     /// The entry point of all local and remote requests.
     pub(super) fn handle_request(&mut self, token: Token, operation: Operation, deadline: Instant) {
+        // Inquiries are answered even by a node that is superseded or shutting down.
         let is_inquiry = matches!(operation, Operation::Status | Operation::CommitStatus(_));
+        // Monitoring must not keep idle groups awake.
         if !matches!(operation, Operation::Status) {
             self.wake();
         }
@@ -71,6 +86,7 @@ impl Replica {
             let message = format!("{problem}; use the addresses of that instance");
             self.cx.refuse(token, Refused::other_instance(message));
         } else if self.shutdown.is_some_and(Shutdown::is_announced) && !is_inquiry {
+            // The caller is redirected, but never to this node, which is about to stop.
             let other = self.raft().and_then(Raft::leader).filter(|id| *id != self.cx.local.id());
             match other.and_then(|id| self.phase.view().contact(id)) {
                 None if !is_remote(token) => self.cx.refuse_stopped(token),
@@ -79,6 +95,7 @@ impl Replica {
         } else if !self.needs_replay(&operation) {
             self.serve(token, operation);
         } else if let Phase::Exiting(..) = self.phase {
+            // The core is gone, so the replay will never finish.
             self.cx.refuse(token, Refused::NotReplayed);
         } else if let Some(replay) = &mut self.replay {
             replay.hold(token, operation, &mut self.cx.requests);
@@ -87,6 +104,8 @@ impl Replica {
 
     /// Whether a request would be answered from a state that is not replayed yet.
     fn needs_replay(&self, operation: &Operation) -> bool {
+        // A node that repairs its log or has lost its data refuses such requests instead of holding
+        // them.
         self.is_replaying()
             && !self.is_repairing()
             && !self.bootstrap.is_lost()
@@ -116,6 +135,7 @@ impl Replica {
         }
     }
 
+    /// Dispatches an admitted request by its kind.
     fn serve(&mut self, token: Token, operation: Operation) {
         let cx = &mut self.cx;
         match (operation, &mut self.phase) {
@@ -133,6 +153,7 @@ impl Replica {
             }
             (Operation::CommitStatus(position), phase) => {
                 let status = match (cx.local.identity.instance, phase) {
+                    // Terms and indexes of another instance say nothing about this log.
                     (Some(ours), _) if !ours.may_be(position.instance) => {
                         CommitStatus::OtherInstance
                     }
@@ -162,6 +183,8 @@ impl Replica {
             (Operation::Transfer(_) | Operation::Time, phase) => {
                 cx.refuse(token, Refused::NotLeader { leader: phase.view().leader() });
             }
+            // The store's files were deleted or replaced. A backup is still attempted, because it
+            // can be streamed from the state machine.
             (Operation::Snapshot, _) if cx.space().detached().is_some() => {
                 let message = cx.space().detached().unwrap_or_default().to_owned();
                 cx.refuse(token, Refused::NoSnapshot { why: NoSnapshot::Failed, message });
@@ -204,6 +227,8 @@ impl Replica {
                 cx.requests.advance(token, Stage::Reading(read.into_query()));
                 member.raft.step(cx.local.now, core::Input::Read { token });
             }
+            // A node without peers waits briefly before it creates a cluster of one, in case peers
+            // are still added. A command ends that wait.
             (operation, Phase::New) if self.bootstrap.alone_at(cx).is_some() => {
                 if let Operation::Command(_) = operation {
                     self.bootstrap_alone();
@@ -215,10 +240,13 @@ impl Replica {
     }
 
     /// On a member, appends a command if this node leads, and otherwise forwards it to the leader.
+    ///
+    /// An arm of the `match` that does not return leaves the command to be held at the end.
     fn route_command(&mut self, token: Token, proposal: Proposal) {
         if let Some(refused) = self.check_command(token, &proposal) {
             return self.refuse_command(token, proposal, refused);
         }
+        // The entry with the leader's wall clock must precede the first command of a term.
         self.write_environment();
         let (Some(member), cx) = (self.phase.member(), &mut self.cx) else { return };
         let must_wait = validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local)
@@ -228,7 +256,10 @@ impl Replica {
             None => return self.hold_or_refuse(token, Operation::Command(proposal)),
             // During a leadership transfer, commands wait for the next leader.
             Some(_) if member.raft.is_leader() && member.raft.holds_proposals() => {}
+            // An ordered command waits while an earlier one is held or was forwarded.
             Some(_) if member.raft.is_leader() && cx.requests.would_overtake(token, None) => {}
+            // Too much is uncommitted for the environment entry. A smaller command might fit, but
+            // must not overtake that entry.
             Some(_) if member.raft.is_leader() && self.environment.is_blocked() => {
                 let bytes = cx.log.bytes_after(member.applied()).try_into().unwrap_or(usize::MAX);
                 return cx.refuse(token, Refused::Busy { bytes });
@@ -242,6 +273,7 @@ impl Replica {
                 let size = proposal.size();
                 let in_session = matches!(proposal, Proposal::Session(_));
                 let payload = proposal.into_payload(cx.local.session_limits());
+                // If the core rejects the entry, it reports that later as an output for this token.
                 if let Some(position) = member.append(token, payload, &cx.local) {
                     cx.log.appended(size);
                     cx.requests.advance(token, Stage::Appended { position, in_session });
@@ -252,6 +284,8 @@ impl Replica {
                 return cx.refuse(token, Refused::NotLeader { leader: self.phase.view().leader() });
             }
             Some(leader) => {
+                // Large and small commands travel on different sockets of a connection, so even on
+                // one link an ordered command could overtake another.
                 let is_bulk = Envelope::is_bulk_content(proposal.size());
                 if let Some(link) = self.link_to_leader(leader)
                     && !self.cx.requests.would_overtake(token, Some((link, is_bulk)))
@@ -271,6 +305,7 @@ impl Replica {
         let raft = self.raft()?;
         let cx = &self.cx;
         if !raft.is_leader() {
+            // A follower that will not forward the command holds or redirects it unchecked.
             let leader = raft
                 .leader()
                 .filter(|_| cx.requests.may_forward_proposal(token, proposal, &cx.local))?;
@@ -298,7 +333,8 @@ impl Replica {
         validation::check_versions(proposal, raft.membership(), &cx.peers, &cx.local)
     }
 
-    /// Refuses a command, unless a full leader can pass it on with its leadership.
+    /// Refuses a command. A leader without space holds it instead if a leadership transfer may
+    /// succeed, so that the next leader can append it.
     fn refuse_command(&mut self, token: Token, proposal: Proposal, refused: Refused) {
         if let Refused::Full { .. } = refused {
             let was_holding = self.transfers.holds_commands();
@@ -307,6 +343,7 @@ impl Replica {
             if is_new && self.cx.space().why_full().is_none() {
                 self.seek_successor();
             }
+            // A command that was held before does not wait for a transfer in progress again.
             if self.transfers.holds_commands()
                 || (is_new && self.raft().is_some_and(Raft::holds_proposals))
             {
@@ -329,6 +366,8 @@ impl Replica {
     pub(super) fn answered(&mut self, on: LinkId, answer: Answer) {
         let token = Token(answer.id);
         let result = answer.result.map_err(Refused::from);
+        // Only the connection that carried the command may answer it. Any other answer is for a
+        // membership change, or is stale and ignored there.
         let command = match self.cx.requests.stage(token) {
             Some(Stage::Forwarded { link, command }) if *link == on => command.clone(),
             _ => return changes::answered(token, on, result, &mut self.cx),
@@ -342,9 +381,11 @@ impl Replica {
             }
             Err(refused) => self.cx.refuse(token, refused),
         }
+        // Ordered commands may have waited for this answer.
         if self.cx.requests.can_resume_order() {
             self.release_held();
         }
+        // A peer that shuts down waits for a `farewell`, which is due with its last answer.
         if report::is_done_with(on, &self.cx) {
             self.send_hello(on);
         }
@@ -357,6 +398,8 @@ impl Replica {
             (Some(Stage::Changing(change) | Stage::AbsenceCheck(change)), _) => {
                 changes::rejected(token, change.clone(), reason, view, &mut self.cx);
             }
+            // A read has no effect, so it can wait for the next leader. It is retried as
+            // linearizable, which satisfies every consistency.
             (Some(Stage::Reading(query)), Reject::NotLeader { .. })
                 if self.may_await_leader(token) =>
             {
@@ -371,6 +414,7 @@ impl Replica {
         }
     }
 
+    /// Whether waiting for a leader can help: the request may be forwarded, or this node will lead.
     fn may_await_leader(&self, token: Token) -> bool {
         self.cx.requests.may_forward(token, &self.cx.local) || self.is_sole_voter()
     }
@@ -384,7 +428,9 @@ impl Replica {
         }
     }
 
+    /// Handles a request that needs a leader while none is known.
     fn hold_or_refuse(&mut self, token: Token, operation: Operation) {
+        // Changes of the membership and of feed holds are forwarded even if forwarding is off.
         let may_wait =
             matches!(operation, Operation::Change(_) | Operation::Command(Proposal::Hold(_)))
                 || self.may_await_leader(token);
@@ -407,6 +453,7 @@ impl Replica {
         self.is_sole_voter().then(|| Refused::Full { reason: reason.to_owned() })
     }
 
+    /// Refuses the held commands if this node is the sole voter and its store takes no writes.
     pub(super) fn refuse_held_commands(&mut self) {
         let Some(full) = self.cannot_lead() else { return };
         for token in
@@ -460,6 +507,7 @@ impl Replica {
                 if stage.is_in_core() {
                     self.phase.step_core(self.cx.local.now, core::Input::Cancel { token });
                 }
+                // The stage tells the caller whether the request may still take effect.
                 let (outcome, position) = self.cx.requests.outcome(token, &self.cx.local);
                 Refused::Timeout { outcome, position }
             }

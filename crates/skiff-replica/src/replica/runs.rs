@@ -1,7 +1,28 @@
-//! Admits local commands by the run, with one check of all that they have in common.
+//! Appends a batch of local commands with one check of all that they have in common.
 //!
-//! A run is appended only if `routing` would append each of its commands at once. Otherwise each
-//! goes through `routing`, which alone holds, forwards and refuses commands.
+//! # The problem
+//!
+//! `routing` takes one request at a time. For each command it checks the role, the members'
+//! versions, the free space and the quota, and then steps the core. A busy leader receives many
+//! commands at once, and those checks give nearly always the same result for all of them.
+//!
+//! # The design
+//!
+//! The driver passes all waiting commands together, as a *run* with consecutive tokens. A leader
+//! checks the run as a whole, and the core appends it in one step.
+//!
+//! This is only a fast path, and it is all or nothing. A run is appended only if `routing` would
+//! append each of its commands at once. Otherwise each command goes through `routing`, which alone
+//! holds, forwards and refuses commands. The checks here may therefore be stricter than those in
+//! `routing`, but never weaker: a new reason to refuse or delay a command must be added to both.
+//!
+//! # An example
+//!
+//! A leader whose log ends at index 20 receives three commands with the tokens 7 to 9. It appends
+//! them as entries 21 to 23, and opens the three requests as already appended.
+//!
+//! Suppose instead that command 8 is too large. The fast path then appends nothing. `routing`
+//! appends command 7 as entry 21, refuses command 8, and appends command 9 as entry 22.
 
 use skiff_core::{Entry, Instant, Position, Token};
 
@@ -22,6 +43,7 @@ impl Replica {
         commands: &mut Vec<LocalCommand>,
     ) -> bool {
         self.set_now(now);
+        // The entry with the leader's wall clock must precede the first command of a term.
         self.write_environment();
         if self.append_run(first, commands).is_some() {
             commands.clear();
@@ -35,7 +57,8 @@ impl Replica {
         false
     }
 
-    /// Moves the commands' bytes into the log. Appends nothing if any must be routed.
+    /// Moves the commands' bytes into the log, and opens their requests. Returns `None`, with
+    /// `commands` unchanged, if any of them must be routed.
     fn append_run(&mut self, first: Token, commands: &mut [LocalCommand]) -> Option<()> {
         let (Phase::Member(member), None, cx) = (&mut self.phase, self.shutdown, &mut self.cx)
         else {
@@ -43,6 +66,7 @@ impl Replica {
         };
         let raft = &member.raft;
         let local = &cx.local;
+        // An ordered command must not overtake an earlier one that is held or was forwarded.
         let is_ordered = |one: &LocalCommand| one.mode == CommandMode::Ordered;
         if !raft.is_leader()
             || self.environment.is_blocked()
@@ -51,11 +75,15 @@ impl Replica {
             return None;
         }
         let size = validation::check_run(commands, raft, &cx.peers, local)?;
+        // The reported usage covers only applied entries, so the others count with their size in
+        // the log. A new leader does not know its usage until it has applied the earlier terms.
         let exceeds = |quota| {
             let pending = cx.log.bytes_after(member.applied()) + size as u64;
             validation::awaits_quota_usage(raft, local)
                 || self.quota_usage.saturating_add(pending) >= quota
         };
+        // Near a limit, commands that free space are admitted and others are not. Only `routing`
+        // tells them apart.
         if !cx.space().holds_run(size)
             || validation::full_quorum(raft, cx.links(), local).is_some()
             || local.policy.quota_bytes.is_some_and(exceeds)
@@ -65,6 +93,7 @@ impl Replica {
         let position = Position { term: raft.term(), index: raft.last().index.next() };
         let time = member.log_time(local);
         member.raft.propose_run(local.now, first, commands, time).then(|| {
+            // `size` includes the overhead of every entry, and `appended` adds that of one entry.
             cx.log.appended(size - Entry::OVERHEAD);
             cx.requests.open_appended(first, position, commands);
         })

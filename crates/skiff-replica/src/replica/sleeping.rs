@@ -1,4 +1,7 @@
 //! Dispatches falling asleep and waking, and the limits of a replica that shares a host.
+//!
+//! The `sleep` module explains the design. An *order* is the leader's `Sleep` message. A *profile*
+//! is the message in which a node reports its priority and its fitness to lead.
 
 use skiff_core::{Instant, Message, NodeId, Raft, Round};
 use skiff_transport::{Body, Fitness};
@@ -69,6 +72,8 @@ impl Replica {
         if self.is_asleep()
             && let Some(member) = self.phase.member()
         {
+            // Silence is expected during sleep, so it must count against neither the leader nor any
+            // other peer. It does count as log time, because the group was available.
             member.raft.restart_timers(self.cx.local.now);
             member.count_sleep(&self.cx.local);
             self.cx.peers.skip(gap, &self.cx.local);
@@ -77,6 +82,7 @@ impl Replica {
 
     /// Records work, and restarts the timers if they were stopped.
     pub(super) fn wake(&mut self) {
+        // If the group has moved on since this replica fell asleep, the leader is already awake.
         if self.sleep.end()
             && let Some(raft) = self.raft().filter(|raft| !self.sleep.is_overtaken(raft))
             && let Some(leader) = raft.leader()
@@ -95,6 +101,7 @@ impl Replica {
 
     /// Wakes for a member's message, unless it may have been in flight when the group fell asleep.
     pub(super) fn wake_for(&mut self, body: &Body) {
+        // An Append that does bring a new round or entry wakes the replica in `check_sleep`.
         let is_work = !matches!(
             body,
             Body::Raft { message: Message::Append(_) | Message::AppendReply(_), .. }
@@ -107,7 +114,8 @@ impl Replica {
         }
     }
 
-    /// A follower's last profile arrives when the leader sleeps, and may call for a transfer.
+    /// Schedules a leadership transfer by priority on a sleeping leader. The followers send their
+    /// last profiles as they fall asleep, so those arrive when the leader already sleeps.
     pub(super) fn place_in_sleep(&mut self) {
         if self.is_asleep()
             && let Some(member) = self.phase.member().filter(|it| it.raft.is_leader())
@@ -144,6 +152,8 @@ impl Replica {
         let links = self.cx.links();
         let Some(member) = self.phase.member() else { return };
         let voters = member.raft.membership().voters.iter();
+        // This node's rank is the number of connected voters that outrank it, with ties broken by
+        // ID. It waits that many heartbeat intervals before it campaigns.
         let ranks = voters.filter_map(|id| Some((links.profile(links.path(*id)?).priority, *id)));
         member.raft.set_failover_rank(ranks.filter(|other| *other > own).count() as u64);
         for link in links.paths() {
@@ -151,13 +161,17 @@ impl Replica {
         }
     }
 
+    /// Handles a `Sleep` message on a follower: falls asleep too, or answers `Wake`.
     pub(super) fn sleep_ordered(&mut self, from: NodeId, order: Point) {
         let is_valid = |raft: &&Raft| raft.leader() == Some(from) && self.sleep.is_new(order, raft);
         let Some(last) = self.raft().filter(is_valid).map(Raft::last) else { return };
+        // The hello timer stops during sleep, so its work is done first.
         self.periodic_work();
         if last == order.last && self.may_fall_asleep() && self.idle_round().is_some() {
             return self.fall_asleep(order);
         }
+        // The leader sleeps without awaiting a reply, so this follower must wake it. The restarted
+        // election timer gives the leader time to resume its heartbeats.
         self.sleep.end();
         if let Some(member) = self.phase.member() {
             member.raft.restart_timers(self.cx.local.now);
@@ -165,9 +179,11 @@ impl Replica {
         self.cx.peers.send_to(from, Body::Wake, &mut self.cx.local);
     }
 
+    /// Wakes a replica that has work, and puts an idle leader or an isolated member to sleep.
     /// Follows every step of a replica that may sleep.
     pub(super) fn check_sleep(&mut self) {
         let (Some(raft), Some(acknowledged)) = (self.raft(), self.idle_round()) else {
+            // On a leader that is awake, this restarts the count of idle rounds.
             return self.wake();
         };
         let point = Point::of(raft);
@@ -181,10 +197,12 @@ impl Replica {
                 self.order_sleep(point);
             }
         } else if raft.leader().is_none() && self.may_fall_asleep() {
+            // An idle member without a leader has no connected peer, so campaigning is futile.
             self.sleep.begin(point, true, &self.cx.local);
         }
     }
 
+    /// Sends `Sleep` to the peers and falls asleep, unless the periodic work finds something to do.
     fn order_sleep(&mut self, point @ Point { term, round, last }: Point) {
         self.periodic_work();
         if self.idle_round().is_some() {
@@ -196,6 +214,7 @@ impl Replica {
         }
     }
 
+    /// Stops the timers, after the work that would otherwise wait until the replica wakes.
     fn fall_asleep(&mut self, point: Point) {
         self.sleep.begin(point, self.profile().fitness == Fitness::Fit, &self.cx.local);
         // Peers rely on the last hello and profile of whichever connection they prefer.
@@ -209,8 +228,9 @@ impl Replica {
         }
     }
 
-    /// The conditions that need not last during sleep, so that clients can connect and ask for the
-    /// status.
+    /// Whether no request is open and every connection has finished its handshake. Unlike idleness,
+    /// this need not last during sleep, so a client can connect and ask for the status without
+    /// waking the group.
     fn may_fall_asleep(&self) -> bool {
         let links = self.cx.links();
         self.cx.local.policy.sleep
@@ -224,13 +244,17 @@ impl Replica {
         if is_isolated(raft, &self.cx) {
             return Some(raft.round());
         }
+        // The member is still copying a held feed, and needs its timers to repeat its requests.
         if self.retention.expected_from().is_some() {
             return None;
         }
         let links = self.cx.links();
         let round = raft.idle_round(|id| links.path(id).is_some())?;
+        // A leader must stay awake to fire the state machine's timer or to poll for a successor.
         let has_duties =
             self.timer.is_set() || self.sleep.is_prevented || self.transfers.deadline().is_some();
+        // A hello does not change the core's term. The node must exchange Raft messages to learn of
+        // the newer term.
         let is_outdated = links.peers().any(|(_, peer)| peer.hello.term > raft.term());
         (!(is_outdated || (raft.is_leader() && has_duties))).then_some(round)
     }

@@ -52,6 +52,7 @@ impl Requests {
         local: &Local,
     ) -> Result<Body, Refused> {
         let bytes = self.waiting_bytes;
+        // A command of any size passes if no other waits. One that was held is already admitted.
         if bytes > 0 && bytes + command.size() > local.settings.waiting_bytes && self.is_new(token)
         {
             return Err(Refused::Busy { bytes });
@@ -60,6 +61,8 @@ impl Requests {
         let mut hops = self.hops(token) + 1;
         if self.is_ordered(token) {
             self.forwarded_in_order(token, (link, Envelope::is_bulk_content(command.size())));
+            // The receiver must not pass an ordered command on, since a later one could overtake
+            // it.
             hops = local.settings.hops_max;
         }
         let ask = match command {

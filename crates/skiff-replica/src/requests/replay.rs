@@ -30,7 +30,9 @@ impl Replay {
         has_cluster.then_some(Self { end, waiting: Vec::new() })
     }
 
+    /// Holds a request until the replay is complete.
     pub(crate) fn hold(&mut self, token: Token, operation: Operation, requests: &mut Requests) {
+        // Expired requests would otherwise pile up during a long replay.
         if self.waiting.len() > 2 * requests.len() {
             self.waiting.retain(|token| requests.stage(*token).is_some());
         }
@@ -51,6 +53,7 @@ impl Replay {
             let index =
                 raft.leader().and_then(|id| links.hello_of(id)).map(|hello| hello.committed);
             let index = index.or_else(|| raft.is_leader().then(|| raft.last().index));
+            // Only the index matters here. The highest term disables the test of terms below.
             self.end = index.map(|index| Position { term: Term(u64::MAX), index });
         }
         // An applied entry of a later term proves that the rest of the old log was not committed.

@@ -17,6 +17,7 @@ pub(super) struct Ring {
     pub(super) slots: VecDeque<Slot>,
     /// Slow requests, moved out of the queue so that finished ones do not pile up behind them.
     stragglers: BTreeMap<u64, Slot>,
+    /// The number of open requests, in `slots` and `stragglers` together.
     pub(super) waiting: usize,
 }
 
@@ -50,6 +51,8 @@ impl Ring {
         }
     }
 
+    /// The token's offset in `slots`. `None` if it precedes them, so that it can only be a
+    /// straggler.
     fn place(&self, token: Token) -> Option<usize> {
         usize::try_from(token.0.checked_sub(self.first)?).ok()
     }
@@ -116,6 +119,7 @@ impl Ring {
             self.slots.pop_front();
             self.first += 1;
         }
+        // One slow request at the front would keep every finished slot behind it.
         while self.slots.len() > IDLE + 4 * self.waiting
             && let Some(slot) = self.slots.pop_front()
         {

@@ -161,9 +161,12 @@ pub(crate) fn check_space(
     local: &Local,
 ) -> Option<Refused> {
     let own = space.refuses(proposal.size());
+    // The reserve is the space kept free below the limit for ordinary commands. Commands that free
+    // space may use it, or a full cluster could never delete anything.
     let has_reserve = own.is_none() || space.reserve_holds(proposal.size());
     let reason = own.or_else(|| full_quorum(raft, links, local))?;
-    // A session would store the response, which may be as large as the deleted data.
+    // Only a command outside a session qualifies: a session would store the response, which may be
+    // as large as the deleted data.
     let frees_space = |command| local.policy.classify(command).frees_space;
     let may_use_reserve = match proposal {
         Proposal::Command(command) => frees_space(command),
