@@ -1,17 +1,44 @@
 //! Repairs a corrupt log: fetches the lost entries from other members.
 //!
-//! While the log has a gap the core does not run. The node does not know what it has acknowledged,
-//! so it neither votes nor campaigns nor acknowledges. It asks one peer after another for the
-//! entries that end with the last one of a gap. That needs no leader, so members with different
-//! gaps repair each other. Once no gap is left, the node starts as after any crash.
+//! # The problem
 //!
-//! If the peers have compacted the entries, a snapshot replaces them. It must cover every gap, or
-//! prove that the rest was never committed: terms only grow along a log, so no committed entry of
-//! an earlier term follows the snapshot. Entries after the snapshot stay only if the log agrees
-//! with the snapshot's last entry.
+//! A node finds at start-up that entries in the middle of its log are unreadable. It cannot
+//! truncate the log there: it may have acknowledged those entries, and their commit may depend on
+//! its copy. With a shorter log it could vote for a candidate that lacks them.
 //!
-//! A node whose snapshot is a stub, and whose state machine has lost its data, first fetches a full
-//! snapshot. Its log and vote are intact, so it keeps its identity.
+//! # The design
+//!
+//! A *gap* is a range of lost entries. The intact data after it gives the index and term of its
+//! last entry. By log matching, any log with that entry also has the right entries before it.
+//!
+//! While the log has a gap the core does not run, so the node neither votes nor campaigns nor
+//! acknowledges. It asks one peer after another for the entries that end with the last one of the
+//! newest gap, and so fills the gap backwards. That needs no leader, so members with different gaps
+//! repair each other. In one *round* each connected member is asked once; if none helps, the node
+//! pauses and starts another. Once no gap is left, the node starts as after any crash.
+//!
+//! - If the lost entries were never committed, no peer may have them. A peer then sends a committed
+//!   entry that conflicts with the gap's last one. The node ends its log with that entry, and
+//!   fetches what precedes it.
+//! - If the peers have compacted the entries, a snapshot replaces them. It must cover every gap, or
+//!   prove that the rest was never committed: terms only grow along a log, so no committed entry of
+//!   an earlier term follows the snapshot. Entries after the snapshot stay only if the log agrees
+//!   with the snapshot's last entry.
+//! - A node whose snapshot is a stub, which has no content, and whose state machine has lost its
+//!   data, first fetches a full snapshot. Its log and vote are intact, so it keeps its identity.
+//!
+//! This module is the asking side, and `server` answers.
+//!
+//! # An example
+//!
+//! Node `a` has lost entries 5 to 8, and knows that entry 8 has term 2:
+//!
+//! 1. `a` asks `b`, whose answer has space only for entries 7 and 8. It also gives the term of
+//!    entry 6. `a` stores both entries, and the gap shrinks to entries 5 and 6.
+//! 2. `a` asks `c`, which sends entries 5 and 6, and the term of entry 4.
+//! 3. `a`'s own entry 4 has that term, so the gap is closed. With another term, the lost data would
+//!    have replaced entry 4 too, and `a` would fetch further back.
+//! 4. `a` reads its log again, finds no gap, and starts its core.
 
 mod server;
 
@@ -66,6 +93,7 @@ pub(crate) struct Repair {
     asked: BTreeSet<NodeId>,
     /// The peers that have lost the same entries, by their latest answer.
     also_corrupt: BTreeSet<NodeId>,
+    /// When the next round starts, or a refused write is tried again.
     retry_at: Option<Instant>,
     /// Since when all other voters lack the entries, and whether that was reported.
     unavailable_since: Option<Instant>,
@@ -96,6 +124,7 @@ impl Repair {
             }
             local.emit(Event::Remark(Waiting::State { index }.to_string()));
         }
+        // A node without peers can still start if its own snapshot covers every gap.
         let is_covered = |gap: &Hole| gap.last.index <= snapshot.meta.position.index;
         if let Some(gap) = log.holes.first().filter(|_| is_alone)
             && !log.holes.last().is_none_or(is_covered)
@@ -162,6 +191,7 @@ impl Repair {
             self.needs_reload = false;
             return self.submit(Job::Reload, &mut cx.local);
         }
+        // A peer that has not answered in time is skipped for the rest of the round.
         self.asked.extend(self.pending.take_if(|(_, until)| *until <= now).map(|(node, _)| node));
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             self.asked.clear();
@@ -175,6 +205,8 @@ impl Repair {
             peers.filter(|(_, peer)| peer.is_member() && !self.asked.contains(&peer.node));
         // Round robin, so that a slow peer does not starve the others.
         let next = unasked.min_by_key(|(_, peer)| (peer.node <= self.last_asked, peer.node));
+        // A snapshot that is arriving will cover the gaps. Further requests could make other peers
+        // offer theirs too.
         let is_receiving = snapshot_heard_at.is_some_and(|at| now.since(at) <= timeout);
         let Some((link, peer)) = next.filter(|_| !is_receiving) else { return self.end_round(cx) };
         let Some((from, last)) = self.next_range() else { return };
@@ -184,6 +216,7 @@ impl Repair {
         cx.send(link, Body::Fetch(Box::new(Fetch { id: self.request_id, from, last })));
     }
 
+    /// The first index and the last position to request, or `None` if nothing is missing.
     fn next_range(&self) -> Option<(Index, Position)> {
         let Stored { log, snapshot, .. } = &self.stored;
         if self.lacks_state {
@@ -199,6 +232,8 @@ impl Repair {
         let now = cx.local.now;
         let me = cx.local.id();
         self.retry_at = Some(now.after(cx.local.timeouts.election));
+        // A voter that rejoins under a new ID names its former one. It cannot supply the entries
+        // either.
         let wiped: BTreeSet<_> = cx.links().peers().map(|(_, peer)| peer.hello.former).collect();
         let mut others = self.members.voters.iter().filter(|id| **id != me).peekable();
         // If no other voter is known, the lost entries are the ones that name them.
@@ -220,6 +255,8 @@ impl Repair {
     /// Handles a peer's answer.
     pub(crate) fn fetched(&mut self, from: NodeId, fetched: Fetched, cx: &mut Context) -> Next {
         let is_current = fetched.id == self.request_id;
+        // Only the answer to the latest request counts, since the gap may have changed after
+        // earlier ones.
         let pending = self.pending.take_if(|(node, _)| is_current && *node == from);
         if self.lacks_state {
             // The answer has no entries. The peer offers its snapshot once it has one.
@@ -229,6 +266,7 @@ impl Repair {
         let Some(gap) = pending.and_then(|_| self.stored.log.holes.last()) else {
             return Next::Wait;
         };
+        // An invalid answer counts as one from a peer that lacks the entries.
         let found = validate(&fetched, gap, self.stored.log.base.index).unwrap_or_else(|| {
             cx.peers.count_dropped();
             Found::Differs
@@ -264,6 +302,7 @@ impl Repair {
             return Ok(Next::Wait);
         }
         result?;
+        // The gap has changed, so a peer that could not help before may have what is missing now.
         self.asked.clear();
         self.also_corrupt.clear();
         self.unavailable_since = None;
@@ -286,6 +325,8 @@ impl Repair {
         let is_before = last.index < gap.first;
         gap.first = gap.first.min(last.index);
         gap.last = last;
+        // Reaching the entries before the gap is not enough. The lost data may have replaced them,
+        // so the local entry must have the term that the peer reported.
         let is_closed = is_base || (is_before && matches);
         if is_closed {
             self.overlap = 0;
@@ -295,6 +336,7 @@ impl Repair {
         is_closed
     }
 
+    /// Continues with the log as the store has read it again.
     pub(crate) fn reloaded(&mut self, log: Recovered, local: &mut Local) -> Next {
         self.stored.log = log;
         self.is_busy = false;
@@ -335,10 +377,14 @@ impl Repair {
         if self.lacks_state || !self.is_covered_by(position) {
             return None;
         }
+        // The log conflicts with the snapshot or ends before it. The core discards it at its start,
+        // gaps included.
         if !self.stored.log_follows_snapshot() {
             local.emit(Event::SnapshotInstalled { position });
             return Some(Next::Finish);
         }
+        // The entries after the snapshot may have been acknowledged, so they stay. Compaction
+        // removes the gaps before them.
         let hard_state = self.stored.log.hard_state;
         let compact_to = Some(position);
         self.pending = None;
@@ -349,11 +395,14 @@ impl Repair {
         Some(Next::Wait)
     }
 
+    /// The compaction up to the snapshot is durable. The store stays busy until the log is
+    /// reloaded.
     pub(crate) fn compacted(&self, local: &mut Local) {
         local.push(Job::Reload);
         local.emit(Event::SnapshotInstalled { position: self.stored.snapshot.meta.position });
     }
 
+    /// Schedules a reload, which tries the compaction again. Fails if the store cannot recover.
     pub(crate) fn compaction_failed(
         &mut self,
         is_recoverable: bool,

@@ -1,7 +1,39 @@
 //! Takes, sends, receives and installs snapshots, and serves backups from them.
 //!
-//! The parts do not know each other. This module coordinates them, since a new snapshot displaces
-//! files that a transfer or a backup may still read.
+//! # The problem
+//!
+//! A snapshot lets a node compact its log. It is also what a lagging or new member receives, what a
+//! backup reads, and what saves the state of a node whose files are corrupt. These uses conflict.
+//! The store keeps only two snapshots, so a new one *displaces* the older of them, which a slow
+//! reader may still need. But while the node waits for that reader, its log grows.
+//!
+//! # The design
+//!
+//! Each part has one concern, and the parts do not know each other. This module coordinates them.
+//!
+//! - `schedule` decides when a snapshot is due, and knows the newest one.
+//! - `sender` and `receiver` transfer a snapshot in chunks, and `install` passes it to the core.
+//! - `backups` holds the *waiters*, which are requests for a snapshot that includes some index. It
+//!   also *pins* the snapshots that backups are reading.
+//! - `stubs` and `demand` implement snapshots on demand. A durable state machine already has its
+//!   state on disk, so the node stores a *stub*, a snapshot without content, and writes a full
+//!   snapshot only while a peer or a caller needs one.
+//! - `rescue` forces a snapshot when stored data is found corrupt.
+//!
+//! One snapshot is taken at a time. It covers the *submitted* entries: those given to the state
+//! machine, which runs its jobs in order. A snapshot that cannot start is not queued. Its cause
+//! persists, and `take_if_due` checks again after each batch, tick and snapshot.
+//!
+//! A new snapshot waits while a transfer or a backup reads an older one than the newest. A transfer
+//! is aborted if it retains too much log, or if the new snapshot is urgent.
+//!
+//! # An example
+//!
+//! 1. The leader has a snapshot at index 100, and starts to send it to a slow follower.
+//! 2. It takes a snapshot at 200. The store now has both, and the transfer continues.
+//! 3. At 300 another snapshot is due, but it would displace the one at 100, so it waits.
+//! 4. The transfer ends, and the next tick starts the snapshot. Had the log retained for the
+//!    follower exceeded its limit first, the transfer would have restarted with a newer snapshot.
 
 mod backups;
 mod demand;
@@ -103,10 +135,12 @@ impl Snapshots {
             && self.being_read().all(|position| position != GENESIS)
     }
 
+    /// The snapshots whose files a transfer or a backup is reading.
     fn being_read(&self) -> impl Iterator<Item = Position> {
         self.sender.positions().chain(self.backups.positions())
     }
 
+    /// Runs the timers of transfers and backups, and starts a snapshot that is due.
     pub(crate) fn tick(&mut self, mut member: Option<&mut Member>, cx: &mut Context) {
         if let Some(member) = &mut member {
             self.demand.tick(self.newest().meta.position.index, member.raft.committed(), cx);
@@ -127,6 +161,8 @@ impl Snapshots {
         self.schedule.count_padding(bytes);
     }
 
+    /// Counts entries that go to the state machine. They may make a snapshot due, or reach the
+    /// index that a waiter needs.
     pub(crate) fn entries_submitted(
         &mut self,
         entries: &Run,
@@ -138,8 +174,10 @@ impl Snapshots {
         self.serve_waiters(false, member, cx);
     }
 
-    /// Also called on every tick and after every snapshot: a due snapshot may have had to wait, and
-    /// an idle node applies no entry that would trigger it.
+    /// Starts a snapshot or a stub if there is a reason for one.
+    ///
+    /// Called for submitted entries, but also on every tick and after every snapshot: a due
+    /// snapshot may have had to wait, and an idle node applies no entry that would trigger it.
     fn take_if_due(&mut self, member: &mut Member, cx: &mut Context) {
         // A new snapshot waits for the readers of older ones, whose files it would remove. A slow
         // reader must not delay one that saves this node's state, or that a peer waits for.
@@ -152,11 +190,14 @@ impl Snapshots {
         if is_demanded || self.rescue.is_due() {
             self.backups.release_before(self.newest().meta.position.index);
         }
+        // A stub stands for the state machine's files, so it saves nothing once they were deleted
+        // or replaced.
         self.schedule.set_stubs_suspended(self.rescue.is_displaced());
         if self.schedule.uses_stubs(&cx.local) {
             return self.take_on_demand(member, cx);
         }
-        // A stub is left from a run with snapshots on demand.
+        // A stub here is left from a run with snapshots on demand, and a full snapshot must replace
+        // it.
         let is_wanted = self.demand.is_wanted() || self.newest().meta.is_stub();
         if is_wanted || self.rescue.is_due() || self.schedule.is_due(member.submitted(), cx) {
             self.take(false, member, cx);
@@ -180,18 +221,26 @@ impl Snapshots {
 
     /// Starts a snapshot of the submitted entries, unless the schedule forbids it or it would
     /// displace a file that is being read.
+    ///
+    /// `is_requested` means that a caller waits for it, so the delay after a failure does not
+    /// apply.
     fn take(&mut self, is_requested: bool, member: &mut Member, cx: &mut Context) {
         let newest = self.newest().meta.position.index;
         let is_older = |position: Position| position.index < newest;
         let displaces = self.being_read().any(is_older);
+        // If the disk cannot hold the snapshot, a backup reads it straight from the state machine.
+        // Such a stream writes no file, so it displaces none.
         let streams = cx.local.policy.stream_backups
             && self.backups.awaits_backup()
             && !self.schedule.can_store(cx.space());
         let may_start = self.schedule.may_start(is_requested, cx.local.now);
+        // The metadata comes from the core and the content from the state machine, so both must be
+        // at the same entry.
         if !may_start || (displaces && !streams) || !member.is_at_apply_position() {
             return;
         }
-        // The next entry tells the time, but without a leader there will be none.
+        // A snapshot records the log time of its state. A restarted durable state machine learns
+        // that from the next entry, but without a leader there will be none.
         if is_requested && member.state_time().is_none() && member.raft.leader().is_none() {
             let reason = "the log time of the state is unknown until a leader is elected";
             return self.backups.refuse_waiters(reason, false, cx);
@@ -214,6 +263,8 @@ impl Snapshots {
         member.checkpoint(&mut cx.local);
     }
 
+    /// Handles the result of a snapshot, stub or stream that this node started. Fails only if the
+    /// store has failed permanently; after other failures the snapshot is retried.
     pub(crate) fn taken(
         &mut self,
         position: Position,
@@ -229,6 +280,7 @@ impl Snapshots {
         }
         self.rescue.snapshot_ended(result.is_ok());
         match result {
+            // A stream is not stored, so the core must not compact its log for it.
             result if self.backups.is_streaming() => {
                 self.backups.stream_ready(result, cx);
                 self.serve_waiters(false, member, cx);
@@ -236,9 +288,12 @@ impl Snapshots {
             Ok(info) => {
                 let size = info.size;
                 let has_shrunk = info.size < self.newest().size / 2;
+                // This precedes `SnapshotTaken`, on which the core compacts its log.
                 member.raft.set_keep_entries(self.schedule.succeeded(*info, bytes, cx));
                 if !is_stub {
                     cx.local.emit(Event::SnapshotTaken { position, size });
+                    // A stub must not replace the snapshot before the peer that wanted it asks
+                    // again.
                     self.demand.hold(cx);
                     retry_transfers(member, cx);
                 }
@@ -287,6 +342,7 @@ impl Snapshots {
     /// Releases the log that slow members and backups hold beyond the limit.
     fn limit_retained_log(&mut self, member: &mut Member, cx: &mut Context) {
         let limit = self.schedule.retained_log_limit(cx);
+        // The limit is in bytes of disk space, but the core counts only the entries' own size.
         let entries = cx.space().without_padding(limit).try_into().unwrap_or(usize::MAX);
         let newest = self.newest().meta.position.index;
         let mut released = member.raft.limit_retained_log(entries);
@@ -294,11 +350,14 @@ impl Snapshots {
             // The log after the newest snapshot stays in any case.
             released = released.min(newest);
         } else if released > newest {
+            // A stub is due, and the full snapshot that delays it retains too much log.
             self.demand.release();
         }
         if cx.space().is_low() {
             self.backups.release_before(released);
         }
+        // A follower could not continue from such a snapshot, because the entries after it may be
+        // compacted.
         for TransferStatus { node, position, .. } in self.transfers() {
             if position.index < released {
                 let reason = format!(
@@ -318,6 +377,7 @@ impl Snapshots {
         // Not the applied index: a caller can have its response before the replica learns of it.
         let newest = member.raft.snapshot().index;
         let index = member.raft.snapshot_point().map_or(newest, |point| point.position.index);
+        // After a restart, a durable state machine may be ahead of the entries submitted so far.
         let index = index.max(member.stored());
         self.await_snapshot(token, index, false, member, cx);
     }
@@ -335,6 +395,7 @@ impl Snapshots {
         } else if read.is_local() {
             self.await_snapshot(token, member.submitted().max(member.stored()), true, member, cx);
         } else if cx.space().is_unwritable() && !member.raft.is_leader() {
+            // A follower that cannot store entries would never reach the read index.
             cx.refuse(token, Refused::NotLeader { leader: View::of(&member.raft).leader() });
         } else {
             // A backup must hold every acknowledged write, so it needs a read index.
@@ -390,6 +451,7 @@ impl Snapshots {
         if is_stub && !is_down {
             self.want(member, cx);
         }
+        // The core retries a failed transfer, by which time a suitable snapshot may exist.
         if is_stub || is_down || self.newest().meta.position != position {
             return self.transfer_ended(Some(Ended::failed(to, position)), Some(member), cx);
         }
@@ -482,6 +544,8 @@ impl Snapshots {
         self.serve_waiters(false, member, cx);
     }
 
+    /// Reports a transfer that has `ended`, if any, to the core. A waiter's snapshot may have been
+    /// blocked by it, and can start now.
     fn transfer_ended(
         &mut self,
         ended: Option<Ended>,

@@ -1,4 +1,43 @@
 //! Decides whether the log has space for a command, from the store's measurements and failures.
+//!
+//! # The problem
+//!
+//! A node on a disk without any free space cannot get out of that state. Deleting data takes a
+//! command, which must be written to the log, and electing a leader takes a vote, which must be
+//! written too. The node must therefore refuse commands before the disk is full. But the driver
+//! measures free space only at intervals, and a busy log can use up the margin in between.
+//!
+//! # The design
+//!
+//! Three conditions make the node refuse commands until they end:
+//!
+//! - *Low*: a measurement found less free space than the *watermark*, or too little for the log's
+//!   next segment. The store still takes writes, so the node votes and replicates.
+//! - *Refused*: the store has refused a write, and none has succeeded since.
+//! - *Detached*: the store's files were deleted or replaced.
+//!
+//! Between measurements the node estimates. Each measurement gives a `Budget`: the bytes that the
+//! log can use, and the *reserve* among them. Every entry is deducted from the moment that it is
+//! appended, and ordinary commands are refused once they reach the reserve. Commands that free
+//! space may use all of the reserve but an eighth, which stays for elections.
+//!
+//! The estimate includes *padding*, since a write takes whole pages. A durable state machine shares
+//! the disk, so with one, each byte of log counts three times, and the watermark rises to hold the
+//! data that the state machine has yet to write.
+//!
+//! In a measurement (`Room`), `step` is the size of a segment, and `own` is the part of `free` that
+//! is preallocated for the log.
+//!
+//! # An example
+//!
+//! A large volume has segments of 16 MiB and the default `reserve_bytes` of 64 MiB. The watermark
+//! is that plus two segments: 96 MiB.
+//!
+//! 1. A measurement finds 95 MiB free. The node emits `Full`, and refuses ordinary commands.
+//! 2. A client deletes data. Those commands free space, so the node accepts them.
+//! 3. A snapshot lets the node compact its log, and 110 MiB are free. The node still refuses
+//!    commands, so that it does not alternate between both states.
+//! 4. At 120 MiB, a quarter above the watermark, it emits `RoomAgain` and accepts commands.
 
 use std::fmt;
 
@@ -48,6 +87,7 @@ pub(crate) struct Space {
     log_growth: u64,
 }
 
+/// The bytes that the log could use at the last measurement, including the reserve.
 #[derive(Clone, Copy, Debug)]
 struct Budget {
     usable: u64,
@@ -109,6 +149,7 @@ impl Space {
     pub(crate) fn reserve_holds(&self, size: usize) -> bool {
         let holds =
             |budget| self.left(budget) >= size as u64 + budget.reserve / LAST_RESERVE_DIVISOR;
+        // The state machine must still be able to write what it has cached.
         let uncached = |budget: Budget| Budget {
             usable: budget.usable.saturating_sub(self.machine_cache.unwrap_or(0)),
             ..budget
@@ -134,6 +175,7 @@ impl Space {
         if self.machine_cache.is_some() { 1 + MACHINE_AMPLIFICATION } else { 1 }
     }
 
+    /// The estimate of the usable bytes that remain, including the reserve.
     const fn left(&self, budget: Budget) -> u64 {
         budget.usable.saturating_sub(self.copies() * (self.appended + self.writing + self.written))
     }
@@ -193,6 +235,7 @@ impl Space {
         self.appended = if is_all { 0 } else { self.appended.saturating_sub(bytes) };
         let is_paged = self.room.as_ref().is_some_and(|room| room.step >= SEGMENT_MIN);
         self.writing = if is_paged { bytes.next_multiple_of(PAGE) } else { bytes };
+        // Halving both sums makes older writes count less.
         let shift = u32::from(self.recent.1 > RECENT_BYTES);
         self.recent = ((self.recent.0 >> shift) + bytes, (self.recent.1 >> shift) + self.writing);
         self.writing - bytes
@@ -214,13 +257,20 @@ impl Space {
 
     /// Records a measurement. The disk is full below the watermark, and stays full until a quarter
     /// more is free, so that the state does not flap.
+    ///
+    /// `None` means that the free space is unknown, which does not count as full. Returns the event
+    /// to emit, if the disk has become full or has recovered.
     pub(super) fn measured(&mut self, room: Option<&Room>, reserve: u64) -> Option<Event> {
+        // Writes that completed after the measurement began may be missing from it, so they stay
+        // deducted.
         self.written -= self.covered.take().unwrap_or(self.written);
         self.budget = room.map(|room| Budget::of(room, self.watermark(room, reserve)));
         let low = room.zip(self.budget).and_then(|(room, budget)| {
             let watermark = self.watermark(room, reserve);
             let enough = watermark.saturating_add(watermark / 4);
             let is_low = room.free < if self.low.is_some() { enough } else { watermark };
+            // Free space above the watermark does not help if the log has nearly filled its own
+            // files and the rest is too small for another segment.
             let needs_segment = room.own > 0 && budget.usable < budget.reserve;
             let enough =
                 enough.max(if needs_segment { room.own + room.step + budget.reserve } else { 0 });
@@ -256,6 +306,7 @@ impl Space {
         self.recovered()
     }
 
+    /// Returns `RoomAgain` once, when the last reason for a reported full disk has ended.
     fn recovered(&mut self) -> Option<Event> {
         let recovered = self.is_reported && self.why_full().is_none();
         self.is_reported &= !recovered;

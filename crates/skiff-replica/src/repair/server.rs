@@ -61,6 +61,8 @@ impl RepairServer {
         match found {
             Ok((from, is_conflict)) => {
                 let to = if is_conflict { from } else { fetch.last.index };
+                // The peer can verify only entries that end at the position it named, so a long
+                // range loses its start.
                 let from = from.max(Index(to.0.saturating_sub(ENTRIES_MAX - 1))).min(to);
                 self.read(Read { link, fetch, from, to, is_conflict }, cx);
             }
@@ -105,6 +107,8 @@ impl RepairServer {
         is_unreadable.then_some(from)
     }
 
+    /// Sends the entries that were read, or reads again if they stop short of the range's end. The
+    /// log may have changed during the read, so they are checked against it first.
     fn answer(
         &mut self,
         read: Read,
@@ -121,6 +125,8 @@ impl RepairServer {
         // If the log still holds the last entry that was read, it also holds those before it.
         let log = log.filter(|log| log.term_at(last.index) == Some(last.term));
         let index = read.from.prev();
+        // Ordinary entries must end at the requested position, and a conflicting entry must differ
+        // from it.
         let is_expected = (last == read.fetch.last) != read.is_conflict;
         let Some(term) = log.filter(|_| is_expected).and_then(|log| log.term_at(index)) else {
             return refuse(read.link, read.fetch, Found::Differs, cx);
@@ -140,6 +146,8 @@ impl Source<'_> {
     }
 
     /// The first entry to send, and whether it is a committed one that conflicts with the request.
+    ///
+    /// The error is the answer for a peer that gets no entries.
     fn find(self, fetch: Fetch) -> Result<(Index, bool), Found> {
         let index = fetch.last.index;
         let term = Some(fetch.last.term);

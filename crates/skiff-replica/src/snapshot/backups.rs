@@ -1,5 +1,9 @@
 //! Requests that wait for a snapshot, and backups that read one. A backup requests each chunk, so
 //! it never receives more than it can store.
+//!
+//! A backup first waits for a snapshot that is recent enough, and gets its description. That *pins*
+//! the snapshot, so that newer ones do not remove its file. Each chunk request renews the pin, and
+//! the pin of an abandoned backup expires.
 
 use std::{collections::BTreeMap, mem};
 
@@ -45,6 +49,7 @@ pub(super) struct Waiter {
 #[derive(Debug)]
 struct Pin {
     info: SnapshotInfo,
+    /// When the pin expires, unless the backup requests another chunk.
     until: Instant,
     /// When the rate limit allows the next chunk.
     chunk_at: Instant,
@@ -110,6 +115,8 @@ impl Backups {
     pub(super) fn serve(&mut self, newest: &SnapshotInfo, existed: bool, cx: &mut Context) -> bool {
         let position = newest.meta.position;
         for waiter in mem::take(&mut self.waiters) {
+            // The snapshot's file may be gone with the store's directory, so a backup waits for a
+            // stream.
             let is_deleted = cx.local.policy.stream_backups && cx.space().detached().is_some();
             if !is_waiting(waiter.token, cx) {
                 continue;
@@ -197,6 +204,8 @@ impl Backups {
         self.pins.len() < before
     }
 
+    /// Starts the read of a backup's chunk, or queues the request until the rate limit allows it.
+    /// Responds with no bytes at the end of the snapshot, and refuses if the snapshot is gone.
     pub(super) fn read_chunk(
         &mut self,
         token: Token,

@@ -13,6 +13,7 @@ use crate::context::Context;
 pub(super) struct Demand {
     /// A peer has asked for a snapshot that this node does not have.
     is_wanted: bool,
+    /// No stub replaces the full snapshot before this instant.
     held_until: Option<Instant>,
     /// The nodes that were supplied with a snapshot, each with the commit index that it must reach.
     /// Their cores start only after the restore, so the leader's core retains no log for them.
@@ -53,6 +54,8 @@ impl Demand {
         self.loading.retain(|node, target| {
             let hello = cx.links().hello_of(*node).filter(|_| is_alive(*node, cx));
             let Some(reached) = hello.map(|hello| hello.committed) else { return false };
+            // The node has not got past the snapshot yet, so its target follows this node's commit
+            // index.
             if reached <= snapshot {
                 *target = committed;
             }

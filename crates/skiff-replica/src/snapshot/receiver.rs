@@ -74,6 +74,9 @@ impl Receiver {
     }
 
     /// Accepts, resumes or refuses an offer.
+    ///
+    /// `is_needed` is whether the node's phase has a use for this snapshot. Only one snapshot is
+    /// received at a time.
     pub(crate) fn offered(
         &mut self,
         (link, from): (LinkId, NodeId),
@@ -86,6 +89,8 @@ impl Receiver {
         let position = offer.position;
         let now = cx.local.now;
         let info = info_of(offer, link, cx);
+        // The metadata, size and checksum are the same, so the chunks received so far stay valid,
+        // even if the sender or the transfer is another one.
         if let Some(current) = self.current.as_mut().filter(|current| *current.info == info) {
             current.from = from;
             current.transfer = transfer;
@@ -118,12 +123,16 @@ impl Receiver {
         let new =
             Reception { from, transfer, info, submitted: 0, stored: 0, gap: None, heard_at: now };
         let current = self.current.insert(new);
+        // No chunk will follow, so an empty one completes the snapshot.
         if size == 0 {
             return current.store(self.id, Bytes::new(), &mut cx.local);
         }
         cx.send(link, ack(transfer, 0, Progress::Going));
     }
 
+    /// Stores a chunk if it is the next one. A duplicate is dropped. A chunk that is too far ahead
+    /// is dropped too, and the gap reported once, since the rest of the window would repeat the
+    /// report.
     pub(crate) fn chunk(
         &mut self,
         link: LinkId,

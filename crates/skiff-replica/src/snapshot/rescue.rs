@@ -97,6 +97,8 @@ impl Rescue {
         // A leader may have truncated the entry.
         self.corrupt = self.corrupt.map(|index| index.min(raft.last().index));
         let uncovered = self.corrupt.filter(|index| *index > raft.snapshot().index);
+        // The first snapshot ended before the corrupt entry. The state machine has that entry now,
+        // so a second snapshot can cover it.
         if self.save == Save::Done && uncovered.is_some_and(|index| index <= submitted) {
             self.save = Save::Due;
         }

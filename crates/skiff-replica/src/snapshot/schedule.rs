@@ -1,4 +1,9 @@
 //! Decides when a member takes a snapshot, and how much log it keeps.
+//!
+//! The configured policy counts entries and their bytes. The disk can fill sooner, because each
+//! write is rounded up to whole pages. That *padding* is counted separately, and also makes a
+//! snapshot due. A *stub* is a snapshot without content, which stands for a durable state machine's
+//! own files.
 
 use std::ops::Range;
 
@@ -44,7 +49,9 @@ pub(super) struct Schedule {
     padding: u64,
     /// The store shares its space with other logs, and wants some of it back.
     is_trim_wanted: bool,
+    /// After a failure, only a requested snapshot starts before this instant.
     retry_at: Option<Instant>,
+    /// The number of snapshots that have failed in a row.
     failures: u32,
     /// While the disk is full: the index and time of the last attempt to reclaim space.
     reclaimed: Option<(Index, Instant)>,
@@ -96,9 +103,12 @@ impl Schedule {
         self.retry_at = None;
     }
 
+    /// Whether the log up to `submitted` has grown enough to justify a snapshot.
     pub(super) fn is_due(&self, submitted: Index, cx: &Context) -> bool {
         let count = self.entries_until(submitted);
         let is_wasteful = is_automatic(&cx.local) && self.is_wasteful(cx);
+        // A snapshot rewrites the whole state, so a larger state needs more log to justify one. A
+        // stub writes nothing.
         let cost = if self.uses_stubs(&cx.local) { 0 } else { self.newest.size };
         let free = cx.space().room().map_or(0, |room| room.free);
         let cost = log_per_snapshot(cost, (count, self.bytes), free);
@@ -207,6 +217,8 @@ impl Schedule {
         index.0.saturating_sub(self.newest.meta.position.index.0)
     }
 
+    /// Whether the log should be compacted early: it has too much padding, or its host wants space
+    /// back and the log has outgrown the snapshot.
     fn is_wasteful(&self, cx: &Context) -> bool {
         let limit = match self.uses_stubs(&cx.local) {
             true => STUB_PADDING_MAX,

@@ -1,5 +1,11 @@
 //! Sends snapshots to other nodes: an offer, then chunks within the receiver's window. After an
 //! interruption, the transfer resumes at the offset that the receiver reports.
+//!
+//! The receiver answers each offer with the number of bytes that it has, and acknowledges each
+//! chunk once it is stored. The sender stays at most one window ahead of those acknowledgements.
+//! Chunks have no timers of their own: the receiver reports a gap if a later chunk arrives, and the
+//! sender repeats its offer if progress stops. Both make the sender continue from the receiver's
+//! offset.
 
 use std::{collections::BTreeMap, mem};
 
@@ -53,11 +59,14 @@ struct Transfer {
     reported: Option<u64>,
     /// The offset of the next chunk.
     next: u64,
+    /// A read of the file is in flight. There is at most one per transfer.
     is_reading: bool,
     /// The read in flight is for `encoding`, and is not sent.
     is_inspecting: bool,
     encoding: Encoding,
+    /// When the transfer last made progress. It times out counting from then.
     progress_at: Instant,
+    /// When to send the offer again. Progress postpones it.
     offer_at: Instant,
     /// When the rate limit allows the next chunk, and whether one waits for that.
     chunk_at: Instant,
@@ -207,6 +216,7 @@ impl Sender {
         }
         if now >= transfer.offer_at {
             transfer.offer_at = now.after(timeouts.snapshot_offer);
+            // No chunk is sent until the answer says where to resume.
             transfer.acked = None;
             let offer = offer(transfer.id, &transfer.info, transfer.admits.clone());
             cx.peers.send_to(node, offer, &mut cx.local);
@@ -237,6 +247,7 @@ impl Sender {
             return None;
         }
         let settings = &cx.local.settings.snapshots;
+        // Nothing is read while the latest offer is unanswered.
         let in_flight = transfer.next.saturating_sub(transfer.acked?);
         let is_full = in_flight >= settings.window_bytes;
         let may_read = !is_full && !transfer.is_reading && transfer.next < transfer.info.size;
@@ -247,6 +258,8 @@ impl Sender {
         None
     }
 
+    /// Sends a chunk that the store has read, and starts the next read. Returns the end of the
+    /// transfer if it had to be aborted.
     pub(super) fn chunk_read(
         &mut self,
         id: u64,
@@ -275,6 +288,7 @@ impl Sender {
             if let Some(rate) = cx.local.settings.snapshots.rate {
                 let pause = length.saturating_mul(SECOND) / rate.max(1);
                 transfer.chunk_at = transfer.chunk_at.max(cx.local.now).after(pause);
+                // A pause for the rate limit must not make the transfer time out.
                 transfer.progress_at = transfer.progress_at.max(transfer.chunk_at);
             }
             let chunk = SnapshotPiece { transfer: id, offset, bytes };
@@ -283,6 +297,8 @@ impl Sender {
         self.read_next(node, cx)
     }
 
+    /// Handles the receiver's answer to an offer or a chunk. Returns the result of the transfer if
+    /// it has ended.
     pub(super) fn acknowledged(
         &mut self,
         node: NodeId,
@@ -295,6 +311,8 @@ impl Sender {
         let position = transfer.info.meta.position;
         match ack.progress {
             Progress::Going | Progress::Gap => {
+                // After an offer or a gap, the chunks beyond the receiver's offset may be lost, and
+                // are sent again. An ordinary acknowledgement only moves the window.
                 let resumes = transfer.acked.is_none() || ack.progress == Progress::Gap;
                 if resumes {
                     transfer.next = ack.kept;
