@@ -1,5 +1,13 @@
 //! How a node becomes a member: by creating a cluster, by receiving the initial state (genesis) or
 //! a snapshot of one, or by restarting from its store.
+//!
+//! - `agreement` decides whether a set of new nodes may create a cluster. They become its
+//!   *founders*.
+//! - `genesis` sends the initial state to a new node, and verifies it there.
+//! - `joining` makes that state and the node's membership durable, in an order that survives a
+//!   crash.
+//! - `restart` starts an existing member from its store.
+//! - `rejoin` gives a node that has lost data a new ID, under which it asks for admission.
 
 mod agreement;
 mod genesis;
@@ -107,6 +115,8 @@ impl Bootstrap {
         });
         let survey = self.agreement.survey(rejoins, cx.links(), &cx.local);
         let list = PeerList {
+            // No peer creates a cluster while a list is open, so a node that knows of an existing
+            // cluster keeps its list open.
             is_closed: survey.is_closed && !survey.sees_cluster(),
             nodes: survey.list.iter().cloned().collect(),
             unresolved: survey.unresolved.clone(),
@@ -148,6 +158,8 @@ impl Bootstrap {
         local: &mut Local,
     ) {
         let is_genesis = genesis.position == GENESIS;
+        // A node that joined with a later snapshot does not know the founders. A restarted node
+        // without the genesis keeps those that its store reported.
         if is_genesis || is_new {
             self.founders = is_genesis.then(|| genesis.membership.clone());
         }
@@ -161,6 +173,8 @@ impl Bootstrap {
             local.emit(Event::Formed { instance, founder, members });
         }
         self.agreement.set_waits(Vec::new(), local);
+        // Only a complete, small genesis is kept in memory. Otherwise new nodes get the newest
+        // snapshot.
         let came_in_chunks = is_new && newest_size != genesis.content.len() as u64;
         if came_in_chunks || genesis.content.len() > local.settings.genesis_bytes {
             genesis = genesis::without_content(genesis);

@@ -35,6 +35,8 @@ impl Roster {
 
     /// Emits events for committed changes and dials new members. Returns whether anything changed.
     pub(crate) fn update(&mut self, raft: &Raft, cx: &mut Context) -> bool {
+        // This runs after every step. The core shares its memberships, so comparing pointers
+        // suffices.
         let is_committed = !Arc::ptr_eq(&raft.committed_membership().1, &self.committed);
         if !is_committed && Arc::ptr_eq(raft.membership(), &self.latest) {
             return false;
@@ -58,6 +60,7 @@ impl Roster {
     }
 }
 
+/// Emits an event for each member that differs between two committed memberships.
 fn emit_changes(before: &Membership, after: &Membership, local: &mut Local) {
     let info = |members: &Membership, id| members.nodes.get(&id).cloned().unwrap_or_default();
     for node in after.members() {
@@ -83,6 +86,7 @@ pub(crate) fn record_member_updates(raft: &mut Raft, cx: &Context) {
     let peers = cx.links().peers().map(|(_, peer)| peer).filter(|peer| peer.is_member());
     let peers = peers.map(|peer| (peer.node, &peer.hello.address, peer.hello.feature_level));
     let me = (local.id(), &local.settings.address, local.settings.feature_level);
+    // The core makes one membership change at a time. Later calls record the other members.
     let update = peers.chain([me]).filter(|_| raft.is_leader()).find_map(|(id, address, level)| {
         let known = raft.membership().nodes.get(&id)?;
         let address = if address.is_empty() { &known.address } else { address };
@@ -108,6 +112,7 @@ pub(crate) fn blocked_promotions(raft: &Raft, local: &Local) -> Vec<Waiting> {
     };
     let name = |id| members.nodes.get(id).map(|node| node.name.clone());
     let silent: Vec<String> = members.voters.iter().filter(is_silent).filter_map(name).collect();
+    // Only a promotion that enlarges the set of voters needs all of them. A replacement does not.
     let pending =
         members.wishes.iter().filter(|(_, replaces)| replaces.is_none() && !silent.is_empty());
     let learners = pending.filter_map(|(id, _)| name(id));

@@ -1,4 +1,9 @@
 //! Connections to other nodes and clients: dialling, handshakes, and filtering of messages.
+//!
+//! A *link* is one connection, dialled or accepted. Two members dial each other, so they usually
+//! have two links. One of those is the *path*, on which messages to that node are sent. Each end
+//! starts with a *hello*, which describes it, and repeats the hello periodically. A link has a
+//! *peer* once a hello has passed the checks in `handshake`.
 
 pub(crate) mod addresses;
 mod handshake;
@@ -254,11 +259,14 @@ impl Peers {
     ) -> Option<Received> {
         let Envelope { group, from, to, boot, body } = envelope;
         let connection = self.links.heard(link, local.now)?;
+        // The peer is rejected, and its link is about to close. Only the membership that another
+        // instance shows still matters.
         if connection.close_at.is_some() {
             let Body::Genesis(shown) = body else { return None };
             return Some(Received::OtherInstance(shown));
         }
         let sender = connection.peer.as_ref().map(|peer| (peer.node, peer.boot));
+        // A sender that has not seen this node's hello yet does not know its ID.
         let is_addressed = to == local.id() || to == NodeId::default();
         let received = match (body, sender) {
             (Body::Channel(_), _) => Some(Received::Host),
@@ -284,6 +292,7 @@ impl Peers {
                 None,
             ) => None,
             (_, None) => Some(Received::BeforeHello),
+            // The envelope must come from the node and the run that the handshake verified.
             (body, Some(sender)) => (sender == (from, boot)
                 && is_addressed
                 && !self.is_disruptive(from, &body, view, local))

@@ -22,6 +22,8 @@ use crate::{
 pub(super) struct Agreement {
     /// The user has declared the peer list complete.
     is_closed: bool,
+    /// When a peer was last added. A list that is not closed explicitly closes some time after
+    /// that.
     changed_at: Instant,
     /// The obstacles to a bootstrap, since when they are the same, and those last reported.
     waits: Vec<Waiting>,
@@ -95,6 +97,9 @@ impl Agreement {
         self.changed_at.after(local.timeouts.peer_list)
     }
 
+    /// Collects every obstacle to a bootstrap in `Survey::waits`. If there is none, this node is
+    /// the one to create the cluster, and `Survey::members` is set.
+    ///
     /// `rejoins` is set if this node had a cluster; it then never creates another.
     pub(super) fn survey(
         &mut self,
@@ -115,6 +120,7 @@ impl Agreement {
         survey.resolve(links);
         survey.compare(links);
         self.remember_members(links, &mut survey.waits);
+        // A cluster that is created now would lack the peers that are added a moment later.
         if !survey.is_closed && survey.has_peers() {
             survey.waits.push(Waiting::OwnList);
         }
@@ -204,6 +210,9 @@ impl Survey {
     }
 
     /// Compares the peer list with that of every connected node.
+    ///
+    /// Each peer adds at most one obstacle. One that belongs or belonged to a cluster proves that
+    /// the cluster exists, whatever its list says.
     fn compare(&mut self, links: &Links) {
         for (link, peer) in links.peers() {
             let hello = &peer.hello;
@@ -242,6 +251,8 @@ impl Survey {
             // Its other nodes may be the ones that are unresolved here.
             false => vec![hello.name.clone()],
         };
+        // Likewise, the nodes that only this list has may be the ones that are unresolved at the
+        // peer.
         let unknown_there = !hello.unresolved.is_empty();
         let only_here = if unknown_there { Vec::new() } else { names(&self.list, &theirs) };
         if only_there.is_empty() && only_here.is_empty() && expected {

@@ -32,9 +32,11 @@ impl Bootstrap {
         };
         let node = peer.node;
         let too_old = peer.lacks_extended_encoding();
+        // Every hello of the new node leads here, and the genesis can be large.
         if !cx.peers.permit_genesis(link, &cx.local) {
             return;
         }
+        // Any other position marks a genesis whose content is not in memory.
         if genesis.position != GENESIS {
             let initial = (snapshots.newest().clone(), Some(members.clone()));
             snapshots.supply(node, initial, Some(member), cx);
@@ -49,6 +51,8 @@ impl Bootstrap {
                 cx.local.emit(Event::Remark(reason));
             }
         } else if genesis.membership.contains(node) {
+            // A founder finds itself in the genesis. A later member needs the current membership
+            // too.
             cx.send(link, Body::Genesis(Box::new(genesis)));
         } else {
             let admission = Admission { membership: members.clone(), genesis };
@@ -87,6 +91,8 @@ impl Bootstrap {
     }
 }
 
+/// Checks that a genesis belongs to this cluster and to its sender's instance, and that the state
+/// machine can read it. A founder also refuses it while a member of another instance is connected.
 fn verify(link: LinkId, genesis: &Genesis, is_founder: bool, cx: &Context) -> Result<(), String> {
     let instance = Some(InstanceId(genesis.instance));
     let is_of_another = |(_, peer): &(_, &Peer)| peer.is_member() && peer.instance() != instance;

@@ -135,6 +135,8 @@ impl Joining {
         (self.genesis.position == GENESIS).then_some(&self.genesis.membership)
     }
 
+    /// Handles the state machine's own initial state, and stores the genesis. The creator's state
+    /// becomes the genesis. Any other node only reports that its state is replaced, if it differs.
     pub(crate) fn captured(
         &mut self,
         result: Result<Bytes, String>,
@@ -150,6 +152,8 @@ impl Joining {
         self.step = Step::SaveSnapshot;
         let meta = Box::new(genesis::meta_of(&self.genesis));
         let content = self.genesis.content.clone();
+        // The driver may have truncated a capture of this size, so the state is streamed to the
+        // store.
         if is_creator && local.policy.stream_genesis && content.len() > local.settings.genesis_bytes
         {
             self.genesis.content = Bytes::new();
@@ -227,7 +231,8 @@ impl Joining {
         self.step == Step::Restore
     }
 
-    /// The state machine has loaded the state.
+    /// Completes the join once the state machine has loaded the state. A restarted member has its
+    /// core already. A new member gets one with an empty log that starts after the snapshot.
     pub(crate) fn finish(self, local: &Local) -> Result<Started, StartError> {
         let Self { genesis, newest, raft, .. } = self;
         let newest = newest.unwrap_or_else(|| info_of(&genesis));

@@ -48,6 +48,7 @@ impl Bootstrap {
         }
         let former = cx.local.id();
         let me = cx.local.as_member();
+        // An entry with this node's name or address is an earlier identity of its own, not a peer.
         let is_other = |(id, node): &(&NodeId, &Node)| {
             **id != former && node.name != me.name && !["", &me.address].contains(&&*node.address)
         };
@@ -58,6 +59,8 @@ impl Bootstrap {
         }
         let identity = &mut cx.local.identity;
         let instance = identity.instance.or_else(|| snapshot.map(|info| info.meta.instance));
+        // A node with an instance never creates a cluster, so it gets a placeholder if the ID is
+        // lost.
         identity.instance = instance.or(Some(InstanceId::UNKNOWN));
         identity.boot = 1;
         // The old ID may have cast votes and acknowledged entries that are now lost.

@@ -47,6 +47,10 @@ pub(crate) fn open(
 }
 
 /// Creates the core from a log without gaps, or from a snapshot that replaces the log.
+///
+/// A durable state machine continues from its checkpoint if the log reaches back to it. Any other
+/// state machine must first load the snapshot. Fails if the state machine does not belong to this
+/// log, or if the cluster uses a feature level that this release lacks.
 pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, StartError> {
     let follows = stored.log_follows_snapshot();
     let Stored { log, snapshot: newest, genesis, machine } = stored;
@@ -58,6 +62,7 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
         Err(StartError::OtherInstance { .. }) if may_adopt => None,
         position => position?,
     };
+    // A log that does not follow the snapshot is discarded, and starts again after it.
     let base = if follows { log.base } else { meta.position };
     // Entries stored after the checkpoint are replayed for the sessions, but not applied again.
     let usable = position.filter(|(checkpoint, _)| checkpoint.index >= base.index);
@@ -85,6 +90,7 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
         return Ok(Resumed::Restoring(Joining::restart(raft, genesis, newest, local)));
     };
     if replays_alone {
+        // Only committed entries are applied, so the state machine proves this commit index.
         raft.restore_commit_index(stored);
     }
     let time = (replays_alone && checkpoint == meta.position).then_some(meta.time);
@@ -131,6 +137,8 @@ fn recovered(
     // Keep the entry of the snapshot's own membership, so that the core knows its index.
     let newer = log.memberships.partition_point(|(index, _)| *index <= position.index);
     let memberships = log.memberships.split_off(newer.saturating_sub(1));
+    // The snapshot may be of a later term than the log has stored. A vote holds only for its own
+    // term.
     let term = log.hard_state.term.max(position.term);
     let vote = log.hard_state.vote.filter(|_| term == log.hard_state.term);
     core::Recovered {

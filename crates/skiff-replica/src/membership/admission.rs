@@ -71,6 +71,8 @@ pub(super) fn newcomer(link: LinkId, links: &Links) -> Option<Newcomer> {
 }
 
 /// Handles the hello of a new node that is not in the committed membership.
+///
+/// Starts its admission, or tells the node why it must wait or stay out.
 pub(crate) fn consider(link: LinkId, member: &mut Member, cx: &mut Context) {
     let Some(new) = newcomer(link, cx.links()).filter(|new| new.joins != Joins::Not) else {
         return;
@@ -78,8 +80,11 @@ pub(crate) fn consider(link: LinkId, member: &mut Member, cx: &mut Context) {
     let raft = &member.raft;
     let peer = cx.links().peer(link);
     let members = raft.membership();
+    // A node that has lost its instance ID passes the handshake of any instance. Only a member's
+    // name or address shows that it belongs to this one.
     let is_unknown = peer.is_some_and(|peer| peer.instance() == Some(InstanceId::UNKNOWN))
         && member_named(members, &new.name).or_else(|| member_at(members, &new.address)).is_none();
+    // A node that names itself as its former self does not want to replace a member.
     let declines = peer.is_some_and(|peer| peer.hello.former == new.node);
     if raft.was_removed(new.node) || has_left(raft, &new) {
         defer(link, new, REMOVED.to_owned(), true, cx);
@@ -138,6 +143,8 @@ fn check_invitation(
     let is_closed = policy(local) == Admission::Invitation;
     let group = local.policy.group.map(|group| format!(" --group {group}")).unwrap_or_default();
     match predecessor(members, new).and_then(|id| members.nodes.get(&id)) {
+        // A node that is admitted already, or that rejoins in place of its former self, needs no
+        // invitation.
         _ if members.contains(new.node) || members.contains(new.former) => Ok(()),
         Some(Node { name, .. }) if is_closed || declines_replacement => Err(format!(
             "the node has the name or address of member `{name}` but not its data, and does not \
@@ -152,6 +159,9 @@ fn check_invitation(
 }
 
 /// Proposes the change that admits a node, or asks the leader to.
+///
+/// The error is the reason to send to the node. `Ok` does not mean that the change succeeds: if it
+/// does not, the node's next hello repeats the request.
 fn admit(new: &Newcomer, member: &mut Member, cx: &mut Context) -> Result<(), String> {
     let raft = &member.raft;
     let id = new.node;
@@ -176,6 +186,8 @@ fn admit(new: &Newcomer, member: &mut Member, cx: &mut Context) -> Result<(), St
                 View::of(raft).name_of(old)
             ));
         }
+        // The new node may be a second process with the member's name. Only a long silence shows
+        // that the member itself is gone.
         Some(old) if silence_of(old, member, cx) >= timeout => Change::Replace { old, id, node },
         Some(old) => {
             return Err(format!(
@@ -201,6 +213,7 @@ fn silence_of(id: NodeId, member: &Member, cx: &Context) -> u64 {
     if id == cx.local.id() { 0 } else { cx.local.now.since(last) }
 }
 
+/// Explains to a new node why there is no leader, and which voters to start if a quorum is missing.
 fn why_no_leader(raft: &Raft, cx: &Context) -> String {
     let members = raft.membership();
     let is_up = |id: NodeId| id == cx.local.id() || cx.links().path(id).is_some();

@@ -1,5 +1,10 @@
 //! Serves requests to add, remove, replace or demote a member. These are idempotent, so a request
 //! whose leader fails is retried with the next one until its deadline.
+//!
+//! A request names members and addresses, and the leader resolves them to node IDs. To add a node,
+//! it dials the address and waits for the node's hello; that is an *invitation*. A request is *in
+//! doubt* once an earlier attempt may have started the change. From then on, a refusal must not
+//! claim that the request had no effect.
 
 use std::{fmt, sync::Arc};
 
@@ -47,6 +52,7 @@ pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &m
     }
 }
 
+/// On the leader, passes a change to the core, or invites the node that it names.
 fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) {
     let mut members = raft.membership();
     if let MemberChange::Remove { name } = &change {
@@ -63,6 +69,7 @@ fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) 
             raft.step(cx.local.now, core::Input::ChangeMembership { token, change: resolved });
         }
         Ok(None) => {
+            // The node's ID is unknown until its hello arrives. The request is routed again then.
             cx.peers.dial(address_of(&change).unwrap_or_default(), &mut cx.local);
             cx.requests.advance(token, Stage::Inviting(change));
         }
@@ -123,6 +130,7 @@ pub(crate) fn answered(token: Token, on: LinkId, result: Result<Bytes, Refused>,
     };
     match result {
         Ok(_) => cx.respond(token, Bytes::new()),
+        // The change has not started, so it simply waits for the next leader.
         Err(Refused::NotLeader { .. } | Refused::Stopped { outcome: Outcome::NotApplied, .. }) => {
             cx.hold(token, Operation::Change(change));
         }
@@ -199,6 +207,8 @@ fn known_at(address: &str, members: &Membership) -> Option<(NodeId, Node)> {
 }
 
 /// The new node at this address, or the member there unless it is `old`.
+///
+/// `None` if neither is known yet. Fails if the node that answers there cannot be added.
 fn node_at(
     address: &str,
     old: Option<NodeId>,
@@ -227,6 +237,7 @@ fn node_at(
         }
         Some(Newcomer { address, .. }) => Ok(Some((peer.node, Node { name, address, level }))),
         None if known.is_some() => Ok(known),
+        // A member answers at an address other than the one in the membership.
         None if members.contains(peer.node) && Some(peer.node) != old => {
             Ok(Some((peer.node, Node { name, address: address.to_owned(), level })))
         }
@@ -312,7 +323,8 @@ pub(crate) fn finished(token: Token, raft: &mut Raft, cx: &mut Context) {
     cx.respond(token, Bytes::new());
 }
 
-/// The core has rejected a change.
+/// Handles the core's rejection of a change. After a loss of leadership the change waits for the
+/// next leader. Any other rejection goes to the caller, with the members' names for their IDs.
 pub(crate) fn rejected(
     token: Token,
     change: ChangeRequest,
@@ -323,6 +335,7 @@ pub(crate) fn rejected(
     let name = |id| view.name_of(id);
     let (why, message) = match reason {
         Reject::NotLeader { .. } => return cx.hold(token, Operation::Change(change)),
+        // The change may be in the log, and the next leader may complete it.
         Reject::LeadershipLost { .. } => return retry_in_doubt(token, change, cx),
         Reject::ChangeInProgress => {
             let message = "another membership change is in progress: retry when it has finished";

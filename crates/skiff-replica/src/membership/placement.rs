@@ -21,6 +21,8 @@ const DOUBLINGS_MAX: u32 = 6;
 const LASTING_TIMEOUTS: u64 = 20;
 
 /// This node's recent transfers to one process.
+///
+/// The count applies only while the target's boot counter is `boot`, so a restart ends the backoff.
 #[derive(Clone, Copy, Debug)]
 struct Attempts {
     boot: u64,
@@ -51,6 +53,7 @@ impl Placement {
         let best = successor::choose(&successor::candidates(raft, cx), reason).map(|best| best.id);
         let best = best.filter(|_| !raft.holds_proposals() && !raft.membership().is_joint());
         self.previous_last = raft.last().index;
+        // The wait continues only while the same voter stays the best one.
         self.candidate =
             best.map(|id| self.candidate.filter(|one| one.0 == id).unwrap_or((id, now)));
         let (to, since) = self.candidate?;

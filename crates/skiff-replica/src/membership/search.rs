@@ -99,11 +99,15 @@ impl Search {
     }
 
     /// Adds the reports to the candidates, and applies the rule.
+    ///
+    /// The choice is made once no outstanding report could improve it, or after a short wait, so
+    /// that one slow voter cannot delay the transfer.
     pub(super) fn choose(&mut self, candidates: &mut [Candidate], local: &Local) -> Choice {
         let now = local.now;
         let round = &mut self.round;
         for one in &mut *candidates {
             one.applied = round.applied.get(&one.id).copied();
+            // An older release reports no applied index, so its match index stands in for that.
             let reached = if one.reports { one.applied } else { Some(one.log.matched) };
             one.is_current = reached >= Some(round.target);
         }

@@ -1,4 +1,9 @@
 //! Decides when a leader needs a successor, and starts the transfer.
+//!
+//! A transfer to a named voter starts at once. Otherwise `reason` says why this node should stop
+//! leading, a `Search` polls the voters for their progress, and `successor` ranks them. The reason
+//! is derived again at each call, so a search ends by itself when its cause does. Transfers by
+//! priority need no search, and `Placement` paces them.
 
 use std::{collections::BTreeMap, mem};
 
@@ -31,6 +36,7 @@ pub(crate) struct Transfers {
     search: Option<Search>,
     /// When each voter was last chosen. If this node still leads, that transfer has failed.
     tried: BTreeMap<NodeId, Instant>,
+    /// Whether commands wait for the result of a full leader's first search.
     holds_commands: bool,
 }
 
@@ -50,6 +56,7 @@ impl Transfers {
                 cx.refuse(token, Refused::NotLeader { leader: View::of(raft).leader() })
             }
             Some(None) => cx.refuse(token, failure(TransferFailure::Unknown)),
+            // A transfer to this leader itself changes nothing, so it conflicts with no other.
             to if is_busy && to != Some(Some(raft.id())) => {
                 cx.refuse(token, failure(TransferFailure::InProgress))
             }
@@ -57,6 +64,7 @@ impl Transfers {
                 cx.requests.advance(token, Stage::Transferring);
                 match to.flatten() {
                     Some(to) => start(token, to, raft, cx),
+                    // `advance` chooses the target.
                     None => self.request = Some(token),
                 }
             }
@@ -101,7 +109,10 @@ impl Transfers {
     ) {
         self.discard_outdated(&mut member.raft, is_stopping, cx);
         let now = cx.local.now;
+        // The search is stored again only at the end, so each early return ends it.
         let previous = self.search.take();
+        // Only the first search holds commands. If it finds no successor, callers should learn of
+        // the full disk instead of timing out.
         let is_first =
             mem::take(&mut self.holds_commands) || (previous.is_none() && self.tried.is_empty());
         let Some(reason) = self.reason(member, application, is_stopping, cx) else { return };
@@ -121,12 +132,15 @@ impl Transfers {
             Choice::Voter(to) if reason == Reason::Retirement => member.raft.nominate(now, to),
             Choice::Voter(to) => {
                 self.tried.insert(to, now);
+                // These reasons persist, so a target that does not keep the leadership would be
+                // tried again at once without a backoff.
                 if matches!(reason, Reason::LastResort | Reason::Unavailable) {
                     self.placement.record_attempt(to, cx);
                 }
                 return start(self.request.take().unwrap_or(Token::ZERO), to, &mut member.raft, cx);
             }
             Choice::Nobody => {
+                // A caller gets its answer now. For any other reason, the search continues.
                 if let Some(token) = self.request.take() {
                     return cx
                         .refuse(token, Refused::NotTransferred { why: TransferFailure::Nobody });
@@ -140,6 +154,8 @@ impl Transfers {
         self.search = Some(search);
     }
 
+    /// The first reason for this leader to seek a successor. `None` if there is none, the node does
+    /// not lead, or a transfer is already in progress.
     fn reason(
         &self,
         member: &Member,
@@ -167,6 +183,8 @@ impl Transfers {
         }
     }
 
+    /// Forgets the state of earlier terms, old failures and finished requests. Aborts a transfer
+    /// whose target has disconnected or is shutting down, so that another can be chosen.
     fn discard_outdated(&mut self, raft: &mut Raft, is_stopping: bool, cx: &mut Context) {
         if self.term != raft.term() {
             self.term = raft.term();

@@ -1,4 +1,13 @@
 //! Verifies a peer's hello: its cluster, instance, feature level, boot counter and name.
+//!
+//! A node that runs twice, or from an old copy of its directory, could vote twice in a term or lack
+//! entries that it has acknowledged. It cannot detect that itself, but its peers can. Each start
+//! increments the directory's *boot counter*, and draws a random *nonce*. A hello carries both,
+//! with the durable term and log index, and each node remembers the latest values of its peers.
+//!
+//! For example, a peer was seen with boot counter 7. A hello with 7 and the same nonce is from the
+//! same process, and one with 8 is from a restart. A hello with 6, or with 7 and another nonce,
+//! comes from a stale or copied directory.
 
 use skiff_core::{Index, NodeId, Raft};
 use skiff_transport::Standing;
@@ -24,6 +33,8 @@ pub(crate) enum Verdict {
     Reject(Refusal),
 }
 
+/// Decides what to do with the hello that `peer` has sent on `link`. Changes nothing.
+///
 /// `is_misnamed` is whether the membership lists the peer's node ID under another name.
 pub(crate) fn verify_hello(
     link: LinkId,
@@ -45,6 +56,7 @@ struct Handshake<'a> {
 }
 
 impl Handshake<'_> {
+    /// Runs the checks in order, and returns the first rejection.
     fn verify(&self, link: LinkId) -> Result<Verdict, Refusal> {
         let peer = self.peer;
         let hello = &self.peer.hello;
@@ -61,15 +73,20 @@ impl Handshake<'_> {
         }
         let before = self.links.peer(link);
         let changed = "its identity changed during the connection";
+        // The node ID in a client's hello is ignored, so the checks below do not apply. A
+        // connection that began as a node's must not turn into a client's.
         if peer.is_client() {
             let is_same = before.is_none_or(Peer::is_client);
             return is_same.then_some(Verdict::Accept).ok_or(Refusal::Protocol { what: changed });
         }
+        // With this node's own nonce, the node has dialled itself. With another, a second process
+        // runs from a copy of its directory.
         if peer.node == identity.node {
             let is_loop = hello.nonce == self.local.settings.nonce;
             let copied = || Refusal::CopiedData { other: self.own_address() };
             return is_loop.then_some(Verdict::Loop).ok_or_else(copied);
         }
+        // A restart opens a new connection, so the identity on one connection never changes.
         let is_same = |before: &Peer| {
             (before.node, before.boot, &before.hello.name) == (peer.node, peer.boot, &hello.name)
         };
@@ -121,6 +138,8 @@ impl Handshake<'_> {
         if peer.boot < seen.boot {
             return Err(Refusal::OldData { theirs: peer.boot, seen: seen.boot });
         }
+        // The same counter with another nonce means that two runs started from the same state of
+        // the directory.
         if peer.boot == seen.boot {
             return match links.of_node(peer.node).next() {
                 _ if peer.hello.nonce == seen.nonce => Ok(Verdict::Accept),
@@ -132,6 +151,9 @@ impl Handshake<'_> {
                 }
             };
         }
+        // An old copy can reach a higher counter by restarting, but it still lacks durable
+        // progress. The log is compared with the commit index, since later entries may have been
+        // truncated.
         if peer.hello.term < seen.term {
             return Err(Refusal::OldTerm { theirs: peer.hello.term, seen: seen.term });
         }
@@ -174,6 +196,7 @@ impl Handshake<'_> {
         Ok(verdict)
     }
 
+    /// Accepts the peer in place of its own earlier runs and of the other nodes with its name.
     fn replace(&self) -> Verdict {
         let is_replaced = |old: &Peer| {
             self.is_rival(old) || (old.node == self.peer.node && old.boot < self.peer.boot)
@@ -182,6 +205,8 @@ impl Handshake<'_> {
         Verdict::Replace(links.filter(|id| self.links.peer(*id).is_some_and(is_replaced)).collect())
     }
 
+    /// Whether `other` competes with the peer for its name. During a replacement, the old and the
+    /// new voter share a name, and a quorum may need both.
     fn is_rival(&self, other: &Peer) -> bool {
         other.shares_name(self.peer) && !self.view.both_vote(self.peer.node, other.node)
     }

@@ -1,4 +1,9 @@
 //! Detects other instances of the cluster that use the names or addresses of its members.
+//!
+//! An *instance* is one lifetime of a cluster. A recovery or a restore creates a *successor* of the
+//! old instance, and the instance IDs show that relation (see `lineage`). A node of the old
+//! instance is *superseded* once a successor has taken a member's place. It must then stop serving,
+//! because its writes would be lost. Any weaker evidence is only reported, as a *conflict*.
 
 use std::collections::BTreeMap;
 
@@ -78,6 +83,7 @@ impl Peers {
     ) -> bool {
         let ours = local.instance();
         let links = &self.links;
+        // The peer is the outdated one, which is no conflict for this node.
         if Lineage::of(ours).supersedes(Lineage::of(theirs)) {
             return false;
         }
@@ -142,6 +148,8 @@ impl Peers {
         let their_size = shown.membership.nodes.len() + usize::from(is_unlisted);
         // Unrelated clusters reuse names, so a name counts only if this node chose the peer.
         let is_claimed = has_address || matches!(link, LinkId::Dialled(_));
+        // Such a node was probably a member that lost its directory and bootstrapped again. A
+        // cluster that has grown, or was recovered or restored, is only warned.
         let is_new_cluster = size == 1 && bootstrapped_alone && Lineage::of(ours).is_initial();
         if is_claimed && is_new_cluster && their_size > 1 && !local.policy.forbid_bootstrap {
             let name = local.identity.name.clone();

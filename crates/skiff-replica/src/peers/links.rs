@@ -311,6 +311,7 @@ impl Links {
     pub(super) fn accept(&mut self, link: LinkId, peer: Peer) -> bool {
         let Peer { node, boot, hello: Hello { nonce, term, committed, .. } } = peer;
         let before = self.seen(node).map(|seen| (seen.term, seen.committed)).unwrap_or_default();
+        // A delayed hello must not lower the values that later runs are checked against.
         let term = term.max(before.0);
         let committed = committed.max(before.1);
         let address = peer.hello.address.clone();
@@ -319,10 +320,13 @@ impl Links {
             dial.rejection = None;
         }
         let Some(link) = self.links.get_mut(&link) else { return false };
+        // A dialled link is reused after a reconnection. The profile, with its lease promise, holds
+        // only for the process that sent it.
         if link.peer.as_ref().is_none_or(|before| (before.node, before.boot) != (node, boot)) {
             link.profile = Profile::default();
         }
         link.peer = Some(peer);
+        // A client's ID is not verified, so it must enter neither the history nor the paths.
         if is_client {
             return false;
         }
@@ -349,6 +353,7 @@ impl Links {
         link.genesis_sent_at = None;
         let peer = link.peer.take()?;
         self.closing.remove(&id);
+        // Neither a rejected peer nor a client was counted as a connected node.
         if link.close_at.take().is_some() || peer.is_client() {
             return None;
         }
@@ -398,6 +403,7 @@ impl Links {
         redials.chain(self.closing.values().copied()).min()
     }
 
+    /// Chooses the connection for messages to `node`, and updates `any_full`.
     fn choose_path(&mut self, node: NodeId) {
         // Dialled connections sort before accepted ones, and older before newer.
         let best = self.of_node(node).next().map(|(id, _)| id);
