@@ -1,4 +1,8 @@
 //! A running member: its core, and the state machine's progress through the log.
+//!
+//! A committed entry is first *submitted*, which queues it for the state machine, and later
+//! *applied*. The state machine runs its jobs in order. A snapshot, checkpoint or digest that is
+//! queued now therefore sees the state at the submitted index, however far the applied index lags.
 
 mod backlog;
 mod checkpoints;
@@ -32,6 +36,7 @@ pub(crate) struct Member {
     applied: Index,
     /// The last entry submitted to the driver. The core may have more ready that are not polled.
     submitted: Index,
+    /// Times the state machine while it has work, to detect a stall.
     unapplied: Option<Unapplied>,
     backlog: Backlog,
     clock: Clock,
@@ -105,6 +110,9 @@ impl Member {
     }
 
     /// Whether a job queued now would see the state machine exactly at the core's apply position.
+    ///
+    /// That is not so while the core has entries ready that are not submitted, or while a restarted
+    /// durable state machine is ahead of the replay.
     pub(crate) fn is_at_apply_position(&self) -> bool {
         let point = self.raft.mark_point();
         point.is_some_and(|(at, _)| at.index >= self.stored() && at.index == self.submitted)

@@ -1,5 +1,14 @@
 //! Client sessions (dissertation, 6.3), which ensure that a retried command executes only once. The
 //! session table is replicated state: it is the same on every node at the same index.
+//!
+//! A client that gets no response cannot know whether its command took effect. In a session it
+//! numbers its commands and sends one at a time, so the table needs only the last number and its
+//! response. For example, command 5 is committed and the leader crashes. The client's retry is
+//! appended as a second entry. Every node finds that 5 was executed, and the cached response is
+//! returned instead.
+//!
+//! All decisions are made when an entry is applied, and use only the entry's log time and limits. A
+//! local clock or setting would let nodes disagree on whether a command executes.
 
 mod codec;
 mod environment;
@@ -199,6 +208,7 @@ impl Sessions {
                 CachedResponse::Lost => Verdict::ResponseLost,
             };
         }
+        // A higher number acknowledges the previous command, so its response is dropped.
         self.bytes -= session.response.size();
         session.number = number;
         session.response = CachedResponse::Lost;

@@ -1,4 +1,9 @@
 //! Schedules the checkpoints of a durable state machine.
+//!
+//! A durable state machine need not sync each batch, because the log can replay it. A *checkpoint*
+//! (`mark` in the code) makes its data durable together with the log position and the sessions. The
+//! log is compacted only up to the last checkpoint. One is due after a number of entries or bytes,
+//! and when the node becomes idle.
 
 use skiff_core::{self as core, Index, Instant, Position, Run};
 
@@ -127,6 +132,8 @@ impl Member {
         state.idle_at = Some(local.now.after(local.timeouts.snapshot_retry));
     }
 
+    /// Handles the result of a checkpoint: lets the core compact up to it, and schedules the next
+    /// one. A failed checkpoint stops the node.
     pub(crate) fn checkpointed(
         &mut self,
         Position { index, .. }: Position,

@@ -59,7 +59,8 @@ impl Member {
         let clock = &mut self.clock;
         let raft = &mut self.raft;
         if raft.is_leader() && clock.term != raft.term() {
-            // Not the time of the state: unapplied entries may be much later.
+            // The node has just been elected. It starts from its last entry's time, not from that
+            // of its state, because unapplied entries may be much later.
             clock.term = raft.term();
             clock.elected_at = local.now;
             clock.time = raft.last_time();

@@ -82,6 +82,9 @@ impl Member {
         match self.append_digest(cx) {
             Ok(Some(index)) => {
                 let now = cx.local.now;
+                // After half of the caller's time, the request is answered with the digests that
+                // have arrived. A silent member then appears in the result instead of causing a
+                // timeout.
                 let until = now.after(cx.requests.deadline_of(token).unwrap_or(now).since(now) / 2);
                 cx.requests.advance(token, Stage::Comparing { index, until });
             }
@@ -145,6 +148,8 @@ impl Member {
                 continue;
             };
             let Some((found, silent)) = self.digests.compare(index, me) else { continue };
+            // The answer does not wait for disconnected members. A diverged node answers at once,
+            // because it is about to stop.
             let is_complete = silent.iter().all(|id| cx.links().path(*id).is_none());
             if is_complete || until <= now || diverged.is_some() {
                 match found.encode() {

@@ -152,6 +152,8 @@ impl Digests {
         Some(self.comparison(own, me))
     }
 
+    /// Sorts the members by their digest at `own`'s entry: equal to a majority, different, or
+    /// silent. Also returns the IDs of the silent members.
     fn comparison(&self, own: &Own, me: Me) -> (Comparison, Vec<NodeId>) {
         let mut all = Comparison::new(own.index);
         let mut silent = Vec::new();

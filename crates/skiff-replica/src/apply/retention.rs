@@ -120,6 +120,9 @@ impl Retention {
     }
 
     /// Tells the core what to keep from now on, and continues the copy.
+    ///
+    /// The holds are replicated state, so they are incomplete while the node replays its log or
+    /// restores a snapshot. During that time the node assumes that an unknown hold may exist.
     pub(crate) fn update(&mut self, member: &mut Member, cx: &mut Context) {
         let applied = member.applied();
         let base = member.raft.base().index;
@@ -130,6 +133,7 @@ impl Retention {
         }
         self.base = base;
         self.size.compacted(base);
+        // A leader may have truncated entries that the log had at start-up.
         self.replay_end = self.replay_end.min(member.raft.last().index);
         let is_in_use = member.raft.membership().level >= FEED_HOLDS;
         let is_unknown = is_in_use && (self.holds.is_none() || applied < self.replay_end);
@@ -139,6 +143,8 @@ impl Retention {
         // full, so it protects the copy only within the bound.
         let keeps_copy = self.awaits_holds && !self.copy_exceeds_bound(&member.raft, cx);
         let held = self.holds_within_bound(keeps_copy, &member.raft, cx);
+        // An entry that is not replayed yet may hold any part of the log, so all of it stays,
+        // within the bound.
         let for_replay = is_unknown.then_some(base);
         let for_replay = for_replay.filter(|_| !self.exceeds_bound(base, &member.raft, cx));
         self.kept = held.iter().map(|index| base.max(*index)).chain(for_replay).min();
@@ -319,6 +325,7 @@ impl Retention {
         }
     }
 
+    /// Continues the copy for those of the `held` indexes that precede the log.
     fn update_copy(
         &mut self,
         mut held: Vec<Index>,

@@ -98,13 +98,15 @@ impl Timer {
         };
     }
 
-    /// Returns when to run again.
+    /// Fires the timer if it is `due`, and records the log time in an empty entry if that is
+    /// needed. Returns when to run again.
     fn lead(&mut self, due: LogTime, member: &mut Member, cx: &mut Context) -> Instant {
         let now = cx.local.now;
         if now < self.retry_at {
             return self.retry_at;
         }
         let time = member.log_time(&cx.local);
+        // The timer stays set until its command is applied, and must not fire again meanwhile.
         let is_in_flight = self
             .fired
             .is_some_and(|at| at.term == member.raft.term() && at.index > member.applied());
@@ -125,6 +127,7 @@ impl Timer {
         let Some((_, command)) = self.wanted.clone() else { return true };
         let proposal = Proposal::Command(command.clone());
         let raft = &mut member.raft;
+        // The command has no caller and bypasses routing, so it is checked here.
         let refused = validation::check_payload(Token::ZERO, &proposal, &cx.local)
             .or_else(|| validation::check_space(&proposal, raft, cx.space(), cx.links(), &cx.local))
             .or_else(|| {

@@ -1,4 +1,10 @@
 //! Applies committed entries to the state machine: once each, in order, and none after a failure.
+//!
+//! A persistent state machine may commit each batch, but stores the sessions only with a
+//! checkpoint. After a crash its data can therefore be ahead of its sessions. For example, with a
+//! checkpoint at index 100 and data up to 120, entries 101 to 120 are submitted again. The applier
+//! *replays* them: it updates the sessions, with the responses from the stored batch records, but
+//! executes no command. Applying resumes at entry 121.
 
 use std::{collections::BTreeMap, io::Read, mem};
 
@@ -35,6 +41,7 @@ pub struct Applier<M> {
     stored: BTreeMap<Index, Bytes>,
     /// The items of the commands that are persisted but not replayed yet.
     stored_items: BTreeMap<Index, Emitted>,
+    /// The results of session entries, until the driver takes them.
     answers: Vec<Answer>,
     /// The session entries of the last batch that executed no command.
     unexecuted: Vec<Index>,
@@ -105,6 +112,8 @@ impl<M: Snapshots> Applier<M> {
     pub fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         self.ensure_applied(mark.position.index)?;
         let mark = mark.with_sessions(self.sessions.encode()).with_version(M::VERSION);
+        // The default `checkpoint` succeeds without storing anything. A stub must not rely on that,
+        // or the log would be compacted without any durable copy of the state.
         CHECKPOINT_IGNORED.set(false);
         let result = catch(|| self.machine.checkpoint(mark));
         self.checkpointed = (result.is_ok() && !CHECKPOINT_IGNORED.get()).then_some(self.applied);
@@ -158,6 +167,7 @@ impl<M: Snapshots> Applier<M> {
         self.failed.as_ref().map_or(Ok(()), |failed| Err(MachineError::new(failed)))
     }
 
+    /// Fails unless both the state machine and the sessions are exactly at `index`.
     fn ensure_applied(&self, index: Index) -> Result<(), MachineError> {
         self.ensure_usable()?;
         let applied = self.applied;
@@ -276,6 +286,9 @@ impl<M: Snapshots> Applier<M> {
         result
     }
 
+    /// Replays the entries that the state machine already has, and applies the rest as one batch.
+    /// The batch is consumed by the application's code, so its work is checked before it counts as
+    /// applied.
     fn apply_new(
         &mut self,
         run: &Run,
@@ -299,14 +312,17 @@ impl<M: Snapshots> Applier<M> {
         let done = catch(|| machine.apply_batch(batch));
         let emitted = mem::take(progress.seal_items());
         let Progress { current, pending, answers, failed, .. } = progress;
+        // The batch's own error comes first, because the state machine may have ignored it.
         if let Some((index, MachineError { reason })) = failed {
             return Err(ApplyError { index, reason });
         }
         done.map_err(|error| ApplyError { index: current, reason: error.reason })?;
+        // A skipped command would make this node diverge silently.
         if current < last_command(entries) {
             let reason = "the state machine left commands of a batch unapplied".to_owned();
             return Err(ApplyError { index: current.next(), reason });
         }
+        // Every waiting request needs exactly one reply. Session entries have theirs in `answers`.
         let session_replies = answers.iter().filter(|answer| answer.token.is_some()).count();
         if responses.len() - answered + session_replies != waiting.len() || pending.is_some() {
             let reason = "the state machine left commands of a batch unanswered".to_owned();
@@ -413,6 +429,7 @@ impl<M: Snapshots> Applier<M> {
         } else if !meta.is_stub() {
             self.view(index)
         } else if self.checkpointed == Some(index) {
+            // A stub stands for the state machine's files, so a restart must be able to find them.
             self.check_files()?;
             Ok(Box::new(|_| Ok(())))
         } else {
@@ -446,6 +463,7 @@ impl<M: Snapshots> Applier<M> {
             if applied > GENESIS.index {
                 sessions = Sessions::read_head(&mut from)?;
             }
+            // The state machine reads the writer's version, but stores the data as its own version.
             let version = mark.version;
             let mark = mark.with_sessions(sessions.encode()).with_version(M::VERSION);
             machine.restore(&mut from, version, mark)
@@ -454,6 +472,7 @@ impl<M: Snapshots> Applier<M> {
             Ok(()) => {
                 self.instance = instance;
                 self.applied = applied;
+                // The whole state was replaced, so an earlier failure no longer affects it.
                 self.failed = None;
                 self.sessions = sessions;
                 self.sessions_at = applied;
@@ -462,6 +481,7 @@ impl<M: Snapshots> Applier<M> {
                 self.answers.clear();
             }
             Err(error) => {
+                // The state machine may be partly restored.
                 self.failed = Some(ApplyError { index: applied, reason: error.reason.clone() });
             }
         }

@@ -279,6 +279,8 @@ impl<'a, M: StateMachine> Batch<'a, M> {
 
     /// Responds to the command taken last. Every command needs a response.
     pub fn respond(&mut self, response: M::Response) {
+        // Every node encodes and caches a session's response, even without a waiting request,
+        // because the client may retry at any node.
         if let Some((session, number)) = self.progress.pending.take() {
             let result = response.encode_as_response(M::VERIFY_RESPONSES);
             let result = result.map_err(|error| Refused::Undecodable {
@@ -318,6 +320,8 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         entry: &Entry,
         bytes: &Bytes,
     ) -> Result<Option<Bytes>, MachineError> {
+        // Changes of feed holds and environment entries also use the `Session` payload, with tags
+        // of their own.
         if let Some(change) = HoldChange::decode(bytes) {
             let changed = self.sessions.change_hold(entry.index, change);
             return Ok(self.answer_unexecuted(changed.map(|()| Bytes::new())));

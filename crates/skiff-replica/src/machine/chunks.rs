@@ -38,6 +38,8 @@ impl Incoming {
     ) -> (u64, Result<(), NotKept>) {
         use StoreError::{Busy, Detached, Full, TooManyFiles};
         let result = self.try_keep(store, piece);
+        // A sender takes a failure at the snapshot's full size for corruption of its own file. A
+        // chunk that the store merely refused must therefore not count.
         let is_refused =
             matches!(result, Err(Full { .. } | TooManyFiles { .. } | Detached { .. } | Busy(_)));
         let upto = piece.offset + if is_refused { 0 } else { piece.bytes.len() as u64 };
@@ -87,6 +89,8 @@ pub fn write_snapshot(
     let mut sink = store.create(meta)?;
     let mut content = SnapshotContent::new(&mut *sink, is_wanted);
     let written = catch(|| Ok(view(&mut content)?));
+    // If the destination failed, the writer's error is only a consequence, and `end` returns the
+    // cause. A failure of the state machine alone leaves the store usable.
     if let (Err(error), None) = (written, content.failed()) {
         return Err(NotKept { recoverable: true, reason: error.reason });
     }

@@ -121,6 +121,7 @@ impl FeedCopy {
             return;
         };
         let sources = self.sources(range.first, member, cx);
+        // Either condition ends the wait for the copy, but not the attempts to make it.
         let is_stalled = self.unanswered >= UNANSWERED_MAX;
         let is_lost = sources.is_empty() && knows_sources(member, cx);
         self.expected_from = (!is_stalled && !is_lost).then_some(range.first);
@@ -133,12 +134,15 @@ impl FeedCopy {
         }
     }
 
+    /// Handles a peer's answer: has a chunk stored, or notes that the peer is busy or lacks the
+    /// range.
     pub(super) fn received(&mut self, peer: NodeId, chunk: FeedChunk, cx: &Context) {
         if chunk.is_busy() {
             // The request is repeated when it times out.
             self.unanswered = 0;
             return;
         }
+        // The sender is not compared, since a late answer from an earlier peer is just as valid.
         let is_answer = |request: &mut Request| {
             chunk.first == request.range.first && chunk.last <= request.range.last
         };
