@@ -1,4 +1,45 @@
 //! Mutual TLS: identities, roles and reloadable credentials. `docs/tls.md` is the guide.
+//!
+//! # The problem
+//!
+//! Raft trusts every message: a host that can reach a node's port could vote, join the cluster or
+//! download its data. Each side of a connection must therefore prove who it is. Certificates also
+//! expire and are revoked while the cluster runs. Restarting a node to replace them, or even
+//! closing its connections, would fail requests and could start an election.
+//!
+//! # The design
+//!
+//! A certificate names an [`Identity`], `skiff://CLUSTER/ROLE/NAME`, and no address, so a node can
+//! move without a new certificate. The transport checks the remote party at three points:
+//!
+//! 1. The TLS 1.3 handshake of each socket verifies both chains, and that both certificates belong
+//!    to one cluster. Only a certificate with the peer role can act as the server.
+//! 2. Each received envelope is checked against the sender's role. A request outside the role is
+//!    answered with `EDENIED`. Any other violation, such as a client that claims to be a node,
+//!    closes the connection.
+//! 3. A background task, the *supervisor*, checks the open connections against the current
+//!    credentials four times a second. It ends those whose certificate is no longer trusted. Expiry
+//!    ends only a client's connections, so that a late renewal does not become an outage.
+//!
+//! `Tls` holds one validated set of credentials. A reload replaces the whole set or nothing, so a
+//! key that does not fit its certificate never takes effect. TLS 1.3 cannot change the certificate
+//! of an open session. The transport instead replaces the sockets under the connection, and the
+//! node on top sees no interruption. The same mechanism moves a plaintext cluster to TLS, one
+//! `Mode` at a time.
+//!
+//! # An example
+//!
+//! An operator replaces `tls.crt` and `tls.key` in the directory of node `a`, which has dialled
+//! node `b`:
+//!
+//! 1. After about two seconds, the supervisor of `a` has read the files and installed the
+//!    new credentials. It finds that the connection to `b` still uses the old certificate.
+//! 2. `a` opens new sockets to `b` under the ID of the open connection. `b` confirms them, because
+//!    they prove the same identity.
+//! 3. `a` ends its output on each old socket with a *switch* marker, and continues on the new
+//!    socket. `b` does the same when it reads the marker, so no message is lost or reordered.
+//! 4. Only a dialler can open sockets. On the connection that `b` has dialled, `a` therefore sends
+//!    a *renew* marker, and `b` starts the same replacement.
 
 mod algorithms;
 mod authorize;
@@ -46,6 +87,7 @@ pub struct Tls(Arc<Inner>);
 struct Inner {
     identity: Identity,
     dir: Option<PathBuf>,
+    /// The credentials in effect. A change wakes the supervisor of each transport that uses them.
     current: watch::Sender<Arc<Credentials>>,
     /// Held during an update, so that an older read cannot overwrite a newer one.
     updating: Mutex<()>,
@@ -169,11 +211,14 @@ impl Tls {
         Arc::clone(&self.0.current.borrow())
     }
 
+    /// Installs the credentials from `read`, and records a failure for the status. Returns whether
+    /// the credentials changed.
     fn update(&self, read: impl FnOnce() -> Result<Pem, TlsError>) -> Result<bool, TlsError> {
         let _updating = lock(&self.0.updating);
         let result = read().and_then(|pem| self.install(pem));
         let reason = result.as_ref().err().map(ToString::to_string);
         let previous = std::mem::replace(&mut *lock(&self.0.rejected), reason.clone());
+        // The directory is read every two seconds, so the same failure is logged only once.
         if let Some(reason) = reason.filter(|reason| previous.as_ref() != Some(reason)) {
             let identity = self.identity();
             tracing::warn!(%identity, reason, "new TLS credentials rejected; keeping the previous ones");
@@ -181,12 +226,15 @@ impl Tls {
         result
     }
 
+    /// Validates `pem` and puts it into effect. Returns `false` if it is in effect already.
     fn install(&self, pem: Pem) -> Result<bool, TlsError> {
         let current = self.credentials();
         if current.pem == pem {
             return Ok(false);
         }
         let new = Credentials::load(pem, self.dir(), current.generation + 1)?;
+        // The node's name was checked against the identity only at its start, and peers accept
+        // replacement sockets only from the same identity.
         if new.identity != current.identity {
             let old = current.identity.to_string();
             let new = new.identity.to_string();

@@ -25,6 +25,8 @@ pub(super) struct Budget {
 #[derive(Debug, Default)]
 struct Pending {
     last_id: u64,
+    /// The unfinished handshakes of each address with their IDs, oldest first. Dropping a sender
+    /// displaces its handshake.
     by_address: HashMap<IpAddr, VecDeque<(u64, oneshot::Sender<()>)>>,
 }
 
@@ -43,6 +45,7 @@ impl Budget {
         Self { total, per_address: (total / 4).max(3), pending: Mutex::default() }
     }
 
+    /// Adds a handshake, and displaces an older one if that exceeds a limit.
     pub(super) fn enter(&self, address: IpAddr) -> Slot<'_> {
         let (sender, displaced) = oneshot::channel();
         let mut pending = lock(&self.pending);

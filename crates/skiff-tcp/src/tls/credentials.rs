@@ -26,7 +26,7 @@ use super::{
 pub(super) struct Credentials {
     pub(super) pem: Pem,
     pub(super) der: Der,
-    /// Counts the reloads.
+    /// Counts the reloads. An open socket verifies its remote chain again when this has grown.
     pub(super) generation: u64,
     pub(super) identity: Identity,
     pub(super) chain: Chain,
@@ -34,6 +34,7 @@ pub(super) struct Credentials {
     pub(super) trust: Trust,
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
+    /// The verifiers inside `server` and `client`, kept to check a chain outside a handshake.
     clients: Arc<dyn ClientCertVerifier>,
     servers: Arc<WebPkiServerVerifier>,
 }
@@ -43,6 +44,7 @@ fn invalid<E: ToString>(file: &'static str) -> impl Fn(E) -> TlsError {
 }
 
 impl Credentials {
+    /// Validates `pem`. If it was read from `dir`, an error names the file with that directory.
     pub(super) fn load(pem: Pem, dir: Option<&Path>, generation: u64) -> Result<Self, TlsError> {
         Self::build(pem, generation).map_err(|mut error| {
             if let (TlsError::Invalid { path, .. }, Some(dir)) = (&mut error, dir) {
@@ -52,6 +54,8 @@ impl Credentials {
         })
     }
 
+    /// Parses all parts, checks that they fit together, and builds the rustls configurations for
+    /// both sides of a handshake. An error names the file that is at fault.
     fn build(pem: Pem, generation: u64) -> Result<Self, TlsError> {
         let provider = Arc::new(provider());
         let authorities: Vec<CertificateDer<'_>> =
@@ -77,6 +81,8 @@ impl Credentials {
         key.keys_match().map_err(|_| TlsError::invalid(KEY, mismatch))?;
         let key = Arc::new(SingleCertAndKey::from(key));
 
+        // rustls never checks a root against the revocation lists, so it gets only the CAs that
+        // `Trust` has not found to be revoked.
         let trust = Trust::new(&der)?;
         let mut roots = RootCertStore::empty();
         let mut status = TlsStatus::default();
@@ -129,10 +135,13 @@ impl Credentials {
             clients,
             servers,
         };
+        // A chain that peers would reject must not replace credentials that work.
         new.verify_own()?;
         Ok(new)
     }
 
+    /// Verifies the holder's own chain as a peer with the same CAs would: as a client's, and for a
+    /// node also as a server's.
     fn verify_own(&self) -> Result<(), TlsError> {
         let at = UnixTime::now();
         let own = &self.status.certificate;
@@ -142,6 +151,8 @@ impl Credentials {
                 _ => Ok(()),
             });
         let Err(mut reason) = verified else { return Ok(()) };
+        // The verifier does not report which certificate of the chain has expired, and the remedy
+        // depends on that.
         let now = certificate::seconds(at);
         let first = self.status.first_to_expire();
         if own.not_after < now {

@@ -30,6 +30,8 @@ pub(super) const LINKS_MAX: usize = 64;
 /// A fatal `unexpected_message` alert, the reply to plaintext.
 const PLAINTEXT_ALERT: [u8; 7] = [TLS_ALERT, 3, 3, 0, 2, 2, 10];
 
+/// The TLS state of one transport. Its *supervisor* is the task that reloads the credentials and
+/// applies them to the open connections.
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     pub(super) tls: Tls,
@@ -38,7 +40,9 @@ pub(crate) struct Endpoint {
     /// When a plaintext client from each address last disconnected.
     pub(super) departed: Mutex<BTreeMap<String, Instant>>,
     budget: Budget,
+    /// One permit, for which incoming handshakes queue before each step of their computation.
     turns: Semaphore,
+    /// Starts the supervisor once, whether the transport first listens or first dials.
     pub(super) supervised: Once,
 }
 
@@ -63,7 +67,8 @@ impl Endpoint {
         checked.map_err(|error| TransportError::Other(error.to_string()))
     }
 
-    /// Returns `None` for a plaintext socket that the mode allows.
+    /// Runs the handshake of an accepted socket, unless newer handshakes displace it from the
+    /// budget. Returns `None` for a plaintext socket that the mode allows.
     pub(crate) async fn accept(
         &self,
         socket: &Socket,
@@ -80,6 +85,7 @@ impl Endpoint {
         }
     }
 
+    /// Tells TLS from plaintext by the first byte, which stays in the socket for the next reader.
     async fn accept_admitted(&self, socket: &Socket) -> io::Result<Option<Session>> {
         let first = socket.peek().await?;
         let own = self.tls.credentials();
@@ -96,6 +102,7 @@ impl Endpoint {
         if own.pem.mode != Mode::Require {
             return Ok(None);
         }
+        // The dialler recognises the alert, and can report that TLS is required.
         refuse(socket.stream(), &PLAINTEXT_ALERT).await;
         Err(SecurityError::io("the remote side connected in plaintext, and TLS is required"))
     }
@@ -108,6 +115,9 @@ impl Endpoint {
         }
         let connection = ClientConnection::new(own.client.clone(), peer_name());
         let mut connection = connection.map_err(io::Error::other)?;
+        // The ClientHello is sent here, so that the reply can be examined before rustls reads it. A
+        // node without TLS replies with a plaintext welcome, which rustls would report only as
+        // corrupt data.
         let mut hello = Vec::new();
         while connection.wants_write() {
             connection.write_tls(&mut hello)?;
@@ -149,6 +159,7 @@ impl Endpoint {
     }
 }
 
+/// Checks that `own` still allows an established socket. The error is the reason to close it.
 pub(super) fn check_socket(socket: &Socket, own: &Credentials) -> Result<(), String> {
     match socket.proof() {
         Some(proof) => proof.check(own, certificate::now()),

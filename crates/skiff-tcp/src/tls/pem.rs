@@ -174,11 +174,14 @@ fn decode(bytes: &[u8]) -> String {
 pub(super) fn sections<T: PemObject>(bytes: &[u8], kind: &str) -> Result<Vec<T>, String> {
     // Files that were concatenated without a final newline have two markers on one line.
     let decoded = decode(bytes).replace("----------BEGIN", "-----\r-----BEGIN");
+    // Removes indentation, and gives every line the same ending.
     let text: String = decoded.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect();
     if text.contains("ENCRYPTED PRIVATE KEY-----") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err("the key is encrypted; decrypt it with `openssl pkey`".to_owned());
     }
     check_markers(&decoded)?;
+    // A UTF-8 section that was appended to a UTF-16 file decodes to other characters, and would be
+    // skipped without an error.
     let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
     if is_utf16 && bytes.windows(10).any(|window| window == b"-----BEGIN") {
         let line = decoded.split('\n').count();
@@ -196,13 +199,15 @@ pub(super) fn sections<T: PemObject>(bytes: &[u8], kind: &str) -> Result<Vec<T>,
     }
 }
 
-/// Refuses a section that the parser would skip as a comment.
+/// Refuses a section that the parser would skip as a comment, which would silently drop a CA or a
+/// revocation list. The error names the line.
 fn check_markers(text: &str) -> Result<(), String> {
     let lines = (1..).zip(text.split('\n'));
     let lines = lines.flat_map(|(number, line)| line.split('\r').map(move |part| (number, part)));
     let mut is_open = false;
     for (number, line) in lines.map(|(number, line)| (number, line.trim())) {
         let label = |marker| line.strip_prefix(marker)?.strip_suffix("-----");
+        // UTF-16 that is read as UTF-8 has a zero byte beside each ASCII character.
         let visible = line.replace('\0', "");
         let resembles_marker = ["--BEGIN ", "--END "].iter().any(|part| visible.contains(part));
         let problem = match (label("-----BEGIN "), label("-----END ")) {

@@ -31,6 +31,8 @@ pub(crate) struct Proof {
     own_chain: Chain,
     /// Whether the remote party accepted the socket.
     is_server: bool,
+    /// The time at which the handshake found the chain valid. A check against reloaded credentials
+    /// uses this time too, so that a reload does not end a connection because of expiry.
     verified_at: UnixTime,
     /// The generation of the credentials that last verified the chain.
     generation: AtomicU64,
@@ -66,6 +68,7 @@ impl Proof {
         // The chain may have become valid only during the handshake.
         let starts = Duration::from_secs(starts.try_into().unwrap_or(0));
         let verified_at = began.max(UnixTime::since_unix_epoch(starts).min(UnixTime::now()));
+        // rustls does not check whether the trusted CA itself has expired.
         let trusted = own.trust.check(chain, is_server, verified_at);
         trusted.map_err(|reason| format!("the remote certificate {reason}"))?;
         Ok(Self {
@@ -111,6 +114,8 @@ impl Proof {
             return Err(format!("the certificate {uri} expired at {}", date(self.expires)));
         }
         let expired = own.trust.expired_count(now);
+        // Verifying signatures is expensive, so the chain is checked only when the number of
+        // expired CAs has changed.
         if self.is_client() && self.expired_cas.load(Ordering::Relaxed) != expired {
             let trusted = own.trust.check(&self.chain, false, UnixTime::now());
             trusted.map_err(|reason| format!("the certificate {uri} {reason}"))?;

@@ -35,8 +35,10 @@ pub(crate) struct Session {
 
 struct State {
     connection: Connection,
-    /// Plaintext bytes that are encrypted but not completely sent.
+    /// The plaintext bytes that rustls has encrypted, but that have not completely reached the
+    /// kernel. The caller passes them again, and they must not be encrypted twice.
     unconfirmed: usize,
+    /// The encrypted bytes that have reached the kernel.
     sent_bytes: u64,
 }
 
@@ -53,6 +55,8 @@ impl Session {
         let own_expiry = own.status.first_to_expire().not_after;
         let mut state = State { connection, unconfirmed: 0, sent_bytes: 0 };
         loop {
+            // The flush comes first, because the remote party needs this side's last handshake
+            // message.
             state.flush_all(stream).await?;
             if !state.connection.is_handshaking() {
                 break;
@@ -68,13 +72,17 @@ impl Session {
                 tokio::task::yield_now().await;
             }
             if let Err(error) = state.connection.process_new_packets() {
+                // Sends the alert that tells the remote party why the handshake failed.
                 let _closed = state.flush(stream);
+                // Only the accepting side has `turns`. It keeps the socket open for a moment,
+                // because closing with unread input sends a reset, which can destroy the alert.
                 if turns.is_some() {
                     refuse(stream, &[]).await;
                 }
                 return Err(explain(&error, own_expiry));
             }
         }
+        // `is_server` describes the remote party.
         let is_server = matches!(state.connection, Connection::Client(_));
         let chain = state.connection.peer_certificates().unwrap_or_default();
         let proof = Proof::new(chain, is_server, began, own).map_err(SecurityError::io)?;
@@ -89,6 +97,8 @@ impl Session {
         lock(&self.state).sent_bytes
     }
 
+    /// Encrypts and sends a prefix of `bytes`, and returns its length once all of it has reached
+    /// the kernel. After `WouldBlock`, the next call must pass the same bytes.
     pub(crate) fn try_write(&self, stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
         let mut state = lock(&self.state);
         if state.unconfirmed == 0 {
@@ -118,6 +128,8 @@ impl Session {
                 let _closed = state.flush(stream);
                 return Err(explain(&error, self.own_expiry));
             }
+            // Decrypted bytes must not stay in rustls, because the socket would not become readable
+            // for them.
             state.drain(into);
         }
         Ok(length)

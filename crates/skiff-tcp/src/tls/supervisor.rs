@@ -1,4 +1,10 @@
 //! Reloads the credentials, and applies them to the open connections.
+//!
+//! A handshake checks a certificate only once, but a connection can last for months. The supervisor
+//! is one task per transport, with two loops: `watch_files` installs changed files, and
+//! `watch_connections` compares every open connection with the credentials in effect. For example,
+//! after a client's certificate is added to `crl.pem`, the first loop installs the list, which
+//! wakes the second loop, which ends that client's connections.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,7 +61,8 @@ async fn watch_files(tls: &Tls) {
     }
 }
 
-/// Returns the current credentials while the files are changing.
+/// Reads the directory. While its files are still changing, returns the current credentials
+/// instead, so that the update has no effect.
 fn read_settled(tls: &Tls, dir: &Path) -> Result<Pem, super::TlsError> {
     let current = tls.credentials();
     let read = Pem::read(dir);
@@ -66,6 +73,8 @@ fn read_settled(tls: &Tls, dir: &Path) -> Result<Pem, super::TlsError> {
     if Pem::read(dir) == read { read } else { Ok(current.pem.clone()) }
 }
 
+/// Checks all connections, and publishes their list for the status. A round starts when the
+/// credentials change, and also on a timer, because certificates expire without any change.
 async fn watch_connections(shared: &Shared, tls: &Tls) {
     let mut changes = tls.0.current.subscribe();
     let mut warned_at: Option<Instant> = None;
@@ -81,6 +90,8 @@ async fn watch_connections(shared: &Shared, tls: &Tls) {
             let mut departed = lock(&endpoint.departed);
             departed
                 .retain(|_, at| own.pem.mode != Mode::Require && at.elapsed() < DEPARTED_LIFETIME);
+            // A plaintext client that has disconnected is listed with a count of 0. The operator
+            // must see it before changing the mode to `require`, which would lock it out.
             for address in departed.keys() {
                 let mut link = LinkStatus::default();
                 link.client = true;
@@ -112,11 +123,13 @@ async fn check(state: &State, own: &Credentials) -> Option<LinkStatus> {
             return None;
         }
     }
+    // A plaintext socket is outdated only for its dialler, whose mode decides whether it uses TLS.
     let is_outdated = |socket: &Arc<Socket>| match socket.proof() {
         Some(proof) => proof.is_outdated(own),
         None => !state.is_incoming && own.pem.mode != Mode::Accept,
     };
-    // If the credentials changed during a handshake, only some of the lanes are outdated.
+    // If the credentials changed during a handshake, only some of the lanes are outdated. A
+    // replacement in progress also mixes old and new sockets, but needs no further request.
     if sockets.iter().all(is_outdated) || (sockets.iter().any(is_outdated) && !link.is_switching())
     {
         link.request_renewal(state.is_incoming);

@@ -1,5 +1,11 @@
 //! Applies revocation and expiry to the trusted CAs. A TLS library applies them only to the
 //! certificates below a trust anchor, and every CA in the file is one.
+//!
+//! A *listed* CA is one in that file, `ca.crt`, and a *list* is a revocation list. For example, the
+//! file may hold a root and one of its intermediate CAs. If the root's list revokes the
+//! intermediate, rustls would still accept the intermediate's certificates, because their path ends
+//! at an anchor. `Trust::new` therefore leaves that CA out of the anchors. Expiry depends on the
+//! time, so it is checked for each chain.
 
 use std::{cell::Cell, collections::BTreeSet};
 
@@ -33,6 +39,7 @@ pub struct Trust {
     pub(super) revoked: Vec<CertificateStatus>,
 }
 
+/// A listed CA that is not revoked.
 #[derive(Clone, Debug)]
 struct Anchor {
     der: CertificateDer<'static>,
@@ -40,6 +47,7 @@ struct Anchor {
     first_to_expire: CertificateStatus,
 }
 
+/// A revocation list, reduced to the fields that `is_revoked` compares.
 #[derive(Clone, Debug)]
 struct List {
     issuer: Vec<u8>,
@@ -58,6 +66,8 @@ impl Trust {
         let listed = der.authorities.iter().map(|der| parse(der)).collect::<Result<Vec<_>, _>>();
         let listed = listed.map_err(|reason| TlsError::invalid(CA, reason))?;
         let lists = parse_lists(&der.crls).map_err(|reason| TlsError::invalid(CRL, reason))?;
+        // webpki's parser is stricter. It refuses, for example, an indirect list, which would load
+        // here without revoking anything.
         for list in &der.crls {
             OwnedCertRevocationList::from_der(list).map_err(|error| {
                 let need = "it must be complete and direct, and of version 2 with a CRL number";
@@ -113,6 +123,7 @@ impl Trust {
         self.verify(&chain, false, UnixTime::now())
     }
 
+    /// The number of anchors that have expired at `now`, or whose listed issuer has.
     pub(super) fn expired_count(&self, now: i64) -> usize {
         self.anchors.iter().filter(|one| one.first_to_expire.not_after < now).count()
     }
@@ -131,7 +142,9 @@ impl Trust {
         }
     }
 
-    /// A chain can have several paths, and one of them must pass all checks.
+    /// Checks that a chain leads to an anchor without a revoked certificate or an expired CA. A
+    /// chain can have several paths, and one of them must pass all checks. The error completes the
+    /// sentence "the certificate ...".
     fn verify(
         &self,
         chain: &[CertificateDer<'_>],
@@ -142,8 +155,11 @@ impl Trust {
         let (own, intermediates) = chain.split_first().ok_or("is missing")?;
         let anchors = self.anchors.iter().map(|one| anchor_from_trusted_cert(&one.der));
         let anchors = anchors.collect::<Result<Vec<_>, _>>().map_err(unusable)?;
+        // webpki calls `check_path` for each path that it has verified, and tries the next path
+        // after an error. Its errors cannot carry a text, so the reason is kept here.
         let reason = Cell::new(None);
         let check_path = |path: &VerifiedPath<'_>| {
+            // A renewed CA can be listed twice with one name and key. The later expiry counts.
             let used = anchors.iter().zip(&self.anchors).filter(|(one, _)| *one == path.anchor());
             let used = used.map(|(_, one)| one).max_by_key(|one| one.first_to_expire.not_after);
             let anchor = used.ok_or(webpki::Error::UnknownIssuer)?;
@@ -260,6 +276,7 @@ fn path<'a, 'd>(
     let mut last = first;
     // A holder's certificate can have its issuer's name.
     while !(is_root(last) && last.is_ca()) {
+        // No key may appear twice, so that CAs that have signed each other cannot cause a loop.
         let is_issuer = |other: &&X509Certificate<'_>| {
             path.iter().all(|known| known.public_key().raw != other.public_key().raw)
                 && may_have_issued(other, last)
