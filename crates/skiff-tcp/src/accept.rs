@@ -1,4 +1,9 @@
 //! Accepts sockets, and joins those with the same identity and connection ID into connections.
+//!
+//! A node's connection is three sockets, called *lanes*, which can arrive in any order. Each has a
+//! task of its own, which runs the TLS handshake, if any, and reads the *preamble* with the lane
+//! and the connection ID. The task of the first socket collects the other two, sends a *welcome* on
+//! all three, and starts the connection. A client's single socket needs no such wait.
 
 use std::{
     collections::HashMap,
@@ -37,6 +42,8 @@ pub(crate) struct Acceptor {
     shared: Arc<Shared>,
     accepted: Accepted,
     admission: Arc<Admission>,
+    /// The connections that still lack a lane. The key includes the identity, so that the holder of
+    /// another certificate cannot add a socket to a connection.
     waiting: Mutex<HashMap<Key, Waiting>>,
 }
 
@@ -54,7 +61,7 @@ impl Acceptor {
     pub(crate) fn new(shared: Arc<Shared>, accepted: Accepted) -> Arc<Self> {
         let settings = &shared.settings;
         let in_all = connections_max(settings);
-        // No address takes all of them.
+        // An eighth of the connections stays free for other addresses.
         let per_address = settings.connections_per_address.min(in_all - in_all / 8);
         let sockets = |connections: usize| connections.saturating_mul(Lane::ALL.len());
         let admission = Admission::new(sockets(in_all), sockets(per_address));
@@ -76,6 +83,7 @@ impl Acceptor {
         }
     }
 
+    /// Starts the handshake of a new socket on its own task, or closes the socket at a limit.
     fn take(self: &Arc<Self>, stream: TcpStream, from: IpAddr) {
         let Some(permit) = self.admission.admit(from) else {
             count(&self.shared.tally.refused_over_limit);
@@ -91,13 +99,16 @@ impl Acceptor {
         });
     }
 
+    /// Records a refusal for the status, and logs it within the rate limit.
     fn complain(&self, from: IpAddr, reason: &str, is_tls: bool) {
         self.shared.connections.refused(from, reason, is_tls);
+        // The key omits the reason, which a sender could vary to evade the rate limit.
         if self.shared.complaints.may(&format!("{from} {is_tls}")) {
             tracing::warn!(node = self.shared.node(), peer = %from, reason, "connection refused");
         }
     }
 
+    /// Runs the handshake of a socket within the timeout, and counts a failure by its cause.
     async fn introduce(&self, socket: Socket, from: IpAddr) {
         let tally = &self.shared.tally;
         let error =
@@ -121,33 +132,41 @@ impl Acceptor {
         self.complain(from, &error.to_string(), is_tls);
     }
 
+    /// Runs the handshake of one socket. Once all lanes have arrived, it starts a connection or,
+    /// for a *renewal*, replaces the sockets of an open one.
     async fn greet(&self, socket: Socket, from: IpAddr) -> io::Result<()> {
         let socket = self.secure(socket, from).await?;
         let preamble = self.read_preamble(&socket).await?;
         let sockets =
             if preamble.flags.single { vec![socket] } else { self.join(&preamble, socket).await? };
+        // The task of the connection's first socket continues the handshake.
         if sockets.is_empty() {
             return Ok(());
         }
         let sockets: Vec<_> = sockets.into_iter().map(Arc::new).collect();
+        // The link must know its new sockets before the welcome is sent, because the dialler
+        // switches to them as soon as it has read the welcome.
         let renewal = preamble.flags.renewal && self.renew(preamble.connection, &sockets);
         let version = common_version(&preamble.versions).ok();
         let flags = Flags { renewal, ..preamble.flags };
         for socket in &sockets {
             socket.write(&Welcome { versions: VERSIONS, version, flags }.encode()).await?;
         }
+        // An unconfirmed renewal starts no connection: the dialler keeps its old sockets.
         if !preamble.flags.renewal {
             self.start_connection(Link::new(preamble.connection, sockets), from);
         }
         Ok(())
     }
 
+    /// Runs the TLS handshake, if the socket begins with one and this transport has credentials.
     async fn secure(&self, socket: Socket, from: IpAddr) -> io::Result<Socket> {
         if let Some(tls) = &self.shared.tls {
             let session = tls.accept(&socket, from).await?;
             return Ok(socket.secured(session));
         }
         if socket.peek().await? == TLS_HANDSHAKE {
+            // From a plaintext reply, the dialler can tell that this node does not use TLS.
             refuse(socket.stream(), &no_welcome()).await;
             return Err(SecurityError::io("the remote side uses TLS, and this node does not"));
         }
@@ -161,7 +180,8 @@ impl Acceptor {
         links.any(|link| link.id == id && link.renew(sockets.to_vec(), false).is_ok())
     }
 
-    /// The first socket of a connection waits for the others, and gets all three. They get none.
+    /// Joins the sockets of one connection. For the first socket, waits for the others and returns
+    /// all three in the order of their lanes. For a later socket, passes it on and returns none.
     async fn join(&self, preamble: &Preamble, socket: Socket) -> io::Result<Vec<Socket>> {
         let key = (socket.identity().map(str::to_owned), preamble.connection);
         let (sender, mut receiver) = mpsc::unbounded_channel();
@@ -172,7 +192,7 @@ impl Acceptor {
         let mut others = Vec::with_capacity(Lane::ALL.len());
         while others.len() + 1 < Lane::ALL.len() {
             let other = tokio::select! {
-                // None: the same lane came twice.
+                // `meet` closes the channel if the same lane arrives twice.
                 other = receiver.recv() => other.ok_or(io::ErrorKind::UnexpectedEof)?,
                 gone = mine.gone() => return Err(gone),
             };
@@ -221,6 +241,7 @@ impl Acceptor {
         None
     }
 
+    /// Passes a new connection to the node. Its sockets are read only once the node listens to it.
     fn start_connection(&self, link: Arc<Link>, from: IpAddr) {
         count(&self.shared.tally.accepted);
         let (connection, inbox) = Registered::new(self.shared.clone(), from.to_string(), true);

@@ -164,10 +164,12 @@ fn is_blank(c: char) -> bool {
     c.is_whitespace() || c == '\u{feff}'
 }
 
+/// Splits `HOST:PORT` and validates both parts. The error describes the mistake and its remedy.
 fn split(text: &str) -> Result<(&str, u16), String> {
     if let Some(mistake) = common_mistake(text) {
         return Err(mistake.to_owned());
     }
+    // If the text ends with a bracket, its last colon is part of an IPv6 address.
     let Some((host, port)) = text.rsplit_once(':').filter(|_| !text.ends_with(']')) else {
         return Err(if text.bytes().all(|byte| byte.is_ascii_digit()) {
             "the host is missing; expected HOST:PORT, as in `127.0.0.1:7001`"
@@ -199,6 +201,7 @@ fn common_mistake(text: &str) -> Option<&'static str> {
     })
 }
 
+/// Accepts an IPv6 address in brackets, an IPv4 address or a host name, without resolving it.
 fn check_host(host: &str) -> Result<(), String> {
     if host.is_empty() {
         return Err("the host is missing; write it before the colon, as in `127.0.0.1:7001`".into());

@@ -47,9 +47,9 @@ impl TcpBuilder {
 
     /// Sets the maximum number of incoming connections. Default: 4,096.
     ///
-    /// A node's uses three file descriptors and a client's one, and together they get at most three quarters of the
-    /// process limit (`ulimit -n`). Clients get at most three quarters of the connections, so that
-    /// members can always connect.
+    /// A node's connection uses three file descriptors, and a client's uses one. Together they get
+    /// at most three quarters of the process limit (`ulimit -n`). Clients get at most three
+    /// quarters of the connections, so that members can always connect.
     pub const fn connections(mut self, count: usize) -> Self {
         self.settings.connections = count;
         self

@@ -1,4 +1,7 @@
 //! A connection, which outlives the links that carry it one after another.
+//!
+//! A *link* is one set of established sockets. A dialled connection gets a new link after each
+//! failure, and reports `Up` and `Down` for each. An accepted connection ends with its only link.
 
 use std::{
     fmt,
@@ -25,6 +28,7 @@ pub(crate) struct Registered {
     pub(crate) state: Arc<State>,
     pub(crate) is_first_attempt: AtomicBool,
     key: Key,
+    /// Passes the inbox from `listen` to the connection's task. `None` after that call.
     inbox: Mutex<Option<oneshot::Sender<Inbox>>>,
 }
 
@@ -68,6 +72,7 @@ impl Registered {
         self.state.detach(self.shared.tls.as_ref());
     }
 
+    /// Counts and logs the end of a link, unless the cause is an I/O error or a panic.
     fn count(&self, ended: &Ended) {
         let tally = &self.shared.tally;
         let counter = match ended {

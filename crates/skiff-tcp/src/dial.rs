@@ -1,4 +1,9 @@
 //! Dials an address, redials when the link ends, and replaces outdated sockets.
+//!
+//! A *link* is the set of sockets that carries a connection while it is up: one for each of the
+//! three *lanes*, or a single one for a client. The dialler sends a *preamble* on each socket, and
+//! the listener replies with a *welcome*. A *renewal* repeats that handshake under the ID of the
+//! open link, to move the link to sockets with new TLS credentials.
 
 use std::{
     convert::Infallible,
@@ -47,7 +52,9 @@ pub(crate) async fn keep_dialling(connection: Arc<Registered>, inbox: oneshot::R
     connection.detach();
 }
 
+/// Connects, runs the link until it ends, and connects again after a backoff.
 async fn dial_until_dropped(connection: &Registered, inbox: oneshot::Receiver<Inbox>) {
+    // Dialling starts only once the caller listens, so that the caller misses no signal.
     let Ok(inbox) = inbox.await else { return };
     let mut backoff = Backoff::new(connection.shared.settings.backoff);
     loop {
@@ -75,6 +82,7 @@ async fn dial_until_dropped(connection: &Registered, inbox: oneshot::Receiver<In
     }
 }
 
+/// Records a failed attempt for the status, and counts and logs it.
 fn report(connection: &Registered, error: &io::Error, message: &str) {
     let Registered { shared, state, .. } = connection;
     let peer = &state.peer;
@@ -88,7 +96,8 @@ fn report(connection: &Registered, error: &io::Error, message: &str) {
     }
     let is_dns = error.get_ref().is_some_and(|cause| cause.is::<LookupError>());
     let kind = if is_tls { Some("TLS") } else { is_dns.then_some("DNS") };
-    // A client returns these errors to its caller.
+    // Only a node warns, because a client returns these errors to its caller. Each kind has its own
+    // rate limit, so that an ordinary failure does not hide it.
     if shared.is_node() && kind.is_some_and(|kind| shared.complaints.may(&format!("{kind} {peer}")))
     {
         tracing::warn!(node, %peer, reason = %error, "{message}");
@@ -97,7 +106,9 @@ fn report(connection: &Registered, error: &io::Error, message: &str) {
     }
 }
 
+/// Makes one attempt to establish a link.
 async fn connect(connection: &Registered) -> io::Result<Arc<Link>> {
+    // Each attempt has a new ID, so that a leftover socket cannot join a later link.
     let mut id = [0; 16];
     getrandom::fill(&mut id).map_err(io::Error::other)?;
     // A client has no heartbeats to protect, and one socket passes through a load balancer.
@@ -140,6 +151,7 @@ enum LookupError {
     Failed(io::Error),
 }
 
+/// Looks up the peer's addresses. Every attempt does so, to follow changes of the DNS records.
 async fn resolve(connection: &Registered) -> io::Result<impl Iterator<Item = SocketAddr>> {
     let mut lookup = pin!(timeout(LOOKUP_TIMEOUT, lookup_host(connection.state.peer.clone())));
     let found = match timeout(SLOW_LOOKUP, &mut lookup).await {
@@ -153,6 +165,7 @@ async fn resolve(connection: &Registered) -> io::Result<impl Iterator<Item = Soc
     found.map_err(|error| io::Error::new(error.kind(), LookupError::Failed(error)))
 }
 
+/// Opens the sockets of one link, all with the same connection ID and flags.
 struct Dialler<'a> {
     shared: &'a Shared,
     id: u128,
@@ -167,7 +180,8 @@ impl Dialler<'_> {
         for address in addresses {
             match self.dial_one(address).await {
                 Ok(sockets) => return Ok(sockets.into_iter().map(Arc::new).collect()),
-                // A refused certificate says more than another address without a listener.
+                // A TLS failure is kept, because it explains more than another address that has no
+                // listener.
                 Err(_) if SecurityError::caused(&last) => {}
                 Err(error) => last = error,
             }
@@ -175,6 +189,7 @@ impl Dialler<'_> {
         Err(last)
     }
 
+    /// Opens the sockets to one IP address, and runs their handshakes within the timeout.
     async fn dial_one(&self, address: SocketAddr) -> io::Result<Vec<Socket>> {
         let settings = &self.shared.settings;
         let socket = || Socket::dial(address, settings.connect_timeout);
@@ -193,12 +208,17 @@ impl Dialler<'_> {
         })
     }
 
+    /// Runs the handshake of a node's three sockets, and returns them in the order of their lanes.
     async fn greet_lanes(&self, sockets: (Socket, Socket, Socket)) -> io::Result<Vec<Socket>> {
+        // All preambles are sent first, because the listener sends no welcome before it has all
+        // three.
         let (control, bulk, snapshots) = tokio::try_join!(
             self.introduce(sockets.0, Lane::Control),
             self.introduce(sockets.1, Lane::Bulk),
             self.introduce(sockets.2, Lane::Snapshots),
         )?;
+        // Different nodes would each wait for the missing lanes, and the only error would be a
+        // timeout.
         if [&bulk, &snapshots].iter().any(|other| other.identity() != control.identity()) {
             return Err(io::Error::other(
                 "the three sockets reached different nodes; nodes cannot connect to each other \
@@ -212,8 +232,12 @@ impl Dialler<'_> {
         Ok(sockets)
     }
 
-    /// Offers one socket, and two more if no welcome arrives. A version without the option ignores
-    /// it and waits for all three lanes. Behind a load balancer, they may bypass a paused node.
+    /// Runs the handshake of a client. Returns one socket if the listener confirms the `single`
+    /// flag, and otherwise three in the order of their lanes.
+    ///
+    /// The other two sockets are opened only if the first gets no welcome in time. An older release
+    /// ignores the flag and waits for all three lanes. Behind a load balancer, the further sockets
+    /// may also bypass a paused node.
     async fn greet_single(
         &self,
         control: Socket,
@@ -235,6 +259,7 @@ impl Dialler<'_> {
         let mut snapshots = pin!(later(Lane::Snapshots));
         let mut lanes = [None, None, None];
         while lanes.iter().any(Option::is_none) {
+            // A renewal must keep the link's number of sockets, so it opens no further ones.
             let (lane, socket, flags) = tokio::select! {
                 biased;
                 greeted = &mut control, if lanes[0].is_none() => greeted?,
@@ -266,6 +291,7 @@ impl Dialler<'_> {
     /// Returns the options that the listener has agreed to.
     async fn read_welcome(&self, socket: &Socket) -> io::Result<Flags> {
         let bytes = socket.read_greeting().await.map_err(|error| {
+            // A listener that requires TLS answers a plaintext preamble with a TLS alert.
             if socket.proof().is_none() && socket.take_unread().first() == Some(&TLS_ALERT) {
                 return SecurityError::io(
                     "the node requires TLS; connect with a certificate (`--tls DIR`) whose \

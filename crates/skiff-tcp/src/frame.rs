@@ -109,9 +109,11 @@ pub(crate) struct Frames {
     /// Length and checksum of the frame whose header has been taken.
     expected: Option<(usize, u32)>,
     limit: usize,
+    /// The space that the buffer gains when it is nearly full. It doubles, up to the allowance,
+    /// whenever a read fills half of it.
     read_size: usize,
     allowance: Allowance,
-    /// Whether the last read would have filled at least half of a small one.
+    /// Whether the last read had at least half the maximum size of a small read.
     is_busy: bool,
     /// The space after a large frame: the next header, or what a read may add beyond its buffer.
     overrun: usize,

@@ -33,6 +33,7 @@ pub(crate) struct Inbound {
     shared: Arc<Shared>,
     state: Arc<State>,
     inbox: Inbox,
+    /// Whether this link has requested a backup chunk, so that its download is logged only once.
     is_reading_backup: AtomicBool,
     /// Whether the remote side has introduced itself as a node.
     is_node: AtomicBool,
@@ -59,10 +60,14 @@ impl Inbound {
         }
     }
 
+    /// Counts the connection towards the limit on clients, which leaves connections for the
+    /// members.
     fn require_client_place(&self) -> Result<(), Ended> {
         self.state.take_client_place(&self.shared.clients).then_some(()).ok_or(Ended::OverQuota)
     }
 
+    /// Answers a request with `EDENIED` instead of delivering it. Ends the link if the envelope is
+    /// not a request, or if the answer cannot be queued.
     fn deny(&self, envelope: &Envelope, message: String) -> Result<(), Ended> {
         let shared = &self.shared;
         let peer = &self.state.peer;
@@ -79,6 +84,8 @@ impl Inbound {
         sent.and_then(Result::ok).ok_or(Ended::Stalled)
     }
 
+    /// Whether `ask` is a command from a client's certificate, although only nodes may send
+    /// commands.
     fn is_forbidden_command(&self, ask: &Ask, socket: &Socket) -> bool {
         !self.shared.settings.client_commands
             && matches!(ask, Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_))
@@ -123,6 +130,7 @@ impl Receiver for Inbound {
     }
 
     fn receive(&self, envelope: Envelope, socket: &Socket) -> Result<(), Ended> {
+        // A plaintext socket has no role, and may send anything.
         match socket.proof().map(|proof| proof.authorize(&envelope)) {
             None | Some(Verdict::Allow) => {}
             Some(Verdict::Deny(message)) => return self.deny(&envelope, message),
@@ -136,11 +144,13 @@ impl Receiver for Inbound {
                 return self.deny(&envelope, reason.to_owned());
             }
             Body::Hello(hello) => {
+                // Without a certificate, only the hello shows whether the sender is a client.
                 if hello.standing == Standing::Client {
                     self.require_client_place()?;
                 } else {
                     self.is_node.store(true, Ordering::Relaxed);
                 }
+                // The hello is kept so that `start` can check it against a replacement socket.
                 if has_tls && !self.state.set_hello(Hello::clone(hello)) {
                     return Err(Ended::Forbidden("the peer changed its node name".to_owned()));
                 }
@@ -149,6 +159,7 @@ impl Receiver for Inbound {
             Body::Channel(Channel::Open(group)) if has_tls => {
                 let mut groups = lock(&self.groups);
                 groups.entry(envelope.group).or_insert(*group);
+                // The remote party chooses the channels, so the map needs a bound.
                 if groups.len() > CHANNELS_MAX {
                     groups.pop_first();
                 }

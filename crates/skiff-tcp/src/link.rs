@@ -1,5 +1,12 @@
-//! A connection while it is up: three lanes, or one for a client. Each has a reader and a writer,
-//! and one more task watches for timeouts.
+//! A connection while it is up.
+//!
+//! A heartbeat must not queue behind log entries, nor entries behind a snapshot. A node's link
+//! therefore has three sockets, called *lanes*; a client's has one. A `Strand` holds the socket and
+//! the send queue of one lane. Each lane has a reader task and a writer task, and one more task
+//! watches for timeouts. The first task that ends takes the whole link down.
+//!
+//! For example, if the peer's host loses power, no socket reports an error. The watching task finds
+//! that a lane has read nothing for the idle timeout, not even a keepalive, and ends the link.
 
 use std::{
     io,
@@ -34,8 +41,11 @@ const LINGER: Duration = Duration::from_millis(50);
 pub(crate) struct Link {
     /// The connection ID of the preamble.
     pub(crate) id: u128,
+    /// One strand, or three in the order of [`Lane::ALL`].
     strands: Vec<Strand>,
+    /// Wakes the dialler to replace the sockets, after either side's TLS credentials have changed.
     renewal: Notify,
+    /// Cancelled by `end`, after it has set `why_forbidden`.
     forbidden: CancellationToken,
     why_forbidden: OnceLock<String>,
 }
@@ -82,11 +92,13 @@ impl Link {
         }
     }
 
+    /// Whether a lane has a replacement socket from which it does not read yet.
     pub(crate) fn is_switching(&self) -> bool {
         self.strands.iter().any(Strand::is_switching)
     }
 
-    /// Waits for a request that arrives while no replacement is in progress. Requests repeat.
+    /// Waits for a request that arrives while no replacement is in progress. Other requests can be
+    /// dropped, because they are repeated for as long as the sockets are outdated.
     pub(crate) async fn renewal_requested(&self) {
         loop {
             self.renewal.notified().await;
@@ -109,6 +121,7 @@ impl Link {
         }
         for (strand, socket) in self.strands.iter().zip(sockets) {
             strand.set_next(socket.clone());
+            // The dialler switches first. The listener follows when it reads the `Switch` marker.
             if is_dialler {
                 strand.outbox.switch_to(&socket);
             }
@@ -132,6 +145,8 @@ impl Link {
         settings: &Arc<Settings>,
     ) -> Ended {
         let mut parts = JoinSet::new();
+        // Cancelled once the control lane has delivered its first message, the hello. The other
+        // lanes wait for that, so that the node knows the sender of their messages.
         let greeted = CancellationToken::new();
         for lane in Lane::ALL.into_iter().take(self.strands.len()) {
             let link = self.clone();
@@ -166,6 +181,7 @@ impl Link {
             Some(Ok((_, ended))) => ended,
             _ => Ended::Broken,
         };
+        // Waits for the aborted tasks, so that no reader delivers an envelope after `Down`.
         parts.shutdown().await;
         ended
     }
@@ -205,7 +221,7 @@ enum Part {
     Other,
 }
 
-/// Waits until as many readers have ended.
+/// Waits until `readers` further reader tasks have ended.
 async fn readers_end(mut readers: usize, parts: &mut JoinSet<(Part, Ended)>) {
     while readers > 0 {
         match parts.join_next().await {
@@ -220,8 +236,10 @@ async fn readers_end(mut readers: usize, parts: &mut JoinSet<(Part, Ended)>) {
 struct Watched<'a> {
     strand: &'a Strand,
     reads: u64,
+    /// The consecutive checks without a read.
     quiet: u32,
     progress: Progress,
+    /// The consecutive checks at which data was queued and none had been sent.
     stuck: u32,
 }
 
@@ -230,11 +248,15 @@ impl<'a> Watched<'a> {
         Self { strand, reads: 0, quiet: 0, progress: Progress::default(), stuck: 0 }
     }
 
+    /// Queues a keepalive if the lane has sent nothing since the previous check. Returns the reason
+    /// to end the link if the lane has been silent or stalled for the idle timeout.
     fn check(&mut self) -> Option<Ended> {
         let reads = self.strand.reads.load(Ordering::Relaxed);
         self.quiet = if reads == self.reads { self.quiet + 1 } else { 0 };
         self.reads = reads;
         let progress = self.strand.outbox.progress();
+        // With TLS, `written` grows only when a whole write has reached the kernel. On a slow
+        // network, only `encrypted` may show progress.
         let moved = progress.unsent == 0
             || (progress.written, progress.encrypted)
                 != (self.progress.written, self.progress.encrypted);

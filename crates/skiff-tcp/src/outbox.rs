@@ -44,14 +44,16 @@ struct State {
     socket: Arc<Socket>,
     /// The socket that replaces it after that batch.
     next: Option<Arc<Socket>>,
+    /// The encoded frames that the writer has not taken yet.
     waiting: BytesMut,
     /// Bytes that the writer has taken and not written yet.
     writing: usize,
     /// Size of the writer's buffer, which stays allocated until all of it is written.
     batch: usize,
-    /// The last envelope was of a kind that clients receive.
+    /// Whether the last envelope was of a kind that clients receive. Such a socket keeps only small
+    /// buffers between batches.
     answers: bool,
-    /// The writer will look here again without being woken.
+    /// Whether the writer will check the queue again without being woken.
     busy: bool,
     /// All bytes that went out.
     written: u64,
@@ -118,6 +120,7 @@ impl Outbox {
         if !frame::put_envelope(envelope, settings.max_frame, &mut state.waiting) {
             return Err(NotSent::TooLarge);
         }
+        // The size of an envelope is known only after its encoding, so it may have to be removed.
         if unsent > 0 && state.unsent() > settings.queue {
             state.waiting.truncate(before);
             return Err(NotSent::Full);
@@ -143,6 +146,7 @@ impl Outbox {
         }
     }
 
+    /// Releases the lock, and wakes the writer unless it is busy.
     fn wake(&self, mut state: MutexGuard<'_, State>) {
         let asleep = !std::mem::replace(&mut state.busy, true);
         drop(state);
@@ -154,7 +158,10 @@ impl Outbox {
     /// Writes the queued bytes until the socket fails. `reads` counts the reads from the socket.
     pub(crate) async fn write(&self, reads: &AtomicU64) -> io::Error {
         let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
+        // The value of `reads` when the previous batch was written.
         let mut reads_at_write = None;
+        // Two buffers alternate: senders fill one while the writer writes the other without the
+        // lock.
         let mut spare = BytesMut::new();
         loop {
             // One busy connection does not keep a worker from the others.
@@ -201,6 +208,8 @@ impl Outbox {
         if spare.capacity() > kept {
             spare = BytesMut::new();
         }
+        // The marker ends the batch, which still goes to the old socket. All later frames go to the
+        // new socket, so the reader receives them in order.
         let next = state.next.take();
         if next.is_some() {
             Marker::Switch.put(&mut state.waiting);
@@ -227,6 +236,7 @@ impl Outbox {
         state.written += bytes as u64;
     }
 
+    /// The memory of the queued frames, including the written part of the current batch.
     pub(crate) fn queued_bytes(&self) -> usize {
         let state = lock(&self.state);
         state.waiting.len() + state.batch
@@ -246,6 +256,7 @@ impl Outbox {
     pub(crate) fn close(&self) {
         let mut state = lock(&self.state);
         state.closed = true;
+        // Writing here would put bytes into the middle of the writer's batch.
         if state.writing > 0 {
             return;
         }

@@ -15,11 +15,11 @@ pub const VERSIONS: RangeInclusive<u16> = 1..=1;
 /// The kind of traffic on one socket of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Everything but bulk.
+    /// Heartbeats, votes and all other messages that the other lanes do not carry.
     Control = 0,
-    /// Entries of the log.
+    /// Log entries, and large requests and answers.
     Bulk = 1,
-    /// Snapshots.
+    /// Snapshots, and chunks of a held feed.
     Snapshots = 2,
 }
 
@@ -176,7 +176,7 @@ fn number(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes([bytes[at], bytes[at + 1]])
 }
 
-/// Puts the checksum of all before it into the last four bytes.
+/// Writes the checksum of the preceding bytes into the last four bytes.
 fn seal(bytes: &mut [u8]) {
     let (content, checksum) = bytes.split_at_mut(bytes.len() - 4);
     checksum.copy_from_slice(&crc32c::crc32c(content).to_le_bytes());

@@ -38,7 +38,10 @@ impl State {
         lock(&self.hello).clone()
     }
 
-    /// A claim to be a node cannot be withdrawn. Returns `false` if the hello changes it.
+    /// Records a hello. Returns `false` if it changes the name of a node.
+    ///
+    /// A later hello as a client does not replace a node's hello. When a plaintext link moves to
+    /// TLS, the certificate must prove the claim to be that node.
     pub(crate) fn set_hello(&self, hello: Hello) -> bool {
         let mut last = lock(&self.hello);
         match last.as_deref().filter(|last| last.standing != Standing::Client) {
@@ -62,6 +65,8 @@ impl State {
 
     /// Sends through `link` from now on. Returns `false` if the connection is closed.
     pub(crate) fn attach(&self, link: Arc<Link>) -> bool {
+        // `close` cancels `stop` and then takes this lock. With the check under the lock, no link
+        // can stay attached to a closed connection.
         let mut place = lock(&self.link);
         let open = !self.stop.is_cancelled();
         if open {

@@ -1,7 +1,8 @@
-//! One lane of a link: its socket, its send queue and its reader.
+//! One *lane* of a link: its socket, its send queue and its reader. A node's link has separate
+//! lanes for control messages, log entries and snapshots.
 //!
-//! The socket can be replaced without losing or reordering a frame. Each side ends its output on the
-//! old socket with a `Switch` marker and continues on the new one; the dialler goes first.
+//! The socket can be replaced without losing or reordering a frame. Each side ends its output on
+//! the old socket with a `Switch` marker and continues on the new one; the dialler goes first.
 
 use std::{
     io,
@@ -79,7 +80,7 @@ pub(crate) enum Ended {
 #[derive(Debug)]
 pub(crate) struct Strand {
     pub(crate) outbox: Outbox,
-    /// The number of reads.
+    /// The number of reads. The link counts the peer as silent while this does not grow.
     pub(crate) reads: AtomicU64,
     input: Mutex<Input>,
 }
@@ -93,6 +94,7 @@ struct Input {
 
 /// The order in which the lanes begin to deliver. The hello on the control lane must come first.
 pub(crate) enum Turn {
+    /// The control lane, which cancels the token after its first message.
     First(CancellationToken),
     /// Waits for the first lane for at most this long.
     Second(CancellationToken, Duration),
@@ -142,15 +144,19 @@ impl Strand {
             let Some((next, _)) = input.next.take() else {
                 return Ended::Io(io::Error::other("the peer switched to an unknown socket"));
             };
+            // The listener answers the dialler's marker with its own. The dialler has switched
+            // already, so this has no effect there.
             self.outbox.switch_to(&next);
             input.socket = next;
         }
     }
 }
 
+/// The state of a lane's reader that outlasts the replacement of its socket.
 struct Reader<'a, R> {
     to: &'a R,
     renewal: &'a Notify,
+    /// `None` from the lane's first message on.
     turn: Option<Turn>,
     /// The frames since the task last yielded.
     burst: usize,
@@ -161,6 +167,9 @@ struct Reader<'a, R> {
 }
 
 impl<R: Receiver> Reader<'_, R> {
+    /// Reads `socket` and delivers its envelopes, until a `Switch` marker arrives. An error ends
+    /// the link.
+    ///
     /// Bytes after the marker are discarded, so that none is attributed to the next socket.
     async fn until_switch(
         &mut self,
@@ -173,9 +182,12 @@ impl<R: Receiver> Reader<'_, R> {
         if socket.is_encrypted() {
             frames.expect_records();
         }
+        // The first frames may have arrived in the same read as the end of the handshake.
         frames.buffer().extend_from_slice(&socket.take_unread());
         let mut large_reader = LargeReader::default();
         while !self.deliver(&mut frames, socket).await? {
+            // A large frame reserves its whole length before any more of it is read. During the
+            // wait, TCP's flow control holds the sender back.
             if let Some(length) = frames.missing_buffer() {
                 // Boxed, because few sockets ever get here.
                 let reservation = Box::pin(self.to.pool().reserve(length, reads)).await;
@@ -188,6 +200,8 @@ impl<R: Receiver> Reader<'_, R> {
                 Ok(bytes) => {
                     frames.took(bytes);
                     reads.fetch_add(1, Ordering::Relaxed);
+                    // Only a few sockets may have a large read buffer, because there can be
+                    // thousands.
                     if frames.is_busy() {
                         large_reader.claim(self.to.pool(), &mut frames);
                     } else if self.reservation.is_none() {
@@ -201,6 +215,7 @@ impl<R: Receiver> Reader<'_, R> {
                     {
                         return Err(Ended::TooSlow);
                     }
+                    // The socket is empty and the task is about to wait, which ends the burst.
                     self.burst = 0;
                     self.channel.1 = 0;
                     self.readable(socket).await.map_err(Ended::Io)?;
@@ -224,9 +239,12 @@ impl<R: Receiver> Reader<'_, R> {
     /// Delivers all complete frames. Returns `true` at a `Switch` marker.
     async fn deliver(&mut self, frames: &mut Frames, socket: &Socket) -> Result<bool, Ended> {
         while let Some(payload) = frames.next().map_err(Ended::Frame)? {
-            // The receiver's own limits apply from here on.
+            // The reservation ends with the delivery of its frame. The receiver's own limits apply
+            // from there on.
             let _reservation = self.reservation.take();
             self.burst += 1;
+            // Yields after `BURST` consecutive messages of one channel, or `CHANNELS_BURST` in all.
+            // Except on a host, every message has channel 0.
             if self.burst > CHANNELS_BURST.min(self.channel.1 + BURST) {
                 self.burst = 1;
                 self.channel.1 = 0;
@@ -242,6 +260,7 @@ impl<R: Receiver> Reader<'_, R> {
                 None => {}
             }
             let decoded = wire::decode(payload);
+            // The first message of another lane must not overtake the hello on the control lane.
             let turn = self.turn.take();
             if let (Ok(_), Some(Turn::Second(other, most))) = (&decoded, &turn) {
                 let _ = timeout(*most, other.cancelled()).await;

@@ -40,6 +40,7 @@ impl TcpTransport {
         self.shared.tally.read()
     }
 
+    /// Listens on the first of the resolved addresses that can be bound.
     fn bind(&self, address: &Address) -> Result<(TcpListener, SocketAddr), String> {
         let resolved = address.as_str().to_socket_addrs().map_err(|error| {
             format!("cannot resolve the host name: {error}; use a name or address of this host")
@@ -64,6 +65,7 @@ impl TcpTransport {
         Ok((TcpListener::from_std(listener)?, bound))
     }
 
+    /// Refuses plaintext outside loopback, unless the operator has accepted the risk.
     fn check_exposure(&self, at: SocketAddr) -> Result<(), String> {
         if at.ip().is_loopback() || self.shared.settings.insecure || self.shared.tls.is_some() {
             return Ok(());
@@ -74,6 +76,7 @@ impl TcpTransport {
             .to_owned())
     }
 
+    /// Refuses a wildcard address, unless another address is advertised to the peers.
     fn check_reach(&self, at: SocketAddr) -> Result<(), String> {
         if !at.ip().is_unspecified() || self.shared.settings.advertise.is_some() {
             return Ok(());
