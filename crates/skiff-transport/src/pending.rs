@@ -86,6 +86,8 @@ pub(crate) fn deliver<'a, S: HasPending>(mutex: &'a Mutex<S>, mut state: MutexGu
         let guard = PanicGuard(mutex);
         inbox.tell(signal);
         drop(inbox);
+        // The inbox did not panic. `delivering` must stay set until the queue is empty, or another
+        // thread could deliver at the same time.
         mem::forget(guard);
         state = lock(mutex);
     }

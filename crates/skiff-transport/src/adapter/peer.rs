@@ -103,6 +103,7 @@ impl Peer {
         if !state.up {
             return Err(NotSent::Down);
         }
+        // A response travels as the reply to its open call. Any other envelope becomes a new call.
         let replies = state.answer(&envelope);
         if !replies.is_empty() {
             drop(state);
@@ -129,6 +130,7 @@ impl Peer {
             let number = state.last_call;
             state.calls.insert(number, Timer::default());
             drop(state);
+            // The lock is free during `invoke`, because the provider may reply before it returns.
             let weak = Arc::downgrade(self);
             let reply = Reply::new(move |reply| {
                 if let Some(peer) = weak.upgrade() {
@@ -165,6 +167,7 @@ impl Peer {
             drop(state);
             return reply.tell(Err(TransportError::Closed("the connection is closed")));
         }
+        // After a restart of the peer, the node receives `Down` and `Up` before the new hello.
         let mut replies = state.detect_restart(&envelope);
         state.mark_up();
         match Rpc::of(&envelope) {
@@ -181,6 +184,11 @@ impl Peer {
         self.flush(replies);
     }
 
+    /// Ends overdue calls, and brings a connection that is down up again after a delay.
+    ///
+    /// An incoming call gets an empty reply after half the timeout, so that the caller does not
+    /// mistake a slow response for an unreachable peer. An overdue outgoing call takes the
+    /// connection down.
     pub(super) fn tick(self: &Arc<Self>, now: Instant) {
         let timeout = self.settings.timeout;
         let mut state = self.state();

@@ -15,6 +15,7 @@ type Rule = Arc<dyn Fn(&Envelope) -> bool + Send + Sync>;
 /// The loss rule for one direction between two nodes. Drops nothing by default.
 #[derive(Default)]
 pub(super) struct Losses {
+    /// Whether there is a rule, so that a send without one takes no lock.
     any: AtomicBool,
     rule: Mutex<Option<Rule>>,
 }

@@ -44,7 +44,9 @@ struct Dial {
 struct Ends {
     dialling: Arc<Endpoint>,
     accepting: Arc<Endpoint>,
+    /// The dialling transport, then the accepting one.
     owners: [Owner; 2],
+    /// Their listen addresses, in the same order. Partitions and loss rules name nodes by these.
     names: (String, String),
 }
 
@@ -112,6 +114,8 @@ impl Topology {
         deferred
     }
 
+    /// Connects the dial with the index `at`, unless its address has no listener or is partitioned
+    /// from the dialler.
     fn establish_one(&mut self, at: usize, deferred: &mut Deferred) {
         let dial = &self.dials[at];
         let Some(listener) = self.listeners.get(&dial.address) else { return };

@@ -59,6 +59,7 @@ pub fn decode(mut bytes: Bytes) -> Result<Envelope, WireError> {
             _ => skip_field(kind, tag, &mut bytes, context)?,
         }
     }
+    // Protobuf fields can come in any order, so the term is known only after the last field.
     let mut body = decoded.ok_or(WireError::Malformed("envelope: no body"))?;
     if let Body::Raft { term: of, .. } = &mut body {
         *of = Term(term);
@@ -74,7 +75,13 @@ pub(super) fn take_field(bytes: &mut Bytes) -> Result<Bytes, WireError> {
     }
 }
 
+/// Decodes the body with the field number `tag`. A Raft message gets term zero, which the caller
+/// replaces with the envelope's term.
+///
+/// An unknown `tag` gives `WireError::Unknown`, so that the receiver drops a newer version's
+/// message and keeps the connection.
 fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
+    // Only the arms for Raft messages yield a value. All others return their body directly.
     let message = match tag {
         body::HELLO => return hello(part).map(|it| Body::Hello(Box::new(it))),
         body::GENESIS => return genesis(part).map(|it| Body::Genesis(Box::new(it))),
@@ -145,6 +152,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 first: Index(it.feed_first),
                 complete_at: Index(it.feed_complete_at),
             };
+            // A feed never starts at index zero, so zero means that the sender reports none.
             let feed = (it.feed_first > 0).then_some(feed);
             let fitness = match fitness {
                 1 => Fitness::Fit,
@@ -218,7 +226,9 @@ fn append_reply(part: Bytes) -> Result<AppendReply, WireError> {
     Ok(AppendReply { seq: it.seq, round: Round(it.round), last: Index(it.last), outcome })
 }
 
+/// Decodes a hello of at most `MAX_HELLO` bytes.
 fn hello(part: Bytes) -> Result<Hello, WireError> {
+    // The items of a hello's lists take many times more memory decoded than on the wire.
     if part.len() > MAX_HELLO {
         return Err(WireError::TooLarge { what: "hello size in bytes", limit: MAX_HELLO });
     }
@@ -307,6 +317,7 @@ fn genesis_of(it: pb::Genesis) -> Result<Genesis, WireError> {
     })
 }
 
+/// Decodes a snapshot offer with at most `MAX_TERMS` terms.
 fn offer(part: Bytes) -> Result<Offer, WireError> {
     // A term takes two bytes here and sixteen in a list, so the count is checked first.
     let mut rest = &part[..];
@@ -361,7 +372,10 @@ fn detached(command: Bytes) -> Bytes {
     if command.len() <= SMALL { Bytes::copy_from_slice(&command) } else { command }
 }
 
+/// Decodes a request. An operation or a consistency level of a newer version gives
+/// `WireError::Unknown`.
 fn request(part: Bytes) -> Result<Request, WireError> {
+    // prost drops an unknown operation, so `part` is kept to find its field number.
     let it = pb::Request::decode(part.clone())?;
     let ask = match it.ask {
         Some(pb::request::Ask::Command(command)) => Ask::Command(detached(command)),
@@ -402,6 +416,8 @@ fn request(part: Bytes) -> Result<Request, WireError> {
     Ok(Request { id: it.id, timeout_ms: it.timeout_ms, hops: it.hops, ask })
 }
 
+/// All session operations share one message, and differ in which of its fields are zero. Session
+/// IDs and sequence numbers are never zero.
 fn session(it: pb::SessionAsk) -> SessionAsk {
     let pb::SessionAsk { session, number, command, timeout_ms, until } = it;
     match (session, number) {
@@ -433,6 +449,8 @@ fn answer(part: Bytes) -> Result<Answer, WireError> {
     Ok(Answer { id: it.id, result })
 }
 
+/// `Fetched` shares the codec of `Append`: `seq` holds its ID, and `round` the result of the
+/// lookup.
 fn fetched(part: Bytes) -> Result<Fetched, WireError> {
     let it = entries::decode(part)?;
     let found = match it.round.0 {

@@ -80,12 +80,14 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
         Body::Piece(it) => message::encode(body::PIECE, &chunk(it), out),
         Body::Got(it) => message::encode(body::GOT, &snapshot_ack(it), out),
         Body::Raft { term, message } => {
+            // The term of a Raft message is a field of the envelope, not of the body.
             put_number(5, term.0, out);
             put_message(message, out);
         }
     }
 }
 
+/// Appends a Raft message as the envelope's body.
 fn put_message(message: &Message, out: &mut BytesMut) {
     match message {
         Message::PreVote { campaign, last } => {
@@ -210,6 +212,7 @@ fn genesis(genesis: &Genesis) -> pb::Genesis {
     }
 }
 
+/// Converts a request to its protobuf form. Commands and queries are shared, not copied.
 fn request(request: &Request) -> pb::Request {
     let ask = match &request.ask {
         Ask::Command(command) => pb::request::Ask::Command(command.clone()),
@@ -359,6 +362,8 @@ fn refusal(refusal: &Refusal) -> pb::Refusal {
     }
 }
 
+/// All session operations share one message. The decoder tells them apart by the fields that are
+/// zero.
 fn session(ask: &SessionAsk) -> pb::SessionAsk {
     match ask {
         SessionAsk::Begin { timeout_ms } => {

@@ -17,6 +17,8 @@ use super::{
 /// The maximum number of entries to preallocate at once.
 const RESERVE_MAX: usize = 1024;
 
+/// Appends `append` as the field `tag`. Its length precedes it and is computed first, so that the
+/// entries can be written straight into `out`.
 pub(super) fn encode(tag: u32, append: &Append, out: &mut BytesMut) {
     let prev = position(append.prev);
     let entries: usize = append.entries.iter().map(|entry| delimited(entry_len(entry))).sum();
@@ -68,6 +70,7 @@ pub(super) fn put_number(tag: u32, number: u64, out: &mut BytesMut) {
     }
 }
 
+/// The encoded size of an entry without its key and length. It must match what `put_entry` writes.
 fn entry_len(entry: &Entry) -> usize {
     let body = match &entry.payload {
         Payload::Noop | Payload::Digest => 0,
@@ -92,6 +95,8 @@ const fn delimited(length: usize) -> usize {
     1 + encoded_len_varint(length as u64) + length
 }
 
+/// Decodes an `Append`, and checks that its entries follow `prev` without a gap. The payloads of
+/// commands share the memory of `part`.
 pub(super) fn decode(mut part: Bytes) -> Result<Append, WireError> {
     let mut seq = 0;
     let mut round = 0;
@@ -130,6 +135,8 @@ fn take_entry(part: &mut Bytes, entries: &mut Vec<Entry>) -> Result<(), WireErro
         Some(last) if last.index.0.checked_add(1) == Some(entry.index.0) => {}
         Some(_) => return Err(WireError::Malformed("append: indices are not consecutive")),
         None if entry.index > Index::ZERO => {
+            // Assumes that the other entries are as long as the first. The cap keeps a tiny first
+            // entry from causing a large allocation.
             let estimate = part.len() / (before - part.len());
             entries.reserve(1 + estimate.min(RESERVE_MAX));
         }
@@ -142,8 +149,10 @@ fn take_entry(part: &mut Bytes, entries: &mut Vec<Entry>) -> Result<(), WireErro
     Ok(())
 }
 
+/// Decodes the length-delimited entry at the start of `part`, and advances `part` past it.
 fn read_entry(part: &mut Bytes) -> Result<Entry, WireError> {
     let length = usize::try_from(decode_varint(part)?).ok();
+    // The entry is decoded in place. `end` is the number of bytes that must remain after it.
     let end = length.and_then(|length| part.len().checked_sub(length));
     let end = end.ok_or(WireError::Malformed("append: truncated entry"))?;
     let mut term = 0;
