@@ -34,7 +34,9 @@ pub(crate) struct Reader<'a> {
 
 /// The progress through a command that was applied.
 struct Replay<'a> {
+    /// The history position before the next operation.
     position: u64,
+    /// The revision that the store had at that position.
     revision: i64,
     branches: slice::Iter<'a, bool>,
     deleted: slice::Iter<'a, u64>,
@@ -81,6 +83,8 @@ impl<'a> Reader<'a> {
         self.applied_txn(txn, &Outcome { revision, first_change, branches, ..Outcome::default() })
     }
 
+    /// Builds the response to a transaction that was applied. It follows the branches in `outcome`,
+    /// and reads each range at the position that the transaction had reached there.
     pub(crate) fn applied_txn(
         &mut self,
         txn: &TxnRequest,
@@ -109,6 +113,8 @@ impl<'a> Reader<'a> {
         self.delete(delete, &mut self.replay(outcome)?)
     }
 
+    /// Starts at the command's first change. If that has been freed, the result is `Timeout`, the
+    /// error that tells the client that its write may have taken effect.
     fn replay<'o>(&self, outcome: &'o Outcome) -> Result<Replay<'o>, Error> {
         if outcome.first_change < self.store.keys().history().first() {
             return Err(Error::Timeout);

@@ -1,4 +1,52 @@
-//! The replicated state machine.
+//! The replicated state machine: etcd's keys with their history, leases, users and alarms.
+//!
+//! # The problem
+//!
+//! etcd's clients need more than the current value of a key. Each write that changes keys raises
+//! the store's *revision* by one. A client can read the keys as of a past revision, or watch all
+//! changes from one, until a *compaction* discards the older versions. This is unrelated to the
+//! compaction of the Raft log. A key can also belong to a *lease*, and is deleted when that
+//! expires.
+//!
+//! Every node must reach the same state from the log alone, including the moment at which a lease
+//! expires. A read of a million keys must not hold up the commands that are being applied.
+//!
+//! # The design
+//!
+//! The store keeps every put and delete in one history. A *position* is a number of changes since
+//! the store was created. A past revision, a step inside a transaction and the cursor of a watch
+//! are all positions, and the keys can be read at each of them.
+//!
+//! - The collections are copy-on-write, so a clone is cheap and never changes. Reads and snapshots
+//!   work on a clone, outside the node's lock.
+//! - A command's outcome has no keys or values, only the position of its first change and a few
+//!   numbers. The node that serves the client builds the response from its own history.
+//! - `apply` reads neither a clock nor the node's options. Leases expire by the log time, through
+//!   `Tick` commands that the store's timer requests. The quota arrives in a `Publish` command.
+//! - A compaction refuses older reads at once, but frees nothing yet, because nodes may still be
+//!   building responses from that history. The *sweep* frees it three seconds later, in bounded
+//!   steps that are equal on all nodes.
+//!
+//! The module `apply` executes the commands, after `validate` and `plan` have checked them. The
+//! modules `keyspace`, `history` and `record` hold the versions of the keys.
+//!
+//! # An example
+//!
+//! A new store is at revision 1. It applies a put, a transaction with two puts, and a delete:
+//!
+//! ```text
+//! change     put a=1   put a=2   put b=1   delete b
+//! revision      2         3         3         4
+//! position 0         1         2         3          4
+//! ```
+//!
+//! 1. A read at revision 2 uses position 1, and finds `a=1`. A range between the two puts of the
+//!    transaction uses position 2, which no revision names.
+//! 2. A watch from revision 3 starts at position 1, and reports the last three changes.
+//! 3. A compaction to revision 3 makes the read at revision 2 fail, and `a=1` stops counting
+//!    towards the quota.
+//! 4. The sweep frees the first change, and the value of `a=1`. The changes of revision 3 stay,
+//!    because a watch may still start there.
 
 mod alarms;
 mod apply;
@@ -49,14 +97,15 @@ pub struct Store {
     compacted: i64,
     /// The history position at that revision.
     compacted_position: u64,
+    /// The scheduled release of compacted history, until it is complete.
     sweep: Option<Sweep>,
     /// The log time of the last command, in nanoseconds.
     time: u64,
-    /// 0 until a node has published one.
+    /// The limit on `used_bytes`; 0 until a node has published one.
     quota: u64,
     /// The cluster that created the state, or that last raised its revision after a restore.
     cluster_id: u64,
-    /// By member name.
+    /// The URLs at which clients reach each member, by the member's name.
     client_urls: OrdMap<String, Vec<String>>,
 }
 
@@ -169,11 +218,13 @@ impl Store {
         }
     }
 
+    /// A put that keeps the current value or lease needs an existing key.
     fn check_key(&self, put: &PutRequest) -> Result<(), Rejection> {
         let is_missing = (put.ignore_value || put.ignore_lease) && self.get(&put.key).is_none();
         if is_missing { Err(Rejection::KeyNotFound) } else { Ok(()) }
     }
 
+    /// Checks that the lease exists. The ID 0 means no lease.
     fn check_lease(&self, id: i64) -> Result<(), Rejection> {
         if id == 0 || self.leases.contains(id) { Ok(()) } else { Err(Rejection::LeaseNotFound) }
     }

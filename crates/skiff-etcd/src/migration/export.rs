@@ -60,6 +60,8 @@ impl<'a> Export<'a> {
         to.flush()
     }
 
+    /// Passes the pages of the database to `emit`, and returns their layout. The meta pages are
+    /// right only on the second pass, when `self.layout` is the result of the first.
     fn database(&self, emit: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<Layout> {
         let store = self.store;
         let auth = self.store.auth();
@@ -73,6 +75,7 @@ impl<'a> Export<'a> {
         // In etcd, the third field is the remaining TTL. Without it, a lease has its full TTL.
         let mut leases: Vec<_> =
             store.leases().iter().map(|one| StoredLease { deadline: 0, ..one }).collect();
+        // Rows are ordered by their big-endian keys, in which negative IDs come last.
         leases.sort_by_key(|lease| lease.id.cast_unsigned());
         let leases = leases.iter().map(|one| (one.id.to_be_bytes().into(), one.encode_to_vec()));
         writer.bucket("lease", leases)?;
@@ -96,6 +99,8 @@ impl<'a> Export<'a> {
         writer.finish()
     }
 
+    /// The rows of the bucket `key`, oldest first: the versions in `base`, then the changes from
+    /// the compacted revision on.
     fn versions(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let history = self.store.keys().history();
         let current = self.store.revision();
@@ -114,6 +119,7 @@ impl<'a> Export<'a> {
         // `etcdutl` takes the revision from the last row, and marks a bumped one by an empty row.
         let is_bumped = current > 1 && history.position_at(current - 1) == history.end();
         let bump = is_bumped.then(|| (current, false, KeyValue::default()));
+        // The revision of the previous row, and that row's number within the revision.
         let mut last = (0, 0);
         base.chain(changes).chain(bump).map(move |(revision, is_delete, kv)| {
             last = (revision, if last.0 == revision { last.1 + 1 } else { 0 });

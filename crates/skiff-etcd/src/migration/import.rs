@@ -57,6 +57,7 @@ impl Import {
     /// If the file is unreadable, truncated, corrupt or of a newer etcd.
     pub fn read(mut file: impl Read + Seek, requires_hash: bool) -> Result<Self, ImportError> {
         let mut length = file.seek(SeekFrom::End(0))?;
+        // A database consists of whole pages, so only a hash can leave this remainder.
         let has_hash = length % BLOCK == HASH_BYTES;
         if has_hash {
             length -= HASH_BYTES;
@@ -83,6 +84,7 @@ impl Import {
             let ((revision, is_delete), kv): (_, KeyValue) =
                 (parse_revision(&key)?, decode(value)?);
             let is_put = kv.mod_revision == revision && (1..COUNTER_MAX).contains(&kv.version);
+            // An empty row changes no key. It marks a revision that a restore has raised.
             match kv.key.is_empty() {
                 true if kv == KeyValue::default() => loader.reach(revision),
                 false if is_delete => loader.delete(kv.key, revision),
@@ -108,6 +110,8 @@ impl Import {
             to.write_all(&sessions)?;
             io::Result::Ok(sessions.len() as u64 + self.store.write_to(to)?)
         };
+        // The header precedes the content but holds its size and checksum, so a first pass only
+        // measures those.
         let mut measured = Crc32cWriter::new(io::sink());
         let size = content(&mut measured)?;
         let checksum = measured.crc32c();

@@ -22,6 +22,7 @@ const BOUNDS_BYTES_MAX: usize = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct Counts(Mutex<VecDeque<Entry>>);
 
+/// The number of keys from `start` to `end` at a position of the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
     start: Vec<u8>,
@@ -40,6 +41,8 @@ impl Counts {
         work: &mut Work,
     ) -> Result<u64, Rejection> {
         let history = store.keys().history();
+        // Deriving a count reads every change since the entry. Those changes must still exist, and
+        // be fewer than the keys that a new count would examine.
         let is_usable = |entry: &&Entry| {
             (entry.end == range.end && *entry.start <= *range.key)
                 && (history.first()..=position).contains(&entry.position)
@@ -52,6 +55,7 @@ impl Counts {
         };
         if count >= COUNT_MIN && range.key.len() + range.end.len() <= BOUNDS_BYTES_MAX {
             let mut entries = lock(&self.0);
+            // The new entry replaces that of the previous page, so a list occupies only one.
             entries.retain(|entry| Some(entry) != earlier.as_ref());
             if entries.len() == ENTRIES_MAX {
                 entries.pop_front();
@@ -73,6 +77,7 @@ impl Entry {
         position: u64,
         work: &mut Work,
     ) -> Result<u64, Rejection> {
+        // Subtracts the keys before the new start, then applies the creations and deletions since.
         let mut count = self.count;
         if self.start != range.key {
             count -= scan(store, KeyRange::new(&self.start, range.key), self.position, work)?;

@@ -68,6 +68,8 @@ impl<'a> Reader<'a> {
         for record in self.store.keys().scan(range, position) {
             self.spend(1)?;
             let Some(record) = record else { continue };
+            // The response reports the number of all keys in the range. `Counts` can often derive
+            // that without visiting the rest.
             if records.len() == wanted {
                 count = self.counts.count(self.store, range, position, &mut self.work)?;
                 break;

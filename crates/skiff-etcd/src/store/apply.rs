@@ -1,4 +1,7 @@
 //! Applies commands to the store.
+//!
+//! Work that no client requests is done by a *tick*, a command that the store's timer puts into the
+//! log. It ends expired leases, and runs the *sweep*, which frees compacted history.
 
 use std::sync::Arc;
 
@@ -46,6 +49,7 @@ impl StateMachine for Store {
     }
 
     fn apply(&mut self, command: Command, at: At) -> Outcome {
+        // The lease clock advances first, so that a grant or a renewal counts from this command.
         self.leases.advance(at.time.0.saturating_sub(self.time));
         self.time = at.time.0;
         let first_change = self.keys.history().end();
@@ -114,6 +118,8 @@ impl Store {
         }
     }
 
+    /// Checks and executes a command, and records its results in `outcome`. A rejected command
+    /// changes no key and no lease.
     fn execute(
         &mut self,
         command: Kind,
@@ -122,6 +128,8 @@ impl Store {
         outcome: &mut Outcome,
     ) -> Result<(), Rejection> {
         validate::command(&command)?;
+        // Permissions are checked here, in log order, so that no write passes after its permission
+        // was revoked. A tick comes from the timer, and has no user.
         if !matches!(command, Kind::Tick(_)) {
             self.auth.grants(user)?.command(&self.leases, &command)?;
         }
@@ -131,6 +139,8 @@ impl Store {
         ) {
             self.check_not_corrupt()?;
         }
+        // All changes of the command share this revision. The store moves to it only if a key
+        // changes.
         let revision = self.revision + 1;
         match command {
             Kind::Put(put) => {
@@ -164,6 +174,8 @@ impl Store {
         Ok(())
     }
 
+    /// Executes the writes of a transaction at `revision`. Its ranges are not executed here: the
+    /// node that serves the client reads them from the history.
     fn transact(
         &mut self,
         txn: &TxnRequest,
@@ -171,12 +183,15 @@ impl Store {
         outcome: &mut Outcome,
     ) -> Result<(), Rejection> {
         let Plan { branches, operations } = Plan::new(self, txn, &mut self.work_limit())?;
+        // All puts are resolved before the first write. A transaction cannot be rolled back, so its
+        // whole cost must pass the quota first.
         let resolve = |operation: &&Request| match operation {
             Request::RequestPut(put) => Some(self.resolve(put)),
             _ => None,
         };
         let puts: Vec<_> = operations.iter().map(resolve).collect();
         let cost = |kv: &KeyValue| Record::cost_of(kv.key.len() + kv.value.len());
+        // A transaction without a put skips the check, so that deletes work in a full store.
         match puts.iter().flatten().map(cost).sum() {
             0 => {}
             bytes => self.reserve(bytes)?,
@@ -206,7 +221,7 @@ impl Store {
         }
     }
 
-    /// Checks that the store may grow by `bytes`.
+    /// Checks that the store may grow by `bytes`, and records whether the quota refused that.
     fn reserve(&mut self, bytes: u64) -> Result<(), Rejection> {
         self.alarms.is_full = self.used_bytes() + bytes > self.quota().unwrap_or(DEFAULT_QUOTA);
         let is_refused = self.alarms.is_full || self.alarms.is_raised(AlarmType::Nospace);
@@ -225,6 +240,7 @@ impl Store {
         self.write_record(&self.keys.next_record(kv));
     }
 
+    /// Makes `record` the current version of its key, and moves the key to the record's lease.
     pub(super) fn write_record(&mut self, record: &Record) {
         if let Some(replaced) = self.keys.put(record) {
             self.leases.detach(&replaced);
@@ -256,6 +272,7 @@ impl Store {
         }
     }
 
+    /// Refuses reads before `revision` from here on, and schedules the release of their history.
     fn compact(&mut self, revision: i64) -> Result<(), Rejection> {
         if revision <= self.compacted {
             return Err(Rejection::Compacted);
@@ -272,12 +289,15 @@ impl Store {
         self.compacted_position = self.keys.history().position_at(revision);
     }
 
+    /// Schedules a sweep up to the compacted revision. A pending sweep stays as it is, so that
+    /// frequent compactions cannot postpone it forever.
     fn schedule_sweep(&mut self) {
         let due = self.time.saturating_add(SWEEP_DELAY);
         let next = self.keys.history().first();
         self.sweep.get_or_insert(Sweep { due, revision: self.compacted, next });
     }
 
+    /// Sweeps up to `TICK_WORK` changes, and leaves the rest to the next tick.
     fn sweep(&mut self, sweep: Sweep) {
         // A watch may start at the compacted revision, so the changes of that revision stay.
         let history = self.keys.history();
@@ -285,8 +305,11 @@ impl Store {
         let end = history.position_at(sweep.revision);
         let next = end.min(sweep.next + TICK_WORK);
         self.keys.release(kept.min(next));
+        // The changes that stay do not need the values that they superseded. After a wide delete,
+        // those values would otherwise remain in memory, outside the quota.
         self.keys.release_values(kept.max(sweep.next)..next);
         self.sweep = (next < end).then_some(Sweep { next, ..sweep });
+        // A compaction during this sweep gets a sweep of its own, with the full delay.
         if self.compacted > sweep.revision {
             self.schedule_sweep();
         }
@@ -329,6 +352,7 @@ impl Store {
         }
     }
 
+    /// Records a node's client URLs and the quota, and raises the revision of a restored store.
     fn publish(&mut self, publish: Publish) {
         if let Some(member) = publish.member {
             if self.client_urls.len() >= MEMBERS_MAX
@@ -342,6 +366,9 @@ impl Store {
             self.quota = publish.quota;
             self.alarms.is_full = false;
         }
+        // Another cluster ID means that the state was restored or recovered, which can take the
+        // revision back. Raising it and compacting makes clients discard their caches. The new ID
+        // is recorded, so that this happens only once.
         if self.cluster_id == 0 {
             self.cluster_id = publish.cluster_id;
         } else if publish.restore_bump > 0 && self.cluster_id != publish.cluster_id {

@@ -101,12 +101,13 @@ impl Auth {
         Some(Principal { name: name.to_owned(), generation, node_key })
     }
 
-    /// The state after a change.
+    /// Returns the state after a change. It works on a copy, so a rejected change leaves no trace.
     pub(super) fn apply(&self, change: Change) -> Result<Self, Rejection> {
         let mut next = Self { changes: self.changes + 1, ..self.clone() };
         let is_revision = next.change(change)?;
         next.revisions = next.revisions.saturating_add(is_revision.into());
         let size = next.size();
+        // A state that is above the limit, as an imported one can be, may still shrink.
         if size > BYTES_MAX && size > self.size() { Err(Rejection::AuthTooLarge) } else { Ok(next) }
     }
 
@@ -114,15 +115,22 @@ impl Auth {
         self.users().map(User::encoded_len).chain(self.roles().map(Role::encoded_len)).sum()
     }
 
-    /// Returns whether etcd counts the change as a revision.
+    /// Makes one change, and may leave it half done on an error. Returns whether etcd counts the
+    /// change as a revision.
     fn change(&mut self, change: Change) -> Result<bool, Rejection> {
         let is_enabled = self.secrets.is_some();
+        // A token names the generation of its user's password. This number never repeats, so a new
+        // password, or a new user with the same name, invalidates all earlier tokens.
         let generation = self.changes;
+        // While authentication is enabled, the user `root` must keep its role, or the cluster could
+        // be left without an administrator.
         let protect = |is_root| require(!(is_enabled && is_root), Rejection::InvalidAuthChange);
         match change {
             Change::Enable(secrets) => {
                 let root = self.users.get(ROOT).ok_or(Rejection::NoRootUser)?;
                 require(root.has_role(ROOT), Rejection::NoRootRole)?;
+                // Enabling a second time keeps the secrets, and so the tokens that they have
+                // signed.
                 self.secrets.get_or_insert(secrets);
                 return Ok(false);
             }

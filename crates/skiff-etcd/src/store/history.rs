@@ -31,6 +31,7 @@ enum Kind {
 /// Running totals over all changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Totals {
+    /// A hash chain over the changes, so equal hashes mean equal histories.
     pub(super) hash: u64,
     /// The cost of replaced and deleted records. Only differences are meaningful.
     pub(super) superseded_bytes: u64,
@@ -75,6 +76,7 @@ impl Change {
 /// The changes that have not been released. Clones share their memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
+    /// The number of released changes, which is the position before the first of `changes`.
     first: u64,
     /// The totals of the released changes.
     base: Totals,
@@ -109,6 +111,7 @@ impl History {
 
     /// The position of the state at `revision`, or the oldest position if that is later.
     pub(crate) fn position_at(&self, revision: i64) -> u64 {
+        // The comparison is never `Equal`, so the search ends after the revision's last change.
         let search = self.changes.binary_search_by(|change| match change.revision <= revision {
             true => std::cmp::Ordering::Less,
             false => std::cmp::Ordering::Greater,
@@ -116,6 +119,7 @@ impl History {
         self.first + search.unwrap_or_else(|index| index) as u64
     }
 
+    /// The totals of all changes before `position`, which must be between `first` and `end`.
     pub(super) fn totals_at(&self, position: u64) -> Totals {
         let last = position.checked_sub(1).and_then(|before| self.get(before));
         last.map_or(self.base, |change| change.totals)

@@ -1,4 +1,10 @@
 //! The keys with their current and past versions.
+//!
+//! A *position* is a number of changes since the store was created. Each version of a key, a
+//! *record*, is visible from the position after its put until the change that supersedes it. For
+//! example, if the first and the third change put one key, the first record is visible at positions
+//! 1 and 2, and the second from 3 on. A read of the current state needs only `live`; a read at an
+//! earlier position merges `live` with `past`.
 
 use std::{
     cmp::Ordering,
@@ -15,9 +21,12 @@ use crate::{key_range::KeyRange, proto::KeyValue};
 /// A multi-version map that can be read at every position of its history.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keyspace {
+    /// The current record of each key.
     live: OrdSet<ByKey>,
+    /// The superseded records that the history can still read: by key, then from oldest to newest.
     past: OrdSet<Superseded>,
     history: History,
+    /// The sum of the costs of the live records.
     live_bytes: u64,
     /// The wrapping sum of the checksums of the live records.
     live_checksum: u64,
@@ -95,15 +104,20 @@ impl Keyspace {
         };
         let live = self.live.range::<_, [u8]>((Bound::Included(range.key), Bound::Unbounded));
         let mut live = live.map(|found| &found.0).take_while(in_range).peekable();
+        // The next key that has past records. None of those is visible at the current position.
         let mut past = if position < self.history.end() { next_past(range.key, 0) } else { None };
         iter::from_fn(move || {
+            // A key without past records has only its live one, which may be newer than `position`.
             let unchanged = live.next_if(|live| past.is_none_or(|past| live.key() < past.key()));
             if unchanged.is_some() {
                 return Some(unchanged.filter(visible));
             }
             let key = past?.key();
+            // Skips all other versions of this key in one search.
             past = next_past(key, u64::MAX);
             let current = live.next_if(|live| live.key() == key);
+            // The first record that was superseded after `position` is the only past one that can
+            // be visible there. Without such a record, only the live one can be.
             let older = next_past(key, position + 1).filter(|older| older.key() == key);
             Some(older.or(current).filter(visible))
         })

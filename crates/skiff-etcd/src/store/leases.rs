@@ -1,4 +1,8 @@
 //! Leases, their keys, and the clock that they expire by.
+//!
+//! A client keeps a lease alive by renewing it within its time to live (TTL). When the lease
+//! expires, its keys are deleted. Deadlines are on a clock that advances only with the log time of
+//! applied commands, so all nodes end a lease at the same entry.
 
 use imbl::{OrdMap, OrdSet};
 use xxhash_rust::xxh3::xxh3_64;
@@ -16,7 +20,9 @@ pub(super) const COST: u64 = 192;
 
 #[derive(Clone, Debug)]
 struct Lease {
+    /// In seconds.
     ttl: i64,
+    /// In nanoseconds on the lease clock.
     deadline: u64,
 }
 
@@ -25,8 +31,9 @@ pub(crate) struct Leases {
     /// Nanoseconds. It never runs ahead of the log time.
     clock: u64,
     by_id: OrdMap<i64, Lease>,
-    /// An imported key may name a missing lease. A later lease with that ID gets the key, also on a
-    /// node that has restored no snapshot since.
+    /// The current records of each lease ID. They are kept apart from `by_id`, because an imported
+    /// key may name a missing lease. A lease that is later granted with that ID gets the key on
+    /// every node, whether or not the node has restored a snapshot in between.
     keys: OrdMap<i64, OrdSet<ByKey>>,
     by_deadline: OrdSet<(u64, i64)>,
     /// The wrapping sum of the checksums of the leases.

@@ -70,7 +70,8 @@ impl Store {
         }
     }
 
-    /// Returns the number of bytes.
+    /// Writes the header, the leases, the keys as they were before the history, and then the
+    /// history. Returns the number of bytes.
     pub(crate) fn write_to(&self, to: &mut dyn Write) -> io::Result<u64> {
         let to = &mut BufWriter::with_capacity(BUFFER_BYTES, to);
         let history = self.keys.history();
@@ -86,6 +87,8 @@ impl Store {
         to.flush().map(|()| size)
     }
 
+    /// Reads the output of `write_to`, which must be the whole input. Replaying the history over
+    /// the keys before it rebuilds the past versions, the keys of each lease and the hashes.
     fn read_from(from: &mut impl Read) -> io::Result<Self> {
         let mut buffer = Vec::new();
         let header: SnapshotHeader = read(from, &mut buffer)?;
@@ -105,6 +108,7 @@ impl Store {
         for _ in 0..header.leases {
             store.leases.restore(read(from, &mut buffer)?);
         }
+        // These records precede the history, so they are visible at every position.
         let base = |bytes, _| Ok(Record::new(&KeyValue::decode(bytes)?, 0));
         read_all(from, header.keys, base, |record| {
             store.leases.attach(&record);
@@ -113,6 +117,7 @@ impl Store {
         let first = header.first_change;
         let change = move |bytes, number| {
             let event = Event::decode(bytes)?;
+            // Records are built on other threads, so the position comes from the message's number.
             let since = first.saturating_add(number + 1);
             Ok((event.r#type(), Record::new(&event.kv.unwrap_or_default(), since)))
         };
@@ -120,6 +125,7 @@ impl Store {
             EventType::Put => store.write_record(&record),
             EventType::Delete => store.erase(record.key(), record.mod_revision()),
         })?;
+        // This looks up a position, so it needs the complete history.
         store.set_compacted(header.compacted);
         match from.read(&mut [0])? {
             0 => Ok(store),
@@ -160,6 +166,7 @@ fn read_all<T: Send + 'static>(
     loop {
         let mut batch = Vec::new();
         let mut messages = Vec::new();
+        // Each message also counts as one byte, so that a run of empty messages ends a batch too.
         while batch.len() + messages.len() < BATCH_BYTES
             && let Some(number) = numbers.next()
         {
@@ -170,6 +177,7 @@ fn read_all<T: Send + 'static>(
         let batch = Bytes::from(batch);
         let mut decoded =
             messages.into_iter().map(move |(range, number)| decode(batch.slice(range), number));
+        // The last batch is decoded on this thread, after all earlier batches have been added.
         if numbers.is_empty() {
             for decoder in decoders {
                 join(decoder)?.into_iter().for_each(&mut add);
@@ -177,6 +185,7 @@ fn read_all<T: Send + 'static>(
             return decoded.try_for_each(|one| one.map(&mut add));
         }
         decoders.push_back(thread::Builder::new().spawn(|| decoded.collect())?);
+        // Waiting for the oldest batch keeps the order, and bounds the batches in memory.
         if decoders.len() == DECODERS
             && let Some(oldest) = decoders.pop_front()
         {

@@ -79,6 +79,8 @@ fn put(request: &PutRequest) -> Result<(), Rejection> {
     Ok(())
 }
 
+/// Checks each comparison and operation, and the limits: `allowed` items in the longest list, and
+/// `levels` of nesting.
 fn operations(txn: &TxnRequest, allowed: usize, levels: usize) -> Result<(), Rejection> {
     let levels = levels.checked_sub(1).ok_or(Rejection::TooManyOperations)?;
     let count = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
@@ -133,6 +135,8 @@ fn writes(branch: &[RequestOp]) -> Result<Writes<'_>, Rejection> {
             _ => {}
         }
     }
+    // In reverse order, the deletes of a nested transaction meet only the branch's own puts and
+    // those of later nested transactions.
     for request in requests(branch).rev() {
         let Request::RequestTxn(nested) = request else { continue };
         let mut either = writes(&nested.success)?;

@@ -19,7 +19,9 @@ const PAGE_SIZES: [u64; 8] = [4096, 512, 1024, 2048, 8192, 16_384, 32_768, 65_53
 pub(crate) struct Reader<R> {
     file: R,
     page_size: u64,
+    /// For each page, whether it has been read. A second visit means a cycle or a shared page.
     is_visited: Vec<bool>,
+    /// The buckets that have not been read yet, by name.
     buckets: BTreeMap<Bytes, Bytes>,
 }
 
@@ -63,6 +65,8 @@ impl<R: Read + Seek> Reader<R> {
     /// Opens the database in the first `length` bytes of `file`, as of its last transaction.
     pub(crate) fn open(mut file: R, length: u64) -> Result<Self> {
         let first = Meta::read(&mut file, 0, length)?;
+        // The second meta page starts one page into the file. If the first is corrupt, the page
+        // size is unknown, so each size is tried.
         let mut second = None;
         for size in PAGE_SIZES {
             if second.is_none() && first.as_ref().is_none_or(|meta| meta.page_size == size) {
@@ -99,11 +103,14 @@ impl<R: Read + Seek> Reader<R> {
         )
     }
 
+    /// Visits the rows of a bucket's B+ tree in the order of their keys. The file is not trusted:
+    /// every offset is checked, and the tree's depth cannot overflow the stack.
     fn walk(&mut self, bucket: Bytes, visit: &mut dyn FnMut(Bytes, Bytes) -> Result) -> Result {
         let root = bucket.get(..UNIT).ok_or_else(|| corrupt("a bucket is too short"))?.get_u64_le();
         let mut pending = vec![root];
         let mut last_key = Bytes::new();
         while let Some(number) = pending.pop() {
+            // A bucket without a root page holds its only leaf inline.
             let page = if root == 0 { bucket.slice(UNIT..) } else { self.page(number)? };
             let invalid = || corrupt(format_args!("page {number} is malformed"));
             let mut header = page.get(8..UNIT).ok_or_else(invalid)?;
@@ -112,6 +119,7 @@ impl<R: Read + Seek> Reader<R> {
             let mut used = UNIT + count * UNIT;
             let elements = page.get(UNIT..used).ok_or_else(invalid)?.chunks(UNIT);
             if kind == BRANCH && root != 0 && count > 0 {
+                // In reverse, so that the first child is popped first.
                 pending.extend(elements.rev().map(|element| (&element[8..]).get_u64_le()));
                 continue;
             } else if kind != LEAF {
@@ -121,6 +129,7 @@ impl<R: Read + Seek> Reader<R> {
                 let [_flags, offset, key, value] = [(); 4].map(|()| element.get_u32_le() as usize);
                 let start = offset.saturating_add(UNIT + index * UNIT);
                 let end = start.saturating_add(key).saturating_add(value);
+                // Rows must not overlap, or a small file could expand into a huge store.
                 if start < mem::replace(&mut used, end) || end > page.len() {
                     return Err(invalid());
                 }

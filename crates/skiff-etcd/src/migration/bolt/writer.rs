@@ -46,6 +46,7 @@ impl<'a> Writer<'a> {
         emit: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<Self> {
         let mut writer = Self { emit, pages: 0, buckets: Vec::new() };
+        // Pages 0 and 1 are the meta pages. Both name page 2, an empty free list.
         for transaction in 0..2 {
             let mut page = vec![0; UNIT];
             page.extend([MAGIC, VERSION, PAGE_SIZE, 0].map(u32::to_le_bytes).as_flattened());
@@ -64,6 +65,8 @@ impl<'a> Writer<'a> {
         name: &str,
         rows: impl IntoIterator<Item = Row>,
     ) -> io::Result<()> {
+        // The tree is written from the leaves up. `level` has the first key and the number of each
+        // page in the highest level so far.
         let mut level = Vec::new();
         let mut leaf = Vec::new();
         let mut bytes = UNIT;

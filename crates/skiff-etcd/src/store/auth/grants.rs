@@ -40,6 +40,8 @@ impl Auth {
         let Principal { name, generation, node_key } =
             principal.as_ref().ok_or(Rejection::UserEmpty)?;
         let user = self.users.get(name);
+        // A user that a certificate identifies has no password generation. The node key proves that
+        // a node has identified the user, and not a client of the peer port.
         let is_current = generation.is_none() || *generation == user.map(|user| user.generation);
         require(is_current && *node_key == secrets.node_key, Rejection::InvalidToken)?;
         let user = user.unwrap_or(&STRANGER);
@@ -80,6 +82,8 @@ impl<'a> Grants<'a> {
     ) -> Checked {
         while let Some((user, key)) = self.restricted.zip(first) {
             let roles = user.roles.iter().filter_map(|name| self.auth.roles.get(name));
+            // Jumps to the furthest end of a permitted range that contains `key`. Several roles can
+            // thus cover a set of keys that none of them covers alone.
             first = match roles.filter_map(|role| role.reach(action, key)).max() {
                 None => return Err(Rejection::PermissionDenied),
                 Some(End::Open) => None,

@@ -43,6 +43,7 @@ impl IndexedRole {
             let permitted = permitted.filter(|one| !one.key.is_empty());
             let mut ranges: Vec<_> = permitted.map(|one| (one.key.clone(), End::of(one))).collect();
             ranges.sort();
+            // Merges overlapping ranges, so that `reach` has to examine only one.
             ranges.dedup_by(|(start, end), (_, earlier)| {
                 let overlaps = earlier.is_after(start);
                 if overlaps && end > earlier {
