@@ -47,6 +47,8 @@ const SUPERSEDED: &str = "EOTHERINSTANCE";
 impl From<CommandError> for Error {
     fn from(error: CommandError) -> Self {
         match error {
+            // This arm comes first, because every other error tells the client that its command had
+            // no effect.
             _ if error.outcome() != Outcome::NotApplied => Self::Timeout,
             CommandError::NotLeader { .. } | CommandError::Timeout { .. } => Self::NoLeader,
             CommandError::Stopped { .. } => Self::Stopped,
@@ -99,6 +101,7 @@ impl From<Error> for Status {
     }
 }
 
+/// The gRPC code and the text of a rejection. A text that etcd does not have begins with `skiff:`.
 const fn describe(rejection: Rejection) -> (Code, &'static str) {
     use Code::{FailedPrecondition, InvalidArgument, OutOfRange, ResourceExhausted};
     match rejection {

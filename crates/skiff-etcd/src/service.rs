@@ -1,4 +1,11 @@
 //! The etcd API on one node, independent of the transport.
+//!
+//! `server` turns a gRPC or JSON request into a `Call`. The service checks the caller, and then
+//! either reads a clone of the store or proposes a command through its `Backend`. It encodes the
+//! responses through an `Output`, which reserves their memory first.
+//!
+//! A caller is checked twice. The *role* of its certificate limits the methods that it may call.
+//! While authentication is enabled, its *user* also needs permission for the keys.
 
 mod auth;
 mod backend;
@@ -140,6 +147,7 @@ pub(crate) struct Service {
     renewals: Renewals,
     counts: Arc<Counts>,
     pub(crate) resources: Arc<Resources>,
+    /// One permit for each call or stream, held until its last response is written or it ends.
     calls: Arc<Semaphore>,
     downloads: Arc<Semaphore>,
     tokens: Tokens,
@@ -185,6 +193,7 @@ impl Service {
         self.health.stop();
     }
 
+    /// Executes a call within its deadline, and counts it in the metrics.
     pub(crate) async fn call(self: Arc<Self>, call: Call) -> Result<Reply, Error> {
         let deadline = call.deadline;
         let measured = self.metrics.start(call.spec.method);
@@ -200,8 +209,10 @@ impl Service {
         reply
     }
 
+    /// Admits a call, and returns its response or its stream of responses.
     async fn execute_call(self: Arc<Self>, call: Call) -> Result<Reply, Error> {
         let Call { spec, caller, token, format, needs_leader, deadline, mut requests } = call;
+        // The slot is taken first, so that the limit also bounds the calls that wait below.
         let slot = Arc::clone(&self.calls).try_acquire_owned();
         let slot = slot.map_err(|_| Error::TooManyRequests)?;
         if needs_leader && self.backend.node.leader().is_none() {
@@ -219,6 +230,8 @@ impl Service {
             let response = self.unary(spec, &caller, &user, request, &output).await?;
             return Ok(Reply::One(Bytes::from_owner(Unsent { response, _slot: slot })));
         }
+        // A stream outlives this function, so it must follow the deadline and the node's health
+        // itself.
         let ended = self.health.ended(needs_leader);
         let ended = async move {
             tokio::select! {
@@ -230,6 +243,7 @@ impl Service {
         Ok(Reply::Many(until(responses, ended, slot).boxed()))
     }
 
+    /// Starts a method whose response is a stream.
     async fn stream(
         self: Arc<Self>,
         method: Method,
@@ -287,6 +301,7 @@ impl Service {
         }
     }
 
+    /// Serves the methods with one response, other than the four that read and write keys.
     async fn infrequent(
         self: &Arc<Self>,
         spec: &Spec,
@@ -332,6 +347,8 @@ impl Service {
         output: &Output,
         build: impl Fn(&mut Reader<'_>) -> Result<M, Error> + Send + Sync + 'static,
     ) -> Result<Bytes, Error> {
+        // The cost of a response is not known in advance. The first attempt has a small limit on
+        // work, and `TooManyKeys` moves it to a blocking thread with the full limit.
         let build_inline = || {
             let mut reader = Reader::new(store.borrow(), &self.counts, Work(INLINE_KEYS_MAX));
             build(&mut reader).map(|message| [message])

@@ -28,6 +28,10 @@ use crate::{
 
 impl Service {
     /// Identifies the user of a call, and checks the access that its method needs.
+    ///
+    /// The local store can admit a call, which saves a linearizable read. Only a current store can
+    /// refuse one. Permissions for keys are checked later, against the state that the call reads or
+    /// changes.
     pub(super) async fn admit(
         self: &Arc<Self>,
         access: Access,
@@ -56,6 +60,7 @@ impl Service {
         };
         let auth = self.backend.local_auth().await?;
         let user = identify(&auth);
+        // The token was issued after a change to the users or roles that this node has not applied.
         let is_behind =
             matches!(&token, Some(Some(token)) if token.claims.changes > auth.changes());
         if !is_behind && check(&auth, &user).is_ok() {
@@ -64,6 +69,7 @@ impl Service {
         // This node may lack a change that another has acknowledged.
         let store = Box::pin(self.view(false)).await?;
         let user = identify(store.auth());
+        // A Watch stream is admitted in any case, and refuses each of its watches instead.
         if access != Access::EachWatch {
             check(store.auth(), &user)?;
         }
@@ -77,6 +83,7 @@ impl Service {
         caller.common_name.as_deref().filter(|_| is_enabled)
     }
 
+    /// Checks a password against the current store, and issues a token. It writes no log entry.
     pub(super) async fn authenticate(
         &self,
         AuthenticateRequest { name, password }: AuthenticateRequest,
@@ -85,9 +92,11 @@ impl Service {
         let store = self.backend.latest().await?;
         let header = self.backend.header(store.revision());
         let auth = Arc::clone(store.auth());
+        // A login can wait long for its turn, and a clone of the store keeps compacted data alive.
         drop(store);
         let secrets = auth.secrets().ok_or(Rejection::AuthNotEnabled)?;
         let user = auth.user(&name).ok().filter(|user| user.has_password());
+        // An unknown user gets an empty hash, whose check takes as long as that of a real one.
         let proto::User { name, password_hash, generation, .. } = user.cloned().unwrap_or_default();
         if !self.passwords.verify(password, password_hash).await? {
             // An unknown name is not logged: it may be a mistyped password.
@@ -107,6 +116,8 @@ impl Service {
         request: Bytes,
         output: &Output,
     ) -> Result<Bytes, Error> {
+        // Secrets and password hashes are random, so they are generated here and not in `apply`.
+        // This also keeps passwords out of the log.
         let change = match method {
             Method::AuthEnable => Change::Enable(Secrets::generate(self.backend.ids().cluster)?),
             Method::AuthDisable => Change::Disable(decode(request)?),
@@ -139,6 +150,8 @@ impl Service {
         output.one(self.execute(user, change.into()).await?).await
     }
 
+    /// Serves the methods that read users and roles. A user may read itself and its own roles; all
+    /// else needs the role `root`.
     async fn describe(
         &self,
         method: Method,

@@ -135,6 +135,7 @@ impl Backend {
         }
     }
 
+    /// Clones the store. Retries during a change of leader, for at most the command timeout.
     async fn read(&self, consistency: Consistency) -> Result<Store, Error> {
         let began = Instant::now();
         let mut left = self.timeout();

@@ -186,6 +186,7 @@ impl Service {
         output: Output,
     ) -> Result<Messages, Error> {
         let contenders = Contenders::of(&request.name);
+        // The subscription precedes the read, so that no change falls between the two.
         let mut subscription = self.hub.subscribe();
         subscription.add(0, contenders.range())?;
         let position =
@@ -209,6 +210,8 @@ impl Service {
         value: Bytes,
     ) -> Result<(LeaderKey, i64), Error> {
         let contenders = Contenders::of(name);
+        // A contender must be able to read the others. That is checked before a lease or a key is
+        // created for it.
         if user.is_some() {
             contenders.readable(self.backend.latest().await?, user)?;
         }
@@ -244,16 +247,20 @@ struct Observer {
 }
 
 impl Observer {
+    /// Waits for the next leader, or the next value of the current one. It determines the leader
+    /// after each revision that changes a contender.
     async fn next(&mut self) -> Result<LeaderResponse, Error> {
         loop {
             let store =
                 self.contenders.readable(self.service.backend.local().await?, &self.user)?;
             let history = store.keys().history().clone();
+            // An observer that compaction has overtaken continues at the oldest position.
             let position = self.position.max(history.first());
             let last = position.checked_sub(1).and_then(|last| history.get(last));
             let revision = last.map_or_else(|| store.revision(), |last| last.revision);
             let leader = self.contenders.first(store, position).await?;
             let version = leader.as_ref().map(|one| (one.key().to_vec(), one.mod_revision()));
+            // A stub is a compacted record, whose value is gone.
             if let Some(leader) = leader.filter(|one| version != self.sent && !one.is_stub()) {
                 self.sent = version;
                 let header = self.service.backend.header(revision);
@@ -263,6 +270,7 @@ impl Observer {
             let next = later.find(|change| self.contenders.range().contains(change.key()));
             let next = next.map(|change| history.position_at(change.revision));
             let end = history.end();
+            // The wait can be long, and a clone of the history keeps compacted data alive.
             drop(later);
             drop(history);
             self.position = match next {

@@ -113,6 +113,8 @@ impl Service {
         }))
     }
 
+    /// Sends the keys of a range in chunks of about `CHUNK_BYTES`, as fast as the client reads.
+    /// Only the last chunk has the header, `count` and `more`.
     async fn send_range(
         &self,
         store: &Arc<Store>,
@@ -129,10 +131,13 @@ impl Service {
         let mut chunk = Vec::new();
         let mut bytes = 0;
         for (examined, record) in (1..).zip(records) {
+            // Keys that do not exist at this revision fill no chunk, so the loop could otherwise
+            // occupy the runtime for long.
             if examined % INLINE_KEYS_MAX == 0 {
                 yield_now().await;
             }
             let Some(record) = record else { continue };
+            // The count covers the whole range, including the keys beyond the limit.
             if range.count_only || (range.limit > 0 && last.count == range.limit) {
                 last.count = self.count(store, &range).await?;
                 last.more = !range.count_only;
@@ -161,6 +166,8 @@ impl Service {
         Ok(self.resources.large_job(count).await?.0.count)
     }
 
+    /// Streams a backup in the configured format. Each download holds its `turn`, one of
+    /// `SNAPSHOTS_MAX`, until its last chunk is queued or it fails.
     pub(super) async fn snapshot(&self, user: &User, output: Output) -> Result<Messages, Error> {
         let turn = Arc::clone(&self.downloads).try_acquire_owned();
         let turn = turn.map_err(|_| Error::TooManyRequests)?;
@@ -218,6 +225,7 @@ impl Blobs {
             if next.read_to_end(&mut chunk).await.map_err(failed)? == 0 {
                 return Err(failed("it ended early"));
             }
+            // Each response reports the remaining bytes. The backup's header gives its length.
             if mem::take(&mut is_first) {
                 self.remaining = backup_length(&chunk[..]).map_err(failed)?;
             }

@@ -42,6 +42,7 @@ pub(crate) struct Settings {
 pub(super) async fn run(backend: &Backend, settings: &Settings) {
     let mut client_urls = settings.client_urls.clone();
     backend.open(publish(backend, settings).await);
+    // The leader's quota applies, so each new leader publishes its own.
     let as_leader = backend.node.while_leader(|_| async {
         publish(backend, settings).await;
         std::future::pending::<()>().await;
@@ -68,16 +69,21 @@ async fn publish(backend: &Backend, settings: &Settings) -> Ids {
     }
 }
 
+/// Makes one attempt to bring the store up to date with this node's settings. It proposes a command
+/// only if something differs.
 async fn try_publish(backend: &Backend, settings: &Settings) -> Result<Ids, Error> {
     let node = &backend.node;
     node.ready().await.map_err(|_| Error::Stopped)?;
     let store = backend.latest().await?;
     let cluster = short_id(node.instance().ok_or(Error::NoLeader)?.0);
+    // A restored or imported cluster replaces its secrets, which ends all earlier tokens.
     if store.auth().secrets().is_some_and(|secrets| secrets.cluster_id != cluster) {
         // The old secrets authorise this, so it fails if another node was first.
         let change = Change::ReplaceSecrets(Secrets::generate(cluster)?);
         backend.execute(&store.auth().principal(ROOT, None), change.into()).await?;
     }
+    // Once a quota is set, only the leader changes it. Nodes with different options would otherwise
+    // overwrite each other's value.
     let decides_quota = store.quota().is_none() || node.role() == Role::Leader;
     let sets_quota = decides_quota && store.quota() != Some(settings.quota);
     let bumps = settings.restore_bump > 0 && store.cluster_id() != cluster;

@@ -45,6 +45,7 @@ impl Health {
         let is_decided = |status: &Status| has_leader(status) || !is_member(status);
         loop {
             statuses.wait_for(|status| !has_leader(status)).await?;
+            // The state stays `Up` during an ordinary election, so that no stream ends.
             if timeout(LEADERLESS_TIMEOUT, statuses.wait_for(is_decided)).await.is_err() {
                 self.set(State::Leaderless);
             }
@@ -117,10 +118,11 @@ impl Service {
     }
 
     /// Probes the node, and returns the conditions that leave it ready. The error is the reason, in
-    /// etcd's words if it has any. `ignores` receives an alarm's name.
+    /// etcd's words if it has any. `ignores` returns whether an alarm may be raised without failing
+    /// the probe.
     ///
-    /// Manifests use the serializable form for liveness, so it ignores all that a restart would
-    /// not repair: a missing quorum, and the node's conditions.
+    /// Manifests use the serializable form for liveness, so it ignores all that a restart would not
+    /// repair: a missing quorum, and the node's conditions.
     pub(crate) async fn probe(
         &self,
         is_serializable: bool,
@@ -133,7 +135,8 @@ impl Service {
         if is_serializable && (is_starting || superseded_by.is_some()) && !self.is_stopped() {
             return Ok(conditions);
         }
-        // The alarms below are more recent.
+        // The condition for the `CORRUPT` alarm is updated only periodically, so that alarm is read
+        // from the store below.
         let fails = |one: &&Condition| one.impact == Impact::Unready && one.code != CORRUPT;
         if let Some(condition) = conditions.iter().find(fails).filter(|_| !is_serializable) {
             return Err(condition.to_string());

@@ -41,6 +41,8 @@ impl Write for Bounded<'_> {
     }
 }
 
+/// Writes an encoded protobuf message as a JSON object. Protobuf repeats the field for each item of
+/// a list, so a JSON array opens at the first item and closes when another field follows.
 pub(super) fn write_message(
     descriptor: &MessageDescriptor,
     mut message: &[u8],

@@ -67,6 +67,8 @@ impl Service {
         .await
     }
 
+    /// Serves a transaction. One with a put or a delete in any branch goes through the log. Any
+    /// other is read from a clone of the store.
     pub(super) async fn txn(
         self: &Arc<Self>,
         user: &User,
@@ -87,6 +89,7 @@ impl Service {
         // etcd orders a nested transaction through its log, whatever its ranges ask for.
         let is_local =
             |request: &Request| matches!(request, Request::RequestRange(it) if it.serializable);
+        // A transaction that only compares has no range that could ask for a stale read.
         let is_serializable = has_operation(&txn, |_| true)
             && requests(&txn.success).chain(requests(&txn.failure)).all(is_local);
         let store = self.view(is_serializable).await?;
@@ -117,6 +120,8 @@ impl Service {
         Ok(HeaderResponse { header: self.backend.header(outcome.revision) })
     }
 
+    /// A clone of the store to read from. In etcd's terms, a *serializable* read is a local one,
+    /// which may be stale. Other reads are linearizable, and those that arrive together share one.
     pub(super) async fn view(self: &Arc<Self>, is_serializable: bool) -> Result<Arc<Store>, Error> {
         if is_serializable {
             return self.backend.local().await.map(Arc::new);

@@ -74,6 +74,8 @@ impl Renewals {
         response.await.unwrap_or(Err(Error::Timeout))
     }
 
+    /// Proposes the queued renewals, one command at a time. Those that arrive in the meantime form
+    /// the next batch.
     pub(super) async fn run(&self, backend: &Backend) {
         loop {
             self.queued.notified().await;
@@ -111,6 +113,7 @@ async fn permitted(backend: &Backend, queue: Vec<(User, i64, Waiter)>) -> Vec<(i
             Err(_) => doubtful.push((user, id, waiter)),
         }
     }
+    // The local store may lack a new user or permission, so a refusal needs a current store.
     if !doubtful.is_empty() {
         let store = timeout(RECHECK_TIMEOUT, backend.latest()).await.unwrap_or(Err(Error::Timeout));
         for (user, id, waiter) in doubtful {
@@ -165,6 +168,8 @@ impl Service {
         self.execute(user, Kind::Revoke(lease)).await
     }
 
+    /// Serves a KeepAlive stream. Several renewals can be in flight, and their responses keep the
+    /// order of the requests.
     pub(super) fn keep_alive(
         self: Arc<Self>,
         user: User,

@@ -158,6 +158,9 @@ impl Output {
         self.send(messages, None::<NoRebuild<_>>).await
     }
 
+    /// Reserves memory for `messages`, and encodes them into one buffer. The reservation lasts
+    /// until the buffer is dropped. With `rebuild`, the messages are dropped during a wait for
+    /// memory.
     async fn send<M: Encode, L: AsRef<[M]> + Send + 'static>(
         &self,
         mut messages: L,
@@ -166,6 +169,8 @@ impl Output {
         let memory = &self.resources.memory;
         let size: usize = messages.as_ref().iter().map(|one| FRAME_HEADER + one.size()).sum();
         let is_inline = size <= INLINE_BYTES_MAX;
+        // `capacity` is the size of the buffer, and `scratch` the memory that only the encoding
+        // needs.
         let mut capacity = size;
         let mut scratch = if is_inline { 0 } else { LIST_BYTES };
         if !matches!(self.format, Format::Grpc) {

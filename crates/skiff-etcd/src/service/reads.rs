@@ -32,6 +32,8 @@ impl Reads {
             // The task runs after the connections that are ready now, and can outlive this caller.
             let queue = Arc::clone(&self.0);
             tokio::spawn(async move {
+                // The group closes before its read starts. The next request finds the queue empty,
+                // and starts another task.
                 let mut waiters = mem::take(&mut *lock(&queue));
                 let abandoned = async {
                     for waiter in &mut waiters {

@@ -63,6 +63,7 @@ async fn follow_node(backend: &Backend) {
     }
 }
 
+/// Updates the store's metrics and conditions from the local store, once in each `INTERVAL`.
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
 async fn follow_store(backend: &Backend, settings: &Settings) {
     let metrics = [

@@ -2,6 +2,12 @@
 //!
 //! A watch is a cursor into the history, for past and new events alike. Its stream reads the
 //! history only when the client reads the stream, so nothing queues up for a slow client.
+//!
+//! The `Hub` follows the store for all streams of a node, and tells each stream which of its
+//! watches have new changes. Such a watch gets a cursor, a position in the history, and is *behind*
+//! until the cursor reaches the end. For example, a watch from an old revision starts behind, and
+//! catches up in bounded steps that alternate with those of the stream's other watches. It then
+//! loses its cursor, and costs nothing until the hub reports a change in its range.
 
 mod cursor;
 mod events;
@@ -69,7 +75,7 @@ struct WatchStream {
     requests: Option<Messages>,
     subscription: Subscription,
     watches: HashMap<i64, Watch>,
-    /// The watches that have a cursor, in turn.
+    /// The watches that have a cursor, in the order of their next steps.
     behind: VecDeque<i64>,
     next_id: i64,
     /// The [`Auth::changes`] at which the permissions of all watches were last checked.
@@ -77,7 +83,9 @@ struct WatchStream {
     progress_timer: Interval,
     /// Whether any watch has asked for progress notifications.
     wants_progress: bool,
+    /// Whether the progress interval has passed, so that quiet watches are due a notification.
     is_progress_due: bool,
+    /// Whether the client awaits a progress response for the whole stream.
     is_progress_requested: bool,
 }
 
@@ -143,6 +151,7 @@ impl WatchStream {
     /// The next responses; `None` if there can be no more.
     async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
+            // Requests come first, so that a watch with a long backlog can still be cancelled.
             let request = async { Some(self.requests.as_mut()?.next().await) };
             tokio::select! {
                 biased;
@@ -165,11 +174,14 @@ impl WatchStream {
                 return Ok(None);
             }
             if !self.behind.is_empty() {
+                // The step found no events. A long history would otherwise occupy the runtime.
                 yield_now().await;
             }
         }
     }
 
+    /// Creates or cancels a watch, or records a progress request. Returns the response, if one is
+    /// due at once.
     async fn handle(&mut self, request: WatchRequest) -> Result<Option<WatchResponse>, Error> {
         // The hub may lag behind a write that this node has acknowledged.
         let store = self.service.backend.local().await?;
@@ -234,11 +246,13 @@ impl WatchStream {
         if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".into());
         }
+        // The ID 0 asks the server to choose. It skips the IDs that the client has chosen.
         let mut id = request.watch_id;
         if id == 0 {
             id = (self.next_id..).find(|id| !self.watches.contains_key(id)).unwrap_or_default();
             self.next_id = id + 1;
         }
+        // The hub reports all changes after this view, and the cursor covers those before it.
         let view = self.subscription.add(id, filter.range());
         let view = view.map_err(|_| "skiff: the node has too many watches; cancel some")?;
         let cursor = filter.start(id, request.start_revision, &view);
@@ -264,6 +278,8 @@ impl WatchStream {
     async fn deliver(&mut self) -> Result<Option<Bytes>, Error> {
         let view = self.take_changes();
         let header = self.service.backend.header(view.revision).unwrap_or_default();
+        // The permissions come from the same view as the events, so no event is sent that was
+        // written after its permission was revoked.
         self.check_all(&view.auth)?;
         let mut due = Vec::new();
         let mut budget = Budget::new();
@@ -284,6 +300,7 @@ impl WatchStream {
                     }
                     positions.end
                 }
+                // A large revision is built alone, on a blocking thread.
                 Step::LargeRevision(positions) if due.is_empty() => {
                     watch.cursor = Some(positions.end);
                     watch.is_quiet = false;
@@ -293,6 +310,7 @@ impl WatchStream {
                     return Ok(Some(Box::pin(self.output.large(build)).await?)
                         .filter(|all| !all.is_empty()));
                 }
+                // The responses so far are sent first, and the next call starts with this watch.
                 Step::LargeRevision(positions) => {
                     watch.cursor = Some(positions.start);
                     self.behind.push_front(id);
@@ -329,6 +347,7 @@ impl WatchStream {
     fn take_changes(&mut self) -> View {
         let (view, changed) = self.subscription.take();
         for (id, position) in changed {
+            // A watch that has a cursor keeps it, and reaches the new changes from there.
             let watch = self.watches.get_mut(&id);
             if let Some(watch) = watch.filter(|one| one.cursor.is_none() && !one.is_compacted) {
                 watch.cursor = Some(position);

@@ -69,6 +69,7 @@ impl Tokens {
         if let Some(last) = used_at.get_mut(signature).filter(|last| is_recent(last)) {
             *last = now;
         } else if is_recent(&issued_at) {
+            // Expired tokens are removed only when the map would otherwise have to grow.
             if used_at.len() == used_at.capacity() {
                 used_at.retain(|_, last| is_recent(last));
             }

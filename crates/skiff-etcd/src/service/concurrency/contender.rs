@@ -44,6 +44,9 @@ struct Contender {
     may_withdraw: bool,
 }
 
+/// Puts the contender's key, waits until it is the first, and sends the result to `reply`. If the
+/// call fails or its client has gone, withdraws the key. `is_resumable` is whether the client knows
+/// the lease, so that a repeated call would find the same key.
 pub(super) async fn run(
     service: Arc<Service>,
     user: User,
@@ -62,6 +65,7 @@ pub(super) async fn run(
         _ = service.health.ended(false) => Err(Error::Timeout),
         () = reply.closed() => Err(Error::Timeout),
     };
+    // The node has stopped serving while the client still waits.
     if result.is_err() && !service.is_serving() && !reply.is_closed() {
         if is_resumable {
             // The key keeps the client's place in the queue.
@@ -77,6 +81,7 @@ pub(super) async fn run(
             Error::NoLeader | Error::Stopped => Error::Timeout,
             error => error,
         });
+    // A contender that has won also withdraws if its client can no longer receive the result.
     if reply.send(result).is_err() || !has_won {
         tokio::select! {
             () = contender.withdraw() => {}
@@ -94,6 +99,8 @@ fn find<'a>(store: &'a Store, key: &[u8], created: i64) -> Option<&'a Record> {
 }
 
 impl Contender {
+    /// Puts the key, and reads its creation revision, which is its place in the queue. The key is
+    /// older than this put if an earlier call with the same lease has created it.
     async fn enter(
         service: Arc<Service>,
         user: User,
@@ -123,11 +130,14 @@ impl Contender {
             let revision = store.revision();
             match self.others.before(store, *rev).await? {
                 Some(before) => {
+                    // With a key ahead of it, this key cannot be held through an earlier call.
                     self.may_withdraw = true;
                     self.await_deletion(&before).await?;
                 }
                 None if is_latest => return Ok(revision),
                 None => {
+                    // Another call has put the key since, and its withdrawal would delete the key.
+                    // A further put makes the condition of that withdrawal fail.
                     let claim = Request::RequestPut(put(key, self.value.clone(), *lease));
                     let outcome =
                         backend.execute(&self.user, if_created_at(key, *rev, claim)).await?;
@@ -148,6 +158,7 @@ impl Contender {
             find(&store, before.key(), before.create_revision()).is_some()
                 && find(&store, &self.own.key, self.own.rev).is_some()
         };
+        // The store is read after subscribing, so that no deletion falls between the two.
         while has_both(self.service.backend.local().await?) {
             subscription.changed().await;
             subscription.take();

@@ -96,6 +96,8 @@ impl Filter {
         is_past.then(|| view.history.position_at(self.start_revision - 1))
     }
 
+    /// Chooses the changes from `position` on that the watch handles next, and charges them to
+    /// `budget`. It takes at least one revision if there is any, so that the watch always advances.
     pub(super) fn step(&self, view: &View, position: u64, budget: &mut Budget) -> Step {
         let history = &view.history;
         // Released changes precede the compacted revision, so a watch from there misses none.
@@ -108,6 +110,7 @@ impl Filter {
         let mut revision = None;
         let mut has_events = false;
         for change in history.between(start..history.end()) {
+            // A step can end only here, before the first change of a revision.
             if revision.replace(change.revision) != Some(change.revision) {
                 let later = history.get(end + STEP_CHANGES);
                 let is_large = later.is_some_and(|later| later.revision == change.revision);
@@ -144,6 +147,7 @@ impl Filter {
             ..WatchResponse::default()
         };
         let select = |change| (self.selects(change), self.previous(change));
+        // The newest events may have one encoding for all the watches that send them.
         if let Some(shared) = &view.events
             && let Some(events) = shared.between(&view.history, positions.clone(), select)
         {
@@ -153,7 +157,8 @@ impl Filter {
         let mut bytes = 0;
         for change in view.history.between(positions).filter(|change| self.selects(change)) {
             let event = event(change, self.previous(change));
-            // A tag and a length precede each event.
+            // A tag and a length precede each event. For a watch that allows no fragments, events
+            // count as empty, so that all go into one response.
             let size = if self.may_fragment { event.encoded_len() + 8 } else { 0 };
             bytes += size;
             match responses.last_mut().map(|last| &mut last.0) {

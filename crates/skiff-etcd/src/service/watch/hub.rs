@@ -1,4 +1,9 @@
 //! Wakes the streams that a write concerns.
+//!
+//! If every watch examined every change, each write would cost as much as there are watches. The
+//! hub instead looks up each new change once, in an index of the watched ranges. It queues no
+//! events: it records only the position of each watch's first new change, and wakes that stream.
+//! The stream then reads the events from a `View` of the history.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -49,7 +54,9 @@ struct State {
     view: View,
     index: Index,
     subscribers: HashMap<u64, Subscriber>,
+    /// The ID of the latest subscription.
     next_id: u64,
+    /// The cost of all watches, which `WATCH_BYTES_MAX` bounds.
     bytes: usize,
 }
 
@@ -90,11 +97,13 @@ impl Hub {
         let State { view, index, subscribers, .. } = &mut *lock(&self.0);
         let history = store.keys().history();
         let from = view.history.end();
+        // Several tasks call this, each with its own clone, so `store` can be older than the view.
         let newer = (store.revision(), store.compacted(), history.first(), store.auth().changes());
         if newer <= (view.revision, view.compacted, view.history.first(), view.auth.changes()) {
             return;
         }
         let auth = Arc::clone(store.auth());
+        // Every stream must check the permissions of its watches again, even an idle one.
         if auth.changes() != view.auth.changes() {
             subscribers.values().for_each(|subscriber| subscriber.wake.notify_one());
         }

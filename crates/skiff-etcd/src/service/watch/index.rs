@@ -24,6 +24,7 @@ pub(super) struct Index {
     by_prefix: HashMap<Box<[u8]>, HashMap<Bounds, Group>>,
     /// The number of watches for each length of prefix.
     lengths: BTreeMap<usize, usize>,
+    /// Counts the calls of `find`, so that each call reports a group only once.
     round: u64,
 }
 
