@@ -213,6 +213,8 @@ impl Config {
         [&self.listen].into_iter().chain(&self.also_listen)
     }
 
+    /// Checks all options, resolves the listen addresses in the order of `addresses`, and loads the
+    /// TLS files. Fails if an address outside loopback would be served without TLS or `insecure`.
     pub(crate) async fn resolve(&self) -> Result<(Vec<SocketAddr>, Security), ConfigError> {
         self.check_values()?;
         let mut resolved = Vec::new();
@@ -237,6 +239,7 @@ impl Config {
         Ok((resolved, security))
     }
 
+    /// Checks the ranges and combinations of options, without I/O.
     fn check_values(&self) -> Result<(), ConfigError> {
         let reason = if self.quota == 0 {
             "the etcd quota is 0; give a size, such as 2GiB".to_owned()

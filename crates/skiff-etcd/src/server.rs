@@ -53,6 +53,7 @@ pub struct Server {
     address: SocketAddr,
     /// One for each listener.
     addresses: Vec<SocketAddr>,
+    /// The service of the node that is being served, for `probe`.
     service: Mutex<Weak<Service>>,
     security: Arc<Security>,
     config: Config,
@@ -142,6 +143,7 @@ impl Server {
         let mut scheme = self.security.scheme();
         let (urls, client_urls) = watch::channel(self.client_urls(&node, scheme)?);
         let (restriction, is_restricted) = watch::channel(self.security.is_restricted());
+        // A migration to TLS changes the scheme, and with it the URLs in the member list.
         let follow_scheme = async {
             loop {
                 self.security.scheme_changed(scheme).await;
@@ -181,6 +183,7 @@ impl Server {
         let limit = accept::connections_max(node.options());
         let mut connections = JoinSet::new();
         let mut running = pin!(service.run());
+        // Whether the node still runs after the server has stopped accepting connections.
         let is_running = tokio::select! {
             () = &mut running => false,
             () = shutdown => true,
@@ -188,9 +191,12 @@ impl Server {
             failed = follow_scheme => return failed,
             never = accept::run(&self.listeners, limit, &shared, &mut connections) => match never {},
         };
+        // Connections stop taking calls. Streams and waiting locks would never finish by
+        // themselves, so they are ended, and their clients resume them on another node.
         close.send_replace(true);
         service.begin_drain();
         let mut drained = pin!(async { while connections.join_next().await.is_some() {} });
+        // The background work continues, because calls in flight, such as renewals, depend on it.
         if is_running {
             tokio::select! {
                 _ = timeout(DRAIN_TIMEOUT, &mut drained) => return Ok(()),
@@ -202,6 +208,7 @@ impl Server {
         Ok(())
     }
 
+    /// The URLs for the member list: the advertised ones, or else one made from a listen address.
     fn client_urls(&self, node: &Node<Store>, scheme: &str) -> Result<Vec<String>, ConfigError> {
         let urls = self.config.advertised_urls(scheme)?;
         if !urls.is_empty() {

@@ -27,8 +27,8 @@ const CONNECTIONS_MAX: usize = 10_000;
 /// The pause after a failure to accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The open files that are left by the node's transport, which has three for each connection up to
-/// three quarters of all, and by its log, which gets an eighth.
+/// The limit on connections: the open files that the node does not need. Its transport takes three
+/// for each of its connections, up to three quarters of all files, and its log gets an eighth.
 pub(super) fn connections_max(node: &Options) -> usize {
     #[cfg(unix)]
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -54,7 +54,10 @@ pub(super) async fn refuse(listeners: &[TcpListener]) -> Infallible {
     }
 }
 
-/// At the limit, a new connection replaces the oldest that has not sent a request.
+/// Accepts connections, and serves each on a task in `connections`.
+///
+/// At the limit, a new connection replaces the oldest that has not sent a request, so that silent
+/// connections cannot lock clients out. If there is none, the new connection is closed.
 pub(super) async fn run(
     listeners: &[TcpListener],
     limit: usize,
@@ -65,6 +68,7 @@ pub(super) async fn run(
     let mut has_warned = false;
     let mut unused: VecDeque<(AbortHandle, Arc<AtomicBool>)> = VecDeque::new();
     loop {
+        // Finished tasks are removed first, because they would count towards the limit.
         let accepted = tokio::select! {
             biased;
             Some(_) = connections.join_next() => continue,
@@ -75,6 +79,7 @@ pub(super) async fn run(
             && let Some((oldest, _)) = unused.pop_front()
         {
             oldest.abort();
+            // An aborted task counts until it has been joined.
             connections.join_next().await;
         }
         let problem = match accepted {
@@ -90,6 +95,7 @@ pub(super) async fn run(
                  it, up to {CONNECTIONS_MAX}"
             ),
             Err(error) => {
+                // An error such as a lack of file descriptors would repeat at once.
                 sleep(ACCEPT_PAUSE).await;
                 error.to_string()
             }

@@ -28,10 +28,12 @@ const OPENING_BYTES: usize = 256;
 /// A socket without vectored writes. Its buffer joins the two parts of a larger frame.
 pub(super) struct Batched<S> {
     socket: BufWriter<S>,
+    /// Bytes that `starts_with` or `check_open` has read. The next read returns them first.
     ahead: BytesMut,
+    /// The bytes of output, counted only until they reach `OPENING_BYTES`.
     written: usize,
     traffic: Traffic,
-    /// Counts the bytes that are read. Its other user may reset it.
+    /// Counts the bytes that are read. `Unread` resets it whenever it measures the unread data.
     pub(super) arrived: Arc<AtomicUsize>,
 }
 

@@ -98,6 +98,11 @@ impl Shared {
         }
     }
 
+    /// Serves a connection until it ends. An error is the reason why the server closed it.
+    ///
+    /// If the server shuts down, or an HTTP/2 client should move to another node, the connection is
+    /// *drained*: it finishes its calls in flight and takes no new ones. If the client's
+    /// certificate loses its trust, those calls have only `REVOCATION_GRACE`.
     async fn run(
         self: &Arc<Self>,
         socket: TcpStream,
@@ -127,6 +132,7 @@ impl Shared {
             is_used.store(true, Ordering::Relaxed);
             is_trusted.load(Ordering::Relaxed).then(|| Arc::clone(&caller))
         }));
+        // `None` means that the connection is drained although its client is still trusted.
         let refusal = tokio::select! {
             biased;
             ended = &mut connection => return ended,
@@ -138,6 +144,7 @@ impl Shared {
             () = self.service.withdrawn(), if is_http2 => None,
         };
         drain.notify_one();
+        // A drain can last as long as the client keeps a call open, so revocation still applies.
         let refusal = match refusal {
             Some(refusal) => refusal,
             None => tokio::select! {

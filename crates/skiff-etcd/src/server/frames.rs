@@ -1,4 +1,7 @@
 //! Splits the body of a gRPC request into messages.
+//!
+//! Each message follows a header with a compression flag and its length. The *chunks* in which
+//! HTTP/2 delivers the body can end anywhere, also inside a header.
 
 use std::{
     mem,
@@ -54,6 +57,7 @@ pub(super) fn messages(
             if let Some(message) = message {
                 return Poll::Ready(Some(Ok(message)));
             }
+            // The body may end only between two messages.
             let Some(chunk) = ready!(chunks.poll_next_unpin(cx)?) else {
                 let truncated = || Error::other(Code::Internal, "skiff: the message is truncated");
                 return Poll::Ready((splitter.header_length > 0).then(|| Err(truncated())));

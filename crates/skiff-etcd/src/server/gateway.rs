@@ -62,6 +62,8 @@ pub(super) async fn handle(
     if !is_duplex || (upload.has_length && !response.status().is_success()) {
         upload.discard().await;
     } else if upload.has_length {
+        // The responses of a stream must start while its request is still being read, so only the
+        // end of the response waits.
         let end = async {
             upload.discard().await;
             None
@@ -71,6 +73,9 @@ pub(super) async fn handle(
     response
 }
 
+/// Serves `/metrics`, or passes a JSON request to the service as a call of the method at its path.
+/// An error sets the HTTP status, unless a stream of responses has started: the error is then that
+/// stream's last line.
 async fn call(shared: &Shared, caller: Arc<Caller>, request: Request<Upload>) -> Response {
     if let Some(render) = shared.metrics.filter(|_| request.uri().path() == "/metrics") {
         return metrics(shared, &caller, render).await.unwrap_or_else(|error| failure(None, error));
@@ -133,6 +138,7 @@ pub(super) fn refuse_web_pages(headers: &HeaderMap) -> Result<(), Error> {
     Err(Error::other(Code::PermissionDenied, reason))
 }
 
+/// The method at a gateway path. Three lease methods are also served under `/kv`.
 fn find(path: &str) -> Result<&'static Spec, Error> {
     let versioned = ["/v3beta", "/v3"].into_iter().find_map(|prefix| path.strip_prefix(prefix));
     let route = match versioned {

@@ -67,8 +67,10 @@ pub(super) fn handle(
     })
 }
 
-/// Refuses the stream if the client should repeat the call on another node. gRPC does that by
-/// itself, whereas etcd's clients never repeat a write after an error.
+/// Sends the reply to a call, or starts the task that sends its stream of responses.
+///
+/// If the client should repeat the call on another node, the stream is refused instead. gRPC
+/// repeats a refused call by itself, whereas etcd's clients never repeat a write after an error.
 fn respond(
     shared: &Shared,
     mut responder: Responder,
@@ -96,6 +98,8 @@ fn respond(
         }
         Err(Error::Resumable) => responder.send_reset(Reason::REFUSED_STREAM),
         Err(error) => {
+            // A call that fails without any response gets one block of headers, which includes the
+            // status and ends the stream.
             head.headers_mut().extend(trailers(Some(error)));
             head.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
             responder.send_response(head, true)?;

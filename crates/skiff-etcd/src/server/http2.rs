@@ -71,6 +71,7 @@ pub(super) async fn serve(
     poll_fn(|cx| {
         if vanished.poll_unpin(cx).is_ready() {
             connection.abrupt_shutdown(Reason::NO_ERROR);
+            // One attempt to send the GOAWAY frame. Waiting for this client could take forever.
             let _may_be_blocked = connection.poll_closed(cx);
             return Poll::Ready(Ok(()));
         }
@@ -97,6 +98,7 @@ pub(super) async fn serve(
                 break;
             }
         }
+        // The calls read first, so that only the data that they leave needs a reservation.
         calls.turn(cx);
         if evicted.poll_unpin(cx).is_ready() || !unread.reserve() {
             connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);

@@ -78,6 +78,7 @@ pub(super) async fn serve(
         () = drain => connection.as_mut().graceful_shutdown(),
         _ = &mut connection => return Ok(()),
     }
+    // After a graceful shutdown has begun, the request in flight still has to finish.
     let _closed = connection.await;
     Ok(())
 }

@@ -65,6 +65,7 @@ impl Pool {
         self.free += holder.bytes;
         while self.free < bytes {
             let Some(oldest) = self.holders.first_entry() else { return false };
+            // Only an older reservation can be evicted, and only after its grace period.
             if *oldest.key() > ticket || now.duration_since(oldest.get().since) <= GRACE {
                 return false;
             }

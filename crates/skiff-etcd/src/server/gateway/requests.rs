@@ -32,6 +32,7 @@ struct Parser {
     buffer: Vec<u8>,
     /// The bytes at the start of the buffer that have been converted.
     converted: usize,
+    /// Whether the body has yielded no message yet.
     is_first: bool,
 }
 
@@ -69,6 +70,8 @@ impl Parser {
             self.buffer.drain(..mem::take(&mut self.converted));
             let expected = self.json_limit();
             self.meter.append(&mut self.buffer, &chunk, expected)?;
+            // Each attempt parses the pending bytes from their start. A stream is therefore parsed
+            // only when an object may have ended, and any other body only at its end.
             may_be_complete = self.is_stream && (chunk.contains(&b'}') || self.is_full());
             if !self.is_stream && self.is_full() {
                 return Err(Rejection::TooLarge.into());
@@ -101,6 +104,7 @@ impl Parser {
 
     /// Takes the next object from the buffer; `None` if it has no complete one.
     fn take(&mut self, is_at_end: bool) -> Result<Option<Bytes>, Error> {
+        // The first pass finds the end of the object, without building it.
         let mut values = Deserializer::from_slice(self.pending()).into_iter::<IgnoredAny>();
         let length = match values.next() {
             Some(Ok(_)) => values.byte_offset(),
