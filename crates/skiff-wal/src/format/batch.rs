@@ -86,6 +86,7 @@ impl BatchHeader {
         crc32c_append(seed, &self.boot.to_le_bytes())
     }
 
+    /// Encodes the header with its checksum. The order of the fields is part of the disk format.
     fn encode(&self, alignment: Alignment) -> [u8; HEADER] {
         let mut bytes = [0; HEADER];
         let mut out = &mut bytes[..];
@@ -140,6 +141,8 @@ impl BatchHeader {
         Ok(header)
     }
 
+    /// Decodes the fields that follow the checksum. The caller must have checked the header's
+    /// length.
     fn fields(mut from: &[u8]) -> Self {
         let length = from.get_u32_le();
         let records = from.get_u32_le();

@@ -160,6 +160,7 @@ pub(crate) fn is_host<D: Disk>(disk: &D) -> Result<bool, StoreError> {
     }
 }
 
+/// Writes a host's IDENTITY, which holds only the magic number, the checksum and the format.
 pub(crate) fn mark_host<D: Disk>(disk: &D) -> Result<(), StoreError> {
     let format = HOST_FORMAT.to_le_bytes();
     replace(disk, NAME, &[MAGIC, &crc32c(&format).to_le_bytes(), &format])
@@ -203,7 +204,9 @@ pub(crate) fn replace<D: Disk>(disk: &D, name: &str, content: &[&[u8]]) -> Resul
         exhaustion_error(&error, disk.path(name))
             .unwrap_or_else(|| StoreError::io("write", disk.path(&unfinished), error))
     })?;
-    // The content is synced before the rename, and the rename before success is reported.
+    // The content is synced before the rename, or a power cut could leave an incomplete file under
+    // the real name. The rename is synced before success is reported, or a power cut could bring
+    // the old version back.
     let moved = disk.rename(&unfinished, name).and_then(|()| disk.sync_dir());
     moved.map_err(|error| StoreError::io("replace", disk.path(name), error))
 }

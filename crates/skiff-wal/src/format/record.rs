@@ -10,10 +10,12 @@ use skiff_core::{Entry, Index, LogTime, Malformed, Payload, Position, Term};
 
 use crate::format::location::LogId;
 
-/// Length, type, reserved bytes, link.
+/// The length of a record's head: the body's length, the type, reserved bytes and the chain's
+/// value.
 pub(crate) const HEAD: usize = 12;
 /// Index, term, time, kind and checksum of an entry, before its payload.
 const ENTRY: usize = 32;
+/// The offset of an entry's checksum, which covers the bytes before it and the payload.
 const ENTRY_CHECKED: usize = 28;
 
 pub(crate) mod kind {
@@ -159,6 +161,7 @@ fn body_len(head: &[u8]) -> usize {
     head.get(..4).map_or(0, |mut bytes| bytes.get_u32_le() as usize)
 }
 
+/// Continues the checksum chain over a record's head, without its chain field, and over `checked`.
 fn link(chain: u32, head: &[u8], checked: &[u8]) -> u32 {
     crc32c_append(crc32c_append(chain, &head[..8]), checked)
 }

@@ -1,4 +1,12 @@
 //! Segments: the files that store the log. A new segment is zero-filled before use.
+//!
+//! A batch then overwrites existing bytes, so its sync need not change the file's length or, on
+//! most file systems, allocate space. To avoid writing the zeros, the log also *recycles* obsolete
+//! segments under a new number. Their old batches stay in the file, but name the old number and are
+//! therefore invalid.
+//!
+//! The log links to a segment only after its length, header and name are durable. A crash during
+//! its creation therefore leaves an unused file, which the next start removes.
 
 use std::{io, sync::Arc};
 
@@ -111,6 +119,7 @@ fn parse(file_name: &str, prefix: &str, kind: u64) -> Option<u64> {
     let number: u64 = file_name.strip_prefix(prefix)?.parse().ok()?;
     // No real log reaches this limit, and the next number must remain representable.
     let number = (number < REPAIR_BIT - 1).then_some(number | kind)?;
+    // Other spellings of the number, such as `log-7`, are not Skiff's files.
     (name(number) == file_name).then_some(number)
 }
 
@@ -152,6 +161,8 @@ pub(crate) fn allocate<D: Disk>(
     })
 }
 
+/// Turns the obsolete segment `old` into the requested one. Creates a new file instead if the old
+/// one is missing or too short.
 fn recycle<D: Disk>(
     disk: &D,
     request: &SegmentRequest,
@@ -177,6 +188,7 @@ fn recycle<D: Disk>(
 /// that costs less than filling the segment with zeros.
 const LARGE_BATCH: u64 = 128 << 10;
 
+/// Creates the requested segment as a new file that reads as zeros.
 fn create<D: Disk>(disk: &D, request: &SegmentRequest, name: &str) -> io::Result<Segment<D::File>> {
     let file = disk.create(name)?;
     let size = whole_pages(request.size);
@@ -190,6 +202,8 @@ fn create<D: Disk>(disk: &D, request: &SegmentRequest, name: &str) -> io::Result
     finish(disk, request, file, size, false)
 }
 
+/// Writes the header, and makes the segment and its name durable. The file's length must be durable
+/// already: recovery takes a file that is shorter than its header says for data loss.
 fn finish<D: Disk>(
     disk: &D,
     request: &SegmentRequest,

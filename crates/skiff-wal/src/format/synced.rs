@@ -3,6 +3,10 @@
 //!
 //! The file has two slots of one page each. An update overwrites the older slot, so it needs no
 //! free space, and the newer slot survives if the update destroys its page.
+//!
+//! For example, batch 90 is the last one, and the disk later returns zeros for its page. The log
+//! alone then looks as if it ended with batch 89. If this file records batch 90, recovery reports
+//! the loss instead of forgetting acknowledged entries.
 
 use std::sync::Arc;
 
@@ -109,6 +113,7 @@ impl Watermark {
 pub(crate) struct SyncedFile<D: Disk> {
     pub(crate) file: Arc<D::File>,
     log: LogId,
+    /// The batch number in each slot. `None` marks an invalid slot, which counts as the older one.
     slots: [Option<u64>; 2],
 }
 

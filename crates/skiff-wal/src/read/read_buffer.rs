@@ -14,12 +14,14 @@ pub(crate) struct ReadBuffer<D: Disk> {
     disk: D,
     /// The read-ahead size, limited by the length of the file.
     read_ahead: usize,
+    /// The open segment, with its number.
     file: Option<(u64, D::File)>,
     /// The most recently read bytes, beginning at offset `start`.
     bytes: Vec<u8>,
     start: u64,
     /// Whether to skip unreadable sectors instead of failing.
     skips_errors: bool,
+    /// The first error that was skipped.
     failure: Option<io::Error>,
 }
 
@@ -78,6 +80,7 @@ impl<D: Disk> ReadBuffer<D> {
         Ok(&self.bytes[from..(from + len).min(self.bytes.len())])
     }
 
+    /// Replaces the buffer with up to `len` bytes at `place`.
     fn load(&mut self, place: Place, len: usize) -> io::Result<()> {
         self.bytes.clear();
         self.start = place.offset;

@@ -1,4 +1,13 @@
 //! Reads entries concurrently with writes to the log.
+//!
+//! A reader must not make the writer wait for its I/O. It therefore copies the locations of the
+//! entries under a lock, and reads the files without the lock. That is safe because a synced batch
+//! never changes, and because a recycled segment cannot pass for the old one: each batch header
+//! names its segment and offset.
+//!
+//! For example, a compaction frees a segment while a reader is in it, and the read fails. The
+//! reader sees that the log's `version` has changed, so it looks the entries up again and reports
+//! them as compacted instead of corrupt.
 
 use std::{
     collections::BTreeMap,
@@ -191,7 +200,11 @@ impl<D: Disk> Reader<D> {
         }
     }
 
-    /// Returns `None` if `version` changed during the read.
+    /// Reads the entries from `from` up to but not including `to`, until the log or the budget of
+    /// `bytes_max` ends. The first entry may exceed that budget.
+    ///
+    /// Returns `None` if a lookup finds that `version` has changed. Entries from before and after a
+    /// truncation must not be combined in one result.
     fn try_read(
         &self,
         from: Index,
@@ -208,6 +221,7 @@ impl<D: Disk> Reader<D> {
         };
         let mut buffer = ReadBuffer::for_reading(self.disk.clone(), bytes_max);
         loop {
+            // The read-ahead may cover pages that the writer has filled since they were read.
             buffer.clear();
             let (extents, end, sizes) = {
                 let visible = self.shared.read();
@@ -223,6 +237,7 @@ impl<D: Disk> Reader<D> {
             };
             for (at, (extent, size)) in extents.iter().zip(sizes).enumerate() {
                 let extent_end = extents.get(at + 1).map_or(end, |next| next.first);
+                // The extent of a gap names a segment that does not exist.
                 let Some(size) = size else {
                     return Err(self.missing(extent, request.next));
                 };
@@ -237,7 +252,9 @@ impl<D: Disk> Reader<D> {
         }
     }
 
-    /// Reads the entries of an extent up to `end`.
+    /// Adds the requested entries of `extent` to `request`. `end` is the first index after the
+    /// extent, and `size` is the size of its segment. Each batch is verified as a whole before it
+    /// is used.
     fn read_extent(
         &self,
         buffer: &mut ReadBuffer<D>,
@@ -258,8 +275,10 @@ impl<D: Disk> Reader<D> {
                 let offset = place.offset + HEADER as u64 + u64::from(defect.at);
                 self.corrupt(Place { offset, ..place }, next, defect.reason)
             })?;
+            // An extent can begin inside a batch, for example after a truncation record.
             for (at, record) in records.iter().filter(|(at, _)| *at >= skip) {
                 let Record::Entry(raw) = record else { continue };
+                // Any further entries of this batch are not requested, or were replaced later.
                 if next == end {
                     break;
                 }
@@ -267,6 +286,7 @@ impl<D: Disk> Reader<D> {
                     return Err(self.corrupt(place, next, "a different entry is stored here"));
                 }
                 next = next.next();
+                // The index is sparse, so the extent can begin before the first requested entry.
                 if raw.position.index < request.next {
                     continue;
                 }
@@ -314,6 +334,7 @@ struct Request {
     to: Index,
     bytes_left: usize,
     entries: Vec<Entry>,
+    /// The location of each of `entries`. It has one more item if an entry exceeded the budget.
     places: Vec<Place>,
 }
 
@@ -330,6 +351,8 @@ impl Request {
     }
 }
 
+/// Reads the batch at `place`, and returns its verified header and its bytes, including the header.
+/// The inner error describes corruption. The records are not verified.
 fn batch_at<D: Disk>(
     buffer: &mut ReadBuffer<D>,
     size: u64,

@@ -17,7 +17,8 @@ pub(crate) trait Allocator<D: Disk>: Send {
     /// Requests a segment. At most one request is outstanding at a time.
     fn request(&mut self, request: SegmentRequest);
 
-    /// Precedes the request for a segment that no write needs yet.
+    /// Called before the log requests a segment that no write needs yet, so that the allocator can
+    /// first reserve space for more urgent purposes.
     fn prepare_to_look_ahead(&mut self) {}
 
     /// Returns the requested segment, blocking until it is ready.
@@ -81,8 +82,9 @@ impl<D: Disk> Preallocator<D> {
         Self::preceded_by(disk, || {})
     }
 
-    /// Calls `prepare` before it creates a segment ahead of time. A segment that a write waits for
-    /// must not compete with that for space.
+    /// Creates an allocator whose thread calls `prepare` before it creates a segment ahead of time.
+    /// It skips the call if a write is waiting for the segment, because `prepare` could take the
+    /// space that this write needs.
     pub(crate) fn preceded_by(
         disk: D,
         prepare: impl Fn() + Send + 'static,
@@ -134,6 +136,8 @@ impl<D: Disk> Allocator<D> for Preallocator<D> {
 
 impl<D: Disk> Drop for Preallocator<D> {
     fn drop(&mut self) {
+        // Closing the channel ends the thread after its queued tasks. The join keeps those tasks
+        // from changing files after the directory is unlocked.
         self.tasks = None;
         if let Some(thread) = self.thread.take() {
             // A panic in the thread cannot be handled here.

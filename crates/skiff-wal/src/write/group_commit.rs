@@ -13,7 +13,9 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Group {
     pub(crate) batch: BatchBuilder,
+    /// The effects of the batch's records. They reach the in-memory state only once it is synced.
     pub(crate) changes: Vec<Change>,
+    /// The term and vote for the batch's header: those of the last write that was added completely.
     pub(crate) hard_state: HardState,
     /// Whether this batch resets the log, and so must start a new segment.
     pub(crate) is_reset: bool,
@@ -26,6 +28,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
+    /// Begins a group of writes, and discards whatever a failed group has left.
     pub(crate) fn start(&mut self, hard_state: HardState) {
         self.batch.clear();
         self.changes.clear();
@@ -49,6 +52,7 @@ impl Group {
         })
     }
 
+    /// Counts the writes that the synced batch has completed, and begins the group's next batch.
     pub(crate) fn flushed(&mut self) {
         self.batch.clear();
         self.is_reset = false;

@@ -1,4 +1,15 @@
 //! The write path of the log: appending and closing. It blocks only on disk I/O.
+//!
+//! A node may acknowledge an entry only once it is durable, and a sync is slow. The log therefore
+//! encodes many writes into one batch, and syncs once. It never changes a synced batch: a
+//! truncation, a compaction and a reset are records in a later batch. It writes a batch only after
+//! the previous one is synced, so a crash can tear only the last batch. Recovery relies on both
+//! rules.
+//!
+//! For example, a follower holds entries 1 to 7, and a new leader replaces entries 6 and 7. The
+//! follower writes one batch with the records "truncate from 6", "entry 6" and "entry 7". If a
+//! crash tears that batch, recovery drops all of it and finds the old entries, which is safe
+//! because the follower has not acknowledged the new ones.
 
 use std::{fmt, mem, sync::Arc};
 
@@ -62,23 +73,30 @@ pub struct Log<D: Disk> {
     pub(crate) options: Options,
     pub(crate) log: LogId,
     pub(crate) boot: u64,
+    /// The state that readers see. It changes only after a sync.
     pub(crate) shared: Arc<Shared>,
+    /// The durable entries, without those of the batch under construction.
     pub(crate) tail: Tail,
+    /// The durable term and vote.
     pub(crate) hard_state: HardState,
     pub(crate) current: Segment<D::File>,
     /// The offset of the next batch in the current segment.
     pub(crate) offset: u64,
     /// Whether the next batch is the first of its segment.
     pub(crate) is_segment_empty: bool,
+    /// The number and checksum of the last synced batch, which the next batch names as its
+    /// predecessor.
     pub(crate) link: Link,
     /// The highest batch number ever used, including by discarded batches.
     pub(crate) highest: u64,
+    /// The oldest segment that the log still needs.
     pub(crate) first_segment: u64,
     pub(crate) starts: SegmentStarts,
     pub(crate) allocator: Box<dyn Allocator<D>>,
     /// Whether the next segment has been requested from the allocator.
     pub(crate) is_requested: bool,
-    /// A moving average of the size of a batch.
+    /// A moving average of the size of a batch. It decides whether new segments are filled with
+    /// zeros.
     pub(crate) mean_batch: u64,
     pub(crate) next_segment: u64,
     pub(crate) next_repair: u64,
@@ -89,7 +107,8 @@ pub struct Log<D: Disk> {
     /// Files that can be recycled as segments.
     pub(crate) spare: Vec<String>,
     pub(crate) group: Group,
-    /// If present, collects the location of each appended entry.
+    /// If present, collects the location of each appended entry. A host's journal uses them to read
+    /// single entries later.
     pub(crate) places: Option<Vec<Place>>,
     /// Declared last, so that the lock is released only after the thread of `allocator` has ended.
     pub(crate) directory: Arc<Directory<D>>,
@@ -139,6 +158,8 @@ impl<D: Disk> Log<D> {
         if matches!(error, StoreError::Misuse(_)) {
             return error;
         }
+        // A recoverable error promises that the write had no effect, so the node would retry it on
+        // a log that already holds its first entries.
         if self.group.is_split {
             let reason = format!("a write was only partly persisted: {error}");
             self.directory.poison(&reason);
@@ -212,6 +233,7 @@ impl<D: Disk> Log<D> {
         &self.tail
     }
 
+    /// Validates and persists `writes` in order. Stops at the first write that is invalid or fails.
     fn append_all(&mut self, writes: &[Write]) -> Result<(), StoreError> {
         let mut span = self.tail.span();
         for write in writes {
@@ -231,7 +253,10 @@ impl<D: Disk> Log<D> {
     /// Adds a write to the batch, flushing and starting a new batch whenever it grows too large.
     fn add_write(&mut self, write: &Write) -> Result<(), StoreError> {
         if let Some(base) = write.begin_after {
+            // Recovery can start from a reset only if it is the first record of its batch.
             self.flush_pending()?;
+            // A log that never held an entry has no old segments to free, so it stays in its
+            // segment.
             self.group.is_reset = self.tail.last.index > Index::ZERO || self.has_gaps;
             self.has_gaps = false;
             self.group.push(&Record::BeginAfter(base));
@@ -254,6 +279,8 @@ impl<D: Disk> Log<D> {
             self.group.push(&Record::TruncateFrom(from));
             follows_truncation = true;
         }
+        // A flush before the first record of this write only ends the earlier writes. A later flush
+        // splits this write, which can then no longer fail without effect.
         let mut has_begun = write.begin_after.is_some() || write.truncate_from.is_some();
         let mut is_split = false;
         for entry in &write.entries {
@@ -275,11 +302,15 @@ impl<D: Disk> Log<D> {
             self.group.push(&record::of_entry(entry, payload));
             has_begun = true;
         }
+        // Only the last batch of a split write carries the new term and vote. A crash must leave a
+        // prefix of the write's steps, and `LogStore::write` defines this step as the last.
         self.group.hard_state = write.hard_state;
         self.group.complete += 1;
         Ok(())
     }
 
+    /// Flushes unless there is nothing to persist. A write that only changes the term or vote has
+    /// no records, but still needs a batch for the header.
     fn flush_pending(&mut self) -> Result<(), StoreError> {
         if self.group.batch.is_empty() && self.group.complete == 0 {
             return Ok(());
@@ -292,6 +323,8 @@ impl<D: Disk> Log<D> {
         let span = self.group.batch.span();
         self.mean_batch = (15 * self.mean_batch + span) / 16;
         let fits = self.offset + span + RESERVE <= self.current.size;
+        // A reset starts a segment and names it as the log's first, which makes all older segments
+        // obsolete in one step. A crash before its sync leaves the old log intact.
         if self.group.is_reset || !fits {
             self.roll(span)?;
         }
@@ -299,10 +332,13 @@ impl<D: Disk> Log<D> {
         let header = self.header(self.group.hard_state, first);
         let (bytes, header) = self.group.batch.seal(header);
         let written = write_batch(&self.directory, &self.current, bytes, self.offset);
+        // A failed write uses up its number too, so that its remains cannot pass for part of the
+        // retry.
         self.highest = header.number;
         written?;
         self.apply_durable_batch(&header);
         self.group.flushed();
+        // The allocator has the second half of this segment as time to create the next one.
         if !self.is_requested && self.offset > self.current.size / 2 {
             self.allocator.prepare_to_look_ahead();
             self.request_segment(self.options.segment_size());
@@ -319,9 +355,12 @@ impl<D: Disk> Log<D> {
     /// Switches to the next segment. Its number is first recorded in the current segment, so that
     /// recovery detects its loss.
     fn roll(&mut self, span: u64) -> Result<(), StoreError> {
+        // The segment is durable before the link to it. Otherwise a crash could leave a link to a
+        // missing file, which recovery reports as data loss.
         let next = self.next_segment_for(span)?;
         let mut batch = BatchBuilder::default();
         batch.push(&Record::NextSegment(next.number));
+        // The link carries the durable state, because a crash may lose the pending batch after it.
         let header = self.header(self.hard_state, self.first_segment);
         let (bytes, header) = batch.seal(header);
         let written = write_batch(&self.directory, &self.current, bytes, self.offset);
@@ -348,6 +387,7 @@ impl<D: Disk> Log<D> {
         let needed = FIRST_BATCH + span + RESERVE;
         if self.is_requested {
             match self.take_segment() {
+                // Writes to a deleted file would succeed, but a restart would not find them.
                 Ok(next) if self.is_deleted(&next) => {}
                 Ok(next) if next.size >= needed => return Ok(next),
                 Ok(next) => self.spare.push(segment::name(next.number)),
@@ -377,6 +417,9 @@ impl<D: Disk> Log<D> {
         taken
     }
 
+    /// Returns the header for the next batch. Its `base` and `synced` describe the log before the
+    /// batch, so that recovery knows which entries are missing if the preceding batches are
+    /// corrupt.
     fn header(&self, hard_state: HardState, first_segment: u64) -> BatchHeader {
         BatchHeader {
             log: self.log,
@@ -416,6 +459,8 @@ impl<D: Disk> Log<D> {
         }
         visible.span = self.tail.span();
         visible.free_bytes = self.current.size.saturating_sub(self.offset);
+        // Older segments are released only once this batch is synced. Until then, recovery after a
+        // crash would start in them.
         if header.first_segment > self.first_segment {
             self.first_segment = header.first_segment;
             let kept = visible.segments.split_off(&self.first_segment);

@@ -1,4 +1,8 @@
 //! Tracks which segments can become the log's first, making all earlier segments obsolete.
+//!
+//! For example, segment 3 was started when the log ended at entry 100. After a compaction through
+//! entry 100, segments 1 and 2 hold nothing that recovery needs. But if a batch in segment 3 has
+//! truncated the log from entry 95, the log must keep an earlier segment as its first.
 
 use std::collections::BTreeMap;
 

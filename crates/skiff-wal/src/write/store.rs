@@ -1,4 +1,11 @@
 //! The log as a [`LogStore`]. A single writer thread commits all queued writes as a group.
+//!
+//! Outside a repair, `write` only validates and queues, so the node does not block on the disk. For
+//! example, if three writes arrive during a sync, the writer commits all three with the next sync,
+//! and then calls their callbacks in order.
+//!
+//! The thread starts with the first ordinary write. Until then the store keeps the log itself, so
+//! that the node can repair it, reload it or quarantine it.
 
 use std::{
     fmt, mem,
@@ -81,6 +88,8 @@ impl<D: Disk> Persistence for DiskPersistence<D> {
                 Ok(Store { identity: opened.identity, log: Box::new(log), snapshots })
             }
             Err(error) => {
+                // A member that has lost data gets a store without a log, from which it can rejoin
+                // as a new node. `keep` returns every other error unchanged.
                 let lost = Lost::keep(disk, opening, error)?;
                 let identity = lost.identity().clone();
                 let snapshots = Arc::new(lost.snapshots());
@@ -102,6 +111,7 @@ pub(crate) fn options(segment_size: u64) -> Result<Options, StoreError> {
 struct DiskLog<D: Disk> {
     queue: Arc<Queue<D>>,
     reader: Reader<D>,
+    /// The result of opening, until the first `load` takes it. Later calls read the disk again.
     recovered: Option<Recovered>,
     /// Held here for repairs until the writer starts. `None` if the log is lost.
     log: Option<Box<Log<D>>>,
@@ -119,11 +129,12 @@ struct Queue<D: Disk> {
 
 struct Waiting {
     writes: Vec<Write>,
+    /// One callback for each of `writes`, in the same order.
     done: Vec<Done>,
     /// The log's index range once all accepted writes are durable.
     span: Span,
     is_closing: bool,
-    /// The writer sleeps, or is about to.
+    /// The writer sleeps, or is about to. Only then does a new write need to wake it.
     is_idle: bool,
 }
 
@@ -194,6 +205,7 @@ impl<D: Disk> LogStore for DiskLog<D> {
         }
         self.start()?;
         let mut waiting = self.queue.lock();
+        // The write must continue the queued writes, which may not be durable yet.
         waiting.span = log::check(waiting.span, &write)?;
         waiting.writes.push(write);
         waiting.done.push(done);
@@ -308,12 +320,16 @@ struct Writer<D: Disk> {
 }
 
 impl<D: Disk> Writer<D> {
+    /// Commits the queued writes until the store closes, and reports each result in order.
     fn run(mut self) {
         while let Some((writes, done)) = self.queue.take() {
             let Some(log) = &mut self.log else { return };
             let appended = log.append(&writes);
             drop(writes);
             let mut done = done.into_iter();
+            // The queue is reset before any callback runs. A callback may cause a retry, which must
+            // be checked against the durable log and must not be cancelled with the writes that
+            // depend on the failed one.
             let revoked = appended.error.as_ref().map(|_| self.queue.revoke(log.tail().span()));
             done.by_ref().take(appended.durable).for_each(|done| done.call(Ok(())));
             if let Some(error) = appended.error {

@@ -1,4 +1,11 @@
 //! The log's in-memory state: the effect of records, and the on-disk location of entries.
+//!
+//! An index with one item for each entry would grow with the log. The log therefore keeps one
+//! *extent* for about every 64 KiB of a segment, and a reader scans forwards from its start.
+//!
+//! For example, entries 1 to 9 are in one extent, and a later batch replaces them from entry 4 on.
+//! That batch begins a second extent at entry 4. An extent ends where the next one begins, so
+//! readers no longer reach the old entries 4 to 9, although those stay on the disk.
 
 use skiff_core::{Index, Position, Term};
 use skiff_storage::{Hole, Recovered, Span};
@@ -35,6 +42,8 @@ impl Change {
 pub(crate) struct Tail {
     pub(crate) base: Position,
     pub(crate) last: Position,
+    /// The first index and the term of each run of entries with the same term, in ascending order.
+    /// A truncation needs them to find the term of the new last entry.
     terms: Vec<(Index, Term)>,
 }
 
@@ -58,6 +67,8 @@ impl Tail {
             }
             Change::CompactTo(base) if base.index > self.last.index => {}
             Change::CompactTo(base) => {
+                // The last run that begins at or before `base` stays, because it may continue after
+                // `base`.
                 let known = self.terms.partition_point(|(first, _)| *first <= base.index);
                 self.terms.drain(..known.saturating_sub(1));
                 self.base = base;
@@ -129,6 +140,8 @@ impl Extents {
                 self.must_split = true;
             }
             Change::CompactTo(base) => {
+                // The extent that holds the first remaining entry stays, even if it begins before
+                // that entry.
                 let needed = self.extents.partition_point(|one| one.first <= base.index.next());
                 self.extents.drain(..needed.saturating_sub(1));
             }
