@@ -1,4 +1,8 @@
 //! An open data directory: its lock, its identity and its failure state.
+//!
+//! The log, the snapshots and the feed's files share one `Directory`, so the lock lasts until the
+//! last of them is dropped. They also share its failure state. For example, a failed sync of a
+//! snapshot *poisons* the directory, and the log then rejects every write until it is reopened.
 
 pub(crate) mod file_watch;
 pub(crate) mod files;
@@ -27,15 +31,20 @@ use crate::{
     },
 };
 
+/// A value that keeps an enclosing directory locked for as long as it exists.
 type Claim = Arc<dyn Send + Sync + RefUnwindSafe>;
 
 pub(crate) struct Directory<D: Disk> {
     disk: D,
+    /// The contents of IDENTITY. Locked during each write, because all writes share a temporary
+    /// file.
     stored: Mutex<IdentityFile>,
     /// The number of the last batch that was synced.
     synced: AtomicU64,
+    /// `None` until a log is open in the directory.
     synced_file: Mutex<Option<SyncedFile<D>>>,
     watch: Arc<FileWatch<D>>,
+    /// The first fatal error, which has poisoned the directory.
     failure: OnceLock<String>,
     _lock: Option<D::Lock>,
     /// For a group's directory, what keeps its host's directory locked.
@@ -115,6 +124,7 @@ impl<D: Disk> Directory<D> {
         error
     }
 
+    /// Makes every later `check` fail. Only the first reason is kept and logged.
     pub(crate) fn poison(&self, reason: &str) {
         self.failure.get_or_init(|| {
             tracing::error!(dir = %self.disk.path("").display(), reason, "the store has failed");
@@ -122,6 +132,8 @@ impl<D: Disk> Directory<D> {
         });
     }
 
+    /// Notes in memory that `batch` is synced. It must be, because SYNCED and IDENTITY copy the
+    /// number, and recovery reports data loss if the log ends before it.
     pub(crate) fn set_synced(&self, batch: u64) {
         self.synced.store(batch, Ordering::Release);
     }

@@ -72,6 +72,8 @@ impl<D: Disk> FeedStore for FeedFiles<D> {
         bytes.put_u64_le(frame.len() as u64);
         bytes.put_slice(frame);
         bytes.resize(size, 0);
+        // The first frame replaces any existing file. A new file also needs a sync of the
+        // directory, or a power cut could lose it with all its synced frames.
         let is_new = offset == 0;
         self.on_file("write", &name(self.prefix, segment), |disk, name| {
             let file = if is_new { disk.create(name) } else { disk.open(name) }?;
@@ -79,7 +81,8 @@ impl<D: Disk> FeedStore for FeedFiles<D> {
             file.sync()
         })?;
         if is_new {
-            // This failure may also lose the log's pending changes of the directory.
+            // Unlike the other failures, this one poisons the directory: a failed sync may also
+            // lose the log's pending creations and renames.
             self.on_file("sync", "", |disk, _| disk.sync_dir())
                 .map_err(|e| self.directory.failed(e))?;
         }
@@ -137,6 +140,7 @@ fn read_frame(file: &impl DiskFile, offset: u64, size: u64) -> io::Result<Option
     let mut header = &header[..];
     let expected = header.get_u32_le();
     let length = header.get_u64_le();
+    // The length is not verified yet, so it must not cause an allocation larger than the file.
     let Some(length) = usize::try_from(length).ok().filter(|_| length <= left) else {
         return Ok(None);
     };

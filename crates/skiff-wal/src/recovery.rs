@@ -91,6 +91,8 @@ impl Recovery {
     }
 }
 
+/// Reads and verifies the whole log, without changing a file. Gaps are part of the result. Fails if
+/// the log ends before the `watermark`, or if its start or its end cannot be determined.
 pub(crate) fn recover<D: Disk>(
     disk: &D,
     stored: &IdentityFile,
@@ -100,7 +102,8 @@ pub(crate) fn recover<D: Disk>(
     recover_to(disk, stored, Some(watermark), files)
 }
 
-/// Without a watermark, also accepts a log that has lost its end. Such a log must only be read.
+/// Like `recover`. Without a watermark, also accepts a log that has lost its end. Such a log must
+/// only be read.
 pub(crate) fn recover_to<D: Disk>(
     disk: &D,
     stored: &IdentityFile,
@@ -115,6 +118,7 @@ pub(crate) fn recover_to<D: Disk>(
     let mut replay = Replay::new(&repairs);
     let place = files::first_batch(&files.segments, first);
     let mut walk = Walk::from(disk, &files.segments, stored.log, place);
+    // Each pass replays one stretch of valid batches, and then decides whether the log ends there.
     let (end, last, past_end) = loop {
         let end = walk.visit_all(
             |batch| replay.apply_batch(batch).map_err(|defect| log_files.inconsistent(defect)),
@@ -140,6 +144,8 @@ pub(crate) fn recover_to<D: Disk>(
             }
             unread.push(format!("data after the end of the log cannot be read: {failure}"));
         }
+        // A log has at least its open marker, which is synced before its creation counts as
+        // complete.
         if replay.last.is_none() {
             let proof = "and no valid batch remains at the start of the log";
             return Err(log_files.corrupt(&end, Index::ZERO, proof));
@@ -153,6 +159,8 @@ pub(crate) fn recover_to<D: Disk>(
         replay.recovered.remarks.extend(unread);
         break (end, last, past_end);
     };
+    // A torn batch is dropped, but its header tells where the synced log ended. Without it,
+    // corruption just before the torn batch would be dropped silently too.
     let torn = end.header.filter(|torn| torn.number > last.number);
     if let Some(torn) = torn
         && replay.end_before(&torn).is_none()
@@ -166,6 +174,7 @@ pub(crate) fn recover_to<D: Disk>(
     if replay.has_missing_prefix() {
         return Err(log_files.corrupt(&end, Index::ZERO, "and the first entries are missing"));
     }
+    // In a recycled segment, the remains of a torn batch cannot be told from stale bytes.
     let fragments_end = past_end.data_end.filter(|_| !log_files.is_recycled(end.place.segment));
     let mut remarks = log_files.remarks(&end, fragments_end);
     if watermark.is_some_and(|it| it.is_degraded) {
@@ -178,6 +187,8 @@ pub(crate) fn recover_to<D: Disk>(
     }
     let mut recovery = log_files.finish(replay, last, end.place, past_end.highest, remarks);
     recovery.fragments_end = fragments_end;
+    // The next batch takes the torn batch's place, so it must name the same predecessor, even if
+    // that predecessor is corrupt.
     recovery.link = torn.as_ref().map_or(recovery.link, Link::before);
     Ok(recovery)
 }
@@ -207,6 +218,7 @@ pub(crate) fn check_snapshot<D: Disk>(
     Ok(())
 }
 
+/// The segments and repair files of one log, with the checks and error messages that need them.
 struct LogFiles<'a, D: Disk> {
     disk: &'a D,
     log: LogId,
@@ -261,6 +273,8 @@ impl<D: Disk> LogFiles<'_, D> {
         index: Index,
     ) -> Result<(), StoreError> {
         match end.reason {
+            // A segment is durable before any batch links to it, so a crash explains neither a
+            // missing file nor a corrupt header.
             Reason::NoSegment => {
                 let missing = segment::name(end.place.segment);
                 let from = segment::name(last.place.segment);
@@ -273,6 +287,7 @@ impl<D: Disk> LogFiles<'_, D> {
                     "but the previous segment says that the log continues here",
                 ));
             }
+            // A batch names only a synced predecessor, so that predecessor has been lost.
             Reason::Unlinked => return Err(self.corrupt(end, index, "although it was synced")),
             Reason::NoBatch(_) | Reason::Corrupt { .. } => {}
         }
@@ -316,6 +331,7 @@ impl<D: Disk> LogFiles<'_, D> {
         header.is_some_and(|header| header.recycled)
     }
 
+    /// Returns the warning about a dropped last write, if there was one.
     fn remarks(&self, end: &End, fragments_end: Option<u64>) -> Vec<String> {
         let name = segment::name(end.place.segment);
         let cause = "this is expected after a crash during a write; if the disk corrupted it \
@@ -338,6 +354,9 @@ impl<D: Disk> LogFiles<'_, D> {
         remarks
     }
 
+    /// Builds the result from a complete replay, and sorts the files into those that the log needs
+    /// and those that may be removed. `last` is the last valid batch, and `highest` is the highest
+    /// batch number found after it.
     fn finish(
         &self,
         replay: Replay<'_>,
@@ -362,6 +381,7 @@ impl<D: Disk> LogFiles<'_, D> {
         let is_corrupt = !replay.corruptions.is_empty();
         for (number, found) in self.segments {
             let header = found.header.ok();
+            // The last segment has no batch yet if a crash came directly after the link to it.
             let is_used = replay.visited.contains(number) || *number == end.segment;
             if is_used && *number >= last.first_segment {
                 let size = header.map_or(found.size, |header| header.size);
@@ -386,6 +406,7 @@ impl<D: Disk> LogFiles<'_, D> {
         }
         let newest = self.segments.keys().next_back();
         let newest_repair = self.repairs.keys().next_back();
+        // An empty log has no last entry to read, and a log with gaps is reloaded after its repair.
         let is_known = recovered.last == recovered.base || !recovered.holes.is_empty();
         Recovery {
             needs_time: replay.needs_time && !is_known,

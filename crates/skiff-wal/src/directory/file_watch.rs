@@ -1,5 +1,10 @@
 //! Detects that the files of an open log were deleted, moved or replaced. Writes to an open file
 //! still succeed then, but a restart would not find them.
+//!
+//! A *probe* compares the directory's listing with the files that the log needs. It runs off the
+//! commit path, and writes only check its last result. For example, if an operator moves a segment
+//! away, the log rejects writes after the next probe, and accepts them again once a probe has found
+//! the segment back in place.
 
 use std::{
     collections::BTreeSet,
@@ -110,6 +115,7 @@ impl<D: Disk> FileWatch<D> {
         }
     }
 
+    /// Describes the first thing that a restart would miss, if there is one.
     fn find_missing(&self) -> io::Result<Option<String>> {
         if !self.disk.is_in_place()? {
             return Ok(Some("the directory was deleted, moved or replaced".to_owned()));
@@ -119,6 +125,7 @@ impl<D: Disk> FileWatch<D> {
         let is_member = state.is_member;
         let open = (state.log.upgrade(), state.synced.upgrade(), current.upgrade());
         drop(state);
+        // No log is open, so no write depends on the files.
         let (Some(log), Some(synced), Some(current)) = open else { return Ok(None) };
         let (base, segments): (_, Vec<u64>) = {
             let visible = log.read();
@@ -129,6 +136,8 @@ impl<D: Disk> FileWatch<D> {
         if let Some(name) = needed.find(|name| !names.contains(name)) {
             return Ok(Some(format!("{name} was deleted or moved")));
         }
+        // For the two files that are being written, the name is not enough. If a copy has replaced
+        // one, the writes still go to the original.
         let name = segment::name(number);
         for (name, file) in [(name.as_str(), &current), (synced::NAME, &synced)] {
             if !self.disk.is_same_file(name, file)? {

@@ -64,6 +64,8 @@ pub(crate) struct Files {
 }
 
 impl Files {
+    /// Lists the directory, and reads the header of each segment and repair file. A corrupt header
+    /// is not an error, because the batches behind it may be intact.
     pub(crate) fn find<D: Disk>(disk: &D) -> Result<Self, StoreError> {
         let mut names =
             disk.list().map_err(|error| StoreError::io("list", disk.path(""), error))?;
@@ -140,6 +142,7 @@ pub(crate) fn is_outside_log(name: &str) -> bool {
         || snapshot::Name::parse(name).is_some()
 }
 
+/// Whether the file is the temporary file of one of Skiff's atomic writes.
 pub(crate) fn is_unfinished(name: &str) -> bool {
     name.strip_suffix(identity::UNFINISHED).is_some_and(|name| {
         FIXED_NAMES.contains(&name)
@@ -165,6 +168,7 @@ fn stat_segment<D: Disk>(
         Ok(read) => SegmentHeader::decode(&start[..read]),
         Err(_) => Err(BadHeader::Corrupt("the segment header cannot be read")),
     };
+    // A header with another number describes another segment, so its alignment cannot be trusted.
     let own = header.ok().filter(|(header, _)| header.number == number);
     let alignment = own.map_or(Alignment::Sector, |(_, alignment)| alignment);
     Ok(Some(LogFile { name, size, header: header.map(|(header, _)| header), alignment }))

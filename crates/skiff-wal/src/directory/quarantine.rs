@@ -62,6 +62,8 @@ pub(crate) fn finish_except<D: Disk>(
         for file in &names {
             disk.rename(file, &name(number, file))?;
         }
+        // The renames must be durable before IDENTITY stops recording the quarantine. Otherwise a
+        // power cut could return the old node's files to a directory that the new node uses.
         disk.sync_dir()
     };
     done().map_err(|error| failed(disk, error))?;

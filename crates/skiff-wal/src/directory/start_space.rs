@@ -21,7 +21,7 @@ pub const NAME: &str = "START-SPACE";
 /// default command.
 const SEGMENT_DIVISOR: u64 = 8;
 
-/// Runs `open`, and once more with the kept space if the volume is full.
+/// Runs `open`. If the volume is full, deletes the file to free its space and runs `open` again.
 pub(crate) fn lend<D: Disk, T>(
     disk: &D,
     mut open: impl FnMut() -> Result<T, StoreError>,
@@ -32,8 +32,10 @@ pub(crate) fn lend<D: Disk, T>(
     }
 }
 
-/// Takes the space back once in a run. Opening a log may request the next segment, whose zeros
-/// would fill the lent space. So the thread that writes them must call [`keep`](Self::keep) too.
+/// Creates the file again, at most once in a run.
+///
+/// Opening a log may request the next segment, whose zeros would fill the space that the deleted
+/// file has freed. The thread that writes them must therefore call [`keep`](Self::keep) first.
 #[derive(Clone)]
 pub(crate) struct StartSpace<D> {
     disk: D,

@@ -25,6 +25,7 @@ const SYNC_PAUSE_MAX: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct FileDisk {
     path: PathBuf,
+    /// The directory that `lock` has opened. Clones share it, and address files relative to it.
     locked: Arc<Mutex<Option<Arc<OpenDir>>>>,
     /// Without a lock, the path is used only while these directories are in place.
     anchors: Vec<Anchor>,
@@ -132,6 +133,7 @@ impl Disk for FileDisk {
         let Some(lock) = dir.directory.try_lock(LOCK)? else {
             return Err(LockError::Held(holder(&dir.directory)));
         };
+        // The file may still hold the longer process ID of an earlier holder.
         lock.file.set_len(0)?;
         // The process ID only improves an error message, so a full volume must not fail the lock.
         let holder = format!("{}\n", process::id());
@@ -228,6 +230,8 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
         result => result?,
     }
+    // The new name is stored in the parent. Without this sync, a power cut could lose the directory
+    // with all the synced files in it.
     Directory::open(parent.unwrap_or_else(|| Path::new(".")))?.sync()
 }
 

@@ -1,4 +1,15 @@
 //! Opens a log: creates a new one, or recovers an existing one, syncs its tail and writes a marker.
+//!
+//! Opening can itself be interrupted, so IDENTITY records which procedure the next start must
+//! follow:
+//!
+//! - With a quarantine number, the other files belong to a previous node and must be renamed.
+//! - With a boot counter of zero, the log was never complete and is created again.
+//! - Otherwise the log must exist, and its absence is data loss.
+//!
+//! For example, a crash interrupts the first start after it has created a segment. IDENTITY still
+//! has a boot counter of zero, so the second start deletes that segment instead of reporting a log
+//! without batches as corrupt.
 
 use std::sync::Arc;
 
@@ -54,6 +65,8 @@ impl<D: Disk> Log<D> {
         Self::open_with(disk, opening, options, allocator)
     }
 
+    /// Like `open`, with the given allocator. Locks the directory, and chooses between resuming a
+    /// quarantine, rejoining, recovering the log and creating one.
     pub(crate) fn open_with(
         disk: D,
         opening: &Opening,
@@ -63,10 +76,14 @@ impl<D: Disk> Log<D> {
         let setup =
             Setup { directory: Arc::new(Directory::lock(disk.clone())?), options, allocator };
         let found = identity::read_with_format(&disk);
+        // Any other error from IDENTITY waits until the formats of the other files have been
+        // checked.
         if let Err(error @ StoreError::NewerFormat { .. }) = found {
             return Err(error);
         }
         let log = found.as_ref().ok().and_then(Option::as_ref).map(|(stored, _)| stored.log);
+        // A crash may have interrupted an earlier start while it rewrote the last batch. Recovery
+        // then reads those pages from their copy.
         let copy = tail_copy::read(&disk)?.filter(|copy| Some(copy.log) == log);
         let view = ReadOnlyDisk::new(disk.clone()).with_copy(copy);
         let files = Files::find(&view)?;
@@ -74,6 +91,7 @@ impl<D: Disk> Log<D> {
         files.check_format(&view)?;
         let (stored, format) =
             found?.map_or((None, FORMAT), |(stored, format)| (Some(stored), format));
+        // An interrupted quarantine comes first, because the remaining files are not this node's.
         if let Some(pending) = stored.as_ref().filter(|stored| stored.aside > 0) {
             return quarantine_and_create(
                 setup,
@@ -91,10 +109,14 @@ impl<D: Disk> Log<D> {
             Some(stored) if stored.identity.boot > 0 => {
                 reopen(setup, opening, &stored, format, &view, &files)
             }
+            // Creation writes IDENTITY first, so no crash leaves this state. A new log here would
+            // hide the loss of a member's votes and entries.
             None if files.was_used() => {
                 let reason = "IDENTITY is missing, but log or snapshot files exist".to_owned();
                 Err(StoreError::Lost { path: disk.path(""), reason })
             }
+            // A rejoining node was interrupted while it created its log. It keeps its new node ID,
+            // which other members may know, and the instance that it must rejoin.
             Some(stored) if stored.identity.instance.is_some() => {
                 create(setup, resumed_identity(opening, &stored)?, &files)
             }
@@ -154,7 +176,9 @@ fn create<D: Disk>(
     let disk = setup.directory.disk().clone();
     let log = setup.options.fresh_log;
     let incomplete = Identity { boot: 0, ..identity.clone() };
+    // IDENTITY comes first, because segments without it would look like data loss after a crash.
     identity::write(&disk, &IdentityFile { identity: incomplete, log, synced: 0, aside: 0 })?;
+    // These segments are left from an interrupted creation, and hold nothing that was acknowledged.
     for found in files.segments.values() {
         let removed = disk.remove(&found.name);
         removed.map_err(|error| StoreError::io("remove", disk.path(&found.name), error))?;
@@ -181,12 +205,17 @@ fn create<D: Disk>(
     let stored = IdentityFile { identity: identity.clone(), log, synced: 0, aside: 0 };
     let (mut log, recovered) = start(setup, stored, synced_file, recovery)?;
     log.write_open_marker()?;
+    // This write completes the creation. It follows the marker's sync, because recovery rejects a
+    // complete log that has no batch.
     log.identify(&identity)?;
     let snapshots = Snapshots::new(Arc::clone(log.directory()));
     Ok(Opened { identity, recovered, log, snapshots })
 }
 
 /// Opens an existing log: verifies all of it, makes its tail durable, then writes a new batch.
+///
+/// No file changes until all checks have passed, so a refused directory stays as it was found.
+/// `view` shows the directory with the pages from TAIL, if that file exists.
 fn reopen<D: Disk>(
     setup: Setup<D>,
     opening: &Opening,
@@ -215,8 +244,12 @@ fn reopen<D: Disk>(
         FORMAT => SyncedFile::open(&disk, stored.log, watermark.batch)?,
         _ => upgrade(&disk, stored, watermark)?,
     };
+    // The node will act on everything that was recovered, and IDENTITY and the open marker will
+    // declare it synced. A power cut must not be able to take the last batch back after that.
     make_durable(&disk, view.copy(), &recovery.last, watermark.batch, &mut synced_file)?;
     let synced = recovery.link.number.max(recovery.last.number).max(watermark.batch);
+    // The new boot counter is durable before a batch or a peer sees it, so that no two runs share
+    // one, even if this run crashes at once.
     let stored = IdentityFile { identity: identity.clone(), log: stored.log, synced, aside: 0 };
     identity::write(&disk, &stored)?;
     let end = recovery.end;
@@ -226,6 +259,7 @@ fn reopen<D: Disk>(
     // The open marker holds no data, so the synced position does not advance to it. An operator can
     // then restore an intact copy of the segment from before this start.
     log.directory.set_synced(synced);
+    // The offset is meaningless if the marker has moved the log to another segment.
     if let Some(to) = fragments_end.filter(|_| log.current.number == end.segment) {
         wipe(&log, to)?;
     }
@@ -240,6 +274,8 @@ fn upgrade<D: Disk>(
     stored: &IdentityFile,
     watermark: Watermark,
 ) -> Result<SyncedFile<D>, StoreError> {
+    // SYNCED comes first. After a crash between the two writes, a directory of the new format would
+    // otherwise lack the file, and the next start would warn of possible data loss.
     let synced_file = SyncedFile::create(disk, stored.log, watermark.batch)?;
     identity::write(disk, stored)?;
     Ok(synced_file)
@@ -247,6 +283,9 @@ fn upgrade<D: Disk>(
 
 /// Makes the last batch durable. It is readable from the page cache even if its sync failed in the
 /// previous process.
+///
+/// `interrupted` is the copy that an earlier start has left in TAIL. `synced` is the watermark:
+/// batches up to that number are known to be durable, and need no rewrite.
 fn make_durable<D: Disk>(
     disk: &D,
     interrupted: Option<&TailCopy>,
@@ -264,6 +303,8 @@ fn make_durable<D: Disk>(
     if last.number > synced {
         tail_copy::rewrite(disk, last, record)?;
     }
+    // A name can be visible without being durable too, if the previous process was killed before it
+    // synced the directory. This sync also covers the removal of TAIL.
     disk.sync_dir().map_err(|error| StoreError::io("sync", disk.path(""), error))
 }
 
@@ -276,6 +317,8 @@ fn wipe<D: Disk>(log: &Log<D>, to: u64) -> Result<(), StoreError> {
     wiped.map_err(|error| StoreError::io("wipe the end of", disk.path(&name), error))
 }
 
+/// Builds a writable log from the result of recovery, and has the obsolete files removed. The
+/// caller must write the open marker next.
 fn start<D: Disk>(
     setup: Setup<D>,
     stored: IdentityFile,
@@ -285,6 +328,8 @@ fn start<D: Disk>(
     let Setup { directory, options, allocator } = setup;
     let disk = directory.disk();
     let Recovery { mut recovered, tail, mut extents, last, end, starts, .. } = recovery;
+    // A log of format 1 can end inside a page. A torn write to that page could destroy the synced
+    // batches in it, so the next batch begins on a new page.
     let offset = Alignment::Page.round_up(end.offset);
     extents.split();
     let name = segment::name(end.segment);
@@ -399,6 +444,7 @@ impl<D: Disk> Log<D> {
         visible.span = tail.span();
         visible.extents = extents;
         visible.segments = segments;
+        // Reads in flight must start again, because the entries may have new locations.
         visible.version += 1;
         drop(visible);
         self.tail = tail;
@@ -411,6 +457,8 @@ impl<D: Disk> Log<D> {
         Ok(recovered)
     }
 
+    /// Reads the last entry to set `last_time`. Replay keeps only the time of the entry that it saw
+    /// last, which a truncation may have removed.
     fn find_time(&self, recovered: &mut Recovered) -> Result<(), StoreError> {
         let index = self.tail.last.index;
         let last = self.reader().read(index, index.next(), 0)?.pop();

@@ -110,6 +110,8 @@ pub(crate) fn write<D: Disk>(
     let size = whole_sectors(FIRST_BATCH + bytes.len() as u64);
     let head = SegmentHeader { log, number, size, recycled: false };
     let unfinished = format!("{name}{}", UNFINISHED);
+    // The file is synced before it gets its name, so a crash leaves either a complete repair file
+    // or a temporary one, which the next start removes.
     let write = || {
         let file = disk.create(&unfinished)?;
         file.write_at(&head.encode(ALIGNMENT), 0)?;

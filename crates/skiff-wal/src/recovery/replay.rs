@@ -3,6 +3,10 @@
 //! After corrupt batches, the header of the next valid batch gives the last entry before it. If the
 //! log already holds that entry, nothing was lost. Otherwise repair files supply entries backwards
 //! from it, and the range that they do not cover is a gap.
+//!
+//! For example, the log is valid up to entry 10, a corrupt batch follows, and the next header says
+//! that the log ended with entry 14 of term 3. Entries 11 to 14 are then a gap. Any member that has
+//! entry 14 of term 3 can supply them, by Log Matching.
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -43,6 +47,7 @@ pub(crate) struct Corruption {
     pub(crate) reason: String,
 }
 
+/// The state of the log as of the batches that have been applied so far.
 pub(crate) struct Replay<'a> {
     repairs: &'a RepairFiles,
     pub(crate) recovered: Recovered,
@@ -109,6 +114,8 @@ impl<'a> Replay<'a> {
         self.truncated_gap.take()
     }
 
+    /// Applies a batch whose checksums are valid. Fails if its records contradict the log so far,
+    /// which no crash can cause.
     pub(crate) fn apply_batch(&mut self, batch: &Batch<'_>) -> Result<(), Inconsistency> {
         let header = batch.header;
         let inconsistent = |at: u32, index: Index, reason| {
@@ -119,7 +126,11 @@ impl<'a> Replay<'a> {
             return inconsistent(0, header.synced.index, "a batch ends the log before its base");
         }
         let is_reset = matches!(batch.records.first(), Some((_, Record::BeginAfter(_))));
+        // If the first batch of the replay has a predecessor, compaction must have removed the
+        // earlier segments.
         if self.last.is_none() && self.corruptions.is_empty() && header.previous != 0 && !is_reset {
+            // Without a reset, a segment becomes the log's first only after its first batch. That
+            // batch must therefore name an older segment.
             if header.first_segment >= header.place.segment {
                 return inconsistent(0, Index::ZERO, "the first entries of the log are missing");
             }
@@ -129,12 +140,17 @@ impl<'a> Replay<'a> {
         if batch.is_first {
             self.starts.first_batch(&header);
         }
+        // The upgrade from format 1 leaves unused bytes before an open marker, and readers cannot
+        // step over them within an extent.
         if matches!(batch.records.first(), Some((_, Record::Opened { .. }))) {
             self.extents.split();
         }
         for (at, record) in &batch.records {
             let Some(change) = Change::of(*at, record) else { continue };
             let index = self.recovered.last.index.next();
+            // After a truncation in or before a gap, the term of the last entry may be unknown, so
+            // the missing entries cannot be requested by that position. This entry becomes the end
+            // of the gap instead.
             if let Change::Append(position, _) = change
                 && let Some(corruption) = self.truncated_gap.take()
             {
@@ -181,6 +197,7 @@ impl<'a> Replay<'a> {
         let corruption = self.corruptions.last().cloned().filter(|_| follows_corruption);
         match corruption {
             Some(corruption) => {
+                // A different base shows that the corrupt batches held a compaction or a reset.
                 if header.base != self.recovered.base && !self.is_compacted_later(header.base) {
                     self.apply_lost_base(header);
                 }
@@ -236,6 +253,8 @@ impl<'a> Replay<'a> {
             self.truncate_suffix(last.index.next());
             return Some(());
         }
+        // Repair files are chained backwards from `last`, until the chain meets the log or no file
+        // continues it. `end` is the position before the earliest file.
         let mut end = last;
         let mut repairs = Vec::new();
         let base = self.recovered.base;
@@ -245,9 +264,13 @@ impl<'a> Replay<'a> {
             repairs.push(repair);
             end = repair.prev;
         }
+        // Both the index and the term must match. Otherwise entries that a corrupt batch had
+        // replaced would reappear.
         if self.holds(end) {
             self.truncate_suffix(end.index.next());
         } else {
+            // If the log has another entry at `end`, that entry was replaced and becomes part of
+            // the gap.
             let first = self.recovered.last.index.next().min(end.index);
             if first <= self.recovered.base.index {
                 return None;
@@ -274,6 +297,7 @@ impl<'a> Replay<'a> {
         self.starts.apply(Change::TruncateFrom(from));
     }
 
+    /// Appends the entries of a repair file, which must follow the last entry.
     fn append(&mut self, repair: &RepairFile) {
         self.used.insert(repair.place.segment);
         for (at, entry) in &repair.entries {
@@ -288,6 +312,8 @@ impl<'a> Replay<'a> {
         match change {
             Change::BeginAfter(_) => true,
             Change::CompactTo(base) => {
+                // A replay that starts in a later segment can meet compactions from before its own
+                // start.
                 let begin = self.recovered.base;
                 base.index < begin.index || base == begin || self.can_compact_to(base)
             }
@@ -296,6 +322,8 @@ impl<'a> Replay<'a> {
         }
     }
 
+    /// Applies one valid record of the batch at `place`. `change` is that record's effect. Fails if
+    /// an entry's payload is malformed.
     fn apply(
         &mut self,
         place: Place,
@@ -310,11 +338,15 @@ impl<'a> Replay<'a> {
                 self.extents.apply(place, change);
             }
             Record::TruncateFrom(from) => {
+                // This truncation removes the only known position in a gap, or the whole gap. The
+                // log's end then stays open until the next entry or batch header reveals it.
                 let is_truncated = |gap: &&Hole| *from <= gap.last.index;
                 let corruption = self.recovered.holes.iter().find(is_truncated).map(Corruption::of);
                 self.truncated_gap = corruption.or_else(|| self.truncated_gap.take());
                 self.needs_time |= *from <= self.recovered.last.index;
                 self.recovered.truncate_from(*from);
+                // A truncation inside a gap discards all of that gap, so the log may end before
+                // `from`.
                 let from = self.recovered.last.index.next().min(*from);
                 self.extents.apply(place, Change::TruncateFrom(from));
             }
@@ -325,6 +357,8 @@ impl<'a> Replay<'a> {
                 }
             }
             Record::BeginAfter(base) => {
+                // A reset discards all earlier entries, so it no longer matters whether any were
+                // missing.
                 self.started_at = None;
                 self.needs_time = false;
                 self.truncated_gap = None;

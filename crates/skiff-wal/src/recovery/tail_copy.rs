@@ -95,6 +95,7 @@ impl TailCopy {
         let before = header.place.offset % PAGE;
         let place = Place { offset: header.place.offset - before, ..header.place };
         let mut bytes = vec![0; usize::try_from(before + header.span()).map_err(io::Error::other)?];
+        // A second attempt keeps one transient misread from failing the start.
         for _ in 0..2 {
             disk::read_at(file, &mut bytes, place.offset)?;
             let batch = &bytes[usize::try_from(before).map_err(io::Error::other)?..];
@@ -124,6 +125,7 @@ impl TailCopy {
         Err(io::Error::other("two reads of the same bytes differ"))
     }
 
+    /// Writes the copy to TAIL, atomically and durably.
     fn save<D: Disk>(&self, disk: &D) -> Result<(), StoreError> {
         let mut head = MAGIC.to_vec();
         head.put_u32_le(0);
@@ -147,6 +149,8 @@ impl TailCopy {
         last: &BatchHeader,
         saved: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
+        // The copy is durable before the segment is touched, because a power cut during the rewrite
+        // can destroy the only other instance of an acknowledged batch.
         self.save(disk)?;
         if self.holds_data_of(last) == Some(true) {
             saved()?;
@@ -175,6 +179,8 @@ impl TailCopy {
         if let Some(file) = disk::open_if_present(disk, &segment::name(self.place.segment))? {
             self.write_to(&file).map_err(|error| failed(disk, self.place, error))?;
         }
+        // The rewritten pages are synced by now. If a crash undoes the removal, the next start only
+        // repeats the rewrite.
         disk.remove(NAME).map_err(|error| StoreError::io("remove", disk.path(NAME), error))
     }
 

@@ -1,4 +1,9 @@
 //! Iterates over a log's batches in write order, and scans the data after their end. Read-only.
+//!
+//! A walk follows the links from batch to batch and from segment to segment, and stops at the first
+//! location without a valid batch. It cannot tell the end of the log from corruption. For that, the
+//! caller scans every later page for a newer batch header. For example, if the walk stops after
+//! batch 7 and the scan finds batch 9, the data between them was synced and is corrupt.
 
 use std::{collections::BTreeMap, io};
 
@@ -92,6 +97,7 @@ pub(crate) enum Step<'a> {
     End(End),
 }
 
+/// A cursor over the batches of a log.
 pub(crate) struct Walk<'a, D: Disk> {
     segments: &'a BTreeMap<u64, LogFile>,
     log: LogId,
@@ -195,9 +201,12 @@ impl<'a, D: Disk> Walk<'a, D> {
             Err(reason) => return end(Reason::NoBatch(reason), None),
         };
         match self.link {
+            // Batch numbers only increase, so this batch cannot continue the log.
             Some(link) if header.number <= link.number => {
                 return end(Reason::NoBatch("a stale batch is stored here"), None);
             }
+            // The batch is newer, but its synced predecessor is not the batch that the walk has
+            // just read.
             Some(link) if Link::before(&header) != link => {
                 return end(Reason::Unlinked, Some(header));
             }
@@ -216,6 +225,8 @@ impl<'a, D: Disk> Walk<'a, D> {
                     Record::NextSegment(segment) => Some(*segment),
                     _ => None,
                 });
+                // Each batch records its own padding, because an upgraded segment holds batches of
+                // both formats.
                 self.place = match next {
                     Some(segment) => files::first_batch(self.segments, segment),
                     None => header.end(batch::alignment(bytes)),
@@ -232,6 +243,7 @@ impl<'a, D: Disk> Walk<'a, D> {
     }
 }
 
+/// Returns the reason why the file is not segment `number` of `log`, if its header shows one.
 fn bad_segment(found: &LogFile, log: LogId, number: u64) -> Option<&'static str> {
     match found.header {
         Ok(header) if header.log != log => Some("the segment belongs to another log"),
