@@ -78,6 +78,8 @@ impl BackupWriter {
     }
 }
 
+/// Removes the temporary files of earlier backups to `name` whose writers have died. A live writer
+/// holds a lock on its file.
 fn remove_abandoned(disk: &FileDisk, name: &str) {
     let is_temporary = |other: &&String| {
         let random = other.strip_prefix(name).and_then(|rest| rest.strip_suffix(UNFINISHED));
@@ -205,6 +207,9 @@ impl<D: Disk> CompleteBackup<D> {
     #[doc(alias = "publish")]
     pub fn place(mut self) -> Result<(), StoreError> {
         let BackupWriter { disk, name, .. } = &self.writer;
+        // After a failed sync, the name may be visible but not durable, so a new one is removed
+        // again. If the rename has replaced an earlier backup, removing the name would leave no
+        // backup at all.
         let is_new = disk.open(name).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
         let moved = disk.rename(&self.writer.unfinished, name).and_then(|()| disk.sync_dir());
         moved.map_err(|error| {

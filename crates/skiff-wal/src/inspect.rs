@@ -128,6 +128,8 @@ impl<D: Disk> Inspection<D> {
         let copy = tail_copy::read(&disk).unwrap_or_default();
         let copy = copy.filter(|copy| stored.is_none_or(|(stored, _)| stored.log == copy.log));
         let disk = disk.with_copy(copy);
+        // A file that cannot be opened must not hide the others. The error is kept, because a start
+        // would fail with it.
         let (files, open_error) = match Files::find(&disk) {
             Ok(files) => (files, None),
             Err(error) => (Files::find(&disk.lenient())?, Some(error)),
@@ -258,6 +260,8 @@ impl<D: Disk> Inspection<D> {
         Ok(Some(recovery))
     }
 
+    /// Recovers the log with the checks that opening makes on it, except those for gaps and for the
+    /// snapshot. `None` if opening would create a new log.
     fn replay(&self) -> Result<Option<(&IdentityFile, Recovery)>, StoreError> {
         if let Some(error) = &self.open_error {
             return Err(error.clone());
@@ -350,6 +354,7 @@ impl<D: Disk> Inspection<D> {
         let first = match recovery::first_segment(&self.disk.lenient(), log, &self.files) {
             Ok(first) => first,
             Err(error @ StoreError::Io { .. }) => return Err(error),
+            // No intact batch names the first segment, so everything that remains is shown.
             Err(_) => *oldest,
         };
         Ok(Some((log, files::first_batch(&self.files.segments, first))))

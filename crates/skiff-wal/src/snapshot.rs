@@ -1,4 +1,10 @@
 //! Snapshot files. Each is named after its log position and installed atomically.
+//!
+//! A snapshot can be the only record of compacted entries, so its name must never stand for an
+//! incomplete file. A snapshot is therefore streamed into a temporary file, gets its header once
+//! its size and checksum are known, is synced, and is only then renamed. For example, a crash
+//! halfway through a large snapshot leaves the older snapshots and a `.tmp` file, which the next
+//! start removes.
 
 pub(crate) mod content;
 pub(crate) mod header;
@@ -108,9 +114,12 @@ impl<D: Disk> Snapshots<D> {
     pub(crate) fn begin(&self, meta: &SnapshotMeta) -> Result<Sink<D>, StoreError> {
         self.directory.check()?;
         let name = Name::of(meta.position);
+        // Two writers of one position would share a temporary file.
         if !lock(&self.writing).insert(name) {
             return Err(StoreError::Busy(name.file()));
         }
+        // The sink exists before its file, so that dropping it releases the name if the creation
+        // fails.
         let mut sink = Sink {
             directory: Arc::clone(&self.directory),
             writing: Arc::clone(&self.writing),
@@ -131,6 +140,7 @@ impl<D: Disk> Snapshots<D> {
             }
             _ => sink.failed("write", error),
         })?;
+        // The header is written last. Its length does not depend on the size or the checksum.
         let head = header::encode(meta, None, 0, 0).len() as u64;
         sink.content = Some(Content::new(file, head));
         Ok(sink)
@@ -192,7 +202,9 @@ impl<D: Disk> Sink<D> {
         self.content.as_ref().map_or((0, 0), Content::size_and_crc)
     }
 
-    /// Makes the whole snapshot durable under its temporary name.
+    /// Makes the whole snapshot durable under its temporary name, so that a power cut after the
+    /// rename cannot leave an incomplete snapshot. Fails if the content differs from the `expected`
+    /// size and checksum.
     pub(crate) fn complete(&self, expected: Option<(u64, u32)>) -> Result<(), StoreError> {
         self.directory.check()?;
         let found = self.size_and_crc();
@@ -208,6 +220,8 @@ impl<D: Disk> Sink<D> {
     pub(crate) fn publish(&mut self) -> Result<(), StoreError> {
         let file = self.name.file();
         let unfinished = self.unfinished();
+        // If the rename replaces a snapshot, the log may depend on that name, so a failure must not
+        // remove it.
         let existed = names(self.disk())?.contains(&self.name);
         let disk = self.directory.disk();
         let moved = disk.rename(&unfinished, &file).and_then(|()| disk.sync_dir());
@@ -235,6 +249,8 @@ impl<D: Disk> SnapshotSink for Sink<D> {
         mut self: Box<Self>,
         expected: Option<(u64, u32)>,
     ) -> Result<SnapshotInfo, StoreError> {
+        // Older snapshots are removed last, so that a crash at any step leaves one that covers the
+        // log's base.
         self.complete(expected)?;
         self.publish()?;
         remove_old(self.disk(), &self.name);

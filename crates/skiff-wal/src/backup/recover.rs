@@ -77,6 +77,7 @@ impl<D: Disk> LockedDirectory<D> {
         if is_recovery_interrupted(disk) {
             return Err(StoreError::Misuse("an interrupted recovery must be finished".to_owned()));
         }
+        // An earlier attempt may have crashed while it staged its files.
         staging.clear().map_err(|error| self.failed(error))?;
         let staged = stage(&staging, survivor, last, skip, member).inspect_err(|_| {
             let _cleared_by_the_next_run = staging.clear();
@@ -86,6 +87,8 @@ impl<D: Disk> LockedDirectory<D> {
         // Written even if empty: its name reserves the number.
         let original = identity::content(disk).unwrap_or_default();
         identity::replace(disk, &format!("{QUARANTINE}{number}-{}", identity::NAME), &[&original])?;
+        // Once this identity is written, the recovery must be completed. Its log ID equals the
+        // staged one, by which a second run recognises the interruption.
         let identity = Identity { standing: Standing::Lost, ..staged };
         identity::write(
             disk,
@@ -111,6 +114,7 @@ impl<D: Disk> LockedDirectory<D> {
         // A process that was killed may have left its last step unsynced.
         let staged = disk.sync_dir().and_then(|()| staging.list());
         let staged = staged.map_err(|error| self.failed(error))?;
+        // The report stays staged until all original files are quarantined.
         let has_originals = staged.iter().any(|name| name == REPORT);
         if has_originals {
             // A stub stands for the state machine's files.
@@ -120,12 +124,16 @@ impl<D: Disk> LockedDirectory<D> {
         }
         let publish = || {
             if has_originals {
+                // This move is durable before any new file gets its real name. Otherwise a run
+                // after a power cut could take the new files for originals, and quarantine them.
                 staging.publish(REPORT, &format!("{prefix}{REPORT}"))?;
                 disk.sync_dir()?;
             }
             for name in staged.iter().filter(|name| *name != REPORT && *name != identity::NAME) {
                 staging.publish(name, name)?;
             }
+            // Replacing IDENTITY ends the recovery, so a power cut must not keep that rename and
+            // lose others.
             disk.sync_dir()?;
             staging.publish(identity::NAME, identity::NAME)?;
             disk.sync_dir()
@@ -184,6 +192,7 @@ pub fn is_recovery_interrupted<D: Disk>(disk: &D) -> bool {
     }
 }
 
+/// Whether the staged snapshot is a stub, which has no content of its own.
 fn has_stub<D: Disk>(staging: &Staging<D>, names: &[String]) -> Result<bool, StoreError> {
     let Some(name) = names.iter().find(|name| snapshot::Name::parse(name).is_some()) else {
         return Ok(false);
@@ -200,6 +209,8 @@ fn stage<D: Disk>(
     member: &Restore,
 ) -> Result<Identity, StoreError> {
     let changed = || StoreError::Other("the directory changed during the recovery".to_owned());
+    // The membership entries become no-ops below, so a first pass finds the feature level that they
+    // reached. The copied entries may depend on that level.
     let mut level = 0;
     survivor.entries(|entry| {
         if let Payload::Membership(members) = entry.payload {
@@ -217,6 +228,7 @@ fn stage<D: Disk>(
     survivor.entries(|mut entry| {
         // A digest needs a feature level, which the new membership has yet to raise.
         let is_obsolete = matches!(entry.payload, Payload::Membership(_) | Payload::Digest);
+        // A no-op keeps the indexes of all later entries unchanged.
         if is_obsolete || skip.contains(&entry.index) {
             entry.payload = Payload::Noop;
         }
@@ -232,6 +244,7 @@ fn stage<D: Disk>(
             Write { hard_state, entries: mem::take(&mut entries), ..Write::default() },
         )
     })?;
+    // The log no longer ends at `last`, so the copy is not what the caller has examined.
     if copied != last {
         return Err(changed());
     }

@@ -130,6 +130,7 @@ fn list_empty<D: Disk>(disk: &D) -> Result<Vec<String>, RestoreError> {
     }
 }
 
+/// Closes the restored log. `None` means that another process has taken the directory.
 fn close<D: Disk>(disk: &D, created: Option<Opened<D>>) -> Result<Identity, RestoreError> {
     let taken = || RestoreError::NotEmpty { path: disk.path(""), found: identity::NAME.to_owned() };
     let opened = created.ok_or_else(taken)?;
@@ -146,9 +147,11 @@ fn roll_back<D: Disk>(disk: &D, node: NodeId, keeps_lock_file: bool) -> Option<(
     }
     let mut names = disk.list().ok()?;
     names.retain(|name| files::holds_node_data(name) && name != identity::NAME);
+    // Without IDENTITY, the restore has created at most that file's temporary version.
     names.retain(|name| owner.is_some() || name.ends_with(identity::UNFINISHED));
     names.iter().try_for_each(|name| disk.remove(name)).and_then(|()| disk.sync_dir()).ok()?;
-    // Removed last: while it exists, a node refuses the incomplete directory.
+    // IDENTITY goes only once the other removals are durable. While it exists, a node refuses the
+    // incomplete directory.
     if owner.is_some() {
         disk.remove(identity::NAME).ok()?;
     }
@@ -186,6 +189,7 @@ fn create_from<D: Disk>(
     };
     let options = restore.options;
     let opened = Log::open(disk, &opening, options)?;
+    // The directory was found empty without a lock, so another process may have used it since.
     let is_ours = opened.identity == opening.fresh() && opened.identity.node == restore.node;
     if !is_ours {
         return Ok(None);
@@ -205,6 +209,7 @@ fn create_from<D: Disk>(
         sink.write(&chunk)?;
         offset += chunk.len() as u64;
     }
+    // The content is verified before the rename, so a corrupt backup never becomes a snapshot.
     sink.complete(Some((info.size, info.checksum)))?;
     sink.publish()?;
     drop(sink);

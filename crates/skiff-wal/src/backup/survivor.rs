@@ -52,6 +52,7 @@ impl<D: Disk> Survivor<D> {
         let log_error = inspection.examine().err().map(|error| error.to_string());
         files.snapshots.sort_unstable();
         let newest = files.snapshots.last().map_or(Index::ZERO, |name| name.position().index);
+        // An older snapshot serves if the newer ones are corrupt or belong to another instance.
         for name in files.snapshots.iter().rev() {
             let verified = Backup::of(disk.clone(), &name.file())
                 .and_then(|file| file.verify().map(|()| file));
@@ -115,6 +116,8 @@ impl<D: Disk> Survivor<D> {
         let mut corruption = Vec::new();
         let mut result = Ok(());
         let base = self.survey.base();
+        // `last` is the end of the usable data so far. Once `ended` is set, all further parts are
+        // ignored, because entries cannot be applied across a gap.
         let mut ended = base.index > last.index;
         if ended {
             corruption
@@ -122,6 +125,7 @@ impl<D: Disk> Survivor<D> {
         }
         self.survey.parts(|part| match part {
             _ if ended || result.is_err() => {}
+            // A gap that the snapshot covers costs nothing.
             Part::Missing { last: Some(missing), .. } if missing <= last.index => {}
             Part::Missing { reason, .. } => {
                 corruption.push(reason);
@@ -154,6 +158,8 @@ impl<D: Disk> Survivor<D> {
                 ended = true;
             }
         });
+        // The entries may show no defect although the log cannot be opened, and that must be
+        // reported too.
         if corruption.is_empty() {
             corruption.extend(self.log_error.clone());
         }

@@ -24,6 +24,8 @@ const SCAN_BYTES_MAX: usize = 64 << 20;
 /// The locations of entries that may survive only in corrupt batches.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Salvaged {
+    /// For each index, the entry's position, and the location and length of its record. The entry
+    /// that was found last replaces any earlier one.
     entries: BTreeMap<Index, (Position, Place, usize)>,
 }
 
@@ -33,6 +35,7 @@ impl Salvaged {
         let Some(found) = files.segments.get(&end.place.segment) else { return };
         let length = match (end.reason, end.header) {
             (Reason::Corrupt { .. }, Some(header)) => header.length as usize,
+            // Without a header, the batch's length is unknown.
             (Reason::NoBatch(_), _) => SCAN_BYTES_MAX,
             _ => return,
         };
@@ -70,6 +73,7 @@ impl Salvaged {
         if from > to.index {
             return None;
         }
+        // Terms never decrease along a log, so an entry of a later term cannot precede `to`.
         let fits = |position: Position| {
             if position.index == to.index {
                 position.term == to.term

@@ -106,11 +106,13 @@ impl<D: Disk> Survey<D> {
         let salvaged = Salvaged::default();
         let mut scan = Scan { disk, log, files, replay, salvaged, newest: 0 };
         let end = start.and_then(|(_, place)| scan.replay_batches(place));
+        // If the log has lost its end, the invalid last batch may hold acknowledged entries.
         let mut salvaged_tail = Salvaged::default();
         end.iter().for_each(|end| salvaged_tail.scan(disk, log, files, end));
         let torn = end.and_then(|end| scan.torn(&end));
         let salvaged = scan.salvaged;
         let Replay { recovered, extents, .. } = scan.replay;
+        // An ordinary reader serves the replayed entries, from whichever files exist.
         let all = files.segments.iter().chain(&files.repairs);
         let segments = all.map(|(number, found)| (*number, found.size)).collect();
         let span = Tail::of(&recovered).span();
@@ -123,6 +125,7 @@ impl<D: Disk> Survey<D> {
             recovered,
             salvaged,
             salvaged_tail,
+            // If the log cannot be opened, no start would discard the last batch as a torn write.
             torn: torn.filter(|_| failure.is_none()),
             lost_end: failure.map(ToString::to_string),
         }
@@ -308,6 +311,8 @@ impl<D: Disk> Scan<'_, D> {
         }
     }
 
+    /// Applies a batch as recovery does, but records an inconsistency as corruption instead of
+    /// failing.
     fn apply_batch(&mut self, batch: &Batch<'_>) {
         let header = batch.header;
         self.newest = self.newest.max(header.number);

@@ -54,6 +54,7 @@ impl Header {
     pub(crate) fn read(file: &impl DiskFile, end: u64, path: &Path) -> Result<Self, HeaderError> {
         let failed = |error| HeaderError::Failed(StoreError::io("read", path, error));
         let read = |at: usize, length: usize| {
+            // A corrupt length must not cause an allocation larger than the file.
             let mut bytes = vec![0; length.min(usize::try_from(end).unwrap_or(usize::MAX))];
             let read = disk::read_at(file, &mut bytes, at as u64).map_err(failed)?;
             bytes.truncate(read);
@@ -69,6 +70,8 @@ impl Header {
     ) -> Result<Self, HeaderError> {
         let corrupt = |offset: usize, reason| Err(HeaderError::Corrupt(offset as u64, reason));
         let fixed = read(0, FIXED)?;
+        // This check comes first, so that a compressed backup gets advice instead of a corruption
+        // report.
         if let Some(reason) = foreign_format(&fixed) {
             return corrupt(0, reason);
         }
@@ -134,6 +137,8 @@ pub(crate) fn encode(
     for part in [meta.codec.as_bytes(), &meta.membership.encode()] {
         put_part(&mut out, part);
     }
+    // The optional parts have no tags, so a cluster name needs the history before it, even if
+    // empty.
     if meta.time > LogTime::ZERO || !meta.terms.is_empty() || cluster.is_some() {
         put_history(&mut out, meta);
     }
