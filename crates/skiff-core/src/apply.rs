@@ -119,6 +119,9 @@ impl ApplyQueue {
     }
 
     /// Returns the next read, restore or batch. A batch's entries go into `entries`.
+    ///
+    /// If the next entries are no longer cached, it returns a request to load them instead.
+    /// `window` limits the bytes that are dispatched but not yet applied.
     pub(crate) fn next_work(
         &mut self,
         log: &mut Log,
@@ -131,6 +134,8 @@ impl ApplyQueue {
             return Ok(Some(Output::ReadReady { token, index }));
         }
         match self.restore {
+            // A crash must not leave a restored state machine beside the old log, which may end
+            // before it.
             Some(Restore::Pending(position)) if log.is_reset_durable() => {
                 self.restore = Some(Restore::InProgress(position));
                 return Ok(Some(Output::RestoreSnapshot { position }));

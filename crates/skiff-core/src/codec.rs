@@ -101,6 +101,8 @@ impl Membership {
                 out.put_slice(text.as_bytes());
             }
         }
+        // Each optional field has a number and a length, so that a decoder can skip one that it
+        // does not know.
         if !self.wishes.is_empty() {
             out.put_u32_le(PROMOTIONS);
             put_length(&mut out, 4 + 32 * self.wishes.len());

@@ -77,6 +77,8 @@ impl Raft {
             hard: hard_state,
             log,
             members: MembershipHistory::new(base.index, membership, memberships),
+            // A snapshot covers every compacted entry, so the latest one reaches at least the log's
+            // base.
             snapshot: if snapshot.index > base.index { snapshot } else { base },
             disk: Disk { durable: hard_state, ..Disk::default() },
             apply: ApplyQueue::new(applied, marked),
@@ -176,6 +178,8 @@ impl Raft {
         }
     }
 
+    /// Routes an input to the role or component that handles it. Handlers only change state and
+    /// queue outputs, which the driver collects with `poll`.
     fn dispatch(&mut self, input: Input) {
         match input {
             Input::Message { from, term, message } => self.receive(from, term, message),

@@ -30,6 +30,8 @@ impl Health {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Registers the callback for the first corruption. Calls it at once if corruption is known
+    /// already.
     pub(crate) fn on_corruption(&self, report: Report) {
         let mut state = self.state();
         match &state.corruption {
@@ -68,6 +70,7 @@ impl Health {
     ) -> Result<T, MachineError> {
         self.check()?;
         let result = operation();
+        // The backend may have found corruption during the operation, on this thread or another.
         self.check()?;
         result.map_err(MachineError::new)
     }

@@ -37,7 +37,9 @@ const CACHE_BYTES: usize = 64 << 20;
 /// A key-value state machine that stores its data in a redb database file.
 pub struct RedbKv {
     database: Database,
+    /// The position in the log that the file had when it was opened.
     opened: Opened,
+    /// Shared with redb's backend, so that a scrub can read the file without redb's cache.
     pages: Arc<Pages>,
     health: Arc<Health>,
     placement: Placement,
@@ -90,10 +92,14 @@ impl RedbKv {
             }
             pairs.keep_sum().map_err(MachineError::new)?;
         }
+        // The batch's record commits with its changes. After a crash, the records therefore tell
+        // exactly which entries the data includes, and the node applies none of them twice.
         store(&transaction, batch.last().index.0, &batch.stored()?).map_err(MachineError::new)?;
         transaction.commit().map_err(MachineError::new)
     }
 
+    /// Stores a checkpoint in a durable commit, which also makes all earlier batches durable. The
+    /// node may then compact their entries, so a crash must no longer undo them.
     fn keep(&self, mark: &Checkpoint) -> DbResult<()> {
         let mut transaction = self.database.begin_write()?;
         // Implies a two-phase commit, so redb does not take corruption for an interrupted commit.
@@ -102,7 +108,8 @@ impl RedbKv {
         Ok(transaction.commit()?)
     }
 
-    /// Replaces the whole state in one transaction.
+    /// Replaces the whole state and the checkpoint in one durable transaction. A crash or a corrupt
+    /// snapshot therefore leaves the old state, never a mixture.
     fn replace(&self, from: &mut dyn Read, mark: &Checkpoint) -> Result<(), MachineError> {
         let mut transaction = self.database.begin_write().map_err(MachineError::new)?;
         transaction.set_quick_repair(true);
@@ -202,6 +209,7 @@ impl Snapshots for RedbKv {
     }
 
     fn scrub(&self) -> Option<Box<dyn FnOnce() -> Result<(), MachineError> + Send>> {
+        // A scrub in the background must not keep the file open after the node has stopped.
         let pages = Arc::downgrade(&self.pages);
         Some(Box::new(move || Pages::scrub(&pages)))
     }

@@ -50,6 +50,7 @@ fn classify<T>(
     let health = Arc::new(Health::new(path));
     // redb can panic on a malformed page that an earlier release rewrote with a valid checksum.
     let result = catch_unwind(AssertUnwindSafe(|| open(&health)));
+    // The backend's own finding comes first, because redb passes it on only as an I/O error.
     health.check()?;
     match result.map_err(|_| health.corrupt("a page is malformed"))? {
         Ok(store) => Ok(store),
@@ -70,6 +71,7 @@ fn classify<T>(
 fn try_open(path: &Path, cache_bytes: usize, health: &Arc<Health>) -> DbResult<RedbKv> {
     // The file is accessible only to its owner.
     let file = platform::private_file().open(path)?;
+    // A crash during creation leaves a file that redb would reject, although it never held data.
     if is_unfinished(&file)? {
         file.set_len(0)?;
     }

@@ -30,6 +30,7 @@ pub(crate) struct Pages {
     hashes: Mutex<Vec<u64>>,
 }
 
+/// Returns the hash of a page, which is never `UNKNOWN`.
 fn hash(page: &[u8]) -> u64 {
     xxh3_64(page).max(UNKNOWN + 1)
 }
@@ -47,6 +48,7 @@ fn hashes_of(offset: u64, bytes: &[u8]) -> impl Iterator<Item = u64> {
     aligned.chunks(PAGE).filter(|page| page.len() == PAGE).map(hash)
 }
 
+/// Returns the hashes of `pages`, after extending the list with unknown hashes if necessary.
 fn slots(hashes: &mut Vec<u64>, pages: Range<usize>) -> &mut [u64] {
     hashes.resize(hashes.len().max(pages.end), UNKNOWN);
     &mut hashes[pages]

@@ -1,4 +1,4 @@
-//! The pairs of a database on their way into a snapshot.
+//! Streams the pairs of a database into a snapshot.
 
 use std::io::{self, Write};
 
@@ -24,6 +24,8 @@ pub(crate) fn write(from: &ReadTransaction, health: &Health, to: &mut dyn Write)
             sum = sum.wrapping_add(checksum(key.value(), value.value()));
             tell(key.value(), value.value())?;
         }
+        // The snapshot gets a checksum of its own, so corrupt pairs would look intact to other
+        // members.
         tables::compare_sums(sum, stored)
             .map_err(|problem| io::Error::other(health.corrupt(problem)))
     })

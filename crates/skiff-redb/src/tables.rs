@@ -1,4 +1,4 @@
-//! The tables of the database, and what commands do with them.
+//! The tables of the database, and the commands and queries on them.
 
 use std::ops::Bound;
 
@@ -12,8 +12,9 @@ use crate::DbResult;
 pub(crate) const PAIRS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("pairs");
 /// The sum of the checksums of all pairs: the digest, known without reading them.
 pub(crate) const SUM: TableDefinition<'_, &str, u64> = TableDefinition::new("sum");
-/// Skiff's metadata: the last checkpoint, and a record of each batch since.
+/// The last checkpoint.
 pub(crate) const MARK: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("mark");
+/// The record of each batch since the last checkpoint, keyed by the batch's last index.
 pub(crate) const STORED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("stored");
 
 /// A page ends once its pairs reach this size.
@@ -23,6 +24,7 @@ const PAGE_BYTES: usize = 4 << 20;
 pub(crate) struct Pairs<'t> {
     pairs: Table<'t, &'static str, &'static [u8]>,
     sums: Table<'t, &'static str, u64>,
+    /// The current sum. It reaches `sums` only through `keep_sum`.
     sum: u64,
 }
 
@@ -34,7 +36,7 @@ impl<'t> Pairs<'t> {
         Ok(Self { pairs, sums, sum })
     }
 
-    /// There are no pairs so far.
+    /// Opens the tables after the pairs were deleted, and ignores the stored sum of the old pairs.
     pub(crate) fn open_empty(transaction: &'t WriteTransaction) -> DbResult<Self> {
         Ok(Self { sum: 0, ..Self::open(transaction)? })
     }
@@ -56,6 +58,7 @@ impl<'t> Pairs<'t> {
         compare_sums(sum, self.sum).map_err(redb::Error::Corrupted)
     }
 
+    /// Stores the sum. It must precede the commit, or the next start reports the file as corrupt.
     pub(crate) fn keep_sum(&mut self) -> DbResult<()> {
         self.sums.insert("sum", self.sum)?;
         Ok(())
@@ -97,6 +100,7 @@ impl<'t> Pairs<'t> {
                 previous.map(|value| Bytes::copy_from_slice(value.value()))
             }
         };
+        // `put` adjusts the sum itself, so only a removal is left.
         if let (None, Some(previous)) = (value, &previous) {
             self.sum = self.sum.wrapping_sub(checksum(key, previous));
         }

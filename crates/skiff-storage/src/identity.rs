@@ -1,4 +1,4 @@
-//! Whose data a store holds.
+//! The node and cluster that own a store, and the checks of that identity when the store is opened.
 
 use std::fmt;
 

@@ -68,7 +68,7 @@ impl Persistence for MemoryPersistence {
     }
 }
 
-/// What is kept of a node, whether it is open or not.
+/// A node's data. It outlives each opened store, which is how it survives a restart.
 #[derive(Default)]
 struct Node {
     is_open: AtomicBool,
@@ -80,7 +80,7 @@ struct Node {
 }
 
 impl Node {
-    /// Drops all but whose it is: there is nowhere to set anything aside.
+    /// Drops everything except the identity. A store in memory has no place for quarantined data.
     fn forget(&self) {
         *self.log.write().unwrap_or_else(PoisonError::into_inner) = Log::default();
         *lock(&self.snapshots) = Snapshots::default();
@@ -103,6 +103,7 @@ impl Log {
     }
 
     fn write(&mut self, write: Write, run: Run) -> Result<(), StoreError> {
+        // The whole write is validated before the first change, so an invalid write has no effect.
         self.last = self.span().after(&write)?.after_run(&run)?.last;
         if let Some(base) = write.begin_after {
             self.base = base;
@@ -137,7 +138,8 @@ impl Log {
     }
 }
 
-/// The right to use a node's data. It ends with the last part of the store.
+/// The exclusive lock on a node's data. The log, the snapshot store and unfinished snapshots share
+/// it, so the store can be opened again only once all of them are dropped.
 struct Held(Arc<Node>);
 
 impl Held {
@@ -214,8 +216,8 @@ impl LogReader for MemoryReader {
     }
 }
 
-/// A panic elsewhere cannot leave the data half changed: each change is one assignment, or entries
-/// that were checked before.
+/// Ignores poisoning. A panic cannot leave the data half changed, because each change is a single
+/// assignment or was validated before it began.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -86,6 +86,9 @@ impl Recovered {
             return self.begin_after(base);
         }
         let index = base.index;
+        // `base` is committed, so a log that contradicts it is out of date there. Either the log
+        // has another term at that index, or the next gap ends in an earlier term, which cannot
+        // follow `base`.
         let next = self.holes.iter().find(|hole| hole.last.index > index);
         let is_replaced = self.term_at(index).is_some_and(|term| term != base.term)
             || next.is_some_and(|hole| hole.last.term < base.term);
@@ -93,9 +96,12 @@ impl Recovered {
         for hole in &mut self.holes {
             hole.first = hole.first.max(index.next());
         }
+        // No remaining position is known to follow `base`.
         if is_replaced && self.holes.is_empty() {
             return self.begin_after(base);
         }
+        // The entries before the first remaining gap may be out of date too, so that gap grows back
+        // to `base`.
         if let Some(hole) = self.holes.first_mut().filter(|_| is_replaced) {
             hole.first = index.next();
             let last = hole.last.index;
@@ -103,6 +109,8 @@ impl Recovered {
             self.memberships.retain(|(at, _)| *at > last);
         }
         let after = self.terms.partition_point(|(first, _)| *first <= index);
+        // The last run that is removed may continue after `base`. It is put back with a new first
+        // index, unless another run or a gap begins there.
         let cut = self.terms.drain(..after).next_back();
         let is_known = self.terms.first().is_some_and(|(first, _)| *first == index.next());
         let in_hole = self.holes.first().is_some_and(|hole| hole.first == index.next());
@@ -131,6 +139,7 @@ impl Recovered {
     /// Truncates the log at `hole.first` and appends the gap. The log then ends at `hole.last`.
     pub fn open_hole(&mut self, mut hole: Hole) {
         self.truncate_from(hole.first);
+        // The truncation may have discarded an earlier gap, whose range this one must then include.
         hole.first = hole.first.min(self.last.index.next());
         self.terms.push((hole.last.index, hole.last.term));
         self.last = hole.last;
@@ -143,7 +152,8 @@ impl Recovered {
         if from > self.last.index {
             return;
         }
-        // A hole that is cut ends nowhere: what is left of it is forgotten too.
+        // A gap can be repaired only from its last position. If the truncation removes that
+        // position, the rest of the gap is discarded too.
         let mut from = from;
         while let Some(hole) = self.holes.pop_if(|hole| from <= hole.last.index) {
             from = from.min(hole.first);

@@ -1,5 +1,5 @@
-//! What is asked of a store of snapshots: they are written and read as streams, so that none need ever
-//! be in memory as a whole.
+//! The traits of a snapshot store. Snapshots are written and read as streams, so that a snapshot
+//! never has to fit in memory.
 
 use std::{
     fmt,

@@ -1,4 +1,4 @@
-//! Which entries a log holds, and whether a write follows them.
+//! The range of indexes in a log, and the check that a write continues that range.
 
 use skiff_core::{Entry, Index, Run, Write};
 
@@ -49,6 +49,8 @@ impl Span {
         span.after_entries(&write.entries)
     }
 
+    /// Returns the range after appending `run`. The indexes of a uniform run are consecutive, so
+    /// only its first entry needs a check.
     pub(crate) fn after_run(self, run: &Run) -> Result<Self, StoreError> {
         match &run[..] {
             [_, .., last] if run.is_uniform() => {

@@ -1,4 +1,4 @@
-//! The traits a provider of storage implements.
+//! The traits that a storage provider implements.
 
 use std::{fmt, path::PathBuf, sync::Arc};
 

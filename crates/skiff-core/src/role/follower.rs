@@ -96,6 +96,9 @@ impl Follower {
     }
 
     /// Handles AppendEntries (dissertation figure 3.1).
+    ///
+    /// The reply is left to `next_send`, because it may acknowledge only durable entries. Fails if
+    /// the leader contradicts a committed entry.
     fn append_entries(
         &mut self,
         local: &mut Local,
@@ -132,6 +135,8 @@ impl Follower {
         let end = entries.last().map_or(prev.index, |entry| entry.index);
         // Entries that are already durable cause no write, so no completion would trigger a reply.
         self.reply_due |= !entries.is_empty() && local.log.durable.min(self.verified) >= end;
+        // Entries that continue the log's end cannot conflict with it, so a uniform run is appended
+        // whole.
         if entries.is_uniform() && prev == local.log.last {
             local.log.append_run(entries);
         } else {
@@ -144,6 +149,8 @@ impl Follower {
             }
         }
         self.verified = self.verified.max(end);
+        // A heartbeat can bring a commit index before its entries, so the index is kept until they
+        // arrive.
         let commit = commit.max(self.commit);
         self.commit = commit;
         // Entries after `verified` may come from an earlier leader, so they must not be committed.

@@ -1,4 +1,4 @@
-//! Whose data it is.
+//! Properties of a store's identity and lock.
 
 use super::steps::{append, commands, must, must_fail, open, opening, put, read, reopen};
 use crate::{

@@ -1,4 +1,4 @@
-//! The steps the properties are made of.
+//! Helpers that the properties share.
 
 use std::{fmt::Debug, sync::mpsc};
 

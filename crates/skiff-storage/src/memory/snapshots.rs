@@ -16,12 +16,13 @@ use crate::{
     snapshot::{SnapshotInfo, SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore, measure},
 };
 
-/// The newest, and the one before it.
+/// The number of snapshots to retain besides the initial one: the newest and its predecessor.
 const KEPT: usize = 2;
 
+/// A snapshot's position, with the index first so that snapshots sort from oldest to newest.
 type Place = (Index, Term);
 
-/// What is kept, and what is being written.
+/// The finished snapshots, and the positions of those that are being written.
 #[derive(Default)]
 pub(super) struct Snapshots {
     kept: BTreeMap<Place, Arc<Kept>>,
@@ -36,7 +37,7 @@ struct Kept {
 impl Snapshots {
     fn keep(&mut self, place: Place, snapshot: Kept) {
         self.kept.insert(place, Arc::new(snapshot));
-        // The beginning of the cluster stays, for nodes that are yet to come.
+        // The initial snapshot at index 1 is retained, because nodes that join later need it.
         let later = self.kept.keys().filter(|(index, _)| *index > Index(1)).copied();
         let later: Vec<Place> = later.collect();
         for old in later.iter().rev().skip(KEPT) {

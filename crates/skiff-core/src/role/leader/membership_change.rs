@@ -100,6 +100,9 @@ impl Leader {
     }
 
     /// Takes the next step of the current change, if possible.
+    ///
+    /// The step follows from the latest membership in the log, so a new leader continues its
+    /// predecessor's change. Each call appends at most one entry.
     pub(crate) fn advance_changes(&mut self, local: &mut Local) {
         // Nothing is appended during a transfer. The next leader continues the change.
         if local.config.options.fixed_membership || self.transfer.is_some() {
@@ -110,6 +113,7 @@ impl Leader {
         let membership = Arc::clone(membership);
         let is_committed = index <= local.log.committed;
         let settled = is_committed && !membership.is_joint() && membership.wishes.is_empty();
+        // A leader that is no longer a voter still has to step down, even if no change is left.
         if settled && self.changes.is_idle() && membership.is_voter(local.id()) {
             return;
         }
