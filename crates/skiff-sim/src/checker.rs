@@ -1,5 +1,39 @@
-//! Invariant checkers. Each module checks one property, which its first sentence states. Checks are
-//! incremental: they examine only what has changed.
+//! Invariant checkers. Each module checks one property, which its first sentence states.
+//!
+//! # The problem
+//!
+//! Most of Raft's guarantees concern several nodes and the whole of a run: "a term has one leader"
+//! must hold although the first leader has crashed and forgotten its role. No node can check that,
+//! and a node with a bug is no reliable witness of its own state. Clients may notice a violation
+//! much later, or never.
+//!
+//! # The design
+//!
+//! `Checkers` watches all nodes from outside, and remembers what a crash makes them forget. The
+//! simulator reports each write, message and applied entry as it happens, and calls `observe` once
+//! a node has handled an event. Checks are incremental: they examine only what has changed.
+//!
+//! - For facts on which nodes must agree, such as a term's leader or the entry at an index, the
+//!   first observation is recorded, and every later one must equal it.
+//! - `durable_log` models what each disk must hold after a power cut. Checks of durability consult
+//!   that model, not the node.
+//!
+//! A check returns a `Verdict`, which `named` or `strict` turns into the failure that ends the run.
+//! Raft assumes that a disk keeps what it has synced. A run becomes *relaxed* when a fault breaks
+//! that assumption undetectably, as a lying disk does. A correct node may then vote twice or lose a
+//! committed entry, so `strict` ignores violations, whereas `named` reports them in every run.
+//!
+//! # An example
+//!
+//! Suppose that a bug lets a follower acknowledge entry 7 before its write is synced:
+//!
+//! 1. The follower issues the write. `writes` records it as in flight, so the model still ends at
+//!    entry 6.
+//! 2. The follower sends its reply. `sends` compares the acknowledged index with the model, and the
+//!    run fails as `durable_before_told`.
+//!
+//! The run fails at the faulty step, without the crashes and the election that it would take to
+//! lose the entry.
 
 pub(crate) mod backups;
 pub(crate) mod bounds;
@@ -88,12 +122,14 @@ struct Observed {
 pub(crate) struct Checkers {
     now: u64,
     pub(crate) logs: Vec<DurableLog>,
-    /// Nodes whose data was wiped or rolled back. Their earlier acknowledgements were valid.
+    /// Nodes whose data was wiped or rolled back. Their earlier acknowledgements were valid, so
+    /// they still count towards the quorum of an entry that is committed afterwards.
     wiped: BTreeSet<NodeId>,
     /// Nodes whose data directory was rolled back and has not been reopened yet.
     rolled_back: BTreeSet<usize>,
     /// Whether disks may lie or be rolled back. If so, checks that need reliable disks are skipped.
     pub(crate) is_relaxed: bool,
+    /// By node.
     observed: Vec<Observed>,
     /// The newest entry that was committed in each term.
     committed_in: BTreeMap<Term, Position>,
@@ -196,7 +232,7 @@ impl Checkers {
         before.map(|(_, at)| *at).unwrap_or_default()
     }
 
-    /// A node issues a log write.
+    /// A node issues a log write. Checks its entries, and records it as in flight.
     pub(crate) fn writes(&mut self, node: usize, write: &Write) -> Checked {
         let log = &mut self.logs[node];
         let verdict = match write.entries.first() {
@@ -207,6 +243,8 @@ impl Checkers {
                     _ => log.term_at(index),
                 };
                 let prev = before.unwrap_or_default();
+                // Every log starts with the genesis at index 1 of term 1, which is a snapshot and
+                // may be missing from the model. Index 0 has term 0.
                 let prev = if index.0 <= 1 { Term(index.0) } else { prev };
                 self.log_matching.observe(Position { term: prev, index }, &write.entries)
             }
@@ -214,6 +252,8 @@ impl Checkers {
         };
         log.in_flight = Some(write.clone());
         self.strict("log_matching", verdict)?;
+        // Only the leader that creates a membership entry decides on a promotion. Followers merely
+        // store the entry.
         let observed = self.observed[node];
         for entry in
             write.entries.iter().filter(|entry| observed.leads && entry.term == observed.term)
@@ -251,6 +291,7 @@ impl Checkers {
         let verdict = durability::sends(log, to, term, message);
         self.named("durable_before_told", verdict)?;
         match message {
+            // A vote request implies the candidate's vote for itself.
             Message::Vote { .. } => {
                 let verdict = self.one_vote.votes(me, term, me);
                 self.strict("one_vote", verdict)?;
@@ -270,7 +311,8 @@ impl Checkers {
         Ok(())
     }
 
-    /// Checks a node's Raft state after an event.
+    /// Checks a node's Raft state after an event, by comparing it with the last observed state.
+    /// Returns the transitions between the two.
     pub(crate) fn observe(
         &mut self,
         node: usize,
@@ -283,6 +325,7 @@ impl Checkers {
         let term = raft.term();
         let leads = raft.is_leader();
         let committed = raft.committed();
+        // Leading in a different term than at the last observation counts as an election too.
         let begins = leads && !(observed.leads && observed.term == term);
         let elected = if begins { last_index_at_election(raft) } else { observed.elected };
         let now = Observed { term, leads, committed, elected, last: raft.last() };
@@ -309,6 +352,8 @@ impl Checkers {
             let verdict = self.election_safety.leads(raft.id(), now.term);
             self.strict("election_safety", verdict)?;
             self.strict("one_vote", self.one_vote.elected(raft))?;
+            // The comparison is with earlier terms only. Delayed votes can elect a leader after a
+            // later term has committed entries, and that leader need not have them.
             self.strict(
                 "leader_completeness",
                 leader_completeness::elected(raft, self.newest_before(now.term)),
@@ -327,12 +372,14 @@ impl Checkers {
         Ok(changed)
     }
 
-    /// Checks that newly committed entries are durable and identical on all nodes.
+    /// Checks that the entries that a node has committed after index `before` are durable and
+    /// identical on all nodes. Returns how many of them no node had committed yet.
     fn commits(&mut self, raft: &Raft, before: Index) -> Checked<u64> {
         let mut new = 0;
         // Index 1 is the genesis snapshot, which every node starts from.
         for index in before.0.max(1) + 1..=raft.committed().0 {
             let index = Index(index);
+            // An entry that a snapshot has already replaced cannot be compared.
             let Some(term) = raft.term_at(index) else { continue };
             let hash = self.log_matching.hash_of(index, term).unwrap_or_default();
             let verdict = self.state_machine_safety.committed(Position { term, index }, hash);
@@ -346,6 +393,7 @@ impl Checkers {
             let at = self.last_committed();
             self.committed_in.insert(raft.term(), at);
             self.commit_times.push((self.now, at.index));
+            // By log matching, a quorum that holds the newest entry holds the earlier ones too.
             let verdict = durability::committed(&self.logs, &self.wiped, raft, at);
             self.strict("durable_before_told", verdict)?;
         }
@@ -401,6 +449,7 @@ impl Checkers {
         }
         let verdict = self.log_times.applied(entry);
         self.strict("log_time", verdict)?;
+        // Every node applies the entry, and again after a restart, but it was committed only once.
         if first {
             let verdict = self.environments.committed(entry);
             self.strict("environment", verdict)?;
@@ -414,16 +463,20 @@ impl Checkers {
     /// A timer or a client must account for each committed command.
     fn command_committed(&mut self, command: &[u8], entry: &Entry) -> Checked {
         let by_timer = self.timers.committed(hash::of(command), entry);
+        // A timer's command has no client, so a valid firing counts as its submission.
         if by_timer == Some(Ok(())) {
             self.responses.submitted(command);
         }
+        // A client may have sent an equal command. An invalid firing is therefore a violation only
+        // if no client's attempt accounts for the entry either.
         match (self.responses.committed(command, entry.index), by_timer) {
             (Err(_), Some(Err(text))) => self.strict("timers", Err(text)),
             (verdict, _) => self.strict("answers", verdict),
         }
     }
 
-    /// A node has applied a session entry.
+    /// A node has applied a session entry. Changes of feed holds and environment entries use the
+    /// same kind of payload, and are not passed to the session model.
     pub(crate) fn session_applied(
         &mut self,
         node: usize,
@@ -431,6 +484,7 @@ impl Checkers {
         bytes: &Bytes,
         answer: &Answer,
     ) -> Checked {
+        // The outcome stands in for the response, so that all nodes must agree on it.
         let outcome = (answer.executed, &answer.result);
         let outcome = Bytes::from(format!("{outcome:?}"));
         self.applied(node, entry, Some(&outcome))?;
@@ -514,7 +568,8 @@ impl Checkers {
         self.processes[node].monotonic = Monotonic::new(Term::ZERO);
     }
 
-    /// Checks the state that a process recovered from its data directory.
+    /// Checks the state that a process recovered from its data directory. Returns how much of the
+    /// write that was in flight has survived.
     pub(crate) fn recovered(
         &mut self,
         node: usize,
@@ -526,6 +581,8 @@ impl Checkers {
         let survival = log.recovered(state, |at| self.state_machine_safety.is_committed(at));
         let is_old = self.rolled_back.remove(&node);
         match survival {
+            // The simulator itself has destroyed durable data, so the model restarts from the
+            // result.
             Err(_) if self.is_relaxed || is_old => {
                 log.adopt(state);
                 Ok(Survival::NoWrite)

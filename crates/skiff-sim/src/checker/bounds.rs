@@ -58,6 +58,8 @@ pub(crate) fn check_retention(raft: &Raft, limit: u64) -> Verdict {
     let status = raft.status();
     let done = status.applied.min(status.snapshot.index);
     let retained = done.0.saturating_sub(status.base.index.0);
+    // A feed hold, or a rescue after a data fault, keeps entries on purpose. The `holds` and
+    // `rescue` checkers verify that both release the log in the end.
     let is_held = raft.blocking_hold().is_some() || raft.is_compaction_paused();
     must(raft.is_leader() || is_held || retained <= limit, || {
         format!("the log retains {retained} entries up to index {done}, the limit is {limit}")
@@ -76,7 +78,8 @@ struct Sent {
 }
 
 impl AppendsInFlight {
-    /// Checks that a leader sends entries only while the peer's in-flight window is not full.
+    /// Checks that a leader sends entries only while the peer's in-flight window is not full. The
+    /// Append that fills the window may exceed `limit`, so only the earlier ones are counted.
     pub(crate) fn sends(
         &mut self,
         (node, to): (usize, NodeId),
@@ -89,7 +92,7 @@ impl AppendsInFlight {
         let continues = sent.appends.back().is_some_and(|(last, _)| *last == append.prev.index);
         let state = raft.status().peers.get(&to).map(|peer| peer.state);
         if sent.term != raft.term() || !continues || state != Some(PeerState::Replicate) {
-            // Earlier Appends count as lost.
+            // A new term, a resend or a probe restarts the window: earlier Appends count as lost.
             *sent = Sent { term: raft.term(), ..Sent::default() };
         }
         // So do Appends whose entries the leader has compacted.

@@ -21,6 +21,8 @@ pub(crate) struct CommitDelay {
 }
 
 impl CommitDelay {
+    /// Records the leader's commit index after an event. A follower that is probed or needs a
+    /// snapshot may lag for that reason, so it is no longer tracked.
     pub(crate) fn observe(&mut self, leader: &Raft, now: u64) {
         self.committed_at.entry(leader.committed()).or_insert(now);
         let peers = leader.status().peers;
@@ -35,6 +37,7 @@ impl CommitDelay {
         interval: u64,
     ) -> Result<u64, String> {
         let Some(before) = self.sent.insert(to, commit) else { return Ok(0) };
+        // The delay is that of the oldest commit index that the follower has not been sent.
         let oldest = self.committed_at.range(before.next()..).next();
         let delay = oldest.map_or(0, |(_, at)| now - at);
         must(delay <= interval + SLACK, || {

@@ -50,6 +50,8 @@ pub(crate) fn committed(
     raft: &Raft,
     at: Position,
 ) -> Verdict {
+    // A node may be wiped while its acknowledgement is in flight. The leader cannot know that, and
+    // rightly counts it.
     let holds = |id| wiped.contains(&id) || logs.iter().any(|log| log.node == id && log.holds(at));
     // The committing node may already use a later membership than the one in effect at the entry.
     let mut memberships = raft.memberships_from(at.index);

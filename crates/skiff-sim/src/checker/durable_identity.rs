@@ -28,6 +28,10 @@ impl DurableIdentity {
         self.snapshot = self.snapshot.max(Some(index));
     }
 
+    /// Checks the identity and the newest snapshot of a directory that was just opened. The node ID
+    /// must be unchanged, the boot counter must have grown, and a member must still belong to its
+    /// instance.
+    ///
     /// `may_rejoin` permits a fresh identity: the node was removed, or has lost its data.
     pub(crate) fn recovered(&mut self, opened: &Opened<SimDisk>, may_rejoin: bool) -> Verdict {
         let new = &opened.identity;

@@ -1,5 +1,13 @@
 //! A model of each node's durable state, maintained outside the node from the writes that it issued
 //! and synced.
+//!
+//! A crash may interrupt a write, so recovery has several correct results. The model therefore
+//! keeps the durable state apart from the one write in flight. Recovery must find all of the
+//! former, and may find any prefix of the latter. The model then continues from that result.
+//!
+//! For example, entries up to 5 are durable, and the power fails during a write of entries 6 to 8.
+//! A recovered log may end at 5, 6, 7 or 8. A log that ends at 4 has lost data that the node may
+//! have acknowledged.
 
 use skiff_replica::{
     Index, Position, Term,
@@ -17,6 +25,7 @@ use crate::{
 pub(crate) struct DurableLog {
     pub(crate) node: NodeId,
     pub(crate) hard: HardState,
+    /// The position before the first entry.
     base: Position,
     /// The position of the newest durable snapshot.
     snapshot: Position,
@@ -147,6 +156,8 @@ impl DurableLog {
         recovered: &Recovered,
         is_committed: impl Fn(Position) -> bool,
     ) -> Result<Survival, String> {
+        // The crash may have interrupted a repair that replaces the end of the log. If the old log
+        // does not match, the repaired one must.
         if let Some(entry) = &self.superseded
             && self.equals(recovered).is_err()
         {
@@ -174,6 +185,7 @@ impl DurableLog {
                 "{old:?} was durable and {new:?} was being written, but recovery found {recovered:?}"
             )
         })?;
+        // The write is lost if nothing has changed. Otherwise a prefix of it must explain the log.
         let untouched = self.clone().equals(recovered);
         let survival = if untouched.is_ok() && recovered.hard_state == self.hard {
             Survival::Lost
@@ -245,7 +257,8 @@ impl DurableLog {
         None
     }
 
-    /// Checks that the recovered log matches the model.
+    /// Checks that the recovered log has the model's base, last index and terms. Recovery returns
+    /// no payloads, so `check_read` compares those.
     fn equals(&self, recovered: &Recovered) -> Verdict {
         must(recovered.base == self.base, || {
             format!("the log base was {} before recovery and {} after", self.base, recovered.base)

@@ -15,6 +15,8 @@ pub(crate) struct ElectionTimer {
 }
 
 impl ElectionTimer {
+    /// Checks a node after an event. The state `Candidate` includes a pre-candidate, which still
+    /// has the term in which it voted.
     pub(crate) fn observe(&mut self, raft: &Raft) -> Verdict {
         let id = raft.id();
         let term = raft.term();

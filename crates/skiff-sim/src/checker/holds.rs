@@ -1,5 +1,13 @@
-//! A node never compacts its log past a feed hold that it has applied, even before a restart.
-//! While there is a hold, a leader promotes no learner that has not reported a complete copy.
+//! A node never compacts its log past a feed hold that it has applied, even before a restart. While
+//! there is a hold, a leader promotes no learner that has not reported a complete copy.
+//!
+//! A *feed hold* is a replicated request by a consumer of the change feed to keep the entries after
+//! an index. A learner that starts from a snapshot lacks those entries, and copies them from a
+//! peer.
+//!
+//! The checker sees a node only between events, and one event can both apply entries and compact or
+//! promote. It therefore accepts an action that any of the holds in effect during the event would
+//! have allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +21,7 @@ use crate::failure::{Verdict, must};
 
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
+    /// The index of each current hold, by name.
     holds: BTreeMap<String, Index>,
     /// The lowest hold after each entry that changes one.
     lowest: BTreeMap<Index, Index>,
@@ -26,6 +35,7 @@ pub(crate) struct Holds {
     promoting: BTreeMap<NodeId, Promoting>,
 }
 
+/// A leader's term, applied index and learners with a pending promotion.
 #[derive(Debug)]
 struct Promoting {
     term: Term,
@@ -37,11 +47,13 @@ struct Promoting {
 const NONE: Index = Index(u64::MAX);
 
 impl Holds {
+    /// A node has applied a change of a hold. Only the first node to do so updates the model.
     pub(crate) fn applied(&mut self, index: Index, change: &HoldChange) {
         if self.lowest.contains_key(&index) {
             return;
         }
         let before = self.holds.remove(change.name()).unwrap_or_default();
+        // A hold never moves backwards.
         if let HoldChange::Hold(hold) = change {
             self.holds.insert(hold.name.clone(), hold.index.max(before));
         }
@@ -53,6 +65,7 @@ impl Holds {
         self.holds.values().copied()
     }
 
+    /// Records a node whose `Profile` reports a complete copy.
     pub(crate) fn sends(&mut self, envelope: &Envelope) {
         if let Body::Profile(profile) = &envelope.body
             && profile.feed.is_some_and(|feed| feed.complete_at > Index::ZERO)
@@ -99,7 +112,8 @@ impl Holds {
         *highest = applied.max(*highest);
     }
 
-    /// Checks a node after an event. `is_exempt` if its disk may be full or may have lost entries.
+    /// Checks a node's compaction after an event. `is_exempt` if its disk may be full, which lets
+    /// it drop a hold, or may have lost entries.
     pub(crate) fn observe(&mut self, raft: &Raft, applied: Index, is_exempt: bool) -> Verdict {
         let before_crash = self.crashed.remove(&raft.id()).unwrap_or_default();
         if self.lowest.is_empty() {
@@ -107,6 +121,8 @@ impl Holds {
         }
         let base = raft.base().index;
         let node = self.nodes.entry(raft.id()).or_insert((applied, base));
+        // The applied index falls at a restart, but the node remains bound by the holds that it
+        // applied before, as far as its log still has them.
         let from = node.0.min(raft.last().index);
         let base_before = node.1;
         *node = (from.max(applied), base);

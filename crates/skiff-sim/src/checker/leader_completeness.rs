@@ -7,6 +7,7 @@ use crate::failure::{Verdict, must};
 
 /// This node has just become leader; `newest` is the newest entry known to be committed.
 pub(crate) fn elected(raft: &Raft, newest: Position) -> Verdict {
+    // The node's committed entries may be compacted. `state_machine_safety` checks those.
     if newest.index <= raft.committed() {
         return Ok(());
     }

@@ -26,7 +26,8 @@ pub(crate) struct LogMatching {
 }
 
 impl LogMatching {
-    /// These entries follow `prev` in some log.
+    /// These entries follow `prev` in some log. Equal predecessors imply equal prefixes by
+    /// induction, so no two logs need to be compared as a whole.
     pub(crate) fn observe(&mut self, prev: Position, entries: &[Entry]) -> Verdict {
         let mut before = prev.term;
         let mut latest =

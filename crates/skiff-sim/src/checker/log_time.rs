@@ -1,5 +1,10 @@
 //! Between any two committed entries, the log time advances no further than the fastest clock. A
 //! pause of the leader counts for at most `max_election_timeout`, unless its group sleeps.
+//!
+//! The *log time* is the clock that leaders record in entries. If it ran fast, sessions would
+//! expire and timers would fire early. To avoid comparing all pairs of entries, the checker
+//! computes each entry's *lead*: its log time minus the fastest clock at its append. The property
+//! holds if no lead exceeds the lowest earlier one.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +24,7 @@ pub(crate) struct LogTimes {
     appended: BTreeMap<Term, Vec<(Index, u64)>>,
     /// The lowest lead of the log time over the fastest clock so far, and its entry.
     lowest: (i128, Index),
+    /// The last entry that was checked. Only the first node to apply an entry counts.
     checked: Index,
     /// For each term, when its leader last ran, the highest log time that it could have then, and
     /// the longest gap that counts from there.
@@ -38,6 +44,7 @@ impl LogTimes {
     pub(crate) fn runs(&mut self, raft: &Raft, now: Instant, gap_max: u64) -> Verdict {
         let time = raft.last_time().0;
         let (at, limit, gap) = self.running.entry(raft.term()).or_insert((now, time, 0));
+        // The limit grows by the time since the leader's last event, up to that event's `gap_max`.
         (*at, *limit, *gap) = (now, *limit + now.since(*at).min(*gap), gap_max);
         must(time <= *limit, || {
             format!("a leader counted {} ns too much of a pause", time - *limit)
@@ -67,6 +74,7 @@ impl LogTimes {
         })
     }
 
+    /// The reading of the fastest clock when the leader was first seen with this entry.
     fn appended_at(&self, at: Position) -> Option<u64> {
         let appended = self.appended.get(&at.term)?;
         Some(appended.get(appended.partition_point(|(index, _)| *index < at.index))?.1)

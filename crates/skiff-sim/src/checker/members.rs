@@ -63,17 +63,19 @@ impl Members {
     }
 }
 
-/// Checks a membership entry that a leader writes: each new voter must hold every entry that the
-/// leader had when it was elected.
+/// Checks a membership entry that a leader writes: no voter has two pending replacements, and each
+/// new voter holds every entry that the leader had when it was elected.
 pub(crate) fn promotes(logs: &[DurableLog], members: &Membership, elected: Index) -> Verdict {
     let replaced = || members.wishes.values().flatten();
     must(replaced().count() == replaced().collect::<BTreeSet<_>>().len(), || {
         format!("a voter has two pending replacements: {:?}", members.wishes)
     })?;
+    // Voters change only by joint consensus.
     if !members.is_joint() {
         return Ok(());
     }
     for id in members.voters.difference(&members.outgoing) {
+        // A node that was wiped in the meantime has no log under this ID.
         let held = logs.iter().find(|log| log.node == *id).map(DurableLog::durable_index);
         must(held.is_none_or(|held| held >= elected), || {
             format!(

@@ -23,6 +23,7 @@ const WAITING_MAX: usize = 400_000;
 #[derive(Debug, Default)]
 pub(crate) struct NoStorm {
     now: u64,
+    /// The number of events so far at the instant `now`.
     at_once: u32,
     /// For each node: the current window, the messages sent in it, and the limit.
     sends: Vec<(u64, u32, u32)>,
@@ -43,6 +44,7 @@ impl NoStorm {
         must(waiting < WAITING_MAX, || format!("too many events are queued: {waiting}"))
     }
 
+    /// Checks the number of jobs that a replica has emitted for one event.
     pub(crate) fn job(count: u32) -> Verdict {
         must(count < JOBS_MAX, || format!("a single event produced {count} jobs"))
     }

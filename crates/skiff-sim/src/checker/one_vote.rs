@@ -29,6 +29,7 @@ impl OneVote {
         let me = raft.id();
         let term = raft.term();
         let members = raft.membership();
+        // A sole voter sends no vote request, so the leader's own vote may never have been seen.
         let is_for_it = |id| id == me || self.votes.get(&(id, term)) == Some(&me);
         must(members.has_quorum(is_for_it), || {
             let halves = [&members.voters, &members.outgoing];

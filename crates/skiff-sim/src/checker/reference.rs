@@ -53,6 +53,7 @@ impl Reference {
         if index > self.last() || index <= GENESIS.index || (index < applied && !may_replay) {
             return Ok(None);
         }
+        // A state machine cannot go backwards, so an earlier state is replayed from the genesis.
         let mut applier = match self.applier.take().filter(|_| applied <= index) {
             Some(applier) => applier,
             None => begin(workload, self.instance)?,

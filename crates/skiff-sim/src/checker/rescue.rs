@@ -1,5 +1,11 @@
-//! After a report of a data fault, a node compacts nothing until a later snapshot is durable. It then
-//! compacts the corrupt entries, and starts no stub while its state machine's files are displaced.
+//! After a report of a data fault, a node compacts nothing until a later snapshot is durable. It
+//! then compacts the corrupt entries, and starts no stub while its state machine's files are
+//! displaced.
+//!
+//! A *data fault* is corruption that a running node finds in its own files. Its state machine may
+//! then hold the node's only intact copy of the data, and the *rescue* saves that state in a
+//! snapshot. A *stub* is a snapshot without content that refers to the state machine's files, so it
+//! is useless while those are *displaced*: deleted or replaced while open.
 //!
 //! This checker also chooses the reports, for plans with [`Feature::DataFaults`].
 //!
@@ -32,6 +38,7 @@ pub(crate) struct Rescue {
     unsaved: Option<Unsaved>,
 }
 
+/// A reported fault that no durable snapshot of the node's own has followed yet.
 #[derive(Debug)]
 struct Unsaved {
     /// The log's base must not pass this index.
@@ -81,6 +88,7 @@ impl Rescue {
         if !is_own {
             // It may replace the whole log.
             unsaved.base = unsaved.base.max(position.index);
+        // A snapshot that started before the report does not end the rescue.
         } else if unsaved.snapshot == Some(position) {
             self.unsaved = None;
         }

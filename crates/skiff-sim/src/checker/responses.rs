@@ -1,5 +1,9 @@
 //! Every request gets exactly one timely and correct response: a successful command is committed,
 //! and a command that was rejected as having no effect has none.
+//!
+//! Commands are identified by their content, and equal commands may be sent several times. The
+//! checker therefore counts: a command must not be committed more often than it was submitted
+//! without being rejected. `world::clients::attempts` checks that responses are unique and timely.
 
 use std::collections::BTreeMap;
 

@@ -39,6 +39,7 @@ pub(crate) struct Sessions {
 #[derive(Debug)]
 struct Alive {
     timeout: u64,
+    /// The log time of the session's last use.
     used: LogTime,
     /// The highest number that was executed.
     number: u64,
@@ -74,6 +75,8 @@ impl Sessions {
                 Ok(())
             }
             SessionEntry::Single { session, until, limits, .. } => {
+                // The first attempt opens the session, which lasts until the command's deadline. An
+                // attempt after the deadline finds no session, so `command` requires a rejection.
                 let remaining = until.0.checked_sub(entry.time.0);
                 if let (Some(timeout), false) = (remaining, self.alive.contains_key(session)) {
                     self.alive.retain(|_, one| one.is_live_at(entry.time));
@@ -97,6 +100,7 @@ impl Sessions {
         }
     }
 
+    /// Checks that a new session is accepted if and only if fewer than `limit` sessions are live.
     fn opened(&mut self, entry: &Entry, timeout: u64, limit: u64, answer: &Answer) -> Verdict {
         self.alive.retain(|_, one| one.is_live_at(entry.time));
         let has_capacity = (self.alive.len() as u64) < limit;
@@ -115,6 +119,8 @@ impl Sessions {
         Ok(())
     }
 
+    /// Checks the outcome of a session's command. A new number is executed, the latest number gets
+    /// its first response again, and an older number is rejected as acknowledged.
     fn command(&mut self, entry: &Entry, id: SessionId, number: u64, answer: &Answer) -> Verdict {
         let Some(alive) = self.alive.get_mut(&id).filter(|one| one.is_live_at(entry.time)) else {
             self.alive.remove(&id);
@@ -137,6 +143,7 @@ impl Sessions {
             return Ok(());
         }
         self.retries_answered += 1;
+        // Only a small response cache excuses a retry that gets no response.
         let is_lost = self.loses_responses && answer.result == Err(Refused::ResponseLost);
         match self.executed.get(&(id, number)) {
             Some((_, before)) if number == alive.number => {
@@ -164,6 +171,8 @@ impl Sessions {
     pub(crate) fn elected(&mut self, term: Term, last: LogTime) -> Verdict {
         self.term = self.term.max(term);
         let (reported_in, known) = self.known;
+        // Delayed votes can still elect a leader of an earlier term, which the report does not
+        // bind.
         must(last >= known || term <= reported_in, || {
             format!(
                 "a new leader resumed from log time {}, but a client was already given {}",

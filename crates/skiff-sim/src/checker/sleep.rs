@@ -1,4 +1,9 @@
 //! The conditions under which a process may sleep, and the messages that the sleep trial needs.
+//!
+//! An idle group *sleeps* by stopping its heartbeats and election timers, so no election timeout
+//! would correct a wrong decision to sleep. A leader may therefore sleep only with a connected
+//! quorum, it sends `Sleep` only to members that have its whole log, and every sleep must end by
+//! itself.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +18,7 @@ use crate::{
     plan::SECOND,
 };
 
+/// The longest sleep that the protocol allows.
 const DURATION_MAX: u64 = 1_200 * SECOND;
 
 #[derive(Debug, Default)]

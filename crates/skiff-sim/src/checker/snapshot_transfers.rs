@@ -1,5 +1,8 @@
 //! A member that needs a snapshot accepts it, receives its chunks in order and within the send
 //! window, and can continue with the log after it.
+//!
+//! A *turn* is a batch of inputs followed by the jobs that they cause. The checker sees a job only
+//! after all inputs of its turn, so it remembers what each input allowed until the turn ends.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +45,7 @@ impl SnapshotTransfers {
         self.offered.replace(offer.transfer) == Some(offer.transfer)
     }
 
+    /// Checks that a chunk starts less than `window` bytes after the acknowledged ones.
     pub(crate) fn sends_chunk(&self, chunk: &SnapshotPiece, window: u64) -> Verdict {
         let offset = chunk.offset;
         let bytes = self.acknowledged.get(&chunk.transfer).unwrap_or(&0);
@@ -78,6 +82,7 @@ impl SnapshotTransfers {
         })
     }
 
+    /// A leader receives an Append reply, which may end the sender's silence.
     pub(crate) fn receives_response(&mut self, from: NodeId, now: Instant) {
         if self.responded.insert(from, now).is_some_and(|last| now.since(last) >= CONTACT_TIMEOUT) {
             self.returned.push(from);
@@ -108,6 +113,7 @@ impl SnapshotTransfers {
     }
 
     /// Checks that compacting to `base` keeps the entries that follow each snapshot in flight.
+    /// Otherwise the receiver would need another snapshot at once, and might never catch up.
     pub(crate) fn compacted(
         &self,
         node: usize,

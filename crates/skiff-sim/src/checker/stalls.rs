@@ -24,12 +24,14 @@ impl Stalls {
         self.waiting_since.get_or_insert(now);
     }
 
+    /// The state machine has applied a batch or was restored. `has_entries` if more are queued.
     pub(crate) fn progressed(&mut self, now: Instant, has_entries: bool) {
         self.progressed_at = now;
         self.waiting_since = has_entries.then_some(now);
         self.must_resume = self.is_reported;
     }
 
+    /// Checks a report of a stall: it is the only one, and the timeout has passed.
     pub(crate) fn stalled(&mut self, now: Instant, timeout: Option<u64>) -> Verdict {
         must(!self.is_reported, || "a stall was reported twice".to_owned())?;
         self.is_reported = true;
@@ -39,6 +41,7 @@ impl Stalls {
         })
     }
 
+    /// Checks a report that a stall has ended.
     pub(crate) fn resumed(&mut self) -> Verdict {
         let is_true = self.must_resume;
         self.is_reported = false;

@@ -5,6 +5,7 @@ use skiff_replica::{Index, Position, Term};
 
 use crate::failure::{Verdict, must};
 
+/// The entry that is committed at an index.
 #[derive(Clone, Copy, Debug)]
 struct Decided {
     term: Term,
@@ -16,6 +17,7 @@ struct Decided {
 
 #[derive(Debug, Default)]
 pub(crate) struct StateMachineSafety {
+    /// By index.
     decided: Vec<Option<Decided>>,
     newest: Position,
     /// The next index that each node's current process must apply.
@@ -110,6 +112,7 @@ impl StateMachineSafety {
                 at.index, decided.term
             )
         })?;
+        // An entry without a response records zero, so that `is_first` knows that it was applied.
         let first = *decided.response.get_or_insert_with(|| response.unwrap_or_default());
         must(first == response.unwrap_or_default(), || {
             format!("the command at index {} returned different responses on two nodes", at.index)

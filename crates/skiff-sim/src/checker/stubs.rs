@@ -1,4 +1,8 @@
 //! A stub stands for a state that survives any crash, and leaves no older copy of it behind.
+//!
+//! A *stub* is a snapshot without content. It lets a node compact its log on the strength of a
+//! durable state machine's own checkpoint, so a stub ahead of that checkpoint would lose entries in
+//! a crash.
 
 use skiff_replica::{Position, storage::SnapshotStore};
 
@@ -15,6 +19,7 @@ pub(crate) fn check(
     })?;
     let is_full = |at: &Position| store.open(*at).is_ok_and(|it| !it.info().meta.is_stub());
     let all = store.positions().unwrap_or_default().into_iter();
+    // The genesis at index 1 is kept for nodes that have yet to join.
     let copy = all.filter(|at| at.index.0 > 1 && at.index <= stub.index).find(is_full);
     must(copy.is_none(), || format!("the stub at {stub} left the full snapshot {copy:?}"))
 }

@@ -31,6 +31,7 @@ struct Scheduled {
     due: LogTime,
     /// The highest applied index at which it was set.
     set_at: Index,
+    /// The index at which the command was last committed.
     fired_at: Index,
 }
 
@@ -65,6 +66,7 @@ impl Timers {
             let early = scheduled.due.0 - entry.time.0;
             return Some(Err(format!("a timer fired {early} ns early, at index {index}")));
         } else if scheduled.set_at < scheduled.fired_at {
+            // No state machine has had the timer set since it applied the last firing.
             let first = scheduled.fired_at;
             return Some(Err(format!("a timer fired at index {first}, and again at {index}")));
         }
