@@ -1,4 +1,20 @@
 //! After the fault phase, a healthy majority must recover, stay stable, and pass the trials.
+//!
+//! A cluster that does nothing violates no safety property, and no progress can be required while
+//! faults last. The simulator therefore ends the faults, except for at most one permanent fault,
+//! and then sets deadlines. Each `Event::Probe` takes one step through these stages:
+//!
+//! 1. `progress`: the healthy nodes elect a leader, serve requests and apply the whole log. The
+//!    timer trials run here, and progress is required again after each.
+//! 2. `stability`: that leader stays, and serves every request.
+//! 3. The sleep, stall, transfer and succession trials, in this order.
+//!
+//! A *trial* causes one disturbance in an otherwise healthy cluster, so it can require an exact
+//! reaction within a short time. It runs only if it is *fair*: the plan's settings and the
+//! remaining faults allow a correct cluster to pass it.
+//!
+//! For example, if the leader's disk hangs permanently, that leader must step down, and another
+//! must be elected and stay. No trial follows, because a fault remains.
 
 mod conditions;
 mod distant_timer_trial;
@@ -63,6 +79,8 @@ impl Liveness {
         let stability = None;
         let stall_trial = None;
         let transfer_trial = None;
+        // A sleeping group wakes for a request, so the probes would hide a group that sleeps
+        // without a leader. Where it is fair, the group must first elect one unaided.
         let keeps_members =
             |it: &Action| matches!(it, Action::Demote { .. }) || !it.changes_membership();
         let is_unaided = cluster.cx.plan.has(Feature::Sleep)
@@ -95,6 +113,7 @@ impl Liveness {
     pub(crate) fn probe(&mut self, cluster: &mut Cluster<'_>, clients: &mut Clients) -> Step<bool> {
         let Self { conditions, stages, .. } = self;
         let delay = if let Some(survivors) = conditions.survivors(cluster) {
+            // Progress that other nodes have made proves nothing about the new set.
             if survivors != conditions.healthy {
                 conditions.healthy = survivors;
                 stages.restart(&mut cluster.cx, 0);
@@ -103,7 +122,7 @@ impl Liveness {
             cluster.cx.reached.healed += u64::from(delay.is_none());
             delay
         } else {
-            // Only safety is checked.
+            // Without an intact majority no progress can be required, so only safety is checked.
             let is_hopeless = stages.progress.is_hopeless(cluster.cx.now());
             cluster.cx.reached.unrecoverable += u64::from(is_hopeless);
             (!is_hopeless).then_some(PROBE_INTERVAL)
@@ -144,7 +163,8 @@ impl Stages {
         cx.checkers.commit_delay = None;
     }
 
-    /// Returns the time until the next step, or `None` once all stages have passed.
+    /// Advances the current stage. Returns the time until the next step, or `None` once all stages
+    /// have passed.
     fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<Option<u64>> {
         if let Some(until) = self.unaided_until {
             let Subject { cluster, .. } = &*subject;
@@ -152,6 +172,7 @@ impl Stages {
                 "without requests, the nodes find no common leader".into()
             })?;
             self.unaided_until.take_if(|_| common_leader(subject).is_some());
+            // This wait must not use up the timeout of the next stage.
             self.progress.restart(subject.now());
             return Ok(Some(PROBE_INTERVAL));
         }
@@ -165,6 +186,7 @@ impl Stages {
         if let Some(trial) = &mut self.succession_trial {
             return Ok((!trial.advance(subject)?).then_some(PROBE_INTERVAL));
         }
+        // Earlier stages keep their state, so the current stage is the last one that exists.
         match (&mut self.stability, &mut self.stall_trial, &mut self.transfer_trial) {
             (None, ..) => self.recover(subject)?,
             (Some(stability), None, None) => match stability.check(subject)? {
@@ -196,10 +218,12 @@ impl Stages {
         Ok(Some(PROBE_INTERVAL))
     }
 
+    /// Waits for progress and runs the timer trials. Then begins the period of stability.
     fn recover(&mut self, subject: &mut Subject<'_, '_>) -> Step {
         if self.timer_trial.is_running() {
             self.timer_trial.advance(subject)?;
             if !self.timer_trial.is_running() {
+                // The trial may have crashed nodes, so the cluster gets a new timeout to recover.
                 self.restart(&mut subject.cluster.cx, 0);
             }
             return Ok(());
@@ -213,6 +237,7 @@ impl Stages {
         let is_placed = !conditions.is_outranked(cluster, leader);
         let cx = &mut cluster.cx;
         cx.coverage.leaders_placed += u64::from(is_placed && cx.plan.has(Feature::Priorities));
+        // The isolated node returns once the others have a leader.
         if let Ailment::Away(_) = conditions.fault {
             cx.network.end_partition(None);
         }
@@ -223,6 +248,8 @@ impl Stages {
         Ok(())
     }
 
+    /// Begins the stall trial if it is still due, and otherwise the transfer trial. Returns the
+    /// time until the next step, or `None` if the run allows no such trial.
     fn begin_next_trial(
         &mut self,
         subject: &mut Subject<'_, '_>,

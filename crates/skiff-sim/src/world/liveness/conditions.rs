@@ -49,6 +49,7 @@ impl Conditions {
             }
             cx.queue.after(0, number, Event::Start);
         }
+        // A write that began on a slow disk would otherwise outlast the fault phase by seconds.
         cluster.cx.queue.expedite_disks(MS);
         conditions.inject(cluster);
         Ok(conditions)
@@ -125,14 +126,17 @@ impl Conditions {
         (is_reliable && intact.len() * 2 > nodes.len()).then_some(intact)
     }
 
-    /// A minority may stay down, counting the node with the permanent fault. That fault applies only
-    /// if the cluster's settings and size require it to be tolerated.
+    /// Chooses the healthy nodes and the permanent fault. A minority may stay down, counting the
+    /// node with the permanent fault. That fault applies only if the cluster's settings and size
+    /// require it to be tolerated.
     fn choose(cluster: &mut Cluster<'_>) -> Self {
         let plan = cluster.cx.plan;
         let count = cluster.nodes.len();
         let unharmed =
             || Self { healthy: (0..count).collect(), fault: Ailment::None, faulty: None };
         let mut chosen = unharmed();
+        // A majority of the nodes is certain to be a quorum only if all are members with intact
+        // data.
         let is_static = plan.mode == Mode::Crash && !cluster.has_churn() && cluster.is_complete();
         if !is_static || cluster.is_crash_point_run() {
             return chosen;
@@ -140,6 +144,8 @@ impl Conditions {
         let knobs = &plan.knobs;
         let (is_tolerated, target) = match plan.permanent_fault {
             Ailment::None => (false, None),
+            // A deaf leader steps down only with check-quorum. The other options keep a node that
+            // campaigns in vain from deposing a healthy leader.
             Ailment::Deaf(target) => (knobs.check_quorum && knobs.refuse_while_led, Some(target)),
             Ailment::Away(target) => (knobs.pre_vote && knobs.refuse_while_led, Some(target)),
             Ailment::Stuck(target) => (true, Some(target)),
@@ -167,6 +173,7 @@ impl Conditions {
         if has_majority || chosen.healthy.len() == count { chosen } else { unharmed() }
     }
 
+    /// Injects the permanent fault. Its partition belongs to no action, so no `ActionEnds` ends it.
     fn inject(&self, cluster: &mut Cluster<'_>) {
         let node = self.faulty.unwrap_or(0);
         cluster.cx.trace(node, || format!("permanent fault: {:?}", self.fault));

@@ -44,7 +44,8 @@ impl DistantTimerTrial {
         Ok(subject.clients.call(subject.cluster, leader, call, None)?.map(Self::Setting))
     }
 
-    /// Returns the next state; `None` once the trial is over.
+    /// Returns the next state; `None` once the trial is over, or if an unplanned change of leader
+    /// has made it inconclusive.
     pub(super) fn advance(self, subject: &mut Subject<'_, '_>) -> Step<Option<Self>> {
         let now = subject.now();
         let Subject { cluster, clients, conditions } = subject;
@@ -74,6 +75,8 @@ impl DistantTimerTrial {
                 let [follower, _, ..] = voters[..] else { return Ok(None) };
                 cluster.nodes[leader].crash(&mut cluster.cx, Crash::PowerCut, ELECTION_MAX);
                 cluster.nodes[follower].crash(&mut cluster.cx, Crash::PowerCut, 10 * MS);
+                // The log time must have advanced while the cluster was idle, although hardly any
+                // entry recorded it. The slowest clock gives the lower bound.
                 let time = LogTime(time.0 + IDLE * cluster.cx.plan.clock_rates().0 / 1_000_000);
                 Some(Self::Crashed { term, time, until: now + ELECTION_MAX })
             }

@@ -43,6 +43,8 @@ struct Round {
 }
 
 impl Progress {
+    /// Sets the deadline: a timeout that depends on the permanent fault, counted from the moment at
+    /// which the fault phase can have no more effects.
     pub(super) fn new(cluster: &Cluster<'_>, conditions: &Conditions) -> Self {
         let timeout = match conditions.fault {
             Ailment::None if cluster.is_complete() => TIMEOUT,
@@ -80,7 +82,9 @@ impl Progress {
         now - self.since >= if self.round.command.is_some() { 100 } else { 5 } * ELECTION_TIMEOUT
     }
 
-    /// Sends probe requests as needed. Returns the leader once all conditions are met.
+    /// Sends probe requests as needed. Returns the leader once all conditions are met, and
+    /// leadership has reached the highest priority among the fit voters. Fails if that takes too
+    /// long.
     pub(super) fn check(&mut self, subject: &mut Subject<'_, '_>) -> Step<Option<usize>> {
         let now = subject.now();
         if let Some(unmet) = self.first_unmet(subject)? {
@@ -115,6 +119,8 @@ impl Progress {
         Ok(None)
     }
 
+    /// Describes the first condition of progress that does not hold, or returns `None` if all do.
+    /// Each call checks them from the start, because a condition may cease to hold.
     fn first_unmet(&mut self, subject: &mut Subject<'_, '_>) -> Step<Option<&'static str>> {
         let cluster = &*subject.cluster;
         let healthy = &mut subject.conditions.healthy;
@@ -135,6 +141,7 @@ impl Progress {
             return Ok(Some("no command has completed"));
         }
         if subject.conditions.faulty == Some(leader) {
+            // A command must succeed again under the next leader.
             self.round.command = None;
             return Ok(Some("the node with the permanent fault is still the leader"));
         }
@@ -156,6 +163,8 @@ impl Progress {
             return Ok(Some(unmet));
         }
         let last = cluster.raft(leader).map(|raft| raft.last().index);
+        // A repeating timer keeps extending the log, so the nodes might never be at its end
+        // together. They need only reach the index at which it ended when this check began.
         self.round.target =
             self.round.target.or(last).filter(|_| cluster.nodes[leader].timer().is_some());
         let range = self.round.target.or(last)..=last;
@@ -210,6 +219,7 @@ fn is_member(cluster: &Cluster<'_>, leader: usize, node: usize) -> bool {
     cluster.raft(leader).zip(id).is_some_and(|(raft, id)| raft.membership().contains(id))
 }
 
+/// Describes why the membership is not final yet, or returns `None` if it is.
 fn unsettled_membership(cluster: &Cluster<'_>, leader: usize) -> Option<&'static str> {
     let is_changing = cluster.raft(leader).is_some_and(|raft| {
         let members = raft.membership();

@@ -1,5 +1,9 @@
 //! An idle group must sleep without a message, wake without an election, and replace a crashed
 //! leader without a client's request.
+//!
+//! The trial disturbs the group in stages. After each, it waits for a *rest*: a period in which all
+//! healthy nodes sleep and no message is sent. It then checks the effect of the disturbance, and
+//! causes the next.
 
 use skiff_replica::{
     Input,
@@ -71,7 +75,7 @@ impl SleepTrial {
         })
     }
 
-    /// Returns whether the trial has passed.
+    /// Takes one step. Returns whether the trial has passed.
     pub(super) fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<bool> {
         let now = subject.now();
         let cluster = &*subject.cluster;
@@ -85,6 +89,7 @@ impl SleepTrial {
                 delay.is_none_or(|it| it >= HEARTBEAT_INTERVAL),
                 "a follower campaigns out of turn",
             )?;
+            // The old leader restarts after `DOWNTIME`, which is thus the deadline of the election.
             require(!cluster.nodes[leader].is_running(), "no leader was elected")?;
             self.stage = cluster.leader().map_or(stage, |_| Stage::LeaderRestarted);
             return Ok(false);
@@ -102,6 +107,7 @@ impl SleepTrial {
             _ => false,
         };
         require(!awaits_disks || now < self.began_at + 3 * SECOND, "the change has no effect")?;
+        // The rest starts again after any activity, and while the group still has work to do.
         if is_outranked
             || awaits_disks
             || self.rest.1 != messages
@@ -110,6 +116,7 @@ impl SleepTrial {
             self.rest = (now, messages);
         }
         let leader = common_leader(subject);
+        // A group with a timer must stay awake, so the remaining stages do not apply.
         if let Some(leader) = leader.filter(|leader| cluster.nodes[*leader].timer().is_some()) {
             require(!sleeps(&leader), "the leader sleeps although a timer is set")?;
             return Ok(now >= self.began_at + REST / 4);
@@ -131,6 +138,7 @@ impl SleepTrial {
         let term = raft.term();
         let time = raft.last_time();
         let pre_votes_lost = cluster.cx.reached.pre_votes_lost;
+        // The group has rested. The next stage gets a full timeout and needs a rest of its own.
         self.began_at = now;
         self.rest.0 = now;
         self.stage = match stage {
@@ -156,6 +164,7 @@ impl SleepTrial {
                 Stage::FollowerWoken { term, pre_votes_lost }
             }
             Stage::FollowerWoken { term: before, pre_votes_lost: lost } => {
+                // A campaign would have raised the term, or have had its pre-vote rejected.
                 require((before, lost) == (term, pre_votes_lost), "a node has campaigned")?;
                 subject.send(leader, Request::Command, SECOND)?;
                 Stage::CommandSent { time }
@@ -165,9 +174,11 @@ impl SleepTrial {
                     time == before || time.0 > before.0 + REST,
                     "the log time stood still during sleep",
                 )?;
+                // The leader may crash only if its followers are a majority without it.
                 if 2 * followers.len() <= raft.membership().voters.len() {
                     return Ok(true);
                 }
+                // A follower can defer only to a priority that it has received.
                 let outranked = followers.iter().copied().find(|node| {
                     let checkers = &cluster.cx.checkers;
                     let own = cluster.nodes[*node].policy().priority;
@@ -202,6 +213,7 @@ pub(super) fn common_leader(
 fn wake(Subject { cluster, clients, .. }: &mut Subject<'_, '_>, number: usize) -> Step {
     let (node, cx) = cluster.node(number);
     if let (now, Some(replica)) = (node.now(cx), node.replica_mut()) {
+        // Changing the availability and changing it back wakes the replica, and leaves it fit.
         [false, true].into_iter().for_each(|is_available| replica.set_available(now, is_available));
     }
     if let Some((link, order)) = cx.checkers.processes[number].sleep.order.take() {

@@ -63,6 +63,8 @@ impl Stability {
         }
     }
 
+    /// Takes one step: checks the leader and sends more requests. At the end of the period, checks
+    /// the responses and the activity.
     pub(super) fn check(&mut self, subject: &mut Subject<'_, '_>) -> Step<Status> {
         let now = subject.now();
         let cluster = &*subject.cluster;
@@ -70,6 +72,7 @@ impl Stability {
         let leader = cluster.leader();
         let term = highest_term(cluster);
         let stays = leader == Some(self.leader);
+        // A node that returns from a partition may cost one election, but no more.
         let has_returned = matches!(conditions.fault, Ailment::Away(_));
         cluster.require(
             "liveness",
@@ -84,6 +87,7 @@ impl Stability {
         }
         self.check_timer(subject, leader.unwrap_or(self.leader))?;
         if now >= self.until {
+            // An election may fail requests and delay confirmations.
             if stays && term == self.term {
                 self.check_served(subject)?;
                 check_freshness(subject)?;
@@ -118,6 +122,7 @@ impl Stability {
         let checkers = &cluster.cx.checkers;
         let time = cluster.raft(leader).map(Raft::last_time);
         let is_due = cluster.nodes[leader].timer().is_some_and(|due| Some(due) <= time);
+        // A repeating timer may be due at every step, so each firing restarts the measurement.
         let earlier = self.overdue.filter(|(_, fired)| *fired == checkers.timers.fired);
         self.overdue = is_due.then_some(earlier.unwrap_or((now, checkers.timers.fired)));
         let late = self.overdue.map_or(0, |(since, _)| now - since);

@@ -49,6 +49,7 @@ impl StallTrial {
                 for node in &mut cluster.nodes {
                     node.stall_machine(&mut cluster.cx, now + stall);
                 }
+                // A state machine counts as stalled only while an entry waits for it.
                 subject.send(leader, Request::Command, 4 * SECOND)?;
                 (Stage::AllStalled, stall + SETTLE)
             }

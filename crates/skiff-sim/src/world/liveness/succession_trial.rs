@@ -1,5 +1,8 @@
 //! The leader gets a cause to transfer leadership, and one voter, the decoy, gets a handicap. Another
 //! voter must lead the very next term. The seed selects both, and the trial ends the run.
+//!
+//! The decoy gets a higher priority than the other followers, so a leader that ignores the handicap
+//! chooses it. If the handicap is a low priority, the other followers get the higher one instead.
 
 use std::collections::VecDeque;
 
@@ -118,13 +121,15 @@ impl SuccessionTrial {
         })
     }
 
-    /// Returns whether the trial is over.
+    /// Takes one step: sets the priorities, then injects the handicap, then the cause, and then
+    /// waits for the successor. Returns whether the trial is over.
     pub(super) fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<bool> {
         let now = subject.now();
         let waited = subject.now() - self.since;
         let stage = self.stage;
         match stage {
             Stage::Settling if waited < SETTLE => self.set_priorities(subject)?,
+            // After an unplanned election the trial would prove nothing, so it is skipped.
             Stage::Settling if !self.is_settled(subject) => return Ok(true),
             Stage::Settling => {
                 self.inject_handicap(subject)?;
@@ -199,6 +204,7 @@ impl SuccessionTrial {
         Ok(())
     }
 
+    /// Gives the leader its cause to transfer leadership.
     fn inject_cause(&self, subject: &mut Subject<'_, '_>) -> Step {
         let leader = self.leader;
         let Subject { cluster, clients, .. } = &mut *subject;
@@ -225,6 +231,8 @@ impl SuccessionTrial {
                 cluster.nodes.iter_mut().for_each(|node| node.slow_machine(period))
             }
             Cause::LostSuccessor => {
+                // The hung disk keeps the decoy from winning its election before `advance` kills
+                // it.
                 cluster.nodes[self.decoy].disk.slow_down(HANG, u64::MAX);
                 clients.shut_down(cluster, leader, FOREVER)?;
             }
@@ -244,7 +252,8 @@ impl SuccessionTrial {
         Ok(())
     }
 
-    /// Returns whether the trial has passed.
+    /// Checks the leader's reaction, `waited` after the cause. Returns whether the trial has
+    /// passed.
     fn check(&mut self, cluster: &Cluster<'_>, waited: u64) -> Step<bool> {
         let Self { cause, handicap, leader, decoy, .. } = *self;
         let require = |holds, text: &str| {
@@ -265,6 +274,7 @@ impl SuccessionTrial {
                 require(self.was_overtaken, "chose a voter that is just as slow").map(|()| true)
             }
             (_, Some(next)) => {
+                // A later term would mean that an election has failed first.
                 let is_direct = cluster.raft(next).map(Raft::term) == Some(self.term.next());
                 require(next != decoy && is_direct, "did not choose the best voter").map(|()| true)
             }
@@ -338,6 +348,7 @@ impl Handicap {
     }
 }
 
+/// Changes a setting of a running replica, and runs the resulting jobs.
 fn configure(
     subject: &mut Subject<'_, '_>,
     node: usize,

@@ -1,6 +1,10 @@
 //! Checks a member's reaction to other nodes at a member's address: only a proven successor stops
 //! it, also after a restart, and a connection to the wrong node is closed.
 //!
+//! A *successor* is a cluster instance that was recovered or restored from this one. A member that
+//! kept serving beside it would accept writes that the successor never sees. But a mere copy of the
+//! cluster has the same lineage, so lineage alone does not prove that this instance was replaced.
+//!
 //! The checks run at the end of a run, on copies of a member's directory.
 
 use skiff_replica::{
@@ -39,6 +43,7 @@ pub(super) fn check(Cluster { cx, nodes, .. }: &Cluster<'_>, healthy: &[usize]) 
     node.map_or(Ok(()), |node| cx.check("claims", check_member(cx, &nodes[node], node)))
 }
 
+/// Sends a copy of a member a series of hellos, and checks its reaction to each.
 fn check_member(cx: &Context<'_>, original: &Node, node: usize) -> Fallible {
     // A copy with corrupt files does not serve by itself.
     let Ok(mut probe) = Probe::start(cx, original, None) else { return Ok(()) };
@@ -54,6 +59,8 @@ fn check_member(cx: &Context<'_>, original: &Node, node: usize) -> Fallible {
     let name = "other".to_owned();
     let address = "elsewhere".to_owned();
     let instance = Some(ours.restored(random(4)).0);
+    // Each of these claims lacks one part of the proof: a connection that the member dialled, the
+    // absent member's address, the lineage, or, after a restore, the absent member's name.
     for (link, hello, claim) in [
         (LinkId::Accepted(1), proof.clone(), "a successor that dialled the member"),
         (link, Hello { address: address.clone(), ..proof.clone() }, "a successor elsewhere"),
@@ -66,6 +73,7 @@ fn check_member(cx: &Context<'_>, original: &Node, node: usize) -> Fallible {
     probe.send_hello(link, proof.clone())?;
     must(probe.refuses_all()?, || format!("n{node} serves after it met its successor"))?;
 
+    // The real driver stores the successor and passes it to the next process.
     let mut recorded = probe.recorded;
     let mut probe = Probe::start(cx, original, recorded)?;
     must(probe.refuses_all()?, || format!("superseded n{node} serves after a restart"))?;

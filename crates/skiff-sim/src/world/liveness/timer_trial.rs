@@ -59,7 +59,8 @@ impl TimerTrial {
         !matches!(self, Self::Pending | Self::Fired | Self::Done)
     }
 
-    /// Starts the trial once, if the plan has timers and no permanent fault.
+    /// Starts the trial once, if the plan has timers and no permanent fault. The first call after
+    /// the timer has fired starts the distant timer trial.
     pub(super) fn begin(&mut self, subject: &mut Subject<'_, '_>, leader: usize) -> Step {
         let cx = &subject.cluster.cx;
         // Without a no-op, a new leader applies nothing until a client sends a command.
@@ -96,6 +97,7 @@ impl TimerTrial {
         Ok(())
     }
 
+    /// Begins the idle period, or ends the trial if the leader does not have the expected timer.
     fn idle(subject: &mut Subject<'_, '_>, leader: usize) -> Step<Self> {
         let now = subject.now();
         let Subject { cluster, clients, conditions } = subject;
@@ -116,6 +118,8 @@ impl TimerTrial {
         Ok(Self::Idle { timer: Timer { due, due_at }, restart_at: now + IDLE })
     }
 
+    /// Waits until a leader that has applied its log no longer has the timer, which has then fired.
+    /// The log time stops without a leader, so the time `leaderless` extends the deadline.
     fn await_timer(cluster: &mut Cluster<'_>, timer: Timer, mut leaderless: u64) -> Step<Self> {
         let is_ready = |node: &usize| cluster.raft(*node).is_some_and(Raft::is_caught_up_leader);
         match cluster.leader().filter(is_ready) {

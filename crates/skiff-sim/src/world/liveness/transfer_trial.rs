@@ -38,7 +38,8 @@ impl TransferTrial {
         Ok(attempt.map(|attempt| Self { successor, attempt, is_shutting_down: false, starts }))
     }
 
-    /// Returns whether the trial has passed.
+    /// Waits for the transfer, and then for the successor's shutdown. Returns whether the trial has
+    /// passed.
     pub(super) fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<bool> {
         let cluster = &*subject.cluster;
         let attempt = subject.clients.attempt(self.attempt);
@@ -65,11 +66,13 @@ impl TransferTrial {
             };
             require(is_known, "shut down and left a command with an unknown outcome")?;
         }
+        // The shutdown is fair only if the remaining healthy nodes can elect a leader.
         let keeps_majority = 2 * (subject.conditions.healthy.len() - 1) > cluster.nodes.len();
         subject.cluster.cx.reached.handed_over_in_calm += 1;
         if self.is_shutting_down || !keeps_majority {
             return Ok(true);
         }
+        // This command is in flight when the shutdown begins, and must get a definite outcome.
         self.attempt = subject.send(node, Request::Command, SECOND)?.expect("a leader is running");
         self.is_shutting_down = true;
         subject.clients.shut_down(subject.cluster, node, DOWNTIME).map(|()| false)
