@@ -1,7 +1,45 @@
-//! The event loop of a run. It is single-threaded and uses virtual time, so a plan always produces
-//! the same run. A module imports only those to its right:
+//! The event loop of a run.
+//!
+//! # The problem
+//!
+//! A consensus bug may need a rare order of messages, disk writes and crashes. Real threads,
+//! sockets and clocks seldom produce that order, and cannot reproduce it for debugging.
+//!
+//! # The design
+//!
+//! Every node runs the real replica and log. The replica performs no I/O: it takes *inputs*, and
+//! emits *jobs* such as a write or a message. The world executes such a job by scheduling an event
+//! on one queue. It is single-threaded, time jumps from one event to the next, and all randomness
+//! comes from the plan's seed, so a plan always produces the same run.
+//!
+//! ```text
+//! queue --event--> driver --input--> replica --job--> network, disk, state machine
+//!   ^                                                        |
+//!   +------------ the arrival or completion, after a delay --+
+//! ```
+//!
+//! The checkers watch each of these steps, and the first violation ends the run. Otherwise a run
+//! has three parts:
+//!
+//! 1. In the *fault phase*, `faults` injects the plan's actions and `clients` sends its requests.
+//! 2. At `Event::Heal` the faults end, and `liveness` requires the cluster to make progress.
+//! 3. The final checks compare the nodes' states, and test the clients' history for
+//!    linearizability.
+//!
+//! A module imports only those to its right:
 //!
 //! `liveness`, `faults`, `clients`, `driver`, `cluster`, `node`, `context`, `network`, `queue`
+//!
+//! # An example
+//!
+//! A follower loses power while it stores an entry:
+//!
+//! 1. A `Message` event delivers an Append, and the replica emits `Job::Write`. The node queues the
+//!    job, and schedules `LogJobDone` after the disk's latency.
+//! 2. An `Action` event cuts the power first. A random part of the write reaches the disk, the
+//!    node's *incarnation* (the count of its ended processes) grows, and `Start` is scheduled.
+//! 3. `LogJobDone` is dropped, because it belongs to the previous incarnation.
+//! 4. `Start` recovers the log, and the checkers compare the result with what was durable.
 
 mod clients;
 mod clock;
@@ -71,6 +109,7 @@ impl<'w> World<'w> {
         Self { cluster, clients, faults, liveness: None, events: 0 }
     }
 
+    /// Runs the plan to its end or to the first failure.
     pub(crate) fn run(&mut self) -> (Report, Coverage) {
         // A panic is a failure. Only counters are read afterwards, so unwinding is safe.
         let result = catch_unwind(AssertUnwindSafe(|| self.run_events()));
@@ -108,12 +147,15 @@ impl<'w> World<'w> {
         (report, ranges, at_cut.into_iter().flatten().next())
     }
 
+    /// Handles events until the liveness check ends the run, and then runs the final checks.
     fn run_events(&mut self) -> Step {
         self.schedule_plan();
         while let Some(item) = self.cluster.cx.queue.pop() {
             let cx = &mut self.cluster.cx;
             self.events += 1;
             cx.checkers.event(cx.now(), cx.queue.len())?;
+            // The hash summarises the run, so that two runs of a plan can be checked for
+            // determinism.
             cx.hash.number(item.at);
             cx.hash.number(item.node as u64);
             let is_over = self.handle(item)?;
@@ -129,6 +171,8 @@ impl<'w> World<'w> {
         self.cluster.cx.check("liveness", Err("no events remain, but the run has not finished"))
     }
 
+    /// Schedules the start of each node, and everything to which the plan gives a time. An event
+    /// that concerns no particular node is scheduled for node 0.
     fn schedule_plan(&mut self) {
         let Context { plan, queue, random, .. } = &mut self.cluster.cx;
         for node in 0..plan.node_count() {
@@ -149,11 +193,13 @@ impl<'w> World<'w> {
         queue.at(plan.nanos, 0, Event::Heal);
     }
 
-    /// Returns whether the run is over.
+    /// Passes an event to its component. Returns whether the run is over.
     fn handle(&mut self, Item { node, incarnation, event, .. }: Item) -> Step<bool> {
         let Self { cluster, clients, faults, liveness, .. } = self;
         let has_ended = incarnation != cluster.cx.queue.incarnation(node);
         match event {
+            // A crash leaves the events of its process in the queue. They must not reach the next
+            // process.
             Event::Process(_) | Event::Turn | Event::RecordSynced if has_ended => {}
             Event::Process(event) => Driver::new(cluster, clients, node).deliver(event)?,
             Event::Turn => Driver::new(cluster, clients, node).turn()?,

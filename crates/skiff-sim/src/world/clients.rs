@@ -1,4 +1,9 @@
 //! Clients and operators: they send requests, await responses, and retry when it is safe.
+//!
+//! A client runs beside a node and calls its replica directly, so only forwarded requests cross the
+//! network. Each request that is sent is an *attempt*, whose `Purpose` decides how its response is
+//! checked. The workload's commands and linearizable reads also enter the *history*, which is
+//! checked for linearizability at the end of the run.
 
 mod attempts;
 mod backup;
@@ -51,6 +56,7 @@ pub(crate) struct Clients {
     changes: Changes,
     in_doubt: InDoubt,
     history: History,
+    /// The node that all clients take for the leader, from the latest success or rejection.
     presumed_leader: usize,
 }
 
@@ -118,6 +124,7 @@ impl Clients {
         self.continue_backup(cluster, self.backups.len() - 1)
     }
 
+    /// Requests a membership change. `Changes` tracks it instead of an attempt.
     pub(crate) fn change(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -161,6 +168,8 @@ impl Clients {
     pub(crate) fn finish(&mut self, cluster: &mut Cluster<'_>) -> Step {
         let pending = self.attempts.all().iter().filter(|it| it.state == State::Waiting);
         for attempt in pending.cloned().collect::<Vec<_>>() {
+            // A paused process cannot respond. In any case a command may still take effect, so it
+            // enters the history with an unknown outcome.
             let is_paused = cluster.nodes[attempt.node].inbox.is_paused();
             cluster.cx.require("answers", is_paused || !attempt.is_overdue(cluster), || {
                 format!("a request to n{} got no response by its deadline", attempt.node)
@@ -201,6 +210,7 @@ impl Clients {
 
     /// After a failure at `node`, follows the error's leader hint or tries the next node.
     fn redirect(&mut self, node: usize, error: Option<&CommandError>) {
+        // A node's name is `n` followed by its number.
         let hint = error.and_then(|error| error.leader()?.name[1..].parse().ok());
         self.presumed_leader = hint.unwrap_or((node + 1) % self.commands.len());
     }
@@ -239,7 +249,9 @@ impl Clients {
         self.send(cluster, node, request, call.timeout, purpose)
     }
 
+    /// Takes a session client's next step, and schedules the one after it.
     fn step_session(&mut self, cluster: &mut Cluster<'_>, client: usize) -> Step {
+        // Once one attempt has succeeded, the client cancels the other in half of the cases.
         for attempt in self.sessions[client].redundant_attempts(&cluster.cx) {
             let &Attempt { node, token, .. } = self.attempt(attempt);
             let cx = &mut cluster.cx;
@@ -285,6 +297,7 @@ impl Clients {
         self.send(cluster, node, call.into(), SECOND, Purpose::CommitStatus(number))
     }
 
+    /// Records an attempt and delivers its request, if the node is running.
     fn send(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -296,6 +309,8 @@ impl Clients {
         if !cluster.nodes[node].is_running() {
             return Ok(None);
         }
+        // The index that a read must see is fixed at its invocation: entries that are committed
+        // later are concurrent with the read.
         let read = match request {
             LocalRequest::Call(Call::Read(level)) => {
                 Some((level, reads::floor(cluster, node, level)))
@@ -319,6 +334,7 @@ impl Clients {
         let cx = &mut cluster.cx;
         cx.checkers.request_received(node);
         cx.trace(node, || super::trace::request(workload, token, &request));
+        // The replica expects the deadline on its own clock.
         let deadline = cluster.nodes[node].now(cx).after(timeout);
         Driver::new(cluster, self, node).deliver(ProcessEvent::request(token, request, deadline))
     }

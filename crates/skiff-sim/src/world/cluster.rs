@@ -18,10 +18,12 @@ use crate::{
 pub(crate) struct Cluster<'w> {
     pub(crate) cx: Context<'w>,
     pub(crate) nodes: Vec<Node>,
-    /// The messages that members have sent to an outsider.
+    /// The messages that members have sent to an outsider: a node that `faults::outsiders` runs
+    /// outside the cluster.
     pub(crate) to_outsider: Vec<Envelope>,
     /// No clock has advanced further than this one, over any interval.
     fastest_clock: Clock,
+    /// Whether the plan has *churn*: actions that may change the membership.
     plans_churn: bool,
     has_leases: bool,
 }
@@ -124,27 +126,32 @@ impl<'w> Cluster<'w> {
         })
     }
 
-    /// Runs the checkers on a node's current state.
+    /// Runs the checkers on a node's current state, if its core is running.
     pub(crate) fn observe(&mut self, number: usize) -> Step {
         let node = &self.nodes[number];
         let cx = &mut self.cx;
         let (Some(replica), Some(raft)) = (node.replica(), node.raft()) else { return Ok(()) };
         let now = cx.now();
         let local_now = node.now(cx);
+        // A deadline that passed during a pause is noticed only after the process resumes.
         if raft.transferring().is_some() && now > node.inbox.resumed_at() + transfers::SLACK {
             cx.check("transfers", transfers::observe(raft.transferring(), node.now(cx)))?;
         }
         node.check_shutdown_deadline(cx)?;
         if raft.is_leader() {
             cx.checkers.commit_delay.iter_mut().for_each(|checker| checker.observe(raft, now));
+            // A log that ends in an earlier term has no entry that this leader has appended.
             if raft.last().term == raft.term() {
                 cx.checkers.log_times.leads(raft.last(), || self.fastest_clock.read(now).0);
             }
+            // Sleep counts as log time in full, unlike a pause.
             let gap_max = if replica.is_asleep() { u64::MAX } else { ELECTION_TIMEOUT };
             let verdict = cx.checkers.log_times.runs(raft, local_now, gap_max);
             cx.checkers.strict("log_time", verdict)?;
         }
         let instance = replica.identity().instance.unwrap_or_default();
+        // A node with a full disk may drop a hold, and a corrupt log may have lost the hold's
+        // entry.
         let is_exempt = node.disk.may_fail() || cx.plan.mode != Mode::Crash;
         let verdict =
             cx.checkers.holds.observe(raft, node.applied().unwrap_or_default(), is_exempt);
@@ -164,6 +171,7 @@ impl<'w> Cluster<'w> {
             cx.reached.leaders_replaced += u64::from(!changed.same_term);
             cx.reached.quorum_step_downs += u64::from(changed.same_term);
         }
+        // A lease is violated by a new leader or a new commit, so other steps need no check.
         if self.has_leases && (raft.is_leader() || changed.newly_committed > 0) {
             self.check_leases()?;
         }
@@ -172,6 +180,9 @@ impl<'w> Cluster<'w> {
     }
 
     /// Checks that a node about to quarantine its files does not hold the only copy of any data.
+    ///
+    /// The node rejoins with an empty log. A quorum of the other nodes must therefore hold the
+    /// newest committed entry, or a leader without that entry could be elected.
     pub(crate) fn check_quarantine(&self, node: usize) -> Step {
         let checkers = &self.cx.checkers;
         let logs = &self.cx.checkers.logs;

@@ -50,6 +50,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         let (node, cx) = self.cluster.node(self.node);
         if let Some(buffer) = node.inbox.buffer(&mut cx.queue, self.node) {
             match (buffer.last_mut(), event) {
+                // Consecutive commands reach the replica in one call, as they do in the real
+                // driver.
                 (Some(ProcessEvent::Commands(_, run)), ProcessEvent::Commands(_, more)) => {
                     run.extend(more)
                 }
@@ -67,7 +69,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         self.run_jobs()
     }
 
-    /// Handles the events that arrived while the process was busy.
+    /// Handles the events that arrived while the process was busy. Such a batch is a *turn*.
     pub(crate) fn turn(&mut self) -> Step {
         let Some(events) = self.cluster.nodes[self.node].inbox.take_turn() else { return Ok(()) };
         self.cluster.cx.reached.turns += u64::from(events.len() > 1);
@@ -85,6 +87,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         for count in 1.. {
             self.callers.collect(self.cluster)?;
             let task = self.cluster.nodes[self.node].replica_mut().map(Replica::next_task);
+            // The outer `None` means that the process has ended, possibly because of the last job.
+            // The inner one means that no job is left.
             let Some(task) = task else { return Ok(()) };
             let Some(task) = task else { break };
             self.cluster.cx.check("no_storm", NoStorm::job(count))?;
@@ -112,6 +116,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             cx.check("stalls", stalls.observe(node.now(cx), timeout))?;
         }
         node.schedule_wakeup(cx);
+        // Events that arrive while the process is busy are batched, as under load.
         if cx.is_fault_phase() && cx.plan.knobs.turn_max > 0 {
             node.inbox.set_busy(cx.now() + cx.random.process.u64(0..cx.plan.knobs.turn_max));
         }
@@ -130,6 +135,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         self.run_jobs()
     }
 
+    /// Passes one event to the process. The caller runs the resulting jobs.
     fn handle(&mut self, event: ProcessEvent) -> Step {
         let Cluster { cx, nodes, .. } = &mut *self.cluster;
         let number = self.node;
@@ -154,6 +160,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
                 cx.network.dial(&mut cx.queue, end(link), |peer| nodes[peer].is_responsive())
             }
             ProcessEvent::Connected { connection, link } => {
+                // The connection may have closed since this event was scheduled.
                 if cx.network.is_open(connection) {
                     node.step(cx, Input::Signal { link, signal: Signal::Up });
                 }
@@ -177,6 +184,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             ProcessEvent::LogJobDone => node.finish_log_job(cx)?,
             ProcessEvent::MachineJobDone => node.finish_machine_job(cx)?,
             ProcessEvent::SnapshotJobDone => {
+                // Any node may have sent the snapshot, so any corrupt disk excuses wrong chunks.
                 let are_intact = !nodes.iter().any(|node| node.disk.is_corrupt());
                 nodes[number].finish_snapshot_job(cx, are_intact)?;
             }
@@ -188,6 +196,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         Ok(())
     }
 
+    /// Executes a job of the replica. Jobs for the disk or the state machine are queued, and
+    /// complete in a later event.
     fn run_job(&mut self, job: Job) -> Step {
         let cluster = &mut *self.cluster;
         let number = self.node;

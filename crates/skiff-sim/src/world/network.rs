@@ -1,4 +1,8 @@
 //! Addresses, connections and message delivery, with delays, losses and partitions.
+//!
+//! A *link* is a replica's handle for a peer. An outbound link dials until it is closed, so it may
+//! have several *connections* in succession. A *route* is one direction between two nodes.
+//! Partitions and the order of delivery belong to routes, and so affect all their connections.
 
 use bytes::BytesMut;
 use fastrand::Rng;
@@ -53,6 +57,7 @@ struct Host {
     links: Vec<(LinkId, usize)>,
     /// The target node and port of each outbound link.
     dialled: Vec<(LinkId, usize, u32)>,
+    /// The number of connections that the process has accepted, from which their links are named.
     accepted: u64,
 }
 
@@ -145,6 +150,7 @@ impl<'w> Network<'w> {
         for (link, _) in self.hosts[node].links.clone() {
             let Some((connection, peer)) = self.peer(End { node, link }) else { continue };
             self.remove(connection);
+            // Each peer notices the loss at a different time.
             let delay = self.random.u64(0..200 * MS);
             queue.after(delay, peer.node, ProcessEvent::Disconnected(peer.link));
         }
@@ -206,11 +212,13 @@ impl<'w> Network<'w> {
         let mut at = queue.now() + self.latency();
         let route = &mut self.hosts[from.node].routes[to];
         at = at.max(route.clogged_until);
+        // Raft must tolerate any order. Other messages keep their order, as with TCP.
         if is_raft && reorder {
             self.counters.reordered += u64::from(at < route.last_arrival);
         } else {
             at = at.max(route.last_arrival);
         }
+        // A large request travels on a socket of its own, so later messages need not wait for it.
         if matches!(envelope.body, Body::Request(_)) && envelope.is_bulk() {
             self.counters.bulk += 1;
             at = route.last_bulk_arrival.max(at + self.random.u64(0..10 * MS));

@@ -64,6 +64,7 @@ pub(crate) struct Node {
     /// The pending graceful shutdown, if any.
     shutdown: Option<Shutdown>,
     durable_identity: DurableIdentity,
+    /// The node's copy of a held feed.
     copies: Copies,
     history: History,
 }

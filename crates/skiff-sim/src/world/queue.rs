@@ -118,7 +118,8 @@ pub(crate) struct Item {
 #[derive(Default)]
 pub(crate) struct Queue {
     now: u64,
-    /// The time, sequence number and slot of each item. Items are large, so they do not move.
+    /// The time, sequence number and slot of each item. The sequence number keeps simultaneous
+    /// events in the order of their scheduling. Items are large, so they stay in their slots.
     heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
     slots: Vec<Option<Item>>,
     free: Vec<usize>,

@@ -96,6 +96,7 @@ impl Attempts {
         self.all[number].state == State::Waiting
     }
 
+    /// Returns the next token of a node's process. Tokens count from 1.
     pub(super) fn new_token(&mut self, node: usize, attempt: Option<usize>) -> Token {
         self.tokens[node].push(attempt);
         Token(self.tokens[node].len() as u64)

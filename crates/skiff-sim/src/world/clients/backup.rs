@@ -34,7 +34,7 @@ const TRIES_MAX: u32 = 8;
 pub(super) struct Backup {
     number: usize,
     node: usize,
-    /// The highest index known to be committed when the backup started.
+    /// The highest index known to be committed when the backup started. The backup must cover it.
     floor: Index,
     chunk_bytes: u32,
     /// The snapshot being copied.
@@ -73,6 +73,7 @@ impl Backup {
         }
     }
 
+    /// Handles a response. The first one describes the snapshot, and the others are its chunks.
     pub(super) fn responded(&mut self, cluster: &mut Cluster<'_>, response: Response) -> Step {
         let (node, cx) = cluster.node(self.node);
         match response {
@@ -82,6 +83,7 @@ impl Backup {
                 if let Refused::NoSnapshot { why, .. } = refused
                     && (why == NoSnapshot::Gone || why == NoSnapshot::Failed && self.info.is_some())
                 {
+                    // The snapshot is no longer available, so the backup starts again.
                     self.check_snapshot_dropped(cx, node)?;
                     self.info = None;
                     self.content = Vec::new();

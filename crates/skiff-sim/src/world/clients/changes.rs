@@ -94,6 +94,8 @@ impl Changes {
         self.requests.retain(|(other, _), _| *other != node);
     }
 
+    /// Handles the response to a membership change; `is_done` if it succeeded. A removal or
+    /// demotion is only recorded here, because its entries may not be applied yet.
     pub(super) fn responded(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -156,6 +158,8 @@ pub(super) fn transfer(cluster: &mut Cluster<'_>, node: usize, to: Successor) ->
     (Call::Transfer(Some(format!("n{target}"))), Purpose::Transfer { to, term })
 }
 
+/// Checks the response to a transfer. A success must have given leadership to another node, unless
+/// the request named the node that received it.
 pub(super) fn check_transfer(
     cx: &mut Context<'_>,
     node: usize,

@@ -37,6 +37,8 @@ impl History {
         self.effects.push(effect);
     }
 
+    /// Checks that the history is linearizable. The order in which the operations took effect is
+    /// passed along, so that the check needs no search if that order is valid.
     pub(super) fn check(&mut self, cx: &Context<'_>) -> Step {
         if cx.checkers.is_relaxed {
             return Ok(());
@@ -47,6 +49,8 @@ impl History {
                 Effect::SessionCommand(id, number) => cx.checkers.sessions.index_of(*id, *number),
                 Effect::Read(index) => *index,
             };
+            // A read at an index comes after the command at that index, and before the next
+            // command.
             operation.place = index.map(|index| 2 * index.0 + u64::from(operation.read));
         }
         cx.check("linearizable", cx.workload.check_history(&self.operations))

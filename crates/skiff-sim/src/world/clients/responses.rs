@@ -56,6 +56,7 @@ impl Callers for Clients {
 }
 
 impl Clients {
+    /// Checks a response according to the purpose of its attempt, and passes it to its client.
     /// `index` is where the request took effect, if the local state machine responded.
     fn route(
         &mut self,
@@ -67,6 +68,7 @@ impl Clients {
         let number = self.attempts.find(node, token);
         cluster.cx.hash.number(number.map_or(u64::MAX, |number| number as u64));
         cluster.cx.trace(node, || format!("responds to {token}: {response:?}"));
+        // Only membership changes have a token without an attempt.
         let Some(number) = number else {
             return self.changes.responded(cluster, node, token, response.is_ok());
         };
@@ -110,6 +112,8 @@ impl Clients {
         }
     }
 
+    /// Handles a failed command or read of the workload. It is retried only if it certainly had no
+    /// effect, because a command without a session could otherwise be executed twice.
     fn refused(
         &mut self,
         cx: &mut Context<'_>,
@@ -146,6 +150,7 @@ impl Clients {
         Ok(())
     }
 
+    /// Abandons the pending attempts of a process. Their commands may still be committed.
     fn process_ended(&mut self, cx: &mut Context<'_>, node: usize) {
         self.commands[node] = Commands::default();
         self.changes.process_ended(node);
@@ -174,6 +179,7 @@ impl Clients {
         let effect = match attempt.read {
             None => Effect::Command(sent.command.clone()),
             Some((Linearizable | Lease, _)) if response.is_some() => Effect::Read(index),
+            // A failed read has no effect, and a weaker read need not be linearizable.
             Some(_) => return,
         };
         self.history.record(sent.call.seed, (attempt.invoked, cx.now()), effect, response);

@@ -25,6 +25,8 @@ use crate::{
 const WAKEUPS_MAX: u32 = 50;
 const TOKEN: Token = Token(1);
 
+/// Restores `backup`, and runs the node until it leads. Its state must then equal `content`, and it
+/// must apply a command.
 pub(super) fn check(
     cx: &Context<'_>,
     launcher: &Launcher<'_>,
@@ -56,6 +58,7 @@ pub(super) fn check(
             })?;
             input = Some(Input::Call { token: TOKEN, call, deadline: node.now.after(SECOND) });
         } else {
+            // The node is outside the event queue, so its clock skips to its next timer.
             let deadline = node.replica().deadline().ok_or("the node has no work and no timer")?;
             node.now = node.now.max(deadline);
             input = Some(Input::Timeout);

@@ -38,6 +38,8 @@ pub(super) struct Session {
 struct Command {
     invoked: u64,
     tries: u32,
+    /// Whether an attempt may have taken effect. If so, the command enters the history even without
+    /// a response.
     may_be_executed: bool,
     response: Option<Bytes>,
     /// Whether a response is no longer possible.
@@ -66,6 +68,9 @@ impl Session {
         if has_response && self.due_call(cx).is_some() { self.attempts.clone() } else { Vec::new() }
     }
 
+    /// Decides the client's next step: it opens a session, tries the current command until that
+    /// succeeds or is abandoned, and continues with the next. A single-command session is opened by
+    /// asking for the log time, from which the client computes the command's deadline.
     pub(super) fn step(
         &mut self,
         cx: &mut Context<'_>,
@@ -75,6 +80,7 @@ impl Session {
         let wait = |delay| Next { delay: Some(delay), ..Next::default() };
         let Some(call) = self.due_call(cx) else {
             self.finish_command(cx, all, history);
+            // Half of the clients close their session at the end. The others leave it to expire.
             let ended = self.id.take().filter(|_| cx.random.client.bool());
             cx.reached.sessions_ended += u64::from(ended.is_some());
             let request = ended.map(|id| Call::Session(SessionAsk::End { session: id.0 }));
@@ -91,6 +97,8 @@ impl Session {
             let begin = Call::Session(SessionAsk::Begin { timeout_ms: timeout / MS });
             return send(if single { Call::Time } else { begin });
         };
+        // A retry keeps the sequence number, by which the cluster recognises it. A command for two
+        // nodes may be executed through one although the other rejects it.
         let current = self.current.get_or_insert_with(|| {
             self.number += 1;
             Command { invoked: cx.now(), may_be_executed: call.twice, ..Command::default() }
@@ -119,6 +127,7 @@ impl Session {
         SessionAttempt { client: self.client, command: self.id.map(|id| (id, self.number)) }
     }
 
+    /// Handles a successful response: that of a command, or else a log time or a new session's ID.
     pub(super) fn succeeded(
         &mut self,
         cx: &mut Context<'_>,
@@ -147,6 +156,8 @@ impl Session {
         Ok(())
     }
 
+    /// Handles a rejection of the current command. If the session has expired, the client sends the
+    /// same planned command again in a new session, as a separate operation of the history.
     pub(super) fn refused(
         &mut self,
         cx: &mut Context<'_>,
@@ -161,6 +172,8 @@ impl Session {
         current.is_hopeless |= matches!(refused, Refused::Acknowledged | Refused::ResponseLost);
         current.may_be_executed |= CommandError::from(refused).outcome() != Outcome::NotApplied;
         if is_expired {
+            // After a retry or a duplicate, another attempt may have been executed before the
+            // expiry.
             if !current.may_be_executed && current.tries == 1 {
                 cx.checkers.strict("sessions", cx.checkers.sessions.refused(id, number))?;
             }

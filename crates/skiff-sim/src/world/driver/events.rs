@@ -15,6 +15,7 @@ pub(super) fn handle(cluster: &mut Cluster<'_>, node: usize, event: &Event) -> S
     check(cluster, node, event)
 }
 
+/// Checks that an event is justified, and agrees with the node's state.
 fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event) -> Step {
     let (now, Some(replica)) = (nodes[node].now(cx), nodes[node].replica()) else { return Ok(()) };
     match event {
@@ -27,6 +28,8 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
             Ok(())
         }
         Event::LogCompacted { base } => {
+            // A durable state machine replays the log from its checkpoint after a crash. Other
+            // state machines have no checkpoint, and pass.
             let checkpoint = nodes[node].checkpoint().unwrap_or(*base);
             cx.require("marks", base.index <= checkpoint.index, || {
                 format!("n{node} compacted its log to {base}, past its checkpoint at {checkpoint}")
@@ -48,13 +51,14 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
                 replica.health().stalled.is_some() == is_stalled || replica.raft().is_none();
             cx.require("stalls", agrees, || format!("the health contradicts {event:?}"))
         }
-        // Only a full disk excuses this.
+        // Only an injected disk fault, such as a full disk, excuses a timer that cannot fire.
         Event::TimerFailed { reason, .. } => {
             let is_excused = nodes.iter().any(|node| node.disk.may_fail());
             let verdict = must(is_excused, || format!("the timer of n{node} failed: {reason}"));
             cx.checkers.strict("timers", verdict)
         }
         Event::Reverted { node: peer, .. } => {
+            // A follower can lose acknowledged entries only if a fault has destroyed synced data.
             let is_possible = nodes.iter().any(|it| it.disk.is_corrupt() || it.history().wipes > 0);
             cx.require("no_false_alarm", is_possible, || {
                 format!("n{node} wrongly reported that {peer} lost its log")
@@ -64,6 +68,8 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
     }
 }
 
+/// Updates the coverage counters. Every node emits the events about a member, so these are counted
+/// only on that member's own node.
 fn count(cluster: &mut Cluster<'_>, number: usize, event: &Event) {
     let leader = cluster.leader();
     let has_wiped_member = cluster.has_wiped_member();

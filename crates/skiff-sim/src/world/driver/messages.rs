@@ -18,6 +18,8 @@ use crate::{
     },
 };
 
+/// Checks an outgoing envelope, and passes it to the network. The checks come first, so that a
+/// wrong message fails the run even if it is lost.
 pub(super) fn send(cx: &mut Context<'_>, node: &mut Node, from: End, envelope: &Envelope) -> Step {
     cx.activity.messages += 1;
     let transfers = &mut cx.checkers.processes[from.node].transfers;
@@ -50,6 +52,7 @@ pub(super) fn send(cx: &mut Context<'_>, node: &mut Node, from: End, envelope: &
     Ok(())
 }
 
+/// Decodes an arriving envelope, records it for the checkers, and steps the replica with it.
 pub(super) fn receive(
     cx: &mut Context<'_>,
     node: &mut Node,
@@ -87,6 +90,7 @@ pub(super) fn receive(
     Ok(())
 }
 
+/// Checks the messages that only a leader sends.
 fn check_leader_message(
     cx: &mut Context<'_>,
     raft: &Raft,

@@ -35,7 +35,8 @@ impl Region {
     }
 }
 
-/// Returns whether a file was corrupted.
+/// Corrupts the bytes of a node's file that `seed` selects. Returns `false` if it skipped the
+/// corruption, for example because it is undetectable or the cluster must stay recoverable.
 pub(super) fn inject(cluster: &mut Cluster<'_>, number: usize, kind: Damage, seed: u64) -> bool {
     let disk = &cluster.nodes[number].disk;
     let last = last_batch(disk.files());
@@ -51,6 +52,7 @@ pub(super) fn inject(cluster: &mut Cluster<'_>, number: usize, kind: Damage, see
         cluster.cx.coverage.undetectable_corruptions_skipped += 1;
         return false;
     };
+    // A copy is corrupted first, to learn which entries would be lost.
     let corrupted = disk.files().fork();
     corrupt(&corrupted, &target, kind, seed);
     if !record_gaps(cluster, number, &corrupted) {
@@ -119,6 +121,8 @@ fn last_batch(disk: &SimDisk) -> Option<Region> {
     disk.synced_files().into_iter().rev().find_map(|(name, _)| {
         let number: u64 = name.strip_prefix(SEGMENT)?.parse().ok()?;
         let content = disk.synced_content(&name)?;
+        // A batch header has the length of its records at byte 12, and its segment's number at byte
+        // 48.
         let is_header = |sector: &[u8]| {
             sector.starts_with(b"SKIFFBAT") && sector[48..56] == number.to_le_bytes()
         };
@@ -142,6 +146,7 @@ fn choose(disk: &SimDisk, last: Option<&Region>, kind: Damage, seed: u64) -> Opt
         names.sort();
         let name = names.swap_remove(pick(seed, names.len())?);
         let content = disk.content(&name)?;
+        // The range of a sector up to its last byte that is not zero.
         let data = |(sector, start): (&[u8], usize)| {
             Some(start..start + 1 + sector.iter().rposition(|byte| *byte != 0)?)
         };

@@ -13,6 +13,8 @@ use crate::{
     },
 };
 
+/// Injects a disk fault. `number` is the action's number in the plan. Access through `failing`
+/// marks the disk, so that the checkers allow the node to stop with an I/O error.
 pub(super) fn inject(
     cluster: &mut Cluster<'_>,
     outsiders: &mut Outsiders,
@@ -55,6 +57,8 @@ pub(super) fn inject(
                 }
                 cx.reached.wiped += 1;
             }
+            // Half of the corruptions of bytes leave a node running. Whole files change only while
+            // the node is down.
             let keeps_running = node.is_running() && kind.is_of_bytes() && seed >> 40 & 1 == 1;
             if !keeps_running {
                 node.crash(cx, Crash::PowerCut, FOREVER);
@@ -73,6 +77,7 @@ pub(super) fn end(cluster: &mut Cluster<'_>, node: usize, action: Action) {
     }
 }
 
+/// Applies a corruption, and records it for the checkers.
 fn corrupt(
     cluster: &mut Cluster<'_>,
     outsiders: &mut Outsiders,
@@ -93,6 +98,7 @@ fn corrupt(
             if !corruption::inject(cluster, node, kind, seed) {
                 return;
             }
+            // A node that has lost its last file cannot be distinguished from a wiped one.
             if corruption::looks_unused(cluster.nodes[node].disk.files()) {
                 corrupt(cluster, outsiders, node, (Damage::Wipe, seed));
             }

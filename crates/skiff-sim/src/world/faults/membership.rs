@@ -13,12 +13,14 @@ use crate::{
     },
 };
 
+/// Sends a request for a membership change, or restarts a member at a new address.
 pub(super) fn inject(
     cluster: &mut Cluster<'_>,
     clients: &mut Clients,
     number: usize,
     action: Action,
 ) -> Step<bool> {
+    // A removed member keeps running for `stays`, and `end` then restarts it.
     if let Action::Fault(Fault::Remove { who, stays, .. } | Fault::Replace { who, stays, .. }) =
         action
         && stays < FOREVER

@@ -24,6 +24,8 @@ pub(super) fn inject(cluster: &mut Cluster<'_>, number: usize, action: Action) -
             cluster.cx.network.clog((from % count, to % count), now.saturating_add(nanos));
         }
         Action::Fault(Fault::LateAnswers { who, nanos }) => {
+            // The replies arrive late, and the node cannot reach its peers for longer still. A
+            // deposed leader must not take those replies as proof that it leads.
             let node = cluster.find(who);
             let routes = blocked_routes(cluster, Cut::Outbound(who));
             let cx = &mut cluster.cx;
@@ -43,6 +45,7 @@ pub(super) fn end(cluster: &mut Cluster<'_>, number: usize) {
     cluster.cx.network.end_partition(Some(number));
 }
 
+/// The sender and receiver pairs that a partition of this shape blocks.
 pub(crate) fn blocked_routes(cluster: &Cluster<'_>, shape: Cut) -> Vec<Pair> {
     let count = cluster.nodes.len();
     let select = |is_blocked: &dyn Fn(usize, usize) -> bool| {

@@ -37,6 +37,7 @@ impl Outsiders {
         };
     }
 
+    /// If a mistaken bootstrap precedes this start, lets a new outsider contact each member.
     pub(super) fn before_start(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -58,6 +59,7 @@ impl Outsiders {
     }
 }
 
+/// Starts a node on an empty disk at the wiped node's address, and bootstraps a second instance.
 fn bootstrap(launcher: &Launcher<'_>, keeps_name: bool) -> Fallible<Standalone> {
     let mut opening = Opening { fresh_node: OUTSIDER, ..launcher.opening() };
     if !keeps_name {
@@ -87,6 +89,7 @@ impl Contact<'_, '_> {
         let mut signals = vec![Signal::Up];
         let mut error = None;
         signals.extend(self.send(Signal::Up)?);
+        // The two exchange messages until the second instance stops or neither has more to send.
         while !signals.is_empty() && error.is_none() {
             let inputs =
                 signals.drain(..).map(|signal| Input::Signal { link: OUTSIDER_LINK, signal });

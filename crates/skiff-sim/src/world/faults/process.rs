@@ -12,6 +12,7 @@ use crate::{
     },
 };
 
+/// Injects a fault of a process, its clock or its state machine.
 pub(super) fn inject(
     cluster: &mut Cluster<'_>,
     clients: &mut Clients,
@@ -48,6 +49,8 @@ pub(super) fn inject(
             cluster.jump_clock(node, nanos);
             cluster.cx.reached.leaps += 1;
             cluster.cx.trace(node, || format!("clock jumps forward by {nanos} ns"));
+            // Wake-ups are scheduled in simulated time, so the jump may have made a deadline due
+            // before its event.
             Driver::new(cluster, clients, node).deliver(ProcessEvent::Wake)?;
         }
         Action::Fault(Fault::Slip { who }) => {
@@ -64,6 +67,7 @@ pub(super) fn inject(
             node.lose_machine(cx);
         }
         Action::StallMachine { target, nanos } => {
+            // The stall must not outlast the fault phase.
             let until = cluster.cx.now().saturating_add(nanos).min(cluster.cx.plan.nanos);
             let target = target.map(|target| cluster.find(target));
             for node in cluster.all().filter(|node| target.is_none_or(|target| target == *node)) {

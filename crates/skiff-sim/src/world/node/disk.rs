@@ -62,7 +62,8 @@ impl Disk {
         self.is_corrupt = is_corrupt;
     }
 
-    /// The evidence that would remain after a corruption, or `None` if no witness would.
+    /// The evidence that would remain after a corruption, or `None` if no witness would. Without
+    /// the record, a corrupt last batch looks like a torn write, and recovery rightly drops it.
     pub(crate) fn tail_after(&self, hits_batch: bool, hits_record: bool) -> Option<TailEvidence> {
         let mut tail = self.tail;
         tail.is_batch_corrupt |= hits_batch;
@@ -103,6 +104,7 @@ impl Disk {
         self.is_newly_corrupt = false;
     }
 
+    /// A new last batch is intact, but the record of the synced position does not cover it yet.
     pub(super) const fn batch_appended(&mut self) {
         self.tail.is_recorded = false;
         self.tail.is_batch_corrupt = false;

@@ -19,6 +19,10 @@ const SHUTDOWN_TIMEOUT: u64 = 5 * ELECTION_TIMEOUT * 11 / 10;
 
 impl Node {
     /// Ends the process, if there is one, and restarts it after `down`.
+    ///
+    /// A queued job touches the disk only when its completion event is handled. To crash in the
+    /// middle of a write, this function runs the job on a disk that halts after a few operations,
+    /// and discards the result.
     pub(crate) fn crash(&mut self, cx: &mut Context<'_>, crash: Crash, down: u64) {
         if let Some((raft, applied)) = self.raft().zip(self.applied()) {
             cx.checkers.holds.crashed(raft.id(), applied);
@@ -75,7 +79,8 @@ impl Node {
         self.crash(cx, Crash::PowerCut, down);
     }
 
-    /// Cuts the power if that is due after the job that the replica has just emitted.
+    /// Cuts the power if that is due after the job that the replica has just emitted. In a
+    /// crash-point run, the oldest pending write first performs the chosen number of operations.
     pub(crate) fn pass_job(&mut self, cx: &mut Context<'_>) {
         if let Some(tripwire) = self.tripwire.as_mut().filter(|_| cx.is_fault_phase())
             && let Some(operations) = tripwire.count_job(cx.now())
@@ -128,7 +133,8 @@ impl Node {
         })
     }
 
-    /// Ends a process whose replica has stopped, and checks that the replica had a reason.
+    /// Ends a process whose replica has stopped, and checks that the replica had a reason. `error`
+    /// is `None` after a graceful shutdown. `leader` is the cluster's current leader.
     pub(crate) fn stop(
         &mut self,
         cx: &mut Context<'_>,
@@ -177,6 +183,7 @@ impl Node {
     pub(super) fn poll_tripwire(&mut self, cx: &mut Context<'_>) -> Option<u64> {
         let down = self.tripwire.as_mut()?.poll(cx, self.disk.files())?;
         if let Some(process) = &mut self.process {
+            // The tripwire has fixed the state of the disk, so `crash` must not run further writes.
             process.log.drop_writes();
             process.snapshots.drop_writes();
             self.crash(cx, Crash::PowerCut, down);
@@ -186,6 +193,7 @@ impl Node {
         Some(down)
     }
 
+    /// Decides what survives of the unsynced operations: as the tripwire chose, or else at random.
     pub(super) fn cut_power(&mut self, cx: &mut Context<'_>) {
         let cut = self.tripwire.as_mut().and_then(|it| it.cut_power(cx, self.disk.files()));
         let Some(cut) = cut else { return self.disk.cut_power(cx, self.number) };
@@ -206,6 +214,7 @@ impl Node {
             _ if cx.checkers.is_relaxed => true,
             ReplicaError::Store { .. } | ReplicaError::Unreadable { .. } => self.disk.is_faulty(),
             ReplicaError::Differs { agreed, index } => {
+                // The injected divergence must lie between the last matching digest and this one.
                 let diverged = self.machine().and_then(Machine::diverged_at);
                 diverged.is_some_and(|at| agreed.is_none_or(|agreed| agreed < at) && at <= index)
             }

@@ -41,6 +41,8 @@ impl Node {
         let Some(process) = &mut self.process else { return };
         let Some(deadline) = process.replica.deadline() else { return };
         let at = self.clock.when(deadline).max(cx.now());
+        // Scheduled events cannot be cancelled. A later deadline needs no event yet, because the
+        // earlier wake-up schedules the next.
         if process.wake_at.is_none_or(|scheduled| at < scheduled) {
             process.wake_at = Some(at);
             cx.queue.at(at, self.number, ProcessEvent::Wake);
@@ -58,7 +60,8 @@ impl Node {
         }
     }
 
-    /// Queues a job for the log, the snapshot store or the state machine.
+    /// Queues a job for the log, the snapshot store or the state machine. The checkers see the job
+    /// here, because it must be valid when it is issued.
     pub(crate) fn enqueue(&mut self, cx: &mut Context<'_>, job: Job) -> Step {
         let node = self.number;
         let disk = &self.disk;
@@ -104,6 +107,8 @@ impl Node {
         Ok(())
     }
 
+    /// Performs the oldest queued log job, whose latency has passed, and reports the result to the
+    /// replica. The power may fail during the job, or between its end and the report.
     pub(crate) fn finish_log_job(&mut self, cx: &mut Context<'_>) -> Step {
         let crash = self.triggers.pass(|point| matches!(point, Point::InWrite(_)));
         let job = self.process.as_mut().and_then(|process| process.log.take_write());
@@ -128,11 +133,15 @@ impl Node {
         let inherited = self.disk.files().unsynced_count().writes;
         let Some(result) = process.run_log_job(&job) else { return Ok(()) };
         let unsynced = self.disk.files().unsynced_count().writes.saturating_sub(inherited);
+        // The disk may have halted during the job, whose result must then reach neither the
+        // checkers nor the replica.
         if self.poll_tripwire(cx).is_some() {
             return Ok(());
         }
         self.record_log_result(cx, &job, &result, unsynced)?;
         self.process.iter().for_each(|process| process.log.schedule_next_write(cx, &self.disk));
+        // The checkers already count the write as durable, so recovery must find it after this
+        // crash.
         self.pass(cx, Point::AfterWrite);
         let is_full = matches!(result, Input::WriteFailed { recoverable: true, .. });
         self.step(cx, result);
@@ -142,6 +151,7 @@ impl Node {
         Ok(())
     }
 
+    /// Reads old entries for the replica, and checks that they are the ones that were written.
     pub(crate) fn finish_load(&mut self, cx: &mut Context<'_>, load: LoadId) -> Step {
         let Some(process) = &mut self.process else { return Ok(()) };
         let job = process.log.take_load(load);
@@ -154,6 +164,7 @@ impl Node {
         Ok(())
     }
 
+    /// Performs the oldest queued snapshot job, checks its result, and reports it to the replica.
     /// `is_source_intact` is `false` if a peer may send a corrupt snapshot.
     pub(crate) fn finish_snapshot_job(
         &mut self,
@@ -184,6 +195,7 @@ impl Node {
             let now = cx.now();
             cx.checkers.processes[node].rescue.snapshot_failed(now);
         }
+        // From here on, the replica may acknowledge the snapshot and recovery must find it.
         if let Some(position) = job.made_durable(&result) {
             self.durable_identity.snapshot_saved(position.index);
             cx.checkers.logs[node].snapshot_saved(position);
@@ -209,6 +221,7 @@ impl Node {
         }
     }
 
+    /// Completes the state machine's oldest job, or defers that while it is stalled or slowed.
     pub(crate) fn finish_machine_job(&mut self, cx: &mut Context<'_>) -> Step {
         let due = self.machine_period.and_then(|period| cx.now().checked_next_multiple_of(period));
         let due = due.unwrap_or_default().max(self.stalled_until);
@@ -253,6 +266,8 @@ impl Node {
         }
     }
 
+    /// Updates the models of the node's durable state after a log job. `unsynced` is the number of
+    /// file writes that the job left unsynced.
     fn record_log_result(
         &mut self,
         cx: &mut Context<'_>,
@@ -281,6 +296,7 @@ impl Node {
                 cx.reached.begun_after_loss += 1;
             }
             (_, Input::Reloaded { result: Ok(log) }) => {
+                // A repair reloads the log, which must pass the same checks as after a recovery.
                 cx.checkers.recovered(node, cx.checkers.logs[node].node, log)?;
                 recovery::read_back(cx, node, &self.disk, (process.log.reader(), log), u64::MAX)?;
                 // Repairing entries does not repair other corruption in the directory.
@@ -291,6 +307,8 @@ impl Node {
             }
             (_, Input::WriteFailed { recoverable: true, .. }) => {
                 cx.reached.full_disks += 1;
+                // The log refused the write as a whole, so a later recovery must find no part of
+                // it.
                 cx.checkers.logs[node].in_flight = None;
             }
             (_, Input::WriteFailed { reason, .. }) => {

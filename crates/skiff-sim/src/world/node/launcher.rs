@@ -46,6 +46,7 @@ impl Launcher<'_> {
         Log::open(files.clone(), &self.opening(), self.options())
     }
 
+    /// Creates the replica. Its seed differs for each node and each start.
     pub(super) fn replica(&self, start: Start) -> Result<Replica, String> {
         let seed = mix(self.plan.seed ^ mix((self.node as u64) << 32 ^ self.starts));
         let NodeSettings { mut policy, min_election_timeout } = self.settings;

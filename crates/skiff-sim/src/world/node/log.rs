@@ -100,7 +100,8 @@ impl LogIo {
         matches!(&self.directory, Directory::Open(log) if log.record_synced().is_ok())
     }
 
-    /// Executes a job at once. `machine` returns the position of the state machine.
+    /// Executes a job at once. `machine` returns the position of the state machine. Returns `None`
+    /// if the job is not one for the log, or needs a log that was lost.
     pub(super) fn execute(&mut self, job: &Job, machine: impl Fn() -> Opened) -> Option<Input> {
         let text = |result: Result<(), StoreError>| result.map_err(|error| error.to_string());
         Some(match (job, &mut self.directory) {

@@ -111,7 +111,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Leaves out a checkpoint, or the stub that would stand for it. Returns whether it did.
+    /// Leaves out a checkpoint, or the stub that would stand for it. Returns whether it did. A stub
+    /// is a snapshot without content, which is valid only with its checkpoint.
     fn postpone(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>, job: &Job) -> bool {
         match job {
             Job::Checkpoint { mark } => {
@@ -136,6 +137,7 @@ impl Machine {
         }
     }
 
+    /// Executes a job at once, checks its result, and reports it to the replica.
     pub(super) fn execute(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>, job: Job) -> Step {
         let text = |error: MachineError| error.to_string();
         let input = match job {
@@ -148,6 +150,8 @@ impl Machine {
             Job::RestoreSnapshot { position, node } => self.restore(cx, host, position, node)?,
             Job::TakeSnapshot { meta } => {
                 let content = cx.check("snapshots", self.content(&meta))?;
+                // Index 1 is the genesis, for which the checkers have seen no entry. A stub has no
+                // content to compare.
                 if meta.position.index.0 > 1 {
                     if !meta.is_stub() {
                         check_state(cx, meta.position, &content)?;
@@ -155,6 +159,7 @@ impl Machine {
                     cx.checkers.snapshot_members(meta.position.index, &meta.membership)?;
                     cx.checkers.snapshot_time(meta.position, meta.time)?;
                 }
+                // The replica gets the result once the snapshot is written.
                 host.snapshots.enqueue(cx, host.disk, SnapshotJob::Write { meta, content });
                 return Ok(());
             }
@@ -178,6 +183,7 @@ impl Machine {
             }
             job => unreachable!("not a state machine job: {job:?}"),
         };
+        // The replica must know the new timer and holds before it acts on the applied index.
         if let Input::Applied { .. } | Input::Restored { result: Ok(()) } = input {
             self.report_timer(cx, host.replica, true)?;
             let has_entries = self.jobs.iter().any(|job| matches!(job, Job::Apply(_)));
@@ -192,6 +198,7 @@ impl Machine {
         Ok(())
     }
 
+    /// Reports a data fault if the `rescue` checker chooses one. The files are in fact intact.
     fn report_data_fault(&self, cx: &mut Context<'_>, host: &mut Host<'_>, applied: Index) {
         if !cx.plan.has(Feature::DataFaults) || !cx.is_fault_phase() {
             return;
@@ -232,7 +239,8 @@ impl Machine {
         }
     }
 
-    /// Applies entries, checks every response, and responds to waiting clients.
+    /// Applies entries, checks every response, and responds to waiting clients. Returns the applied
+    /// index.
     fn apply(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>, apply: Apply) -> Step<Index> {
         let node = self.node;
         let before = self.applier.applied();
@@ -258,6 +266,7 @@ impl Machine {
             cx.checkers.strict("sessions", verdict)?;
         }
         cx.reference.record(host.replica.identity().instance.unwrap_or_default(), &apply.entries);
+        // Commands and session entries have separate lists of results, each in log order.
         let mut responses = responses.into_iter();
         let mut answers = answers.into_iter();
         for entry in apply.entries.iter().filter(is_new) {
@@ -278,6 +287,7 @@ impl Machine {
                     continue;
                 }
             };
+            // A forwarded request is answered through the replica, and a local one directly.
             if is_remote(token) {
                 host.replica.step(host.now, Input::Responded { token, result });
             } else if token.0 & UNAWAITED == 0 {
@@ -289,6 +299,7 @@ impl Machine {
         Ok(index)
     }
 
+    /// Restores the state machine from the stored snapshot at `at`, and checks the new state.
     fn restore(
         &mut self,
         cx: &mut Context<'_>,
@@ -298,6 +309,7 @@ impl Machine {
     ) -> Step<Input> {
         let is_running = host.replica.raft().is_some();
         if !is_running {
+            // The restore erases the evidence of a divergence, which must still excuse the exit.
             self.diverged_at_exit = self.diverged_at();
         }
         if let Err(error) = self.applier.restore_snapshot(host.store, at, id) {
@@ -311,6 +323,7 @@ impl Machine {
         if at.index.0 > 1 {
             check_state(cx, at, &state)?;
         }
+        // A running core must never move its state machine backwards.
         if is_running {
             cx.checkers.installed(self.node, at.index)?;
         } else {
@@ -322,6 +335,7 @@ impl Machine {
 
 /// Compares the first state at a position with the reference, and all others with the first.
 fn check_state(cx: &mut Context<'_>, at: Position, state: &[u8]) -> Step {
+    // Only a canonical workload gives equal states equal bytes.
     if !cx.workload.is_canonical() {
         return Ok(());
     }

@@ -104,9 +104,12 @@ pub(super) fn read_back(
 }
 
 /// Checks on a copy that a second recovery gives the same result and leaves the files unchanged.
+/// With `cuts_power`, all unsynced operations are dropped in between, so a recovery must have
+/// synced whatever its result depends on.
 pub(super) fn check_idempotence(launcher: &Launcher<'_>, disk: &Disk, cuts_power: bool) -> Verdict {
     let files = disk.files().fork();
     let recover = || launcher.open(&files).map(|opened| (opened.recovered, opened.identity.boot));
+    // The real start decides whether a failure of the first recovery is acceptable.
     let Ok((first, boot)) = recover() else { return Ok(()) };
     let before = contents(&files);
     if cuts_power {
@@ -150,6 +153,7 @@ fn changed<'f>(
         let Some(first) = offsets.next() else { return true };
         let length = offsets.next_back().unwrap_or(first) + 1 - first;
         let is_marker = name.starts_with("log-") && length <= allowance;
+        // Only one file may contain the marker.
         allowance = 0;
         is_marker
     };

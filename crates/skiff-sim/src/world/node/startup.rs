@@ -49,6 +49,7 @@ impl Node {
             cx.queue.after(down, node, Event::Start);
             return Ok(());
         }
+        // A crash-point run checks every recovery, and other runs check a sample.
         let is_exhaustive = self.tripwire.is_some();
         if self.history.starts > 1
             && (is_exhaustive || one_in(&mut cx.random.disk, REPEAT_INTERVAL))
@@ -75,6 +76,7 @@ impl Node {
         self.start_recovered(cx, opened, has_churn)
     }
 
+    /// Checks a recovered directory against the model, and starts a process on it.
     fn start_recovered(
         &mut self,
         cx: &mut Context<'_>,
@@ -119,6 +121,7 @@ impl Node {
             self.record_data_loss(cx);
         }
         if let skiff_replica::Opened::At { stored, .. } = process.machine.applier().opened_at() {
+            // A durable state machine resumes from its own store, without a restore job.
             cx.checkers.restored(node, process.machine.applier().applied());
             cx.reached.machines_kept += 1;
             cx.reached.machines_ahead += u64::from(!stored.is_empty());
@@ -134,6 +137,8 @@ impl Node {
     fn start_without_data(&mut self, cx: &mut Context<'_>, error: StoreError) -> Step {
         let reason = error.to_string();
         let launcher = self.launcher(cx);
+        // An injected I/O error can look like corruption. If the disk is not corrupt, the start is
+        // retried instead.
         if !error.is_damage() || (self.disk.may_fail() && !self.disk.is_corrupt()) {
             return self.fail_start(cx, &reason, true);
         }
@@ -149,7 +154,8 @@ impl Node {
         self.launch(cx, process)
     }
 
-    /// Retries after an injected I/O error, and retires a node with a corrupt disk.
+    /// Retries after an injected I/O error, and retires a node with a corrupt disk. Any other
+    /// failure to start fails the run.
     fn fail_start(&mut self, cx: &mut Context<'_>, reason: &str, is_io_error: bool) -> Step {
         let node = self.number;
         let is_corrupt = self.disk.is_corrupt();
@@ -181,6 +187,7 @@ impl Node {
     }
 }
 
+/// Gives a new process the addresses of all nodes, in the manner that the plan specifies.
 fn introduce_peers(cx: &mut Context<'_>, node: usize) {
     for peer in 0..cx.plan.node_count() {
         let delay = match cx.plan.knobs.forming {

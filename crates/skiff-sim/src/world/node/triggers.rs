@@ -37,7 +37,7 @@ pub(crate) struct Tripwire {
     since: u64,
     /// The pending power cut.
     cut: Option<PowerCut>,
-    /// Once the chosen job has been emitted, the value of [`Struck::operations`].
+    /// Set once the chosen job has been emitted, to the value for `DiskAtCut::operations`.
     interrupted: Option<u64>,
     ranges: CrashRanges,
     at_cut: Option<DiskAtCut>,
