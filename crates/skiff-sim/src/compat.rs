@@ -130,6 +130,7 @@ impl SimPlan {
         }
         let has_policy = u64::from(self.stall_timeout.is_some());
         self.knobs.machine_max = self.knobs.machine_max & !1 | has_policy;
+        // A `Plan` encodes the kind of request in the timeout's last digit.
         for call in &mut self.calls {
             let timeouts = [call.timeout].into_iter().chain(call.timeout / 10 * 10..=u64::MAX);
             let fits = |timeout: &u64| decode_request(call.is_read(), *timeout) == call.request;

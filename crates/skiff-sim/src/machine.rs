@@ -119,6 +119,7 @@ impl<M: Snapshots> StateMachine for SimMachine<M> {
     }
 
     fn digest(&self) -> Option<u64> {
+        // An injected divergence changes only the digest, so that the other checkers still hold.
         self.machine.digest().map(|digest| digest ^ u64::from(self.diverged_at.is_some()))
     }
 }

@@ -27,7 +27,8 @@ const DISTANT_TIMER: u64 = 0x71_3e13;
 /// The start of the timer's command, which is followed by the timer's time.
 const FIRE: &[u8; 4] = b"fire";
 
-/// Combines a seed and a kind of command into the one number that a [`Workload`] receives.
+/// Combines a seed and a kind of command into the one number that a [`Workload`] receives. A timer
+/// has a tag of 24 bits, 4 bits for the firings, 12 for the delay and 24 for the seed.
 pub(crate) fn command_seed(seed: u64, kind: CommandKind) -> u64 {
     match kind {
         CommandKind::Plain => seed,

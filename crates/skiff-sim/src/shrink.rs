@@ -35,6 +35,7 @@ impl SimPlan {
         let Report { failure, events, .. } = self.run(workload);
         let best = Shrunk { plan: self.clone(), failure: failure?, events, tried: 1 };
         let mut search = Search { best, workload, proceed: &mut proceed };
+        // One reduction can enable another, so passes repeat until the plan stops changing.
         loop {
             let before = search.best.plan.clone();
             if search.pass().is_none() || search.best.plan == before {
@@ -56,6 +57,7 @@ impl<W: Workload> Search<'_, W> {
     fn pass(&mut self) -> Option<()> {
         let at = self.best.failure.at;
         let nanos = self.best.plan.nanos;
+        // Actions and requests after the failure are the likeliest to be irrelevant.
         self.attempt(|plan| {
             plan.actions.retain(|(from, _)| *from <= at);
             plan.calls.retain(|call| call.at <= at);

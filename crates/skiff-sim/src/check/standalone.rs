@@ -24,6 +24,8 @@ pub(super) fn check<M: Snapshots>(
     machine: &dyn Fn() -> M,
     command: &dyn Fn(u64) -> Result<Bytes, Malformed>,
 ) -> Result<(), Finding> {
+    // The duplicate reveals nondeterminism. A difference in only the third instance, which is
+    // replaced by a restored one at each snapshot, reveals an incomplete snapshot.
     let [mut original, mut duplicate, mut from_snapshot] =
         [(); 3].map(|()| Instance::new(machine()));
     let mut restored = 0;
@@ -40,6 +42,8 @@ pub(super) fn check<M: Snapshots>(
             return Err(Finding::NotDeterministic { number, first, second, cause });
         }
         let third = from_snapshot.apply(number, &command)?;
+        // The first two instances may have iterated a hash map in the same order by chance. A
+        // response that is merely reordered indicates that, not an incomplete snapshot.
         if crate::checker::snapshots::is_reordered(&first, &third) {
             let cause = Cause::Order;
             let first = preview(&first);
@@ -62,6 +66,7 @@ pub(super) fn check<M: Snapshots>(
             if !is_same_content(&first, &second) {
                 return Err(Finding::StatesDiffer { number, cause: Cause::of(&first, &second) });
             }
+            // The previous snapshot is written only here, so any state that it shares has changed.
             delayed.verify(number)?;
             delayed = original.delayed_snapshot(number)?;
             from_snapshot = Instance::new(machine());

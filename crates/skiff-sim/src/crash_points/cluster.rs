@@ -81,7 +81,8 @@ impl ClusterScript {
         Outcome { failure, ranges, at_cut }
     }
 
-    /// Selects the first seed with which the script reaches its expected events.
+    /// Selects the first seed with which the script reaches its expected events. A seed on which
+    /// another checker fails is kept, so that the search cannot hide a bug.
     pub(crate) fn with_suitable_seed(mut self) -> Self {
         let is_suitable = |script: &Self| {
             let failure = script.run(None, None).failure;
@@ -99,6 +100,8 @@ impl ClusterScript {
         Some(format!("the script did not reach an expected state: {name}"))
     }
 
+    /// Creates a script whose crash points lie between `since` and `until`. Latencies are fixed, so
+    /// that the scripted times hit the intended steps.
     pub(super) fn new(nodes: usize, since: u64, until: u64, expects: &'static [Expected]) -> Self {
         let knobs = Knobs {
             segment_bytes: 32 << 10,

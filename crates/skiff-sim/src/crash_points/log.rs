@@ -122,6 +122,7 @@ impl LogScript {
     }
 }
 
+/// One run of a log script, with the model against which the log is checked.
 struct Run<'a, 't> {
     segment_size: u64,
     cut: Option<&'a PowerCut>,
@@ -153,7 +154,8 @@ impl Run<'_, '_> {
         Ok(())
     }
 
-    /// Performs one operation, and recovers the log if the power fails during it.
+    /// Performs one operation, and recovers the log if the power fails during it. `None` is the
+    /// first opening of the log.
     fn perform(&mut self, action: Option<Action>) -> Result<(), String> {
         self.trace(|| action.map_or_else(|| "Open".to_owned(), |action| format!("{action:?}")));
         if let Some(Spot::AfterOperation { operation, .. }) = self.pending_point() {
@@ -170,6 +172,7 @@ impl Run<'_, '_> {
             Some(Spot::AfterJob { job, .. }) => job == self.ranges.jobs.end,
             None => false,
         };
+        // An operation that the power cut interrupts may fail, so its result is ignored.
         if is_due {
             return self.cut_power();
         }
@@ -188,6 +191,7 @@ impl Run<'_, '_> {
         self.disk.counts().changes
     }
 
+    /// Builds the writes for an action from the model, and performs the action on the log.
     fn execute(&mut self, action: Action) -> Result<(), String> {
         let model = &self.durable;
         match action {
@@ -226,6 +230,7 @@ impl Run<'_, '_> {
         }
     }
 
+    /// Appends `writes` in one call, and updates the states that a power cut may leave.
     fn write(&mut self, writes: &[Write]) -> Result<(), String> {
         let Some(opened) = &mut self.opened else { return Err("the log is not open".to_owned()) };
         for write in writes {
@@ -283,6 +288,7 @@ impl Run<'_, '_> {
         if let Some(remark) = opened.recovered.remarks.iter().find(reports_corruption) {
             return Err(format!("a power cut was reported as corruption: {remark}"));
         }
+        // A node acts on the recovered state, so recovery must have synced all of it.
         let again = self.disk.fork();
         again.crash(|_| Fate::Drop);
         let second = open(&again, self.segment_size).and_then(|opened| Model::of(&opened));

@@ -125,6 +125,8 @@ impl ClusterScript {
         ];
         let who = Who::Node(1);
         let damage = Damage::LoseFile;
+        // The former member is replaced only after a long silence. The crash points cover the
+        // second around that replacement, instead of the wait.
         let since = BOOTSTRAPPED_BY + REPLACE_TIMEOUT - 3_200 * MS;
         let down = 10 * MS;
         Self::new(3, since, since + SECOND, expects)
@@ -157,6 +159,7 @@ impl ClusterScript {
         ];
         let who = Who::Node(1);
         let damage = Damage::Wipe;
+        // As in `lose_file`, the crash points cover only the time around the replacement.
         let since = BOOTSTRAPPED_BY + REPLACE_TIMEOUT - 3_200 * MS;
         let down = 10 * MS;
         Self::new(3, since, since + SECOND, expects)

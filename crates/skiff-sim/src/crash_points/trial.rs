@@ -21,6 +21,7 @@ pub(super) struct Trial {
 }
 
 impl Trial {
+    /// Tries the crash point with each downtime and each outcome of the unsynced operations.
     pub(super) fn of(script: &Script, spot: Spot, settings: &CrashPoints) -> Self {
         let mut trial = Self::default();
         for down in script.downtime_choices().iter().take(settings.downs_max) {
@@ -45,6 +46,7 @@ impl Trial {
         down: u64,
         settings: &CrashPoints,
     ) -> u64 {
+        // The first run drops every unsynced operation, and reveals which ones there are.
         self.choices += 1;
         let first = self.run_case(script, PowerCut { spot, choice: Choice::nothing(), down });
         let Some(at_cut) = first.at_cut else { return 0 };
@@ -53,6 +55,7 @@ impl Trial {
         let step = all.len().div_ceil(settings.choices_max).max(1);
         for choice in all.into_iter().step_by(step) {
             self.choices += 1;
+            // Choices that leave the same bytes on the disk lead to the same run.
             if seen.insert(surviving_hash(&choice, &at_cut.disk)) {
                 self.run_case(script, PowerCut { spot, choice, down });
             }

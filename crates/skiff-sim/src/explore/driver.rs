@@ -84,6 +84,7 @@ fn ensure(holds: bool, invariant: &str) -> Result<(), Invariant> {
 type Transition = Option<(Member, Vec<Arc<Envelope>>)>;
 
 impl<'a> Driver<'a> {
+    /// Runs one step on a copy of `member`.
     fn transition(
         member: &Member,
         setup: &'a Setup,
@@ -101,6 +102,7 @@ impl<'a> Driver<'a> {
             sent: Vec::new(),
             slow: false,
         };
+        // The generator's state is not part of the fingerprint, so it must not affect the outcome.
         driver.raft.seed_rng(RNG_SEED);
         if !driver.deliver_event(event)? {
             return Ok(None);
@@ -112,6 +114,7 @@ impl<'a> Driver<'a> {
         match speed {
             WriteSpeed::Immediate if is_new_write => while driver.persist()? {},
             WriteSpeed::Slow if !is_new_write && setup.bounds.max_slow_writes != UNLIMITED => {
+                // Without a new write, this step equals the immediate one and only wastes budget.
                 return Ok(None);
             }
             WriteSpeed::Immediate | WriteSpeed::Slow => {}
@@ -141,6 +144,7 @@ impl<'a> Driver<'a> {
             }
             Event::MinElectionTimeout => {
                 self.now = self.now.after(ELECTION_TIMEOUT_MIN);
+                // The input has no effect. It only passes the new time to the core.
                 self.step(Input::Applied { index: Index::ZERO });
             }
             Event::Propose => {
@@ -149,7 +153,7 @@ impl<'a> Driver<'a> {
                 let payload = Payload::Command(Bytes::new());
                 self.step(Input::Propose { token, payload, time });
             }
-            // The core returns the token with the read.
+            // The core returns the token with the read, so the token carries the index to check.
             Event::Read { floor } => self.step(Input::Read { token: Token(floor.0) }),
             Event::Persisted => return self.persist(),
             Event::Crash { kept } => {
@@ -194,6 +198,7 @@ impl<'a> Driver<'a> {
         }
     }
 
+    /// Performs outputs until the core has none left.
     fn drain(&mut self) -> Result<(), Invariant> {
         for _ in 0..OUTPUTS_MAX {
             let Some(output) = self.raft.poll() else { return Ok(()) };
@@ -202,6 +207,7 @@ impl<'a> Driver<'a> {
         Err("a step produces a bounded number of outputs".into())
     }
 
+    /// Checks one output of the core, and performs it. A write stays in flight.
     fn perform(&mut self, output: Output) -> Result<(), Invariant> {
         match output {
             Output::Persist(write) => {

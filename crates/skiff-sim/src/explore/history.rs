@@ -28,6 +28,7 @@ impl History {
         let committed = self.committed.iter().fold(1, |fingerprint: u64, (term, in_term)| {
             mix(fingerprint ^ term.0 << 32 ^ in_term.0)
         });
+        // A sum does not depend on the order in which the leaders were elected.
         led.fold(committed, u64::wrapping_add)
     }
 
@@ -127,6 +128,7 @@ impl History {
 fn check_log_matching(members: &Members, node: Node) -> Result<(), Invariant> {
     let mine = &members[usize::from(node)].raft;
     for theirs in members.iter().map(|member| &member.raft).filter(|raft| raft.id() != mine.id()) {
+        // From the end: once the logs agree at one index, they must agree at all earlier ones.
         let mut shared = false;
         for index in (1..=mine.last().index.min(theirs.last().index).0).rev().map(Index) {
             let same = mine.term_at(index) == theirs.term_at(index);

@@ -89,6 +89,7 @@ impl Member {
         Ok(member)
     }
 
+    /// Hashes the node's state with the other nodes numbered relative to it, in each direction.
     pub(super) fn fingerprint(&self, me: Node) -> [u64; DIRECTIONS.len()] {
         DIRECTIONS.map(|direction| {
             let mut hasher = RelativeHasher::new(me, direction);

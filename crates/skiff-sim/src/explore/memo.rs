@@ -46,6 +46,7 @@ pub(super) struct Memo {
 }
 
 impl Memo {
+    /// Returns the outcome of an event at a node, and executes it only if it is not cached.
     pub(super) fn transition(
         &mut self,
         setup: &Setup,

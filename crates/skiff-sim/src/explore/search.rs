@@ -43,6 +43,8 @@ struct Expanded {
 pub(super) struct Search {
     setup: Setup,
     seen: HashSet<u64, BuildIdentityHasher>,
+    /// For each state in discovery order. Expanded states are dropped, so a path is rebuilt from
+    /// these.
     origins: Vec<Origin>,
     report: Report,
 }
@@ -63,6 +65,7 @@ impl Search {
         }
     }
 
+    /// Expands one level after another, until no new state remains or the search must end.
     pub(super) fn run(
         mut self,
         threads: usize,
@@ -142,6 +145,8 @@ impl Search {
         })
     }
 
+    /// Takes every step from each state of `chunk`. Threads only read `seen`, so `insert_new`
+    /// removes the duplicates between chunks.
     fn expand_chunk(&self, memo: &mut Memo, chunk: &[Pending]) -> Expanded {
         let mut expanded = Expanded::default();
         let mut fresh: HashSet<u64, BuildIdentityHasher> = HashSet::default();
@@ -194,7 +199,8 @@ impl Search {
         path
     }
 
-    /// Records the violation at the end of `path`, replaying the path to confirm it.
+    /// Records the violation at the end of `path`. The replay uses no cached outcome, so it exposes
+    /// a false violation that stems from a fingerprint collision.
     fn record_violation(&mut self, path: &[u16], violated: Invariant) -> End {
         let (trace, replayed) = trace::describe_path(&self.setup, path);
         let rule = if replayed.as_ref() == Some(&violated) {

@@ -141,7 +141,8 @@ impl State {
         Ok(Some(next))
     }
 
-    /// Puts messages in flight, skipping any that are already in flight.
+    /// Puts messages in flight, skipping any that are already in flight. A link that exceeds
+    /// `max_messages` loses its oldest message.
     fn send(&mut self, sent: &[Arc<Envelope>], max_messages: usize) {
         for envelope in sent {
             let begin = self.in_flight.partition_point(|one| one.link() < envelope.link());
@@ -157,6 +158,7 @@ impl State {
 
     /// Returns the state's fingerprint, which is invariant under renaming of the nodes.
     pub(super) fn fingerprint(&self) -> u64 {
+        // Renaming the nodes only permutes these six values, so their minimum stays the same.
         let permuted = DIRECTIONS
             .into_iter()
             .flat_map(|direction| ALL.map(|first| self.fingerprint_from(direction, first)));
@@ -171,6 +173,7 @@ impl State {
             let member = self.members[usize::from(me)].fingerprints[direction as usize];
             fingerprint = fingerprint.wrapping_add(mix(member ^ mix(index)));
         }
+        // The order on a link matters, because it decides which message is dropped next.
         let mut link = None;
         let mut age = 0;
         for envelope in &self.in_flight {

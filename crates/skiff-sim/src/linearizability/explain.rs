@@ -13,7 +13,8 @@ use super::{
 /// The maximum number of operations printed, for the order and for the unplaced ones each.
 const LINES_MAX: usize = 12;
 
-/// Explains why the operations on `key` have no valid order.
+/// Explains why the operations on `key` have no valid order. A violation persists in every longer
+/// prefix of the history, so bisection finds the first response that causes it.
 pub(super) fn violation<M: Model>(
     model: &M,
     key: M::Key,
@@ -24,6 +25,7 @@ pub(super) fn violation<M: Model>(
     // The prefix at `good` is linearizable or inconclusive; the prefix at `bad` is a violation.
     let mut good = 0;
     let mut bad = prefixes.responses.len();
+    // The longest prefix for which an order was found. It lags `good` after an inconclusive search.
     let mut ordered = 0;
     let mut order = Vec::new();
     while good + 1 < bad {
@@ -106,6 +108,8 @@ impl<M: Model> Counterexample<'_, '_, M> {
         std::iter::once(self.culprit).chain(rest).collect()
     }
 
+    /// Formats the invalid response, the end of the valid order, the state that it leads to, and
+    /// the operations that are not in it.
     fn text(&self, key: &M::Key, unplaced: &[usize]) -> String {
         let mut text = format!("key {key:?}: no valid order explains this response:\n");
         self.write_operation(&mut text, &self.invoked, self.culprit);
@@ -121,6 +125,7 @@ impl<M: Model> Counterexample<'_, '_, M> {
             let _ = writeln!(text, "  ({skipped} more)");
         }
         let mut state = self.model.init(key);
+        // The whole order is replayed for its final state, but only its end is printed.
         for (index, number) in self.order.iter().enumerate() {
             let item = self.prefix.iter().find(|item| item.number == *number);
             let after = item.and_then(|item| self.model.step(&state, item.op, item.ret()));

@@ -97,6 +97,8 @@ impl<S: Clone + Eq + Hash> Memo<S> {
         true
     }
 
+    /// Rule 6: returns `true` if `pair` has placed the same completed operations as `placed`, and
+    /// no unknown operation that `placed` lacks.
     fn dominates(&self, pair: usize, placed: &Bits) -> bool {
         let width = placed.words().len();
         let old = &self.placed[pair * width..][..width];

@@ -1,4 +1,7 @@
 //! Tracks the placed operations and the constraints on the remaining ones.
+//!
+//! The counts are updated with each placement and its undoing, so that the pruning rules need not
+//! scan the history. The parent module documents those numbered rules.
 
 use super::{
     bits::Bits,
@@ -26,7 +29,7 @@ pub(super) struct Placement<'p, 'h, M: Model> {
     completed_consumers: Vec<usize>,
     /// For each state, the number of remaining operations that produce it.
     producers: Vec<usize>,
-    /// The remaining operations with an unspecified precondition.
+    /// The remaining operations with an unspecified precondition, except for the wildcards.
     unspecified: Bits,
     /// The required states that cannot be reached again once they are overwritten.
     irreplaceable: Bits,
@@ -140,6 +143,10 @@ impl<'p, 'h, M: Model> Placement<'p, 'h, M> {
             Leaves::Exactly(state) => state,
             Leaves::Something => return false,
         };
+        // An observer is another operation that requires the state, a chain of wildcards that could
+        // turn it into a required state, or an operation with an unspecified precondition that can
+        // directly follow `op`. Operations are numbered in invocation order, so only the first of
+        // the last kind is tested.
         let deadline = self.problem.successor_deadlines[op];
         let may_follow = |other: usize| self.problem.items[other].invoked <= deadline;
         let own = usize::from(self.problem.needs[op] == Needs::Exactly(state));

@@ -75,6 +75,8 @@ impl<M: Model> fmt::Debug for Problem<'_, M> {
 }
 
 impl<'h, M: Model> Problem<'h, M> {
+    /// Numbers the operations, interns the states in their hints, and precomputes the relations
+    /// that the pruning rules use.
     pub(super) fn new(model: &'h M, key: &M::Key, mut items: Vec<Item<'h, M>>) -> Self {
         items.sort_by_key(|item| (item.invoked, item.number));
         let mut states = States { states: Vec::new(), indexes: BTreeMap::new() };
@@ -140,6 +142,7 @@ impl<'h, M: Model> Problem<'h, M> {
         }
     }
 
+    /// Fills `reachable` and `reaches_required`, by testing each required state against all others.
     fn mark_reachable(&mut self) {
         let mut needed = Bits::new(self.states.len());
         for needs in &self.needs {
@@ -187,6 +190,7 @@ impl<'h, M: Model> Problem<'h, M> {
         self.unknown = unknown.collect();
     }
 
+    /// Links each unknown operation to the last equal one before it (rule 3).
     fn link_equal_operations(&mut self) {
         for (index, op) in self.unknown.iter().enumerate() {
             let mut earlier = self.unknown[..index].iter().rev();
@@ -199,6 +203,7 @@ impl<'h, M: Model> Problem<'h, M> {
 /// For each completed operation, returns the earliest response among those invoked after it
 /// returned. No operation invoked after that time can directly follow it.
 fn successor_deadlines<M: Model>(items: &[Item<'_, M>]) -> Vec<u64> {
+    // After the loop, each element is the earliest response from that operation on.
     let mut first_responses: Vec<u64> =
         items.iter().map(|item| item.returned.map_or(u64::MAX, |(at, _)| at)).collect();
     for index in (1..items.len()).rev() {

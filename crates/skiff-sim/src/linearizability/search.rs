@@ -27,9 +27,11 @@ pub(super) enum Outcome {
 pub(super) fn run<M: Model>(problem: &Problem<'_, M>, states_max: u64) -> Outcome {
     let mut states_left = states_max;
     for chain_max in CHAIN_LIMITS {
+        // Each limited search gets an eighth of the budget, and the unlimited one gets the rest.
         let states_max = if chain_max == usize::MAX { states_left } else { states_max / 8 };
         let mut search = Search::new(problem, chain_max);
         match search.run(states_max) {
+            // A valid order may need one of the chains that this search skipped.
             Outcome::Impossible if search.hit_chain_limit => {}
             Outcome::TooHard if chain_max < usize::MAX => {}
             outcome => return outcome,
@@ -61,6 +63,7 @@ enum Usefulness {
     Now,
 }
 
+/// A depth-first search with an explicit stack, which has one frame for each placed operation.
 #[derive(Debug)]
 struct Search<'p, 'h, M: Model> {
     problem: &'p Problem<'h, M>,
@@ -99,6 +102,8 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
         }
     }
 
+    /// Places operations until no completed one remains. The unknown operations that are left over
+    /// are omitted from the order.
     fn run(&mut self, states_max: u64) -> Outcome {
         let mut state = self.problem.init.clone();
         if self.placement.is_dead_end(&state) {
@@ -108,6 +113,7 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
         while self.placement.remaining > 0 {
             let begin = self.frames.last().map_or(0, |frame| frame.choices);
             if self.choices.len() == begin {
+                // Every successor of this frame has failed, so the search backtracks.
                 let Some(frame) = self.frames.pop() else { return Outcome::Impossible };
                 self.placement.undo_place(frame.op);
                 state = frame.before;
@@ -137,6 +143,7 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
         self.frames.push(Frame { op, before, choices: self.choices.len(), chain });
     }
 
+    /// The number of consecutive unknown operations at the end of the order.
     fn chain(&self) -> usize {
         self.frames.last().map_or(0, |frame| frame.chain)
     }
@@ -223,6 +230,7 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
                 continue;
             }
             let chain = self.chain() + 1;
+            // At the limit, an operation that helps only through further unknown ones is useless.
             if chain > self.chain_max || chain == self.chain_max && found == Usefulness::Later {
                 self.hit_chain_limit = true;
                 continue;
@@ -246,6 +254,8 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
         after: &M::State,
         limit: u64,
     ) -> Usefulness {
+        // The next operation is a completed candidate or another unknown one. Wildcards are left
+        // out here, because `has_wildcard` accounts for them.
         let others = self.problem.unknown.iter().copied();
         let others = others.take_while(|op| self.problem.items[*op].invoked <= limit);
         let others = others.filter(|op| {

@@ -70,6 +70,7 @@ impl Window {
         for index in [invocation, response] {
             let before = self.before[index];
             let after = self.after[index];
+            // The removed element keeps its own links, from which `reinsert` restores it.
             self.after[before] = after;
             self.before[after] = before;
         }

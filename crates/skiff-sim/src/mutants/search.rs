@@ -114,6 +114,7 @@ impl Hunt {
         }
     }
 
+    /// Runs seeds of random plans, or of the row's scenario, until one fails only with the mutant.
     fn in_clusters(&self, row: &Row, keep_going: &(impl Fn() -> bool + Sync)) -> Quarry {
         let mut result = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
         let scenario = row.scenario();
@@ -131,6 +132,7 @@ impl Hunt {
             // Every lower seed was completed, so this does not depend on the threads.
             let Some((seed, failure)) = failures.into_iter().min_by_key(|it| it.0) else { break };
             result.tried = seed + 1;
+            // The mutant is inactive again. A seed that still fails proves nothing about it.
             if plan(seed).run(&Registers).failure.is_none() {
                 let (seed, place) = match scenario {
                     Some(scenario) => (None, format!("{}/{seed}", scenario.name())),
@@ -144,6 +146,7 @@ impl Hunt {
         result
     }
 
+    /// Tries the log's short scenarios first, and then its crash points.
     fn in_the_log(&self, row: &Row, keep_going: &(impl Fn() -> bool + Sync)) -> Quarry {
         let mut result = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
         for (name, scenario) in scenarios::SCENARIOS {

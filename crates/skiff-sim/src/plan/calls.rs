@@ -64,7 +64,8 @@ pub enum CommandKind {
     Bulk,
     /// A command that also sets the state machine's timer.
     Timer {
-        /// The delay before each firing, in nanoseconds; capped at 4,095 ms.
+        /// The delay before each firing, in nanoseconds. Below a minute, it is rounded down to
+        /// milliseconds and capped at 4,095 ms; otherwise to seconds, and capped at 4,095 s.
         delay: u64,
         /// The number of firings; capped at 15.
         times: u64,

@@ -35,6 +35,8 @@ impl SimPlan {
     /// Generates the plan for `seed`.
     #[must_use]
     pub fn of_seed(seed: u64, limits: Limits) -> Self {
+        // The parts of the plan draw from separate, numbered random streams, so an extra draw for
+        // one part leaves the others unchanged.
         let random = &mut stream(seed, 10);
         let nodes = limits
             .nodes
@@ -65,6 +67,7 @@ impl SimPlan {
     }
 }
 
+/// Samples the protocol options, the limits, and the speeds of the network, disks and clocks.
 fn knobs(random: &mut Rng, nodes: usize) -> Knobs {
     let mut knobs = Knobs::plain(nodes);
     if one_in(random, 4) {
@@ -144,6 +147,7 @@ fn network(random: &mut Rng, knobs: &mut Knobs) {
     }
 }
 
+/// Samples commands and reads for a fault phase of `nanos`. Each run has its own rate and mix.
 fn calls(random: &mut Rng, nanos: u64) -> Vec<ClientCall> {
     let gap = pick(random, &[5 * MS, 20 * MS, 50 * MS, 200 * MS]);
     let reads = random.u32(0..100);

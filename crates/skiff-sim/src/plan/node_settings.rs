@@ -20,6 +20,8 @@ impl SimPlan {
         self.features.contains(&feature)
     }
 
+    /// Draws a node's settings. All values are drawn whether or not their features are enabled, so
+    /// that disabling one feature changes no other.
     pub(crate) fn node_settings(&self, node: usize) -> NodeSettings {
         let random = &mut stream(self.seed, 100 + node as u64);
         let is_chosen = random.bool();

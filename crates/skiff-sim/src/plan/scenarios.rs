@@ -338,7 +338,8 @@ struct Draft {
 }
 
 impl Draft {
-    /// Three idle nodes.
+    /// Three idle nodes. Any of them may win the first election, so leadership is transferred to
+    /// node 0 before `START`.
     fn new(seed: u64) -> Self {
         let transfer = Fault::Transfer { ask: Who::Leader, to: Successor::Node(LEADER) };
         let mut plan = SimPlan::new(seed, 3, 3 * SECOND);

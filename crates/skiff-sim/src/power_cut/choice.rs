@@ -58,6 +58,7 @@ impl Choice {
         }
         let kept = |order| Self { left: vec![Survival::All; unsynced.len()], order: Some(order) };
         let orders = orders(older, unsynced.len()).into_iter().map(kept);
+        // The choice that drops everything is `nothing`, which the caller has tried already.
         choices.retain(|left| left.iter().any(|left| *left != Survival::Nothing));
         choices.into_iter().map(|left| Self { left, order: None }).chain(orders).collect()
     }
@@ -72,6 +73,7 @@ impl Choice {
         }
         let mut indexes = 0..;
         let current = Cell::new(Survival::Nothing);
+        // The disk asks for an operation's outcome first, and then whether its pages are destroyed.
         let fate = |one: &Unsynced| {
             current.set(left(indexes.next().unwrap_or(usize::MAX)));
             current.get().fate(one)
@@ -109,6 +111,7 @@ impl Survival {
     /// Returns the distinct outcomes of `operation`.
     fn possible(operation: &Unsynced) -> Vec<Self> {
         let count = match operation.sectors() {
+            // The count selects a prefix of `LETTERS`. Only a write can be destroyed or torn.
             _ if !matches!(operation, Unsynced::Write { .. }) => 2,
             0 | 1 => 3,
             // With two sectors, `EverySecond` equals `FirstSector`.

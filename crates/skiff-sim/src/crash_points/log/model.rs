@@ -92,7 +92,8 @@ impl Model {
         self.during(write).pop().unwrap_or_default()
     }
 
-    /// Returns a copy whose hard state has at least the term of the last entry.
+    /// Returns a copy whose hard state has at least the term of the last entry. Recovery raises the
+    /// term likewise if a write's entries have survived without its hard state.
     fn with_term(&self) -> Self {
         let term = self.last().term;
         let mut raised = self.clone();

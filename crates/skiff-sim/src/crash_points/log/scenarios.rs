@@ -91,6 +91,7 @@ fn disk_full() -> Result<(), String> {
         // The truncation makes a partial write worse than none.
         let write = before.overwrite(1, ENTRIES, ENTRY_BYTES);
         let Some(error) = opened.log.append(std::slice::from_ref(&write)).error else { continue };
+        // After an unrecoverable error the node stops, so the log promises nothing about the write.
         if !error.is_recoverable() {
             continue;
         }
@@ -132,6 +133,7 @@ fn corruption_after_recovery() -> Result<(), String> {
             {
                 let corrupt_disk = disk.fork();
                 corrupt_disk.put(name, content);
+                // A refusal to open the log is correct. Only a silently different log is a failure.
                 let Ok(opened) = open(&corrupt_disk, SEGMENT) else { continue };
                 let found = Model::of(&opened);
                 if found.as_ref().is_ok_and(|found| *found != model) {

@@ -18,6 +18,8 @@ impl SimPlan {
         self.commit_interval = pick(random, &[MS, 5 * MS, 12 * MS]);
     }
 
+    /// Adds the features. Their order matters, because some rewrite or remove the requests and
+    /// faults that are already in the plan.
     pub(super) fn add_extras(&mut self) {
         let random = &mut stream(self.seed, 41);
         let has_policy = random.bool();
@@ -52,6 +54,7 @@ impl SimPlan {
         self.calls.sort_by_key(|it| it.at);
     }
 
+    /// Draws staleness tracking, leases and priorities, and adapts the plan to leases.
     fn add_features(&mut self, random: &mut Rng) {
         let has_leases = one_in(random, 3);
         let on_some = one_in(random, 3);
@@ -69,7 +72,8 @@ impl SimPlan {
         if one_in(random, 4) {
             self.thin_faults(random);
         }
-        // A clock that jumps breaks the drift bound. One that counts a suspension does not.
+        // A clock that jumps breaks the drift bound on which leases rely, so the node is paused
+        // instead. Its clock keeps running during the pause.
         for (_, action) in &mut self.actions {
             if let Action::Fault(Fault::Leap { who, nanos }) = *action {
                 *action = Fault::Pause { who, nanos: nanos.min(SECOND) }.into();
@@ -134,6 +138,7 @@ impl SimPlan {
                 if random.bool() { Who::Leader } else { Who::Node(random.usize(0..self.nodes)) }
             });
             self.add(at, Action::Demote { receiver: asked, target: who });
+            // The fault follows so closely that it can interrupt the joint consensus.
             let soon = at + random.u64(0..20 * MS);
             let nanos = random.u64(MS..SECOND);
             let cut = Fault::Cut { cut: Cut::Isolate(victim), reset: random.bool(), nanos };

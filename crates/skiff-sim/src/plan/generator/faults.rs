@@ -48,6 +48,7 @@ impl<'p> Generator<'p> {
         }
     }
 
+    /// Adds actions from `at` to the end of the fault phase, about `gap` apart.
     fn series<A: Into<Action>>(&mut self, mut at: u64, gap: u64, sample: fn(&mut Self) -> A) {
         while at < self.plan.nanos {
             let action = sample(self);
@@ -56,6 +57,8 @@ impl<'p> Generator<'p> {
         }
     }
 
+    /// Enables each class of faults with a probability of one half, and adds corruption if the mode
+    /// allows it.
     fn basic_faults(&mut self) {
         // In a quarter of the runs, faults also hit the bootstrap.
         let from = if one_in(&mut self.random, 4) { 0 } else { 2 * SECOND };
@@ -155,6 +158,7 @@ impl<'p> Generator<'p> {
     fn keep_three_voters(&mut self) {
         let learner = &mut self.plan.knobs.learner;
         *learner = learner.filter(|_| self.nodes > 3);
+        // Each node beyond three voters and the learner allows one removal.
         let mut spare = 3 + usize::from(learner.is_some())..self.nodes;
         for (_, action) in &mut self.plan.actions {
             if let Action::Fault(Fault::Remove { who, stays, .. }) = *action
@@ -269,12 +273,13 @@ impl<'p> Generator<'p> {
         }
     }
 
-    /// A snapshot or backup request, on any node.
+    /// A change of a feed hold: one of two consumers sets or releases its hold.
     fn hold_feed(&mut self) -> Action {
         let lag = pick(&mut self.random, &[None, None, Some(0), Some(10), Some(200)]);
         Action::HoldFeed { receiver: self.target(), consumer: self.random.u8(0..2), lag }
     }
 
+    /// A snapshot or backup request, on any node.
     fn snapshot(&mut self) -> Fault {
         let who = self.target();
         let piece = pick(&mut self.random, &[1 << 20, 400, 60]);
