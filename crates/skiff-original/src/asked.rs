@@ -1,4 +1,8 @@
-//! The calls of peers that wait for their answers.
+//! Incoming calls that await their replies.
+//!
+//! The 2014 protocol needs one reply for each call. The core instead replies when its state is
+//! durable, and may cover several Appends with one reply. This module matches the core's replies
+//! with the calls that they answer.
 
 use skiff_core::{AppendOutcome, AppendReply, Index, Instant, NodeId, Term};
 
@@ -7,13 +11,14 @@ use crate::{
     output::{Output, Unanswered},
 };
 
-/// So many may wait; the oldest makes room.
+/// The maximum number of pending calls. Beyond it, the oldest call fails.
 const ASKED_MAX: usize = 1024;
 
+/// The pending calls, oldest first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Asked(Vec<One>);
 
-/// One call.
+/// A pending call, which fails if it has no reply by `until`.
 #[derive(Clone, Debug)]
 pub(crate) struct One {
     pub(crate) call: u64,
@@ -34,13 +39,13 @@ pub(crate) enum About {
 }
 
 impl Asked {
-    /// Remembers a call; which one had to make room.
+    /// Records a call. If too many are pending, returns the error reply for the oldest.
     pub(crate) fn put(&mut self, one: One) -> Option<Output> {
         self.0.push(one);
         (self.0.len() > ASKED_MAX).then(|| refuse(self.0.remove(0).call, Unanswered::Late))
     }
 
-    /// The core judged a candidate.
+    /// Replies to a candidate's vote requests of this term with the core's decision.
     pub(crate) fn judged(&mut self, from: NodeId, term: Term, granted: bool) -> Vec<Output> {
         self.answer(term, |one| {
             let is_it = one.from == from && one.term == term && one.about == About::Vote;
@@ -48,13 +53,15 @@ impl Asked {
         })
     }
 
-    /// The core told a leader how its log and this one compare.
+    /// Replies to the leader's calls that the core's Append reply decides.
     pub(crate) fn compared(&mut self, to: NodeId, term: Term, reply: &AppendReply) -> Vec<Output> {
         self.answer(term, |one| {
             let About::Append { seq, end } = one.about else { return None };
             if one.from != to || one.term != term {
                 return None;
             }
+            // A match confirms every call that ends at or before it. A mismatch rejects only the
+            // call with its sequence number.
             match reply.outcome {
                 AppendOutcome::Matched(matched) => (end <= matched).then_some(true),
                 AppendOutcome::Mismatch { .. } => (seq == reply.seq).then_some(false),
@@ -62,16 +69,17 @@ impl Asked {
         })
     }
 
-    /// There is a newer term, which is durable: whoever asked in an older one is told so.
+    /// Rejects the calls of earlier terms. The replies carry `term`, so it must be durable.
     pub(crate) fn outdated(&mut self, term: Term) -> Vec<Output> {
         self.answer(term, |one| (one.term < term).then_some(false))
     }
 
-    /// Nothing can be promised for now.
+    /// Fails all pending calls after a failed save, on which their replies may depend.
     pub(crate) fn not_saved(&mut self) -> Vec<Output> {
         self.0.drain(..).map(|one| refuse(one.call, Unanswered::NotSaved)).collect()
     }
 
+    /// Fails the calls whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<Output> {
         let late = self.0.extract_if(.., |one| one.until <= now);
         late.map(|one| refuse(one.call, Unanswered::Late)).collect()
@@ -81,7 +89,7 @@ impl Asked {
         self.0.iter().map(|one| one.until).min()
     }
 
-    /// Answers those for which there is an answer, and forgets them.
+    /// Removes the calls that `answer` decides, and returns their replies.
     fn answer(&mut self, term: Term, answer: impl Fn(&One) -> Option<bool>) -> Vec<Output> {
         let answered = self.0.extract_if(.., |one| answer(one).is_some());
         let reply = |one: One| {

@@ -1,4 +1,4 @@
-//! Everything that can happen to a node, and what it begins with.
+//! A node's inputs, settings and saved state.
 
 use bytes::Bytes;
 use skiff_core::{Entry as CoreEntry, Index, LogTime, Payload, Term};
@@ -40,7 +40,7 @@ pub struct Saved {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Log {
     pub(crate) entries: Vec<CoreEntry>,
-    /// Where each term begins.
+    /// The first index of each term.
     pub(crate) terms: Vec<(Index, Term)>,
 }
 
@@ -65,7 +65,7 @@ impl FromIterator<Entry> for Log {
     }
 }
 
-/// An entry as the core has it. One without a term is of `term`.
+/// Converts an entry to the core's type. An entry without a term gets `term`.
 pub(crate) fn core_entry(index: Index, entry: Entry, term: Term) -> CoreEntry {
     let term = if entry.term == 0 { term } else { Term(entry.term) };
     CoreEntry { term, index, time: LogTime::ZERO, payload: Payload::Command(entry.command) }

@@ -1,4 +1,8 @@
-//! The connection to a peer, as this node calls it: so many calls at once, and what waits for its turn.
+//! Outgoing calls to one peer: a limited number in flight, and a queue of messages behind them.
+//!
+//! A reply of the 2014 protocol has only a term and a flag. The core needs to know which Append was
+//! answered and how far the logs match, so each call is recorded and the core's reply is built from
+//! that record. For example, `success` for a call with entries 5 to 8 becomes `Matched(8)`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,37 +13,40 @@ use skiff_core::{
 
 use crate::message::{Answer, AppendEntries, Entry, Question, RequestVote};
 
-/// Nobody waits longer for an answer.
+/// The limit to which the timeout of a call backs off, in nanoseconds.
 const PATIENCE_MAX: u64 = 2_000_000_000;
-/// So many calls are remembered that were given up: their answers may yet come.
+/// The maximum number of timed-out calls that are kept, because their replies may still arrive.
 const GIVEN_UP_MAX: usize = 16;
 
-/// One peer.
+/// The outgoing calls to one peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Line {
     pub(crate) id: NodeId,
     pub(crate) name: String,
-    /// Calls without an answer, by number.
+    /// The calls without a reply, by call ID.
     calls: BTreeMap<u64, Sent>,
-    /// What is to be said once there is a call free for it, with the term it was meant in.
+    /// The messages that wait until another call may be sent, each with its term.
     waiting: VecDeque<(Term, Message)>,
-    /// How long an answer may take now: longer after each that took too long.
+    /// The timeout of the next call. It doubles after a timeout, and halves after a fast reply.
     patience: u64,
+    /// The lower limit of that timeout.
     shortest_patience: u64,
-    /// So many Appends were refused in a row.
+    /// The number of consecutive Appends that the peer has rejected.
     refusals: u32,
 }
 
-/// A call without an answer.
+/// A call without a reply.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     term: Term,
     about: About,
     at: Instant,
     until: Instant,
+    /// Whether the call has timed out. It then no longer counts as in flight.
     given_up: bool,
 }
 
+/// The parts of a request that are needed to interpret its reply, or to repeat it.
 #[derive(Clone, Copy, Debug)]
 enum About {
     Vote { last: Position },
@@ -54,14 +61,16 @@ impl Line {
         Self { id, name, calls, waiting, patience, shortest_patience, refusals: 0 }
     }
 
-    /// Something is to be said.
+    /// Queues a message. Heartbeats are merged or replaced, so that they do not accumulate behind a
+    /// slow call.
     pub(crate) fn say(&mut self, term: Term, message: Message) {
         if let (Some((_, Message::Append(last))), Message::Append(next)) =
             (self.waiting.back_mut(), &message)
             && next.entries.is_empty()
             && (!last.entries.is_empty() || last.prev.index > next.prev.index)
         {
-            // A sign of life adds nothing to what waits but this.
+            // The queued Append serves as the heartbeat, once it has the new round and commit
+            // index.
             last.round = next.round;
             last.commit = next.commit;
             return;
@@ -73,7 +82,7 @@ impl Line {
         self.waiting.push_back((term, message));
     }
 
-    /// Forgets what is of no use any more: other terms, and an office that is lost.
+    /// Drops the queued messages of another term, or of a role that the node no longer has.
     pub(crate) fn forget(&mut self, term: Term, state: StateName) {
         self.waiting.retain(|(of, message)| {
             let office = match message {
@@ -84,7 +93,8 @@ impl Line {
         });
     }
 
-    /// The next call that may leave.
+    /// Turns the next queued message into the call with ID `number`, unless `at_once` calls are in
+    /// flight. `me` is this node's name.
     pub(crate) fn next_call(
         &mut self,
         number: u64,
@@ -112,8 +122,8 @@ impl Line {
         Some(question)
     }
 
-    /// What the answer to a call means to the core, with the term that it is of. `None` if it comes a
-    /// second time.
+    /// Translates the reply to a call into a message for the core, with its term. Returns `None`
+    /// for a duplicate reply, or if the call is no longer recorded.
     pub(crate) fn answered(
         &mut self,
         call: u64,
@@ -124,7 +134,8 @@ impl Line {
         if now.since(at) < self.patience / 4 {
             self.patience = (self.patience / 2).max(self.shortest_patience);
         }
-        // Whoever agrees does so in the term it was asked for, even if it names its old one.
+        // A peer that agrees has accepted the call's term, even if its reply names an older term or
+        // none. The core would drop a reply with an older term.
         let term = Term(answer.term.unwrap_or_default()).max(term);
         let message = match about {
             About::Vote { .. } => Message::VoteReply { granted: answer.agrees },
@@ -133,7 +144,8 @@ impl Line {
                     self.refusals = 0;
                     (end, AppendOutcome::Matched(end))
                 } else {
-                    // It does not say where its log may fit: steps back double until it does.
+                    // A rejection has no hint of where the logs match, so the leader steps back
+                    // twice as far after each one.
                     let back = 1_u64.checked_shl(self.refusals).unwrap_or(u64::MAX);
                     self.refusals = self.refusals.saturating_add(1);
                     let index = Index(prev.index.0.saturating_sub(back));
@@ -146,12 +158,13 @@ impl Line {
         Some((term, message))
     }
 
-    /// The call failed. Whether it was one.
+    /// Removes a call that has failed. Returns whether it was still in flight.
     pub(crate) fn failed(&mut self, call: u64) -> bool {
         self.calls.remove(&call).is_some_and(|sent| !sent.given_up)
     }
 
-    /// Gives up what has had no answer for too long. Whether there was any. A vote is asked for again.
+    /// Times out the overdue calls, and queues their vote requests again. Returns whether any call
+    /// timed out, in which case the connection must be replaced.
     pub(crate) fn expire(&mut self, now: Instant) -> bool {
         let mut expired = false;
         for sent in self.calls.values_mut().filter(|sent| !sent.given_up && sent.until <= now) {
@@ -162,7 +175,7 @@ impl Line {
             }
         }
         if expired {
-            // The connection is closed: whatever else was asked on it has no answer either.
+            // The connection will be closed, so its other calls cannot expect a reply either.
             self.calls.values_mut().for_each(|sent| sent.given_up = true);
             self.patience = self.patience.saturating_mul(2).min(PATIENCE_MAX);
             while self.calls.len() > GIVEN_UP_MAX {
@@ -197,16 +210,16 @@ fn append_entries(term: Term, append: Append, me: &str) -> Question {
     })
 }
 
-/// Before the first entry there is no term to name.
+/// The term to send for a position. The position before the first entry has none.
 fn term_of(position: Position) -> Option<u64> {
     (position.index > Index::ZERO).then_some(position.term.0)
 }
 
-/// An entry as the original has it.
+/// Converts an entry of the core to that of the 2014 protocol.
 pub(crate) fn entry(entry: skiff_core::Entry) -> Entry {
     let command = match entry.payload {
         Payload::Command(command) => command,
-        // Nothing else is ever in such a log.
+        // The log holds only commands: no-ops and membership entries are disabled.
         _ => bytes::Bytes::new(),
     };
     Entry { term: entry.term.0, command }

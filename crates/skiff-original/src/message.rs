@@ -1,14 +1,14 @@
-//! What nodes of the original say to each other, and its JSON.
+//! The messages of the 2014 protocol, and their JSON encoding.
 //!
-//! Its peers leave fields out, or set them to `null`: whatever is not said is `None` here. Commands
-//! are never looked into, they stay the text that they came as.
+//! Peers may omit a field or set it to `null`; both are read as `None`. Commands are opaque, and
+//! keep the JSON text in which they arrived.
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _, ser::Error as _};
 use serde_json::value::RawValue;
 use thiserror::Error;
 
-/// The largest whole number that JavaScript tells from its neighbours.
+/// JavaScript's `Number.MAX_SAFE_INTEGER`.
 const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 
 /// A remote procedure call of the 2014 protocol. Missing and `null` fields are read as `None`.
@@ -126,7 +126,8 @@ impl Question {
     }
 }
 
-/// A number as JavaScript has it. Anything below zero was "none" to the original.
+/// Reads a term or an index from a JavaScript number. The 2014 library uses negative numbers for
+/// "none".
 fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     match Option::<f64>::deserialize(from)? {
         None => Ok(None),
@@ -145,6 +146,7 @@ fn number_or_zero<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     number(from).map(Option::unwrap_or_default)
 }
 
+/// Reads a list of entries, with `null` as the empty list.
 fn list<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Entry>, D::Error> {
     Option::deserialize(from).map(Option::unwrap_or_default)
 }
@@ -153,6 +155,7 @@ fn raw<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     <&RawValue>::deserialize(from).map(|text| Bytes::copy_from_slice(text.get().as_bytes()))
 }
 
+/// Writes a command's JSON text unchanged.
 fn as_it_is<S: Serializer>(command: &Bytes, to: S) -> Result<S::Ok, S::Error> {
     let raw: &RawValue = serde_json::from_slice(command).map_err(S::Error::custom)?;
     raw.serialize(to)

@@ -1,5 +1,12 @@
-//! The core among peers of the original's kind: what they say is translated for it, and what it says
-//! for them.
+//! Runs the core among peers of the 2014 protocol, by translating in both directions.
+//!
+//! The core exchanges one-way messages between node IDs, with sequence numbers and match indexes.
+//! The 2014 protocol has calls between names, and each reply is only a term and a flag. `Asked`
+//! tracks the incoming calls, and one `Line` for each peer tracks the outgoing calls.
+//!
+//! For example, an incoming `AppendEntries` is recorded in `Asked`, and passed to the core as an
+//! Append. The core requests a save. Once that is durable, the core emits `Matched`, which `Asked`
+//! turns into a successful reply to each call that it covers.
 
 use std::collections::VecDeque;
 
@@ -19,9 +26,10 @@ use crate::{
     output::{Event, Output, Refused, Save, Unanswered},
 };
 
-/// No message, no save and no part of the log to apply has more bytes of entries than this, unless it is one entry:
-/// nobody shall be busy with any of them for long.
+/// The maximum size of the entries in a message, a save or an apply batch, unless a single entry is
+/// larger. It keeps each of these steps short.
 const PIECE_BYTES: usize = 256 << 10;
+/// The maximum size of a command, and of all uncommitted entries.
 const COMMAND_BYTES: usize = 256 << 20;
 
 /// A Raft node without I/O. Call [`step`](Self::step) with an input, call [`poll`](Self::poll)
@@ -31,25 +39,28 @@ pub struct Node {
     settings: Settings,
     raft: Raft,
     now: Instant,
+    /// By peer number.
     lines: Vec<Line>,
     asked: Asked,
-    /// The log as it was recovered: the core remembers only what came since.
+    /// The log as it was at startup. The core caches only the entries appended since.
     recovered: Vec<CoreEntry>,
-    /// How many entries are saved, and how many will be after the save under way.
+    /// The number of saved entries.
     saved: u64,
+    /// The latest save, and the number of saved entries once it has completed.
     saving: (WriteId, u64),
-    /// The ids behind the numbers that the core has for them.
+    /// The names of the leader and of the candidate voted for. The core knows only their hashes.
     leader: Option<(NodeId, String)>,
     voted_for: Option<(NodeId, String)>,
-    /// So many calls were made.
+    /// The ID of the last outgoing call.
     calls: u64,
-    /// So many entries or signs of life came.
+    /// The number of Appends passed to the core, including heartbeats.
     appends: u64,
+    /// When the next `Event::Heartbeat` is due.
     heartbeat_at: Instant,
     out: VecDeque<Output>,
 }
 
-/// A node is known by its name only, so one that was wiped is taken for who it was.
+/// Derives a node ID from a name. A wiped node therefore keeps its ID.
 fn id_of(name: &str) -> NodeId {
     NodeId(xxh3_128(name.as_bytes()))
 }
@@ -147,6 +158,8 @@ impl Node {
                 self.translate(output);
                 continue;
             }
+            // The core has no more output, so calls of earlier terms get no other reply. A term
+            // must be durable before a reply carries it.
             if self.raft.durable_hard_state().term == self.raft.term() {
                 self.out.extend(self.asked.outdated(self.raft.term()));
             }
@@ -183,8 +196,10 @@ impl Node {
         self.raft.step(self.now, input);
     }
 
+    /// Adds a peer as a voter. The membership is set directly, without consensus.
     fn join(&mut self, name: String) {
-        // Half of what a follower waits for a leader: a lost call shall not cost one its office.
+        // A lost call times out well before the follower's election timer expires, so that it does
+        // not depose the leader.
         let patience = self.settings.min_election_timeout / 2;
         self.lines.push(Line::new(id_of(&name), name, patience));
         let voters = self.lines.iter().map(|line| line.id).chain([self.raft.id()]);
@@ -192,6 +207,7 @@ impl Node {
         self.tell(CoreInput::SetMembership { membership: Box::new(membership) });
     }
 
+    /// Handles all timers that are due: those of incoming calls, outgoing calls and the core.
     fn time_out(&mut self) {
         let now = self.now;
         self.out.extend(self.asked.expire(now));
@@ -209,19 +225,21 @@ impl Node {
         self.tell(CoreInput::Timeout);
     }
 
-    /// Who asks, if it says so; otherwise the peer on whose connection it does.
+    /// The caller's ID and name: the name in the call, or else that of the connection's peer.
     fn caller(&self, peer: usize, name: Option<String>) -> (NodeId, String) {
         let name = name.or_else(|| self.lines.get(peer).map(|line| line.name.clone()));
         let name = name.unwrap_or_default();
         (id_of(&name), name)
     }
 
+    /// Records an incoming call until the core replies to it.
     fn remember(&mut self, call: u64, from: NodeId, term: Term, about: About) {
-        // Longer than anybody waits for it.
+        // A caller with the same settings has timed out by then.
         let until = self.now.after(self.settings.max_election_timeout.max(2_000_000_000));
         self.out.extend(self.asked.put(One { call, from, term, about, until }));
     }
 
+    /// Passes a `RequestVote` to the core.
     fn asked_to_vote(&mut self, peer: usize, call: u64, asked: RequestVote) {
         let (from, name) = self.caller(peer, asked.candidate_id);
         if from == self.raft.id() {
@@ -235,11 +253,13 @@ impl Node {
         self.remember(call, from, term, About::Vote);
         let message = Message::Vote { last, transfer: false };
         self.tell(CoreInput::Message { from, term, message });
+        // The vote is saved by name, which the core does not know.
         if self.raft.status().vote == Some(from) {
             self.voted_for = Some((from, name));
         }
     }
 
+    /// Validates an `AppendEntries` call, and passes it to the core.
     fn asked_to_append(&mut self, peer: usize, call: u64, asked: AppendEntries) {
         let (from, name) = self.caller(peer, asked.leader_id);
         if from == self.raft.id() {
@@ -249,7 +269,8 @@ impl Node {
         let prev = match asked.prev_log_index.map(Index) {
             None | Some(Index::ZERO) => Position::ZERO,
             Some(index) => {
-                // Without a term it is believed that the logs agree there, as the original did.
+                // If the call has no previous term, the logs are assumed to match at that index, as
+                // in the 2014 library.
                 let said = asked.prev_log_term.map(Term);
                 let term = said.or_else(|| self.raft.term_at(index)).unwrap_or_default();
                 Position { term, index }
@@ -259,17 +280,21 @@ impl Node {
             .zip(asked.entries)
             .map(|(index, one)| core_entry(Index(index), one, term))
             .collect();
+        // Terms never decrease along a log, and no entry is newer than its leader.
         let terms = [prev.term].into_iter().chain(entries.iter().map(|one| one.term)).chain([term]);
         if !terms.is_sorted() {
             return self.out.push_back(refuse(call, Unanswered::Disordered));
         }
-        // Who leads no longer may well think so: it is told the new term, as always.
+        // A deposed leader may rightly have conflicting entries. It gets the usual rejection with
+        // the new term, so that it steps down.
         if term >= self.raft.term()
             && let Some(index) = self.conflict(prev, &entries)
         {
             self.out.push_back(Output::Event(Event::Conflict { leader: name, index: index.0 }));
             return self.out.push_back(refuse(call, Unanswered::Conflict));
         }
+        // The protocol has no sequence numbers or rounds. A new round for each call makes the core
+        // reply even to a heartbeat.
         self.appends += 1;
         let seq = self.appends;
         let round = Round(self.appends);
@@ -284,8 +309,8 @@ impl Node {
         }
     }
 
-    /// The first place where something else is committed here. The core would stop for it; but such a peer
-    /// may merely be mistaken, as those of the original were.
+    /// The first index at which an Append conflicts with a committed entry. The core would stop
+    /// with a fatal error, but a peer that runs the 2014 library may simply have a wrong log.
     fn conflict(&self, prev: Position, entries: &[CoreEntry]) -> Option<Index> {
         let committed = self.raft.committed();
         let differs = |at: &Position| {
@@ -296,6 +321,7 @@ impl Node {
         all.take_while(|at| at.index <= committed).find(differs).map(|at| at.index)
     }
 
+    /// Returns the next call to any peer, after dropping the queued messages that are outdated.
     fn next_call(&mut self) -> Option<Output> {
         let now = self.now;
         let number = self.calls + 1;
@@ -330,7 +356,7 @@ impl Node {
             }
             CoreOutput::Event(event) => self.happened(&event),
             CoreOutput::Stop(fatal) => self.out.push_back(Output::Stop(fatal)),
-            // Such a log begins at its beginning for ever, and nobody reads through it.
+            // This node never compacts its log, and requests no reads or membership changes.
             CoreOutput::RestoreSnapshot { .. }
             | CoreOutput::SendSnapshot { .. }
             | CoreOutput::ReadReady { .. }
@@ -338,12 +364,13 @@ impl Node {
         }
     }
 
+    /// Turns a write of the core into a save, which names the vote and the entries to keep.
     fn save(&mut self, write: Write) {
         let Write { id, hard_state: HardState { term, vote }, truncate_from, entries, .. } = write;
         let me = (self.raft.id(), &self.settings.id);
         let names = self.voted_for.iter().map(|(id, name)| (*id, name)).chain([me]);
         let voted_for = names.filter(|(id, _)| Some(*id) == vote).map(|(_, name)| name.clone());
-        // A save that failed may have left a trace, which this one cuts off.
+        // A failed save may have stored some of its entries, so every save truncates first.
         let cut = entries.first().map(|first| first.index).or(truncate_from);
         let keep = cut.map_or(self.saved, |cut| cut.prev().0);
         self.saving = (id, entries.last().map_or(keep, |last| last.index.0));
@@ -356,7 +383,8 @@ impl Node {
         }));
     }
 
-    /// Entries from before the start. What was cut off since is known to the core.
+    /// Reads up to `bytes` of the entries that were recovered at startup, but at least one entry.
+    /// The core does not request those that it has truncated since.
     fn load(&self, from: Index, to: Index, bytes: usize) -> Result<Vec<CoreEntry>, LoadError> {
         let at = |index: Index| usize::try_from(index.prev().0).unwrap_or(usize::MAX);
         let range = at(from)..at(to).min(self.recovered.len());
@@ -370,6 +398,7 @@ impl Node {
         Ok(entries.iter().take_while(fits).cloned().collect())
     }
 
+    /// Turns a message of the core into replies to pending calls, or queues it as a new call.
     fn send(&mut self, to: NodeId, term: Term, message: Message) {
         match message {
             Message::VoteReply { granted } => {
@@ -387,7 +416,7 @@ impl Node {
                     line.say(term, message);
                 }
             }
-            // The original has no words for these.
+            // The 2014 protocol has no other messages.
             _ => {}
         }
     }
@@ -402,10 +431,12 @@ impl Node {
         }
     }
 
+    /// Translates an event of the core into the events of the 2014 library.
     fn happened(&mut self, event: &skiff_core::Event) {
         let term = self.raft.term().0;
         match event {
-            // The core has one candidacy for all terms; the original began it anew with each.
+            // The core stays a candidate across elections, but the 2014 library enters that state
+            // again for each one.
             skiff_core::Event::ElectionTimeout => {
                 let state = Event::State { state: StateName::Candidate, term };
                 self.out.extend([state, Event::ElectionTimeout].map(Output::Event));
@@ -427,6 +458,7 @@ impl Node {
     }
 }
 
+/// The core's settings, with the extensions that 2014 peers do not understand disabled.
 fn config(me: NodeId, settings: &Settings) -> Config {
     let one = settings.min_election_timeout;
     let other = settings.max_election_timeout;
@@ -439,6 +471,7 @@ fn config(me: NodeId, settings: &Settings) -> Config {
         append_bytes: PIECE_BYTES,
         apply_bytes: PIECE_BYTES,
         write_bytes: PIECE_BYTES,
+        // `load` can read only recovered entries, so the core must never evict a later one.
         cache_bytes: usize::MAX,
         command_bytes: COMMAND_BYTES,
         uncommitted_bytes: COMMAND_BYTES,

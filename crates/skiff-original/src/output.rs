@@ -1,4 +1,4 @@
-//! Everything a node may ask of its driver.
+//! A node's outputs: the actions that its driver must perform.
 
 use skiff_core::{Fatal, StateName};
 use thiserror::Error;
