@@ -1,9 +1,81 @@
 //! The node's task. It feeds inputs to the replica and hands each resulting job to a component.
-//! All protocol decisions are the replica's.
 //!
-//! `inputs`, `jobs`, `feed_copy` and `ticks` are parts of the task. The others are components:
+//! # The problem
+//!
+//! The *replica* is a complete Raft node without I/O: it takes an `Input` or a request, together
+//! with the time, and queues `Job`s, such as a log write or a message to send. The *driver* runs
+//! those jobs, and reports their results as further inputs. It makes no protocol decision. But the
+//! driver also sends the heartbeats, so it must never wait for a slow disk, state machine or
+//! client.
+//!
+//! # The loop
+//!
+//! One task owns the replica, and repeats these steps in `Driver::run`:
+//!
+//! 1. Start all jobs that the replica has queued (`jobs`, `feed_copy`).
+//! 2. Admit and send what flow control has delayed, and wake the callers that have a response.
+//! 3. Do the periodic work, if it is due (`ticks`).
+//! 4. Wait for the `mailbox`, a blocking disk job, or the next deadline.
+//! 5. Pass a batch of messages and requests to the replica (`inputs`), then a timeout if one is
+//!    due.
+//!
+//! Jobs start only after the whole batch, so concurrent commands share one log write and one
+//! message to each follower.
+//!
+//! # The components
+//!
+//! | Component | Responsibility |
+//! |---|---|
+//! | `network` | Connections, and flow control for clients and forwarded requests |
+//! | `storage` | The log and the snapshots; checks of the files and of the free space |
+//! | `machine` | The state machine's task, and the batches in flight to it |
+//! | `callers` | The reply channels of local requests |
+//! | `publisher` | The lease and the leadership, which a `Node` reads without asking the driver |
+//! | `telemetry` | The status, events, logs and metrics |
+//! | `share` | For a group on a host, its part of the host's budgets |
+//!
 //! `machine` uses `storage` and `callers`; `network` uses none of them. Components return immediate
-//! results to the driver, and send later ones to its `mailbox`.
+//! results to the driver, and send later ones to its `mailbox`. A *lane* is a queue of jobs that
+//! must run in order: the disk has one, and the state machine has another.
+//!
+//! # The threads
+//!
+//! ```text
+//!  application            skiff-node                 skiff-machine
+//!  Node --- mailbox ----> driver, sockets -- Work -> state machine
+//!   ^                      |         ^                 |       |
+//!   |                      v         +---- mailbox ----+       |
+//!   |                     log thread, blocking threads         |
+//!   +------------------------ responses -----------------------+
+//! ```
+//!
+//! That is an *isolated* node. Any other node runs its driver, and usually its state machine, as
+//! tasks on the application's runtime. On a host, the drivers of many groups share a thread
+//! (`turns`), and their state machines share a pool. Waking another thread costs a system call, so
+//! work crosses threads in batches: through `mailbox` inwards, and through `wakeups` outwards.
+//!
+//! # An example
+//!
+//! A command on the leader takes this path:
+//!
+//! 1. `Node::command` encodes the command, and puts it into the mailbox with a reply channel.
+//! 2. The driver stores the channel in `callers` under a *token*, the number by which the replica
+//!    knows the request. It passes all waiting commands to the replica together, as a *run*.
+//! 3. The replica appends the run. It queues a `Job::Write` for `storage`, and a `Job::Send` to
+//!    each follower for `network`.
+//! 4. `Input::Persisted` and the followers' replies arrive in the mailbox. Once the entries are
+//!    committed and locally durable, the replica queues a `Job::Apply`.
+//! 5. The driver sends the entries and their reply channels to the state machine's task.
+//! 6. That task applies the entries, reports `Input::Applied`, and answers the callers itself.
+//!
+//! A follower forwards the command instead, and `Job::Respond` delivers the leader's response.
+//!
+//! # Idle groups
+//!
+//! A host may run thousands of groups, so an idle group must cost nothing. Its replica is *asleep*
+//! when it has stopped its Raft timers. The group is *dormant* when the driver has no work in
+//! flight either. A dormant group ticks once more, to publish its status, and is then *resting*: it
+//! does not tick until something happens.
 
 pub(crate) mod applied;
 pub(crate) mod callers;
@@ -72,13 +144,16 @@ pub(crate) struct Driver {
     memory: Memory,
     mailbox: Mailbox,
     clock: Clock,
+    /// The time that the replica is given. It is read once per wake-up, and not for each input.
     now: Instant,
     started_at: Instant,
     ticked_at: Instant,
     published_at: Instant,
+    /// Nanoseconds between ticks. For a group, each status update chooses it again.
     interval: u64,
     /// The store has refused a write, and the free space has not been checked since one succeeded.
     was_refused: bool,
+    /// Whether the group was dormant at the last call of `tick`.
     was_dormant: bool,
     /// A dormant group has had its last tick, and only traffic that did not wake it since.
     is_resting: bool,
@@ -90,6 +165,7 @@ pub(crate) struct Driver {
     run: Vec<LocalCommand>,
     /// Stop requests that wait for the disk lane. A stopped replica would ignore a job's failure.
     deferred_stops: Vec<Input>,
+    /// The result of `Job::Stop`. Once it is set, the loop shuts the node down.
     ended: Option<Result<(), NodeError>>,
 }
 
@@ -138,8 +214,10 @@ impl Driver {
         let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
         let timer = tokio::time::sleep_until(self.clock.runtime_instant(self.now));
         tokio::pin!(timer);
+        // The deadline that the timer is set to.
         let mut armed_for = self.now;
         loop {
+            // Finish all that the last batch has caused before waiting again.
             self.run_jobs();
             self.admit_clients();
             self.network.flush(self.now, &self.replica);
@@ -153,6 +231,7 @@ impl Driver {
                 inbox.shrink();
             }
             // An early wake-up is harmless, and cheaper than resetting the timer for every message.
+            // A resting group is the exception: it would wake for a tick that it does not need.
             if timer.is_elapsed()
                 || deadline < armed_for
                 || (self.is_resting && deadline > armed_for)
@@ -172,8 +251,8 @@ impl Driver {
             if self.share.is_some() {
                 self.await_turn(&mut inbox, deadline < tick).await;
             }
-            // A multi-thread runtime runs a woken task next, so the first caller would start a batch
-            // of one. Let the other runnable callers submit too, unless the caller is alone.
+            // A multi-thread runtime runs a woken task next, so the first caller would start a
+            // batch of one. Let the other runnable callers submit too, unless the caller is alone.
             if has_workers
                 && inbox.requests() > 0
                 && (self.last_batch > 1 || self.callers.any_waiting())
@@ -192,8 +271,14 @@ impl Driver {
     }
 
     /// Lets a group wait behind the others, unless it has work that a client or a peer awaits.
+    ///
+    /// When a host restarts or fails, thousands of groups wake at once. If all of them ran, they
+    /// would miss their election timeouts. `is_replica_due` says whether the timer was set for a
+    /// deadline of the replica, and not for a tick.
     async fn await_turn(&mut self, inbox: &mut Receiver, is_replica_due: bool) {
         let Some(share) = &self.share else { return };
+        // Two kinds of work can wait: the timeout of a replica that has no leader and no request,
+        // and connections that went up or down while the group was dormant.
         let can_wait = if inbox.is_empty() {
             is_replica_due && self.replica.only_lacks_leader()
         } else {
@@ -204,6 +289,8 @@ impl Driver {
             && !self.storage.is_busy()
             && self.replica.only_awaits_waking()
         {
+            // Only the end of the sleep is due, which is the least urgent work of all. In both
+            // branches, urgent work that arrives meanwhile ends the wait.
             tokio::select! {
                 () = share.budgets.pace_last() => {}
                 () = inbox.wait(true) => {}
@@ -214,18 +301,25 @@ impl Driver {
                 () = inbox.wait_for_work() => {}
             }
         }
+        // Traffic that does not wake the replica needs no tick. Anything else, such as a request or
+        // a lost connection, may change the status, so the group ticks once more.
         self.is_resting &= inbox.has_only_traffic();
+        // A `while_leader` task keeps its leader awake.
         self.replica.prevent_sleep(self.publisher.has_leader_task());
     }
 
+    /// Passes the result of a disk lane job to the replica, and resumes what waited for the lane.
     fn disk_job_completed(&mut self, result: Option<Input>) {
         self.now = self.clock.now();
         self.is_resting = false;
         self.step_if(result);
         self.run_jobs();
+        // A check of the free space is postponed while the lane is busy, and the ticks of a dormant
+        // group do not make up for it.
         if self.was_dormant {
             self.storage.check_space_if_due(self.now);
         }
+        // If the lane has started another job, `handle` defers these again.
         for stop in mem::take(&mut self.deferred_stops) {
             self.handle(Message::Input(stop));
         }
@@ -237,6 +331,7 @@ impl Driver {
         ended: Result<(), NodeError>,
         mut inbox: Receiver,
     ) -> Result<(), NodeError> {
+        // The stopped replica refuses each remaining request, so every caller gets an outcome.
         inbox.close();
         self.handle_batch(&mut inbox, usize::MAX);
         self.run_jobs();
@@ -245,6 +340,7 @@ impl Driver {
         let last = last.map(|state| FinalSnapshot::new(*state, &self.storage, span.clone()));
         let machine = self.machine.close(self.now, span, last);
         self.network.shutdown();
+        // This withdraws the lease and publishes the final status, before the slow steps below.
         drop((self.publisher, self.telemetry, self.replica, self.callers));
         // The final snapshot needs the log open, and no other snapshot being written.
         let mut checkpointed = Ok(());
@@ -252,6 +348,7 @@ impl Driver {
         stored.map_err(NodeError::from).and(ended).and(checkpointed)
     }
 
+    /// Passes an input to the replica, after updating the components that depend on it.
     fn step(&mut self, input: Input) {
         if let Input::Persisted { write } | Input::WriteFailed { write, .. } = &input {
             self.storage.write_ended(*write, self.now);
@@ -269,6 +366,8 @@ impl Driver {
             Input::WriteFailed { reason, .. } => {
                 tracing::error!(parent: &node_span(&self.replica), reason, "log write failed");
             }
+            // The measurement in flight may predate this write. Unless the replica deducts the
+            // write from the result, a leader could accept more than its volume holds.
             Input::Persisted { .. } if self.storage.is_checking_space() => {
                 self.replica.measuring_space();
             }
@@ -279,6 +378,7 @@ impl Driver {
             }
             Input::Room { .. } => {
                 self.storage.space_checked();
+                // The other periodic checks of the disk follow the rhythm of this one.
                 self.machine.check_files();
                 // An engine's usage can fall without a command, which the quota might refuse.
                 self.replica.set_quota_usage(self.publisher.quota_usage());
@@ -293,7 +393,8 @@ impl Driver {
         self.advance(|replica, now| replica.step(now, input));
     }
 
-    /// Runs a step of the replica, and publishes the status if that ends the replay.
+    /// Runs a step of the replica. If that ends the replay of the log after a restart, publishes
+    /// the status at once, because local reads wait for that change.
     fn advance<T>(&mut self, step: impl FnOnce(&mut Replica, Instant) -> T) -> T {
         let was_replaying = self.replica.is_replaying();
         let result = step(&mut self.replica, self.now);
@@ -303,8 +404,11 @@ impl Driver {
         result
     }
 
-    /// A node with a full disk applies no batch that would trigger a save. It would neither remove
-    /// the history of compacted entries, nor write the rest when the space returns.
+    /// Saves the feed's history in the background, if a save is due or has failed.
+    ///
+    /// The state machine's task normally does that after a batch, but a node with a full disk
+    /// applies no batch. It would neither remove the history of compacted entries, nor write the
+    /// rest when the space returns.
     fn save_history_if_due(&self) {
         let log = self.machine.applied_log();
         if log.history.awaits_save() {
@@ -319,6 +423,7 @@ impl Driver {
         }
     }
 
+    /// Passes the queued requests of remote clients to the replica, as far as their budget allows.
     fn admit_clients(&mut self) {
         let admitted = self.network.admit(self.now, &self.replica);
         if !admitted.is_empty() {

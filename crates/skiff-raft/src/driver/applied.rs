@@ -10,6 +10,8 @@ use tokio::sync::Notify;
 
 use crate::feed::history::History;
 
+/// What the state machine's task shares with handles and feeds, which read it without a message to
+/// the driver.
 #[derive(Debug, Default)]
 pub(crate) struct AppliedLog {
     index: AtomicU64,
@@ -55,6 +57,8 @@ impl AppliedLog {
     /// Waits until `check` returns a value; `None` if the node stops first. Cancel safe.
     pub(crate) async fn wait_for<T>(&self, check: impl Fn(&Self) -> Option<T>) -> Option<T> {
         loop {
+            // Subscribe before the check, or a change between the check and the wait would be lost.
+            // Likewise, read the flag first, so that the check sees all that preceded the close.
             let changed = self.changed.notified();
             let is_closed = self.is_closed.load(SeqCst);
             match check(self) {

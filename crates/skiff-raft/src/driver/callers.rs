@@ -81,9 +81,12 @@ impl Wake for CancelWaker {
     }
 }
 
+/// The waiting callers by token. The caller of token `t` is in slot `t - first` of the queue, or
+/// among the stragglers if `t` is below `first`.
 pub(crate) struct Callers {
     /// The token of the first slot in the queue.
     first: u64,
+    /// A slot is vacant once its caller is answered, cancelled or passed on with a batch.
     queue: VecDeque<Option<Caller>>,
     /// Long-waiting callers that were moved out, so that the queue does not grow behind them.
     stragglers: BTreeMap<u64, Caller>,
@@ -147,6 +150,8 @@ impl Callers {
         Some(caller)
     }
 
+    /// Pops the vacant slots at the front. If the queue is still mostly vacant, also moves out the
+    /// oldest callers, which keep the slots behind them alive.
     fn shrink(&mut self) {
         while self.queue.front().is_some_and(Option::is_none)
             || self.queue.len() > VACANT_MAX + 4 * self.waiting
@@ -158,7 +163,7 @@ impl Callers {
     /// Removes the local callers of a batch, in log order, for the state machine task to answer.
     /// `None` if there are none.
     pub(crate) fn take_batch(&mut self, tokens: &[(Index, Token)]) -> Option<BatchWaiters> {
-        // They are mostly the oldest callers, in order.
+        // The callers are mostly the oldest ones, in order. That prefix is drained in one step.
         let oldest = (self.first..).zip(tokens).take_while(|(next, (_, token))| *next == token.0);
         let (oldest, others) = tokens.split_at(oldest.count().min(self.queue.len()));
         let mut callers = Vec::with_capacity(oldest.len());
@@ -168,6 +173,7 @@ impl Callers {
         }
         self.first += oldest.len() as u64;
         self.shrink();
+        // The rest are looked up one by one. A remote request has no caller here.
         let others = others.iter().filter(|(_, token)| !is_remote(*token));
         callers.extend(others.filter_map(|(_, token)| Some((*token, self.remove(*token)?))));
         (!callers.is_empty()).then(|| Arc::new(Mutex::new(callers)))

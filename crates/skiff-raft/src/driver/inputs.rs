@@ -16,6 +16,10 @@ use super::{
 use crate::clock::nanos;
 
 impl Driver {
+    /// Handles up to `limit` messages, and then about as many requests.
+    ///
+    /// Messages come first, so that a backlog of commands delays no heartbeat. The replica also
+    /// needs a waiting `Input::Applied` before any later request.
     pub(super) fn handle_batch(&mut self, inbox: &mut Receiver, limit: usize) {
         for _ in 0..limit {
             let Some(message) = inbox.next_message() else { break };
@@ -33,6 +37,7 @@ impl Driver {
         }
     }
 
+    /// Passes a message to the replica, or to the component that it concerns.
     pub(super) fn handle(&mut self, message: Message) {
         match message {
             Message::Input(Input::Signal { link, signal: Signal::Received(envelope) }) => {
@@ -40,6 +45,7 @@ impl Driver {
             }
             Message::FromClient(message) => self.receive(message.link, message.envelope),
             Message::ClientTooFast(link) => self.network.cut_off(link, &self.replica),
+            // A stopped replica would ignore the failure of the disk job that is still running.
             Message::Input(stop @ (Input::Stop | Input::Leave)) if self.storage.is_busy() => {
                 self.deferred_stops.push(stop);
             }
@@ -64,6 +70,7 @@ impl Driver {
             }
             Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
             Message::Feed(result) => self.replica.feed_task_done(self.now, *result),
+            // The sender waits for this drop, which shows that its earlier messages are handled.
             Message::Barrier(reply) => drop(reply),
             Message::Detached(reason) => self.replica.set_detached(reason),
             Message::DataFault(fault) => {
@@ -78,6 +85,7 @@ impl Driver {
         }
     }
 
+    /// Passes an envelope to the replica, unless the network queues or rejects it.
     fn receive(&mut self, link: LinkId, envelope: Envelope) {
         if let Some(input) = self.network.receive(link, envelope, self.now, &self.replica) {
             self.replica.step(self.now, input);
@@ -89,6 +97,7 @@ impl Driver {
     #[inline(never)]
     fn submit_run(&mut self, commands: impl Iterator<Item = Command>) {
         let mut run = mem::take(&mut self.run);
+        // Tokens are consecutive, so the first one identifies those of the whole run.
         let first = self.callers.next_token();
         for Command { bytes, mode, timeout, reply } in commands {
             if !reply.is_cancelled() {
@@ -96,12 +105,16 @@ impl Driver {
                 run.push(LocalCommand::new(bytes, mode, self.now.after(timeout)));
             }
         }
+        // Commands that were appended together cannot be cancelled, so their callers need no watch.
+        // Any others may have to wait, for example for a leader.
         if !self.advance(|replica, now| replica.request_run(now, first, &mut run)) {
             (first.0..self.callers.next_token().0).for_each(|token| self.watch(Token(token)));
         }
         self.run = run;
     }
 
+    /// Starts one request of the application. A feed's reads bypass the replica, and their
+    /// background jobs reply to the feed directly.
     fn serve(&mut self, request: Request, inbox: &mut Receiver) {
         match request {
             Request::Commands(count) => self.submit_run(inbox.commands(count)),
@@ -133,6 +146,7 @@ impl Driver {
                 });
             }
             Request::Status(reply) => {
+                // A sleeping replica takes no steps, so its clock is out of date. This updates it.
                 if self.replica.is_asleep() {
                     self.step(Input::Timeout);
                 }
@@ -154,6 +168,7 @@ impl Driver {
         self.watch(token);
     }
 
+    /// Has a request cancelled when its caller goes away, unless it is already too late for that.
     fn watch(&self, token: Token) {
         if self.replica.can_cancel(token) {
             self.callers.watch(token, &self.mailbox);

@@ -16,10 +16,14 @@ use super::{
 use crate::{error::NodeError, telemetry::node_span};
 
 impl Driver {
+    /// Starts the replica's jobs until none is left, including those that immediate results cause.
     pub(super) fn run_jobs(&mut self) {
+        // The entries of a write or an apply job arrive here, shared with the log and not copied.
         let mut entries = Run::default();
         loop {
             let task = self.replica.next_shared_task(&mut entries);
+            // Publish before the job runs. For example, the lease must be withdrawn before the
+            // message that ends it is sent.
             self.publisher.publish(&self.replica);
             let Some(task) = task else { break };
             self.run_task(task, &mut entries);
@@ -27,6 +31,8 @@ impl Driver {
         while let Some(task) = self.replica.next_feed_task() {
             self.run_feed_task(task);
         }
+        // The groups of a host share one disk, so each limits its feed holds by those of the
+        // others.
         if let Some(share) = &mut self.share {
             let others = share.other_holds(self.replica.freeable_hold_bytes());
             self.replica.set_other_holds(others);
@@ -36,6 +42,10 @@ impl Driver {
         self.telemetry.metrics().committed(committed.unwrap_or_default());
     }
 
+    /// Hands one job to its component, without waiting for it. A result that is known at once goes
+    /// straight to the replica, and any other arrives later as an input.
+    ///
+    /// `entries` has the entries of a `Job::Write` or a `Job::Apply`, and is left empty.
     #[inline]
     fn run_task(&mut self, task: Task, entries: &mut Run) {
         match task.job {
@@ -64,6 +74,8 @@ impl Driver {
                 let result = log.identify(&identity).map_err(|error| error.to_string());
                 Some(Input::Identified { result })
             }),
+            // The node rejoins: the store quarantines its files. The state machine's files may be
+            // among them, so the state machine is opened only afterwards, through `opener`.
             Job::BeginAnew(identity) => {
                 let opener = self.machine.take_opener();
                 self.on_disk(move |log| match log.begin_anew(&identity) {
@@ -95,6 +107,8 @@ impl Driver {
             }
 
             Job::Apply(apply) => {
+                // The reply channels travel with the batch, so that the state machine's task can
+                // answer the callers without a detour through the driver.
                 let callers = self.callers.take_batch(&apply.tokens);
                 self.machine.apply(
                     Committed { entries: mem::take(entries), tokens: apply.tokens },
@@ -115,6 +129,7 @@ impl Driver {
             Job::CloseMachine { index, reason } => {
                 self.submit(Work::Close { index, reason });
             }
+            // A backup that cannot be stored is served straight from the state machine.
             Job::TakeSnapshot { meta } if task.is_stream => {
                 let log = self.storage.reader();
                 let streams = self.storage.streams().clone();
@@ -126,6 +141,7 @@ impl Driver {
                 self.submit(Work::TakeSnapshot { meta, log, removes_stubs });
             }
             Job::Query { token, query, until } => {
+                // The state machine's task does not have the node's clock.
                 let until = std::time::Instant::now() + Duration::from_nanos(until.since(self.now));
                 self.submit(Work::Query(Query { token, bytes: query, until }));
             }
@@ -133,11 +149,13 @@ impl Driver {
             Job::ReadReady { token, .. } => self.callers.allow_read(token),
             Job::Respond { token, response } => self.callers.respond(token, response),
             Job::Refuse { token, reason } => {
+                // A caller that has left the queue may be in a batch that is being applied.
                 if let Some(reason) = self.callers.refuse(token, reason) {
                     self.machine.refuse(token, reason);
                 }
             }
 
+            // A remote client asks for the status.
             Job::Describe { token } => {
                 let status = self.status(true);
                 let result = serde_json::to_vec(&status).map(Bytes::from).map_err(|error| {
@@ -145,6 +163,8 @@ impl Driver {
                 });
                 self.step(Input::Responded { token, result });
             }
+            // Another instance of the cluster has replaced this one. Record that on disk, or the
+            // node would serve again after a restart.
             Job::Event(event @ Event::Superseded { instance, .. }) => {
                 self.on_disk(move |log| {
                     if let Err(error) = log.set_successor(Successor::new(instance)) {
@@ -169,6 +189,7 @@ impl Driver {
         self.machine.submit(work, self.now);
     }
 
+    /// Runs a job on the disk lane. An in-memory store runs it at once.
     fn on_disk(&mut self, job: impl FnOnce(&mut dyn LogStore) -> Option<Input> + Send + 'static) {
         let result = self.storage.run(job);
         self.step_if(result);

@@ -173,6 +173,7 @@ struct Queues {
     commands: VecDeque<Command>,
     /// Bytes of commands that the driver has not handled yet.
     bytes: usize,
+    /// Beyond this many `bytes`, commands are refused as busy.
     limit: usize,
     /// The unused part of the current block.
     block: BytesMut,
@@ -229,6 +230,7 @@ impl Mailbox {
     /// Reports an applied batch, and leaves any wake-up to a following [`put_all`](Self::put_all).
     pub(crate) fn applied(&self, index: Index) {
         let mut queues = self.queues();
+        // Only the newest index matters, so the reports that an idle driver has not read merge.
         if let Some(Message::Input(Input::Applied { index: last })) = queues.messages.back_mut() {
             *last = index;
         } else if !queues.is_closed {
@@ -243,6 +245,7 @@ impl Mailbox {
             drop(queues);
             return messages.clear();
         }
+        // Without new messages, the queue may still hold an applied batch that the driver awaits.
         if !messages.is_empty() || (queues.awaits_apply && !queues.messages.is_empty()) {
             queues.messages.extend(messages.drain(..));
             Self::notify(queues);
@@ -272,6 +275,7 @@ impl Mailbox {
         let mut queues = self.reserve(bytes.len() + Entry::OVERHEAD)?;
         let bytes = if bytes.len() <= PACKED_MAX {
             if queues.block.capacity() < bytes.len() {
+                // A block lives until the last command in it is dropped.
                 queues.block = BytesMut::with_capacity(BLOCK_BYTES);
             }
             queues.block.extend_from_slice(&bytes);
@@ -280,6 +284,8 @@ impl Mailbox {
             bytes
         };
         queues.commands.push_back(Command { bytes, mode, timeout: nanos(timeout), reply });
+        // The count keeps the command's place among the other requests. Consecutive commands share
+        // one, and so become one run.
         match queues.requests.back_mut() {
             Some(Request::Commands(count)) if *count < BATCH_MAX => *count += 1,
             _ => queues.requests.push_back(Request::Commands(1)),
@@ -295,6 +301,7 @@ impl Mailbox {
         if queues.is_closed {
             return Err(CommandError::Stopped { outcome: Outcome::NotApplied, position: None });
         }
+        // An empty queue takes any command, or one above the limit could never be sent.
         if weight > 0 && queues.bytes > 0 && queues.bytes + weight > queues.limit {
             return Err(CommandError::Busy { bytes: queues.bytes });
         }
@@ -361,6 +368,8 @@ impl Receiver {
                 if !self.has_only_link_changes() {
                     return Poll::Ready(());
                 }
+                // A message may have arrived since `take` unlocked the queues. It would wake no
+                // task, so wait only if the queues are still empty.
                 let mut queues = self.mailbox.queues();
                 if queues.messages.is_empty() && queues.requests.is_empty() {
                     queues.driver = Some(context.waker().clone());
@@ -394,6 +403,8 @@ impl Receiver {
             self.take(Some((context.waker(), awaits_apply)));
             match (self.is_empty(), mem::replace(&mut has_yielded, true)) {
                 (true, _) => {}
+                // Items that are found on the first poll are returned on the second, so that the
+                // other tasks run in between.
                 (false, true) => return Poll::Ready(()),
                 (false, false) => context.waker().wake_by_ref(),
             }
@@ -406,6 +417,7 @@ impl Receiver {
     /// says whether an applied batch does.
     pub(crate) fn take(&mut self, waiter: Option<(&Waker, bool)>) {
         let mut queues = self.mailbox.queues();
+        // A request counts against the limit until it is handled, and not only until it is taken.
         queues.bytes -= mem::take(&mut self.handled);
         transfer(&mut queues.messages, &mut self.messages);
         transfer(&mut queues.requests, &mut self.requests);

@@ -1,4 +1,23 @@
 //! The transport, its connections, and flow control for remote clients and forwarded requests.
+//!
+//! Raft limits its own messages, and repeats those that are lost. Neither holds for requests and
+//! responses: a client can send any number, and nothing repeats one that is dropped. Four stages
+//! therefore bound their memory:
+//!
+//! ```text
+//!  client's request  --> intake --> mailbox --> client_queues --> replica
+//!  response          <------------- backlog <-------------------- replica
+//!  forwarded request <------------- backlog <-- forwarding <----- replica
+//! ```
+//!
+//! - `intake` limits the messages of clients that wait in the mailbox.
+//! - `client_queues` delays a request until the budget has space for its response.
+//! - `forwarding` limits the unanswered requests that this node has forwarded.
+//! - `backlog` keeps a request or a response while its connection's send queue is full.
+//!
+//! For example, if a client stops reading, its responses fill the send queue and then the backlog.
+//! Its further requests wait in `client_queues`, and if it starves the other clients, it is
+//! disconnected.
 
 mod backlog;
 mod client_queues;
@@ -59,6 +78,7 @@ impl LocalNode for Replica {
 
 pub(crate) struct Network {
     transport: Arc<dyn Transport>,
+    /// The open connections. A *link* is a connection under the ID by which the replica knows it.
     links: BTreeMap<LinkId, Arc<dyn Connection>>,
     /// The number of connections accepted so far.
     accepted: u64,
@@ -120,6 +140,7 @@ impl Network {
         self.listen(LinkId::Accepted(self.accepted), connection);
     }
 
+    /// Registers a connection, and routes its signals through the intake into the mailbox.
     fn listen(&mut self, link: LinkId, connection: Arc<dyn Connection>) {
         let mailbox = self.mailbox.clone();
         let intake = LinkIntake::new(link, self.intake.clone());
@@ -151,6 +172,8 @@ impl Network {
         self.transport.shutdown();
     }
 
+    /// Sends one of the replica's messages. A response is counted against its client's budget, and
+    /// a forwarded request may have to wait for its window.
     pub(super) fn send(
         &mut self,
         link: LinkId,
@@ -174,8 +197,10 @@ impl Network {
         }
     }
 
+    /// Hands an envelope to its connection, or else to the backlog, and enforces the memory limits.
     fn enqueue(&mut self, link: LinkId, envelope: Envelope, now: Instant, node: &impl LocalNode) {
         let lane = (link, envelope.is_bulk());
+        // A request or a response must not overtake those in the backlog. Raft's messages may.
         let must_wait = is_sent_once(&envelope) && self.backlog.has(lane);
         let unsent = if must_wait { Some(envelope) } else { self.try_send(link, envelope, node) };
         if let Some(envelope) = unsent {
@@ -184,6 +209,8 @@ impl Network {
                 self.evict(link, node);
             }
         }
+        // Between measurements, the budget counts every response as unsent. Measure again to learn
+        // what is really left, and to disconnect a client if that is still too much.
         if self.clients.is_over_budget() {
             self.measure_clients(now, node);
         }
@@ -218,6 +245,8 @@ impl Network {
         inputs
     }
 
+    /// Measures each client's unsent responses, and disconnects the clients that the budget
+    /// selects.
     fn measure_clients(&mut self, now: Instant, node: &impl LocalNode) {
         let links = &self.links;
         let backlog = &self.backlog;
@@ -228,6 +257,7 @@ impl Network {
         }
     }
 
+    /// Returns the input for an admitted request, or sends the rejection of a refused one.
     fn execute(
         &mut self,
         link: LinkId,
@@ -260,6 +290,7 @@ impl Network {
         }
         for lane in self.backlog.begin_retry(now) {
             while let Some(envelope) = self.backlog.pop_front(lane) {
+                // The caller has timed out or gone, so its request need not be sent any more.
                 if let Body::Request(request) = &envelope.body
                     && !node.is_pending(Token(request.id))
                 {
@@ -282,6 +313,7 @@ impl Network {
         node: &impl LocalNode,
     ) -> Option<Envelope> {
         let connection = self.links.get(&link)?;
+        // `send` consumes the envelope even if it fails.
         let kept = is_sent_once(&envelope).then(|| envelope.clone());
         match connection.send(envelope) {
             Ok(()) | Err(NotSent::Down) => None,
@@ -316,6 +348,7 @@ impl Network {
         }
     }
 
+    /// Closes a connection. The replica did not ask for that, so it is told that the link is down.
     fn disconnect(&mut self, link: LinkId, reason: &str, node: &impl LocalNode) {
         warn!(target: TARGET, parent: &node.span(), %link, "closing a connection: {reason}");
         self.close(link);

@@ -18,6 +18,7 @@ use crate::clock::Clock;
 #[derive(Debug)]
 pub(crate) struct ReadPermits {
     clock: Clock,
+    /// The end of the lease on `clock`; zero without a lease.
     lease_until: AtomicU64,
     lease_index: AtomicU64,
     /// See [`Replica::current_at`]; zero for never.
@@ -39,13 +40,16 @@ impl ReadPermits {
     }
 }
 
+/// The published values. Comparing them saves the atomic stores for most jobs.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Facts {
     lease: Option<Lease>,
     current_at: Option<Instant>,
     /// The term, once this leader's state machine has caught up.
     leads: Option<Term>,
+    /// The first index in the log.
     first: Index,
+    /// The index from which a feed's compacted entries may still be copied from a peer.
     expected_from: Option<Index>,
 }
 
@@ -80,6 +84,7 @@ impl Publisher {
         self.leadership.subscribe()
     }
 
+    /// Publishes what has changed in the replica since the last call.
     #[inline]
     pub(crate) fn publish(&mut self, replica: &Replica) {
         let raft = replica.raft();
@@ -91,6 +96,7 @@ impl Publisher {
             expected_from: replica.feed_expected_from(),
         };
         if facts != self.published {
+            // A feed that waits for an entry must learn that it was compacted, or has been copied.
             if facts.first != self.published.first
                 || facts.expected_from != self.published.expected_from
             {
@@ -104,6 +110,7 @@ impl Publisher {
     }
 
     fn store(&mut self, facts: Facts) {
+        // The index comes first, so that a reader never pairs a new lease with an older index.
         if let Some(lease) = facts.lease {
             self.permits.lease_index.store(lease.index.0, SeqCst);
         }

@@ -47,10 +47,12 @@ pub(crate) struct Slot<T> {
 
 struct State<T> {
     value: Value<T>,
+    /// Woken when the receiver cancels the request.
     on_cancel: Option<Waker>,
 }
 
 enum Value<T> {
+    /// The waker is that of the receiver, once it has been polled.
     Pending(Option<Waker>),
     /// `None` if the sender was dropped, or the value has been received.
     Final(Option<T>),
@@ -178,6 +180,7 @@ pub(crate) struct Receiver<T> {
     slot: Arc<Slot<T>>,
     /// Whether dropping this cancels the request.
     cancels: bool,
+    /// Whether a poll has returned `Pending`, so that the task has already yielded.
     has_waited: bool,
 }
 
@@ -214,6 +217,8 @@ impl<T> Drop for Receiver<T> {
     #[inline]
     fn drop(&mut self) {
         if self.cancels {
+            // Set the flag under the lock, so that a concurrent `on_cancel` either sees it, or has
+            // stored its waker.
             let mut state = self.slot.state();
             self.slot.is_cancelled.store(true, Ordering::Relaxed);
             let _cancel = Wakeup(state.on_cancel.take());

@@ -1,4 +1,12 @@
 //! The budgets that the groups of a host share, and one group's part of them.
+//!
+//! A standalone node limits only itself. On a host, the sum matters too: thousands of groups could
+//! exhaust the memory, or write their snapshots at the same time.
+//!
+//! The groups also share their threads. For example, when another host fails, all groups that it
+//! led need an election. If they campaigned at once, they would miss their timeouts and campaign
+//! again. Such work is therefore *paced*: a group first takes one of a few *turns*, and each turn
+//! becomes free again after a short interval. Work that a request awaits needs no turn.
 
 use std::{
     pin::pin,
@@ -20,11 +28,14 @@ use crate::GroupStatus;
 
 /// This many groups may start, campaign, or wake for a change of their connections in each interval.
 const PACE_GROUPS: usize = 16;
-/// Its timer waits behind the running groups, so the interval stretches under load.
+/// How long a turn stays taken. Its timer waits behind the running groups, so the interval
+/// stretches under load.
 const PACE_INTERVAL: Duration = Duration::from_millis(3);
-/// Time beyond this counts twice.
+/// If a turn has lasted longer than this, the thread is overloaded. The turn then stays taken for
+/// the excess once more, which slows the pace further.
 const BUSY: Duration = Duration::from_millis(20);
-/// The end of a sleep waits for this long a pause in those turns, but at most `DEFERRAL_MAX`.
+/// A group whose sleep ends waits until no other has been paced for this long, but at most for
+/// `DEFERRAL_MAX`.
 const QUIET: Duration = Duration::from_millis(500);
 const DEFERRAL_MAX: Duration = Duration::from_secs(20);
 /// The most snapshots that are written at once.
@@ -43,10 +54,14 @@ pub(crate) struct Budgets {
     pub(crate) has_changed: AtomicBool,
     /// The warnings of all groups since then.
     pub(crate) warnings: AtomicUsize,
+    /// The thread whose load the turns follow.
     thread: Turns,
     turns: Arc<Semaphore>,
+    /// Whether `pace` has granted a turn since `pace_last` last checked.
     has_paced: AtomicBool,
+    /// The queue of the groups in `pace_last`.
     deferred: Mutex<()>,
+    /// The bytes that are divided among the writers.
     memory: usize,
     /// The groups whose logs are growing.
     writers: AtomicUsize,
@@ -96,6 +111,7 @@ impl Budgets {
         self.turn().await;
     }
 
+    /// Waits for a free turn. A background task releases it, so the caller continues at once.
     async fn turn(&self) {
         let turn = Arc::clone(&self.turns).acquire_owned().await;
         let thread = self.thread.clone();
@@ -110,11 +126,14 @@ impl Budgets {
     }
 }
 
+/// One group's part of the budgets. Dropping it removes the group from the host's sums.
 pub(crate) struct Share {
     pub(crate) budgets: Arc<Budgets>,
     /// The group's own limit.
     memory: usize,
+    /// The group's last log index at the previous tick.
     last: Index,
+    /// Whether the group is counted in the host's `writers`.
     is_writing: bool,
     /// The group's part of the host's `held_bytes`.
     held_bytes: u64,
@@ -148,6 +167,7 @@ impl Share {
     pub(super) fn memory(&mut self, last: Index, is_dormant: bool) -> usize {
         self.set_writing(last != self.last && !is_dormant);
         self.last = last;
+        // An idle group gets the part that it would have if it began to write.
         let writers = self.budgets.writers.load(Relaxed) + usize::from(!self.is_writing);
         (self.budgets.memory / writers).max(MEMORY_MIN).min(self.memory)
     }
@@ -173,6 +193,7 @@ impl Share {
         }
     }
 
+    /// Counts a warning. Returns whether it is within the host's limit, and so may be logged.
     pub(super) fn may_warn(&self) -> bool {
         self.budgets.warnings.fetch_add(1, Relaxed) < Budgets::WARNINGS_MAX
     }

@@ -28,12 +28,15 @@ pub(crate) fn stop_timeout(options: &Options, is_durable: bool) -> Duration {
 #[derive(Clone)]
 pub(crate) struct Stopper {
     pub(crate) mailbox: Mailbox,
+    /// The driver's result, once it has ended.
     pub(crate) ended: watch::Receiver<Option<Result<(), NodeError>>>,
     pub(crate) workers: WorkersWatch,
     pub(crate) timeout: Duration,
 }
 
 impl Stopper {
+    /// Requests a graceful shutdown, and waits for the driver and then for its workers. Both waits
+    /// share one deadline. The driver's own error takes precedence over late workers.
     pub(crate) async fn stop(self) -> Result<(), NodeError> {
         self.mailbox.control(Input::Leave);
         let deadline = deadline_after(self.timeout);

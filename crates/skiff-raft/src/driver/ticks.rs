@@ -18,7 +18,8 @@ const GROUP_TICK_INTERVAL: Duration = Duration::from_secs(1);
 const NEVER: Instant = Instant(u64::MAX);
 
 impl Driver {
-    /// Whether this is a group that needs no periodic work.
+    /// Whether this is a group that needs no periodic work: its replica is asleep or takes no part
+    /// in Raft, and no batch, request, response or backup is in flight.
     fn is_dormant(&self) -> bool {
         self.share.is_some()
             && self.machine.batches_in_flight() == 0
@@ -28,7 +29,10 @@ impl Driver {
             && self.storage.streams().is_empty()
     }
 
-    /// Does the periodic work, and returns the time of the next tick.
+    /// Does the periodic work if it is due, and returns when the driver must call this again.
+    ///
+    /// The loop calls this after every batch. A group that falls dormant ticks once more, whatever
+    /// the interval, and then *rests*: it has no ticks until `is_resting` is cleared.
     pub(super) fn tick(&mut self) -> Instant {
         let is_dormant = self.is_dormant();
         let falls_dormant = !mem::replace(&mut self.was_dormant, is_dormant) && is_dormant;
@@ -36,6 +40,8 @@ impl Driver {
         if self.is_resting {
             return NEVER;
         }
+        // The last tick cannot wait for the interval. It returns the group's share of the memory to
+        // the host, and leads to the status that stays visible during the rest.
         if falls_dormant || self.now.since(self.ticked_at) >= self.interval {
             self.ticked_at = self.now;
             self.is_resting = is_dormant;
@@ -46,7 +52,9 @@ impl Driver {
                 self.emit(Event::SlowMachine { applied, given });
             }
             self.storage.streams().expire();
+            // The application's runtime may be blocked, with wake-ups still queued for it.
             self.callers.wake_overdue();
+            // The host's memory is divided among the groups that write, and their number changes.
             if let Some(share) = &mut self.share {
                 let last = self.replica.raft().map(|raft| raft.last().index).unwrap_or_default();
                 let bytes = share.memory(last, is_dormant);
@@ -55,10 +63,11 @@ impl Driver {
             }
             self.storage.remove_initial_if_obsolete(&self.replica);
         }
+        // Events publish the status too, so it has a schedule of its own.
         if self.is_resting || self.now.since(self.published_at) >= self.interval {
             self.publish_status();
         }
-        // Its result would cause another tick.
+        // A dormant group skips this check, because the result would end its rest.
         if !is_dormant {
             self.storage.check_space_if_due(self.now);
         }
@@ -69,20 +78,23 @@ impl Driver {
         }
     }
 
+    /// Gives the replica a pair of readings from the node's clock and the wall clock.
     fn report_wall_clock(&mut self) {
         // `self.now` is too old after a slow step, and the difference would count as drift.
         let now = self.clock.now();
         let unix_time = unix_time();
-        // A paused clock has not moved meanwhile. The date then follows it, and not the real one.
+        // If the two readings are equal, the node's clock is paused, as in a test. The replica's
+        // date must then follow that clock, and not the real date.
         if self.clock.now() != now {
             self.replica.set_wall_clock(now, unix_time);
         }
     }
 
+    /// Records an event, and delivers it to the log and to the subscribers.
     pub(super) fn emit(&mut self, event: Event) {
         self.telemetry.observe(&self.replica, &event);
-        // The status first: a subscriber on another thread may read it at once. A restarting host
-        // has many routine events, whose effects can wait for the next tick.
+        // Publish the status first: a subscriber on another thread may read it at once. A
+        // restarting host has many routine events, whose effects can wait for the next tick.
         let is_routine =
             matches!(event, Event::Loaded | Event::PeerConnected(_) | Event::ElectionTimeout);
         if self.share.is_none() || !is_routine || self.telemetry.has_subscribers() {
@@ -91,7 +103,8 @@ impl Driver {
         self.telemetry.emit(&self.replica, event, self.share.as_ref().map(|it| || it.may_warn()));
     }
 
-    /// The facts about the whole process are costly, so a group adds them only on request.
+    /// Builds the node's status. `with_process` adds the memory use and the TLS status. Those
+    /// concern the whole process and are costly, so a group adds them only on request.
     pub(super) fn status(&mut self, with_process: bool) -> Status {
         self.telemetry.report_rescue(&self.replica);
         let status = Status {
@@ -116,6 +129,7 @@ impl Driver {
         self.publish(self.share.is_none());
     }
 
+    /// Updates the status and the metrics. For a group, also chooses the interval between ticks.
     pub(super) fn publish(&mut self, with_process: bool) {
         self.published_at = self.now;
         let counts = self.network.transport().counts();
@@ -125,6 +139,8 @@ impl Driver {
         let summary = self.replica.group().map(|group| GroupStatus::of(group, &status));
         self.telemetry.publish(&self.replica, status, &counts, self.mailbox.queued(), batches);
         if let Some((share, summary)) = self.share.as_mut().zip(summary) {
+            // A group that is about to become ready ticks quickly, so that its status shows the
+            // change without a second's delay.
             self.interval = nanos(if is_joining { TICK_INTERVAL } else { GROUP_TICK_INTERVAL });
             share.status_published(summary);
         }

@@ -15,6 +15,7 @@ use tokio::{runtime::Handle, sync::mpsc, task::yield_now};
 /// The sockets are served after at most this many wake-ups.
 const BATCH_MAX: usize = 1024;
 
+/// A thread's runtime, and the queue of the task that wakes its drivers in batches.
 #[derive(Clone)]
 pub(crate) struct Turns {
     pub(crate) runtime: Handle,
@@ -28,6 +29,8 @@ impl Turns {
             let mut batch = Vec::new();
             while queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
                 batch.drain(..).for_each(Waker::wake);
+                // Let the woken drivers run, and then the sockets, which send all that the drivers
+                // have queued. Wake-ups that arrive meanwhile form the next batch.
                 super::requeue().await;
                 yield_now().await;
             }
@@ -43,6 +46,7 @@ impl Turns {
     }
 }
 
+/// A waker that queues the task's own waker for the next batch, instead of waking it at once.
 struct Batched(Waker, mpsc::UnboundedSender<Waker>);
 
 impl Wake for Batched {

@@ -81,6 +81,8 @@ impl Wakeups {
         Self { relay, pending: Vec::new() }
     }
 
+    /// Keeps a wake-up for the next flush. Without a relay it is dropped, which performs it at
+    /// once.
     #[inline]
     pub(crate) fn push(&mut self, wakeup: Wakeup) {
         if self.relay.is_some() && wakeup.0.is_some() {
@@ -93,6 +95,7 @@ impl Wakeups {
         if let Some(relay) = self.relay.as_ref().filter(|_| self.pending.len() > 1) {
             relay.offer(&mut self.pending);
         }
+        // Dropping the wake-ups that the relay did not take performs them.
         self.pending.clear();
     }
 

@@ -1,4 +1,8 @@
 //! Tracks the background work that holds a node's files or runs the application's code.
+//!
+//! A program may delete or reopen the data directory as soon as `Node::stop` returns. Each such job
+//! therefore holds a clone of a channel's sender. Nothing is ever sent: the channel closes when the
+//! last job ends.
 
 use skiff_replica::SnapshotWriter;
 use tokio::{sync::watch, task::JoinHandle};
@@ -27,6 +31,7 @@ impl Workers {
         tokio::task::spawn_blocking(self.track(job));
     }
 
+    /// Wraps a job, which counts as running from this call until it ends or is dropped.
     pub(crate) fn track<T, F: FnOnce() -> T>(&self, job: F) -> impl FnOnce() -> T + use<T, F> {
         let running = self.clone();
         move || {
@@ -35,12 +40,14 @@ impl Workers {
         }
     }
 
+    /// Like `track`, for the writer of a snapshot.
     pub(crate) fn track_view(&self, view: SnapshotWriter) -> SnapshotWriter {
         let running = self.clone();
         Box::new(move |to| running.track(|| view(to))())
     }
 }
 
+/// Waits for the workers, without counting as one.
 #[derive(Clone)]
 pub(crate) struct WorkersWatch(watch::Receiver<()>);
 

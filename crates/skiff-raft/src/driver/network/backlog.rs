@@ -21,6 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
 pub(super) struct Backlog {
+    /// The lanes that have a backlog. A lane is removed when a retry finds it empty.
     lanes: HashMap<Lane, Queue>,
     retried_at: Instant,
 }

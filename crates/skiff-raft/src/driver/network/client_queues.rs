@@ -48,16 +48,24 @@ pub(crate) enum Decision {
 /// How a client reads its answers, in order of priority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Pace {
+    /// The client has been behind, and caught up within `SLOW_AFTER`.
     Fast,
+    /// The client has never been behind for long, and has not been seen to catch up.
     #[default]
     Unknown,
+    /// The client has been behind for `SLOW_AFTER`.
     Slow,
 }
 
+/// The requests and answers of one connection. A client is *behind* while its unsent answers exceed
+/// the allowance.
 #[derive(Default)]
 struct Client {
+    /// The requests that are not admitted yet, each with the time of its arrival.
     waiting: VecDeque<(Instant, Envelope)>,
+    /// The admitted requests that have a reservation.
     in_flight: usize,
+    /// The expected size of an answer; `None` before the first.
     estimate: Option<usize>,
     /// Bytes of unsent answers: the last measurement plus the answers since.
     unsent: usize,
@@ -75,6 +83,7 @@ impl Client {
         self.estimate.unwrap_or(FIRST_ESTIMATE)
     }
 
+    /// The bytes that are unsent or reserved. This has nothing to do with Raft's commit.
     fn committed(&self) -> usize {
         self.unsent + self.in_flight * self.estimate()
     }
@@ -95,6 +104,7 @@ struct Usage {
 }
 
 impl Usage {
+    /// The total of unsent and reserved bytes up to which a client of this pace may reserve more.
     const fn share(&self, pace: Pace) -> usize {
         match pace {
             Pace::Unknown => self.budget / 2,
@@ -108,6 +118,9 @@ impl Usage {
         let own = client.committed();
         let estimate = client.estimate();
         let window = if self.committed < self.budget / 8 { WIDE_WINDOW } else { NARROW_WINDOW };
+        // Within its allowance, a client is served however full the budget is. Beyond that, the
+        // total must be within the client's share. The window does not apply to a client that has
+        // almost nothing outstanding, or an answer larger than the window would never be admitted.
         let fits = own + estimate <= ALLOWANCE
             || ((own <= ALLOWANCE || own + estimate <= window)
                 && self.committed <= self.share(client.pace));
@@ -119,6 +132,7 @@ impl Usage {
         fits
     }
 
+    /// Changes a client, and keeps the sums equal to those of all clients.
     fn update(&mut self, client: &mut Client, change: impl FnOnce(&mut Client)) {
         self.unsent -= client.unsent;
         self.committed -= client.committed();
@@ -157,13 +171,16 @@ impl ClientQueues {
         };
         let client = self.clients.entry(link).or_default();
         let usage = &mut self.usage;
-        // Operators need the status most when a node is overloaded.
+        // A status request needs no reservation: operators need the status most when a node is
+        // overloaded. Any other request must not overtake its client's waiting ones.
         if matches!(request.ask, Ask::Status)
             || (client.waiting.is_empty() && usage.reserve(client, now))
         {
             return Some(Decision::Admit(envelope));
         }
         let size = size_of(&envelope);
+        // Waiting requests may take a quarter of the budget. Each client may queue one small
+        // request beyond that, so that a flood from others does not get it refused.
         let is_within_allowance = client.waiting.is_empty() && size <= ALLOWANCE;
         if usage.waiting + size > usage.budget / 4 && !is_within_allowance {
             let reason = Refused::Busy { bytes: usage.waiting + usage.unsent };
@@ -174,12 +191,14 @@ impl ClientQueues {
         None
     }
 
-    /// The replica answered a request.
+    /// Replaces a request's reservation by the real size of its answer.
     pub(crate) fn answered(&mut self, link: LinkId, size: usize, now: Instant) {
         let Some(client) = self.clients.get_mut(&link) else { return };
+        // The first answer replaces `FIRST_ESTIMATE`, which usually frees much of the budget.
         self.may_admit |= client.estimate.is_none();
         self.usage.update(client, |client| {
             client.in_flight = client.in_flight.saturating_sub(1);
+            // The estimate rises at once, and falls by at most a quarter with each answer.
             client.estimate = Some(size.max(client.estimate.unwrap_or(0) / 4 * 3));
             client.unsent += size;
         });
@@ -213,7 +232,11 @@ impl ClientQueues {
         self.measured_at.after(if self.usage.waiting > 0 { busy_interval } else { IDLE_INTERVAL })
     }
 
-    /// Updates each client's unsent bytes. Returns the clients to disconnect.
+    /// Updates each client's unsent bytes and pace, and ends the reservations that have lapsed.
+    /// Returns the clients to disconnect, which are already forgotten here.
+    ///
+    /// `apply_backlog` runs from the applied index to the commit index. `unsent` returns the bytes
+    /// that are queued for a connection.
     pub(crate) fn measure(
         &mut self,
         now: Instant,
@@ -222,16 +245,21 @@ impl ClientQueues {
     ) -> Vec<LinkId> {
         self.measured_at = now;
         self.may_admit = true;
+        // A state machine without a backlog is idle and not stalled, so that restarts the clock
+        // too.
         if self.applied.0 != apply_backlog.start || apply_backlog.is_empty() {
             self.applied = (apply_backlog.start, now);
         }
         let is_applying = !apply_backlog.is_empty() && now.since(self.applied.1) < STALL_TIMEOUT;
         let mut behind = Vec::new();
+        // The best pace among the clients that keep up with their answers and still have to wait.
         let mut starved = None;
         for (link, client) in &mut self.clients {
             self.usage.update(client, |client| {
                 client.unsent = unsent(*link);
                 let is_idle = now.since(client.active_at) >= RESERVATION_LIFETIME;
+                // Fix the commit index once, when the lifetime ends. The client's commands may be
+                // anywhere in the backlog up to there, so their answers may still come.
                 client.lapse_index =
                     is_idle.then(|| client.lapse_index.unwrap_or(apply_backlog.end));
                 if client
@@ -256,6 +284,8 @@ impl ClientQueues {
                 starved = Some(starved.unwrap_or(client.pace).min(client.pace));
             }
         }
+        // Start with the client that has been behind for longest. Each eviction frees space, so the
+        // conditions are evaluated again for the next client.
         behind.sort_unstable();
         let mut evicted = Vec::new();
         for (_, link) in behind {
@@ -289,6 +319,7 @@ impl ClientQueues {
             while let Some((since, mut envelope)) = client.waiting.pop_front() {
                 let size = size_of(&envelope);
                 let Body::Request(request) = &mut envelope.body else { continue };
+                // The time in this queue counts towards the request's timeout.
                 let left = request.timeout_ms.saturating_sub(now.since(since) / MILLISECOND);
                 let decision = if left == 0 {
                     let reason = Refused::Timeout { outcome: Outcome::NotApplied, position: None };

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use skiff_replica::{LinkId, Token, transport::Envelope};
 
+/// The most unanswered requests on one connection.
 const WINDOW: usize = 2048;
 
 #[derive(Default)]
@@ -16,7 +17,8 @@ pub(super) struct Forwarding(BTreeMap<LinkId, Window>);
 struct Window {
     /// The requests that were sent. Answered ones stay until space is needed.
     sent: Vec<Token>,
-    /// The replica limits the size of these, and their timeouts.
+    /// The requests that wait for space in the window. The replica limits their total size, and
+    /// ends them at their deadlines.
     waiting: VecDeque<(Token, Envelope)>,
 }
 

@@ -46,6 +46,7 @@ pub(crate) struct ClientMessage {
     _ticket: Ticket,
 }
 
+/// A message's part of the counts, which is returned when the ticket is dropped.
 struct Ticket {
     intake: Arc<LinkIntake>,
     bytes: usize,
@@ -71,6 +72,8 @@ impl LinkIntake {
         let total = self.all.0.fetch_add(bytes, Relaxed) + bytes;
         let ticket = Ticket { intake: Arc::clone(self), bytes };
 
+        // A connection with little queued, or with only this message, may use the space above
+        // `SHARED_BYTES`. So a flood cuts off its own sender first.
         let is_modest = own <= ALLOWANCE || own == bytes;
         let limit = if is_modest { TOTAL_BYTES } else { SHARED_BYTES };
         // A message that is alone passes, because the frame limit can be configured above ours.
@@ -81,7 +84,8 @@ impl LinkIntake {
         Some(Message::FromClient(Box::new(ClientMessage { link, envelope, _ticket: ticket })))
     }
 
-    /// Nodes limit what they have in flight themselves, and a flood must not disconnect them.
+    /// Whether the limits apply to this envelope. They spare other nodes, which limit what they
+    /// have in flight themselves, and which a flood of clients must not disconnect.
     fn is_from_client(&self, envelope: &Envelope) -> bool {
         let has_node_id = envelope.from.0 != 0;
         let is_own_request = matches!(&envelope.body, Body::Request(request) if request.hops == 0);
