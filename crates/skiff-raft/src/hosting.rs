@@ -49,6 +49,7 @@ pub(crate) struct Register {
     pub(crate) is_stopping: bool,
 }
 
+/// The means to observe and stop a group that runs.
 pub(crate) struct Running {
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) stopper: Stopper,
@@ -131,6 +132,7 @@ impl Seat {
         &self.host.threads[usize::from(hash) % self.host.threads.len()]
     }
 
+    /// Records that the group has started.
     pub(crate) fn occupy(&self, running: Running) {
         lock(&self.host.register).groups.insert(self.group, Some(running));
     }

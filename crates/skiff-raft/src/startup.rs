@@ -1,4 +1,14 @@
 //! Opens a node's storage, state machine and transport, and spawns its tasks.
+//!
+//! `Startup::run` does all that can fail, in this order:
+//!
+//! 1. A group reserves its number on its host, so that it cannot start twice.
+//! 2. The store is opened, which locks the data directory and yields the node's identity.
+//! 3. The state machine is opened. Its files may be in that directory.
+//! 4. The node's runtime is chosen: the application's, a thread of its own, or a host's thread.
+//! 5. The transport listens on that runtime, under the node's identity, and the replica is created.
+//!
+//! `Parts::spawn` then builds the driver's components and starts its task.
 
 use std::{
     any::TypeId,
@@ -60,6 +70,7 @@ pub(crate) struct RunningNode {
     pub(crate) name: String,
     pub(crate) options: Options,
     pub(crate) mailbox: Mailbox,
+    /// Counts the outcomes of local requests.
     pub(crate) calls: RequestCounters,
     pub(crate) machine: MachineSlot,
     pub(crate) applied: Arc<AppliedLog>,
@@ -116,9 +127,12 @@ pub(crate) struct Startup {
     pub(crate) persistence: Option<Provider>,
     pub(crate) hooks: Hooks,
     pub(crate) events: Arc<EventBus>,
+    /// Addresses to join, in addition to the configured peers.
     pub(crate) joined: Vec<String>,
     pub(crate) policy: Policy,
+    /// Whether the node only initialises its storage; see `for_init`.
     pub(crate) is_init: bool,
+    /// For a group, its host and its number.
     pub(crate) host: Option<(Arc<Hosting>, u64)>,
 }
 
@@ -145,10 +159,15 @@ impl Startup {
         Box::pin(self.run())
     }
 
+    /// Starts the node. It returns once the driver is spawned, without waiting for a leader.
     async fn run(mut self) -> Result<RunningNode, StartError> {
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let seat = self.take_seat().await?;
+        // The settings depend on whether there is a transport and a store. So they come after the
+        // host has supplied its own, and before the defaults are filled in.
         let mut settings = self.settings()?;
+        // Real time passes while the store opens, which shows whether the runtime's clock is
+        // paused.
         let probe = PauseProbe::start();
         let provider = self.persistence.take().unwrap_or_else(|| match &self.options.data_dir {
             Some(dir) => Provider::new(DiskPersistence::new(dir)),
@@ -160,7 +179,8 @@ impl Startup {
         // Open the state machine after the store. Until the directory is locked, its files may
         // belong to another node or be due for quarantine.
         let machine = if start.identity.standing == Standing::Lost {
-            // A group's snapshot may name none of today's members. They connect by themselves.
+            // The node has lost its data and must rejoin, which needs peers. A group's snapshot may
+            // name none of the current members, but those connect by themselves.
             settings.has_peers |= seat.is_some() && options.forbid_bootstrap;
             Initial::Deferred(self.machine)
         } else {
@@ -186,6 +206,7 @@ impl Startup {
         let entered = runtime.enter();
         let (mailbox, inbox) = Mailbox::new(options.max_queue_bytes);
         let address = listen(&options, &store.identity, &*transport, &mailbox)?;
+        // The private network of an initialisation has no address that later peers could use.
         if !self.is_init {
             settings.address = address.unwrap_or_default();
         }
@@ -200,23 +221,28 @@ impl Startup {
         let machine = (machine, self.hooks);
         let blocking = provider.blocking;
         let parts = Parts { replica, store, blocking, machine, transport, clock, mailbox, inbox };
+        // Only a state machine on another thread needs to be told the application's runtime.
         let application = (is_isolated || machine_type.own_thread).then_some(&application);
         let (node, task) = parts.spawn(options, &self.events, application, seat);
         drop(entered);
         if let Some(thread) = thread {
+            // This ties the thread to the application's runtime, whose shutdown ends the node.
             thread.run_until(task);
         }
         Ok(node)
     }
 
-    /// Reserves a group's number, and supplies its host's transport and journal.
+    /// Reserves a group's number, and supplies its host's transport and journal. The reservation is
+    /// called a *seat*. Returns `None` for a standalone node.
     async fn take_seat(&mut self) -> Result<Option<Seat>, StartError> {
         let Some((host, group)) = self.host.take() else { return Ok(None) };
         let seat = host.seat(group, host.own.max_groups)?;
         self.options.check_envelope_size(host.mux.transport.envelope_max())?;
+        // A host that starts all its groups at once would make them miss their election timeouts.
         host.budgets.pace().await;
         let client_commands = self.machine.machine_type.client_commands || !host.options.has_tls();
         self.transport.get_or_insert_with(|| Arc::new(host.mux.group(group, client_commands)));
+        // A group with its own provider or directory does not use the journal.
         if let (None, None, Some(journal)) =
             (&self.persistence, &self.options.data_dir, host.journal())
         {
@@ -239,6 +265,7 @@ impl Startup {
             settings.address =
                 options.advertise.clone().or_else(|| options.listen.clone()).unwrap_or_default();
         }
+        // The admission policy is encoded in the ID of the instance that this node may bootstrap.
         if let Some(admission) =
             options.admission.or_else(|| self.is_init.then_some(Admission::Invitation))
         {
@@ -267,6 +294,7 @@ impl Startup {
         }
         let (store, start, successor) = open(options, persistence).await?;
         self.policy.successor = successor;
+        // With another provider, only the opened store shows whether the node is new.
         if start.identity.standing == Standing::Fresh && start.identity.instance.is_none() {
             options.check_new_names()?;
         } else if self.is_init {
@@ -289,8 +317,11 @@ struct Parts {
 }
 
 impl Parts {
-    /// Spawns the driver on the current runtime. `application` is the callers' runtime, if the
-    /// state machine gets its own thread.
+    /// Builds the driver's components, and spawns the driver on the current runtime. `application`
+    /// is the callers' runtime, if the state machine gets its own thread.
+    ///
+    /// Returns the state for the node's handles, and a task that ends after the driver and all its
+    /// background workers.
     fn spawn(
         self,
         options: Options,
@@ -353,6 +384,7 @@ impl Parts {
         if let Some(seat) = &seat {
             seat.occupy(Running { status: watched.clone(), stopper: stopper.clone() });
         }
+        // The host's `stop` waits for this subscription, which lasts until the workers have ended.
         let host = host.map(|host| (host.working.subscribe(), host));
         // Each enclosing future would otherwise reserve space for a copy.
         let driver = Box::new(driver);
@@ -363,7 +395,11 @@ impl Parts {
                 Some(seat) => seat.thread().clone().run(run).await,
                 None => run.await,
             };
+            // The workers run on other threads. A paused clock would skip to the timeout of
+            // `Node::stop` while this task waits for them.
             let _hold = clock.hold(clock.now());
+            // Free the group's number before announcing the end, so that a caller of `stop` can
+            // start the group again at once.
             drop(seat);
             end.send_replace(Some(result));
             // An isolated node's runtime ends with this task, and must outlive the workers.
@@ -410,6 +446,7 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     settings.named = options.id.is_some();
     settings.forward = options.forward_commands;
     settings.adopt_state = options.adopt_state;
+    // A message above the transport's frame limit could never be delivered.
     settings.genesis_bytes = settings.genesis_bytes.min(payload_max);
     settings.core.append_bytes = settings.core.append_bytes.min(payload_max);
     settings.snapshots.piece_bytes = settings.snapshots.piece_bytes.min(payload_max);
@@ -433,7 +470,8 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     settings.marks.idle = nanos(options.checkpoint_when_idle);
 }
 
-/// Opens and loads the store on a blocking thread.
+/// Opens and loads the store on a blocking thread. Also returns the replica's starting point, and
+/// the record of an instance that has superseded this one, if there is any.
 async fn open(
     options: &Options,
     persistence: Arc<dyn Persistence>,
@@ -450,12 +488,16 @@ async fn open(
     let dir = options.data_dir.clone();
     let uses_stubs = options.snapshots_on_demand;
     let opened = tokio::task::spawn_blocking(move || {
+        // A half-recovered directory must not be opened: only the recovery can complete it.
         if let Some(dir) = dir.filter(|dir| is_recovery_interrupted(&FileDisk::new(dir))) {
             return Err(StoreError::Other(RecoverError::Interrupted(dir).to_string()));
         }
         let mut store = persistence.open(&opening)?;
         let recovered = store.log.load()?;
         let start = Start::of(store.identity.clone(), recovered, &*store.snapshots, Opened::Empty)?;
+        // Earlier releases refuse a directory that has a stub, which is a snapshot without content.
+        // With snapshots on demand off, a full snapshot makes the stubs unnecessary, and deleting
+        // them allows a downgrade.
         let may_follow_stubs =
             |newest: &SnapshotInfo| !newest.meta.is_stub() && newest.meta.position.index > Index(1);
         if !uses_stubs
@@ -472,6 +514,7 @@ async fn open(
     })??)
 }
 
+/// TCP if the options have a listen address, and otherwise an in-process transport.
 pub(crate) fn default_transport(
     options: &Options,
     client_commands: bool,
@@ -495,6 +538,8 @@ pub(crate) fn default_transport(
     }
 }
 
+/// Opens the transport, and routes accepted connections to the mailbox. Returns the address that
+/// the node advertises, if it has one.
 fn listen(
     options: &Options,
     identity: &skiff_replica::storage::Identity,

@@ -33,14 +33,19 @@ impl FinalSnapshot {
         Self { state, log: storage.reader(), snapshots, feed: storage.feed(), span }
     }
 
+    /// Writes a full snapshot if the stored data has a fault. Fails if that does not succeed, and a
+    /// restart may therefore lack data.
+    ///
     /// Blocks. The log must still be open, to compare its files with those in the directory.
-    /// `machine` is `None` if it is stuck. Fails if a restart may lack data.
+    /// `machine` is `None` if the state machine is stuck.
     pub(super) fn save_if_needed(
         self,
         machine: Option<&dyn Machine>,
         applied: &AppliedLog,
     ) -> Result<(), ReplicaError> {
         let corrupt = self.state.unsaved.clone().or_else(|| self.check_store());
+        // If only the state machine's files are displaced, a restart rebuilds them from the
+        // snapshot and the log. That fails if the snapshot is a stub, which has no content.
         let is_at_risk = corrupt.is_some() || self.state.is_stub;
         let Some(fault) = corrupt.or_else(|| self.check_machine(machine?)) else { return Ok(()) };
         let Err(reason) = self.save(machine, applied) else {
@@ -77,7 +82,8 @@ impl FinalSnapshot {
         Some(format!("the snapshot at {newest} cannot be read: {reason}"))
     }
 
-    /// Describes a displacement that the replica has not dealt with.
+    /// Describes the fault if the state machine's files were deleted or replaced, unless the
+    /// replica has already dealt with that.
     fn check_machine(&self, machine: &dyn Machine) -> Option<String> {
         if self.state.was_displaced {
             return None;

@@ -1,4 +1,16 @@
 //! The driver's side of the state machine: its task, and the batches in flight.
+//!
+//! The state machine is the application's code, and may be slow or block. The driver therefore does
+//! not call it. It queues `Work` in the `MachineLane`, and a separate task runs that work in order
+//! and sends the results to the mailbox. Local reads bypass the queue, and take the state machine's
+//! read lock.
+//!
+//! For example, for a `Job::Apply` the lane records the batch's last index and queues the batch.
+//! The record stays until `Input::Applied` passes that index. Meanwhile, the driver uses it to
+//! report a slow batch, and to time out a caller in the batch.
+//!
+//! A `Hold` in this module has nothing to do with feeds. It keeps the paused clock of a test from
+//! advancing while a job runs on another thread.
 
 mod erased;
 mod file_check;
@@ -87,6 +99,7 @@ struct Teardown {
     slot: MachineSlot,
     /// Whether the state machine stores its own data. Its files are then released.
     is_durable: bool,
+    /// Tells the task to drop its remaining jobs.
     is_abandoned: Arc<AtomicBool>,
     interrupt: Interrupt,
     applied: Arc<AppliedLog>,
@@ -122,6 +135,7 @@ impl Drop for Teardown {
     }
 }
 
+/// The queue of the state machine's task, and the means to end that task.
 pub(crate) struct MachineLane {
     work: mpsc::UnboundedSender<(Work, Option<Hold>)>,
     teardown: Teardown,
@@ -129,6 +143,7 @@ pub(crate) struct MachineLane {
     thread: Option<ExitWait>,
     clock: Clock,
     task: MachineHandle,
+    /// Opens a deferred state machine, once the node's old files are quarantined.
     opener: Option<oneshot::Sender<Vec<String>>>,
     files: Arc<FileCheck>,
     /// The last index and the local callers of each batch in flight.
@@ -165,11 +180,14 @@ impl MachineLane {
         let emits = machine_type.emits;
         let is_abandoned = Arc::default();
         let applied = Arc::new(AppliedLog::new(emits));
+        // Emitted items are not in the log, so their history is saved even before a feed is opened.
         if emits {
             applied.history.require();
         }
         let files = Arc::<FileCheck>::default();
         let interrupt = Interrupt::default();
+        // A deferred state machine is opened later, so the task's parts are gathered in a closure
+        // that lacks only the state machine.
         let spawn = {
             let interrupt = interrupt.clone();
             let files = Arc::clone(&files);
@@ -220,6 +238,8 @@ impl MachineLane {
                 task.spawn(queue, own_thread)
             }
         };
+        // A reader keeps a durable state machine's files open, so `Node::stop` must wait for it
+        // too.
         let slot = MachineSlot::new(machine_type.is_durable.then(|| storage.workers().clone()));
         let (task, opener) = match initial {
             Initial::Open(machine, _) => (spawn(slot.put(machine)), None),
@@ -274,6 +294,7 @@ impl MachineLane {
         self.batches.len()
     }
 
+    /// Queues a job. If it runs on another thread, it holds a paused clock until it is done.
     pub(super) fn submit(&self, work: Work, now: Instant) {
         let hold = self.thread.as_ref().and_then(|_| self.clock.hold(now));
         let _ended = self.work.send((work, hold));
@@ -287,8 +308,10 @@ impl MachineLane {
         }
     }
 
+    /// Queues a batch, and records it as in flight.
     pub(super) fn apply(&mut self, apply: Committed, callers: Option<BatchWaiters>, now: Instant) {
         if let Some(last) = apply.entries.last() {
+            // Behind another batch, this one's time starts only when that one is applied.
             if self.batches.is_empty() {
                 self.busy_since = Some(now);
                 self.progressed_at = now;
@@ -337,8 +360,10 @@ impl MachineLane {
         last: Option<FinalSnapshot>,
     ) -> impl Future<Output = Result<(), NodeError>> {
         let Self { task, teardown, thread, clock, .. } = self;
+        // An engine that waits for disk space, or runs a long query, would delay the stop.
         teardown.interrupt.stop();
         let hold = thread.as_ref().and_then(|_| clock.hold(now));
+        // Dropping the `ExitWait` would block the driver's thread. The future below waits instead.
         thread.into_iter().for_each(ExitWait::skip);
         async move {
             let _hold = hold;
@@ -347,8 +372,10 @@ impl MachineLane {
                 return teardown.finish(last).await;
             }
             let ended = tokio::time::timeout(CHECKPOINT_TIMEOUT, task).await;
+            // This runs even if the task is stuck, so that the stored data is still checked.
             teardown.finish(last).await?;
             match ended {
+                // The task ended in time, but its last checkpoint failed.
                 Ok(Ok(Err(reason))) => {
                     Err(ReplicaError::MachineState { action: "keep", reason }.into())
                 }

@@ -1,4 +1,15 @@
 //! The log store and the snapshot store: writes, reads and free-space checks.
+//!
+//! The driver's task must not wait for the disk. Each kind of job also has its own path, so that a
+//! large snapshot or a slow read does not delay the log:
+//!
+//! - A log write goes straight to the store, which calls back once the write is durable.
+//! - Other jobs that change the log or the identity run in order on the `disk_lane`. While one of
+//!   them runs, writes queue behind it.
+//! - Snapshots, and the chunks received from a leader, go to the `snapshot_task`.
+//! - Reads and checks run on blocking threads, in no particular order.
+//!
+//! Lane jobs and checks run inline if `Blocking` says that they cannot block.
 
 mod backup_streams;
 pub(super) mod checks;
@@ -64,7 +75,8 @@ pub(crate) enum Blocking {
     All,
 }
 
-/// Methods that return `Option<Input>` return the job's result if it completed at once.
+/// The node's stores. Methods that return `Option<Input>` return the job's result if it completed
+/// at once.
 pub(crate) struct Storage {
     lane: DiskLane,
     blocking: Blocking,
@@ -81,6 +93,7 @@ pub(crate) struct Storage {
     is_disk_hung: bool,
     /// The newest snapshot of a running member, which each check looks for.
     watched_snapshot: Option<Position>,
+    /// Whether this run has tried to delete the cluster's initial snapshot.
     is_initial_removed: bool,
     data_size: DataSize,
     write_times: WriteTimes,
@@ -190,7 +203,8 @@ impl Storage {
         self.lane.completed().await
     }
 
-    /// Starts a write. A log under repair may write synchronously, so that goes through the lane.
+    /// Starts a write. Its result is returned if the store completes it at once, and otherwise
+    /// arrives through the mailbox or from `completed`.
     pub(super) fn write(
         &mut self,
         write: Write,
@@ -199,6 +213,7 @@ impl Storage {
         now: Instant,
     ) -> Option<Input> {
         self.write_times.start(write.id, entries.size(), now);
+        // In a test with a paused clock, timeouts must not expire while the disk works.
         let hold = self.lane.may_block().then(|| self.clock.hold(now)).flatten();
         let id = write.id;
         let mailbox = self.mailbox.clone();
@@ -222,6 +237,8 @@ impl Storage {
             Ok(Written::Later) => None,
             Err(error) => Some(write_failed(id, &error)),
         };
+        // A write must not overtake a job on the lane. A log under repair may write synchronously,
+        // which would block the driver, so such a write takes the lane too.
         if let Some(log) = self.lane.idle_log().filter(|_| !is_repair) {
             return submit(log, &self.write_latency);
         }
@@ -241,6 +258,7 @@ impl Storage {
         })
     }
 
+    /// Reads entries for the replica in the background, and reports them as `Input::Loaded`.
     pub(super) fn load(&self, load: LoadId, range: (Index, Index), bytes_max: usize, span: Span) {
         let reader = self.reader();
         let mailbox = self.mailbox.clone();
@@ -328,7 +346,10 @@ impl Storage {
     }
 
     /// Checks the free space, and that the store's files are still in place and not known to be
-    /// corrupt.
+    /// corrupt. The findings go to the mailbox, and `Input::Room` ends the check.
+    ///
+    /// A node keeps working on open files that were deleted, and would lose its data at the next
+    /// start. These checks let the replica save its state while it still can.
     pub(super) fn check_space(&mut self, now: Instant) {
         // A group checks its files on the thread that it shares with others. A read that hangs there
         // would keep them all from transferring their leadership.
@@ -348,6 +369,7 @@ impl Storage {
         let snapshots = Arc::downgrade(&self.snapshots);
         let newest = self.watched_snapshot;
         let check = move || {
+            // A panic in the store must not prevent `Input::Room`, or no further check would start.
             let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
             let detached = present.ok().and_then(Result::err).map(|error| error.to_string());
             // A detached store already causes a snapshot.
@@ -401,6 +423,7 @@ impl Storage {
         }
         let _late = tokio::time::timeout(SNAPSHOT_TIMEOUT, snapshot_task).await;
         last_use.await;
+        // Closing a store may wait for the disk.
         let _gone = spawn_blocking(move || drop((lane, snapshots))).await;
         result
     }

@@ -1,5 +1,8 @@
 //! Runs deferred queries on a bounded number of blocking threads.
 //!
+//! A state machine *defers* a slow query by returning a job with a view of its state, so that
+//! commands continue while the job runs.
+//!
 //! A query that waits for a thread holds no view. It captures a newer one when its turn comes, which
 //! every consistency level allows.
 

@@ -23,6 +23,7 @@ type Open = Box<dyn FnOnce() -> Result<(SharedMachine, Opened), MachineError> + 
 pub(crate) struct MachineSource {
     pub(crate) machine_type: MachineType,
     open: Open,
+    /// Whether `open` runs the application's open function, and so needs a blocking thread.
     may_block: bool,
 }
 
@@ -92,6 +93,7 @@ impl MachineSlot {
 
     /// Releases the state machine. May block.
     pub(crate) fn close(&self) {
+        // Closing an engine can take long, so the state machine is dropped outside the lock.
         let machine = {
             let mut slot = self.lock();
             slot.is_closed = true;

@@ -1,5 +1,13 @@
 //! Ends a snapshot before it takes the disk's last free space, which the log and a durable state
 //! machine need.
+//!
+//! The size of a snapshot is unknown until it is written. So the guard wraps the output, and
+//! measures the free space after every `CHECK_INTERVAL`. Above the *floor*, the output goes
+//! straight to the disk. Below the floor, the guard keeps the rest, the *tail*, in memory. It
+//! writes the tail only if the whole snapshot fits, so one that fails does not fill the disk first.
+//!
+//! For example, with 20 MiB free on a disk of 1 GiB, 5 MiB must stay free. A snapshot of 15 MiB is
+//! stored. One of 16 MiB fails after writing only its first MiB.
 
 use std::{
     io::{self, Write},
@@ -22,8 +30,9 @@ const FLOOR_DIVISOR: u64 = 32;
 /// fraction of the space that was free at its start.
 const LEFT_DIVISOR: u64 = 4;
 
-/// Unless its output `is_stored`, a writer is ended only for its own temporary files, so that a
-/// backup works on a full disk.
+/// Wraps a snapshot's writer in the guard. `is_stored` says whether the output goes to the node's
+/// disk. If not, the writer is ended only for its own temporary files, so that a backup works on a
+/// full disk.
 pub(crate) fn guarded(
     view: SnapshotWriter,
     log: &Arc<dyn LogReader>,
@@ -60,17 +69,23 @@ struct Guard<'a> {
     is_stored: bool,
     /// The free space before the unchecked bytes.
     free: u64,
+    /// The space that must stay free once the tail is written.
     left_min: u64,
     /// The output below the floor, held back until the whole snapshot is known to fit.
     tail: Option<Vec<u8>>,
+    /// The bytes accepted since the free space was last measured.
     unchecked: usize,
+    /// All bytes accepted, including the tail.
     written: u64,
     /// The bytes written before the last flush.
     flushed: Option<u64>,
+    /// Why the guard ended the snapshot. It replaces whatever result the writer returns.
     refusal: Option<String>,
 }
 
 impl Guard<'_> {
+    /// Measures the free space. Above the floor, writes any tail. Below it, starts or continues the
+    /// tail, and fails if that no longer fits.
     fn check(&mut self) -> io::Result<()> {
         let room = self.log.room();
         self.free = room.as_ref().map_or(0, available);
@@ -110,6 +125,7 @@ impl Write for Guard<'_> {
             self.check()?;
             self.unchecked = 0;
         }
+        // A single large write must not pass the next check.
         let bytes = &bytes[..bytes.len().min(CHECK_INTERVAL - self.unchecked)];
         let written = match &mut self.tail {
             Some(tail) => tail.write(bytes)?,
@@ -120,11 +136,15 @@ impl Write for Guard<'_> {
         Ok(written)
     }
 
+    /// A writer that works for long without output, as on a temporary copy, calls this regularly.
+    /// It fails if the node has stopped, or if such files are filling the disk.
     fn flush(&mut self) -> io::Result<()> {
         if self.mailbox.is_closed() {
             return Err(io::Error::other("the node stopped"));
         }
-        // A writer that flushes after each record must not pay for a check each time.
+        // Check only if there was no output since the last flush: a writer that flushes after each
+        // record must not pay for a check each time. The guard's unchecked output explains a loss
+        // of one `CHECK_INTERVAL`, so a loss of over two is attributed to temporary files.
         if self.flushed.replace(self.written).is_none_or(|before| before == self.written)
             && let Some(room) = self.log.room().filter(is_low)
             && self.free.saturating_sub(available(&room)) > 2 * CHECK_INTERVAL as u64
@@ -140,6 +160,7 @@ impl Write for Guard<'_> {
     }
 }
 
+/// The free space without the part that is preallocated for the log.
 const fn available(room: &Room) -> u64 {
     room.free.saturating_sub(room.own)
 }

@@ -140,6 +140,10 @@ impl MachineTask {
     /// `Drop`, stops the node, which could apply nothing more without this task.
     ///
     /// The task's result is that of the last checkpoint.
+    ///
+    /// Without `thread`, the task runs on the current runtime. Otherwise it runs in the host's pool
+    /// or on a new thread. In each case, the returned handle belongs to a supervising task, which
+    /// reports a panic to the replica.
     pub(crate) fn spawn(self, work: Queue, thread: Option<OwnThread>) -> MachineHandle {
         const PANICKED: &str = "the state machine task panicked while delivering responses";
         let machine = Arc::clone(&self.machine);
@@ -160,6 +164,7 @@ impl MachineTask {
                 }
             });
         };
+        // The result returns through a channel. A panic drops `end`, which the supervisor notices.
         let (end, ended) = oneshot::channel();
         let task = Box::pin(self.run(work));
         let task = async move {
@@ -186,13 +191,18 @@ impl MachineTask {
         })
     }
 
+    /// Runs the jobs in order, until the queue is closed and empty, or the node has abandoned them.
+    /// Returns the result of the last checkpoint.
     async fn run(mut self, mut work: Queue) -> Result<(), String> {
         self.stop_on_corruption().await;
         let machine = Arc::clone(&self.machine);
+        // The driver and the handles need the applied index, the timer and the feed holds of the
+        // opened state before any job runs.
         self.state_replaced(&*machine.write().await);
         self.start_hold = None;
         let mut last = Ok(());
         let mut latest_digest = None;
+        // The start of the current time slice; `None` if the next job begins a new one.
         let mut slice_began = None;
         while let Some((one, mut hold)) = self.next(&mut work).await
             && !self.is_abandoned.load(Ordering::Relaxed)
@@ -227,6 +237,7 @@ impl MachineTask {
                 Work::Respond { token, result } => self.respond(token, result).await,
             }
             self.flush();
+            // With an empty queue, the task yields anyway while it waits for the next job.
             if work.is_empty() {
                 continue;
             }
@@ -237,6 +248,7 @@ impl MachineTask {
                 tokio::task::yield_now().await;
             }
         }
+        // This is the last chance to save the part of the feed's history that is only in memory.
         if self.applied.history.has_save_failed() {
             self.save_history().await;
         }
@@ -245,6 +257,7 @@ impl MachineTask {
 
     /// The next job; `None` once the driver has ended.
     async fn next(&mut self, work: &mut Queue) -> Option<(Work, Option<Hold>)> {
+        // A query that has waited for a thread is older than any queued job.
         if let Some((query, hold)) = self.queries.next_ready().filter(|_| !work.is_closed()) {
             return Some((Work::Query(query), hold));
         }
@@ -263,6 +276,7 @@ impl MachineTask {
         self.wakeups.flush();
     }
 
+    /// Gives the state machine the function with which it stops the node if its data is corrupt.
     async fn stop_on_corruption(&self) {
         let mut machine = self.machine.write().await;
         let index = machine.applied();
@@ -272,6 +286,8 @@ impl MachineTask {
         }));
     }
 
+    /// Answers a remote query, or starts it on a blocking thread if the state machine defers it. A
+    /// deferred query takes the `hold` with it.
     async fn answer(&mut self, query: Query, hold: &mut Option<Hold>) {
         let token = query.token;
         let started = match self.hooks.query {
@@ -296,6 +312,7 @@ impl MachineTask {
         self.respond(token, result).await;
     }
 
+    /// Queues the response to a remote request. After a large one, waits until the driver has it.
     async fn respond(&mut self, token: Token, result: Result<Bytes, Refused>) {
         let is_large = result.as_ref().is_ok_and(|response| response.len() > LARGE_RESPONSE);
         self.results.push(Message::Input(Input::Responded { token, result }));

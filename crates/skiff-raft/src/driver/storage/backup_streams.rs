@@ -49,6 +49,7 @@ impl BackupStreams {
         });
     }
 
+    /// Encodes one view to learn its size and checksum, and keeps the other as a stream. Blocks.
     fn measure(
         &self,
         meta: SnapshotMeta,
@@ -72,6 +73,8 @@ impl BackupStreams {
     }
 
     /// Reads from the stream of this position that is closest before `offset`. Blocks.
+    ///
+    /// Several backups of one position may run at once, and a stream cannot be rewound.
     pub(crate) fn read(
         &self,
         position: Position,
@@ -81,6 +84,8 @@ impl BackupStreams {
         let mut streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let usable =
             streams.iter_mut().filter(|one| one.position == position && one.offset <= offset);
+        // A stream whose last read was at this very offset may be another client's, which is one
+        // chunk ahead. It is used only if there is no other, as for a repeated request.
         let stream = usable
             .max_by_key(|stream| (stream.offset < offset, stream.offset))
             .ok_or("the backup stream has expired")?;
@@ -89,6 +94,7 @@ impl BackupStreams {
         stream.content.read_at(offset, bytes_max)
     }
 
+    /// Whether there is no stream. Does not block: a read that holds the lock counts as a stream.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.try_lock().is_ok_and(|streams| streams.is_empty())
     }

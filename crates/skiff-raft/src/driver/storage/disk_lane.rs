@@ -14,6 +14,7 @@ use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 
 type DiskJob = Box<dyn FnOnce(&mut dyn LogStore) -> Option<Input> + Send>;
 
+/// The place of the log store. While a job has it, `reader` keeps the log readable.
 enum State {
     Idle(Box<dyn LogStore>),
     Busy { task: JoinHandle<(Box<dyn LogStore>, Option<Input>)>, reader: Arc<dyn LogReader> },

@@ -66,6 +66,8 @@ impl SnapshotTask {
     }
 }
 
+/// The task's loop. It waits for each chunk before the next, but only starts the writing of a view.
+/// After `Stop`, it deletes a partly received snapshot and waits for the aborted writes.
 async fn run(
     store: Arc<dyn SnapshotStore>,
     mailbox: Mailbox,
@@ -73,6 +75,7 @@ async fn run(
     aborted: Arc<AtomicBool>,
     permits: Option<Arc<Semaphore>>,
 ) {
+    // Dropped when the loop ends, which releases the views that still wait for a permit.
     let running = Workers::default();
     let mut incoming = Incoming::default();
     let mut writing = JoinSet::new();
@@ -92,6 +95,7 @@ async fn run(
             SnapshotWork::DiscardChunks => discard(std::mem::take(&mut incoming)).await,
             SnapshotWork::Stop => break,
             SnapshotWork::Write { meta, view, removes_stubs } => {
+                // Remove the finished writes, which would otherwise accumulate in the set.
                 while writing.try_join_next().is_some() {}
                 let store = Arc::clone(&store);
                 let mailbox = mailbox.clone();
@@ -109,6 +113,9 @@ async fn run(
                     writing.spawn_blocking(write);
                     continue;
                 };
+                // A host limits the snapshots that its groups write at once. A group that stops
+                // must not wait for the others, so its write then starts without a permit, and
+                // aborts.
                 let stopped = running.watch().all_ended();
                 writing.spawn(async move {
                     let _permit = tokio::select! {

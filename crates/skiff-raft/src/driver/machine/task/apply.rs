@@ -25,9 +25,14 @@ use crate::{
 const EMITTED_REPORT_BYTES: u64 = 256 << 10;
 
 impl MachineTask {
+    /// Applies a batch of committed entries, reports the result, and answers the batch's requests.
+    ///
+    /// `callers` has the local ones. If the state machine fails, those without a response get an
+    /// unknown outcome, and the replica is told to stop the node.
     pub(super) async fn apply(&mut self, apply: Committed, callers: Option<&BatchWaiters>) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let began = Instant::now();
+        // An offloaded batch takes the lock to a blocking thread, and returns it with the result.
         let (applied, machine, apply) = if self.offloads(&apply) {
             let interrupt = self.interrupt.clone();
             let work = move || (interrupt.during(|| machine.apply(&apply)), machine, apply);
@@ -44,6 +49,8 @@ impl MachineTask {
         let result = result.map_err(|error| self.blame_timer(error, &apply));
         self.measure(machine.sessions());
         let mut is_save_due = false;
+        // Record the progress under the write lock, so that a reader sees the index, and the feed
+        // cursor, of exactly the state that it reads.
         if result.is_ok() {
             self.applied.record_usage(machine.quota_usage());
             self.applied.record_index(machine.applied());
@@ -65,11 +72,15 @@ impl MachineTask {
             self.mailbox.applied(index);
             self.applied.notify();
         }
+        // Take the callers only after the batch, because the driver may time them out until here.
         let callers = callers.map(|all| all.lock().unwrap_or_else(PoisonError::into_inner));
         let callers = callers.map(|mut all| mem::take(&mut *all)).unwrap_or_default();
         self.done.increment(if result.is_ok() { callers.len() as u64 } else { 0 });
         let mut waiting = Waiting { tokens: &apply.tokens, callers: callers.into_iter() };
         let mut answers = answers.into_iter().filter(|one| one.token.is_some()).peekable();
+        // The tokens, the responses to plain commands and the answers to session entries are all in
+        // log order, so one pass matches them. `send_local` serves the common case in bulk. It
+        // stops at a remote request, whose response must be encoded, or at a session entry.
         loop {
             if let Some(responses) = &mut responses {
                 responses.send_local(&mut waiting, &mut self.wakeups);
@@ -92,6 +103,7 @@ impl MachineTask {
             }
             self.results.push(Message::Input(Input::MachineFailed { index, reason }));
         }
+        // Saving waits for the disk, so it comes after the responses.
         if is_save_due {
             self.save_history().await;
         }
@@ -116,7 +128,8 @@ impl MachineTask {
         if self.runs_timers { machine.timer() } else { Ok(None) }
     }
 
-    /// Adds the remedy if the failed entry is the command of the timer from before its batch.
+    /// Adds a remedy to the error if the failed entry is the command of the state machine's timer,
+    /// as that was before the batch. Skipping the entry would not help: the timer would fire again.
     fn blame_timer(&self, mut error: ApplyError, apply: &Committed) -> ApplyError {
         if let Ok(Some((due, command))) = &self.timer
             && let Some(entry) = apply.entries.iter().find(|entry| entry.index == error.index)
@@ -140,7 +153,8 @@ impl MachineTask {
         }
     }
 
-    /// Items take disk space until a checkpoint and a compaction, so they bring both forward.
+    /// Reports the size of the emitted items. They take disk space until a checkpoint and a
+    /// compaction, so the replica counts them towards both.
     fn report_emitted(&mut self, emitted: &[(Index, Emitted)]) {
         let bytes: usize = emitted.iter().map(|(_, items)| items.0.len()).sum();
         self.unreported_items += bytes as u64;

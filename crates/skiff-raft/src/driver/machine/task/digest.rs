@@ -9,9 +9,11 @@ use super::MachineTask;
 use crate::driver::machine::erased::Machine;
 
 impl MachineTask {
-    /// Computes a digest on a blocking thread, while reads continue and commands wait. A scrub or a
-    /// deferred digest delays only the result. `latest` is the last of those, which the next one
-    /// waits for.
+    /// Computes a digest on a blocking thread, while reads continue and commands wait.
+    ///
+    /// A state machine may instead defer the digest, or add a *scrub*, which verifies its stored
+    /// data. Such a job runs in the background, and delays only the result. `latest` is the last of
+    /// those jobs, which the next one waits for.
     pub(super) async fn digest(&self, index: Index, latest: &mut Option<JoinHandle<()>>) {
         let machine = Arc::clone(&self.machine).read_owned().await;
         let job = match blocking(move || start_digest(&*machine, index)).await {

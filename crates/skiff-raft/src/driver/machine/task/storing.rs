@@ -17,6 +17,7 @@ use crate::driver::{
 };
 
 impl MachineTask {
+    /// Captures the state that a new cluster starts with.
     pub(super) async fn capture(&self, log: &Arc<dyn LogReader>) {
         let guard = |view| guarded(view, log, &self.mailbox, false);
         let result = self.machine.read().await.capture_prefix(&guard);
@@ -52,6 +53,11 @@ impl MachineTask {
     }
 
     /// Makes the state machine's data durable. Blocks this task or thread.
+    ///
+    /// A restart does not apply the entries before a checkpoint again, so their feed history is
+    /// saved first. If that fails, the checkpoint may be left out: when it `is_final`, as the node
+    /// stops, or when a feed is held and the disk is full. `ignores_holds` says that the replica
+    /// knows of feed holds, and honours none of them.
     pub(super) async fn checkpoint(
         &mut self,
         mark: Checkpoint,
@@ -66,8 +72,8 @@ impl MachineTask {
             let reason = "the feed history cannot be saved; free disk space before the next start";
             return if self.emits { Ok(()) } else { Err(reason.to_owned()) };
         }
-        // For the same reason, a held feed outlasts a restart on a full disk only without it.
-        // The task's own list also has a hold that the replica does not know yet.
+        // For the same reason, a checkpoint on a full disk would cost a held feed its history at
+        // the next restart. The task's own list may have a hold that the replica does not know yet.
         let has_holds = self.holds.as_ref().is_some_and(|holds| !holds.is_empty());
         let is_held = has_holds && !ignores_holds;
         self.is_checkpoint_postponed = is_held && self.applied.history.awaits_space();
@@ -84,13 +90,16 @@ impl MachineTask {
             tracing::error!(target: "skiff::machine_task", %reason, %position,
                 "state machine checkpoint failed");
         }
-        // Before the result, which allows a compaction.
+        // Check the files before sending the result, which allows a compaction. The replica must
+        // know by then whether the checkpoint went into files that were deleted or replaced.
         self.files.run(&*self.machine.read().await, &self.mailbox);
         self.mailbox.input(Input::Checkpointed { position, result: result.clone() });
         result
     }
 
-    /// Captures a view of the state, and passes it to the snapshot task to be written.
+    /// Captures a view of the state, and passes it to the snapshot task to be written. Commands
+    /// continue meanwhile. For a *stub*, the snapshot has no content, and only records that the
+    /// state machine's own files hold the state.
     pub(super) async fn take_snapshot(
         &self,
         mut meta: Box<SnapshotMeta>,
@@ -110,6 +119,8 @@ impl MachineTask {
                 let Some(save_history) = self.history_saver() else { return };
                 let view = guarded(
                     Box::new(move |to| {
+                        // A restart from the snapshot cannot recompute the earlier entries'
+                        // history.
                         save_history();
                         view(to)
                     }),
@@ -149,8 +160,10 @@ impl MachineTask {
         streams.open(open_view, meta, self.mailbox.clone());
     }
 
+    /// Saves the feed's history on a blocking thread, and waits for that.
     pub(super) async fn save_history(&mut self) {
         if let Some(save) = self.history_saver() {
+            // Callers that have their response must not wait for the disk.
             self.flush();
             let _cancelled = tokio::task::spawn_blocking(self.workers.track(save)).await;
         }
