@@ -1,4 +1,48 @@
 //! Follows the commands that a node applies.
+//!
+//! # The problem
+//!
+//! A consumer, such as an outbox, needs every executed command once and in order, also after a
+//! restart or on another node. It may be slow, and must not delay the node. The log has the
+//! commands, but is not enough:
+//!
+//! - A command that was retried in a session may be in the log twice, but was executed once.
+//! - The *items* that a command emitted are a result of `apply`, and are not in the log at all.
+//! - Compaction deletes entries, whether the consumer has read them or not.
+//!
+//! # The design
+//!
+//! The node pushes nothing, and keeps no queue for a feed. A feed is a position, and reads the
+//! entries after it when its consumer asks for the next one.
+//!
+//! ```text
+//!  state machine's task --> history --+
+//!                           log ------+--> reader --> Feed::next
+//!  peers -----------------> copies ---+
+//! ```
+//!
+//! - `history` records what the log does not show: which entries executed no command, and the
+//!   items. Each node derives its own while it applies the entries.
+//! - `reader` joins the log with the history. It works on encoded commands, which `Feed` decodes.
+//! - `cursor` names a position by the cluster's instance and a log index, so it is valid on every
+//!   node, and is rejected after a restore or a recovery.
+//! - `holds` has the replicated *holds*, each of which makes all members keep the log after a
+//!   cursor. A member whose log starts later copies the missing commands from its peers, in
+//!   `driver::feed_copy`.
+//!
+//! A feed that is opened at a cursor is *strict*: it fails rather than pass a command that it
+//! cannot deliver. One that is opened at an index reports the gap, and continues.
+//!
+//! # An example
+//!
+//! A consumer resumes at a cursor with index 10. Entry 11 is a command in a session, entry 12 is a
+//! retry of that command, and entry 13 is a new leader's no-op.
+//!
+//! 1. The reader waits until the node has applied entry 11, and reads the applied entries from
+//!    there.
+//! 2. The history shows that entry 11 was executed, so the feed yields its command with its items.
+//! 3. The reader passes entry 12, which executed nothing according to the history, and entry 13.
+//! 4. The feed yields `FeedItem::Progress`, so that the consumer can store the cursor at 13.
 
 mod cursor;
 pub(crate) mod history;
@@ -70,6 +114,7 @@ impl<M: Snapshots> Node<M> {
     pub fn cursor(&self) -> Cursor {
         let index = self.applied();
         let history = &self.shared.applied.history;
+        // The caller may resume at this cursor after a restart, which needs the saved history.
         history.require();
         let running = Some(history.bounds().instance).filter(|one| *one != InstanceId::UNKNOWN);
         match running.or_else(|| self.instance()) {
@@ -119,6 +164,8 @@ impl<M: StateMachine> Feed<M> {
                     catch_unwind(|| M::Command::decode(&command).map_err(|error| error.reason))
                         .unwrap_or_else(|_| Err("decoding panicked".to_owned()))
                         .map_err(|reason| FeedError::Undecodable { index: at.index, reason });
+                // A strict feed stays before a command that it cannot decode, and so returns the
+                // same error again.
                 if command.is_ok() || !self.reader.is_strict() {
                     self.reader.consume(at.index);
                 }

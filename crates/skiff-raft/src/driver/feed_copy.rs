@@ -1,5 +1,9 @@
 //! Does the I/O for the copy of a held feed, which a member needs for the entries before its log.
 //!
+//! A feed *hold* makes every member keep the feed after a cursor. For example, with a hold at index
+//! 100, a member that joins from a snapshot at index 500 lacks the entries 101 to 500. It copies
+//! their commands from its peers.
+//!
 //! The replica decides what to copy, and from which peer. That peer reads the range like any
 //! consumer, so a [`Chunk`] has the executed commands with their items, and needs neither the log
 //! nor the history. Each chunk is one segment in the store of [copies](FeedStore::copies).
@@ -35,6 +39,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 const SEND_TIME: Duration = Duration::from_millis(100);
 
 impl Driver {
+    /// Starts a task of the replica in the background. Its result arrives as `Message::Feed`.
     pub(super) fn run_feed_task(&self, task: FeedTask) {
         match task {
             FeedTask::List { instance } => self.on_copies(move |store| {
@@ -64,6 +69,7 @@ impl Driver {
             FeedTask::Read { peer, fetch } => {
                 let mailbox = self.mailbox.clone();
                 let log = self.machine.applied_log();
+                // The reader sends requests to this driver, so it needs a task of its own.
                 let reader = FeedReader::for_peer(log, mailbox.clone(), fetch.first);
                 let turns = self.share.as_ref().map(|share| Arc::clone(&share.budgets.feed_reads));
                 self.storage.workers().spawn(async move {
@@ -126,6 +132,7 @@ fn list(store: &dyn FeedStore, instance: InstanceId) -> Result<Vec<CopiedChunk>,
     Ok(chunks)
 }
 
+/// Validates and stores a peer's chunk. `None` if it is malformed or cannot be written. Blocks.
 fn write(store: &dyn FeedStore, instance: InstanceId, sent: &FeedChunk) -> Option<CopiedChunk> {
     let Some(chunk) = Chunk::from_message(sent.clone()) else {
         warn!(target: "skiff::feed", first = %sent.first, "a peer sent a malformed feed chunk");
@@ -156,8 +163,8 @@ async fn read_in_turn(
     Some(chunk)
 }
 
-/// Reads the start of the range. The chunk is a refusal if the node lacks even its first entry.
-/// `None` if that entry could not be read this time.
+/// Reads one chunk from the start of the requested range. The chunk covers no entry, which is a
+/// refusal, if the node lacks even the first. `None` if that entry could not be read this time.
 async fn read_for_peer(mut reader: FeedReader, fetch: FeedFetch) -> Option<FeedChunk> {
     let mut chunk = Chunk::starting_at(fetch.first);
     let mut bytes = 0;
@@ -169,12 +176,15 @@ async fn read_for_peer(mut reader: FeedReader, fetch: FeedFetch) -> Option<FeedC
                 let position = skiff_replica::Position { term: at.term, index: at.index };
                 let copied = CopiedCommand { position, time: at.time, command, emitted };
                 bytes += copied.size();
+                // A command that does not fit is not consumed, so the chunk ends just before it.
                 if bytes > CHUNK_BYTES && !chunk.commands.is_empty() {
                     break;
                 }
                 chunk.commands.push_back(copied);
                 reader.consume(at.index);
             }
+            // A stop or a read error does not show that the entry is missing, so the peer must not
+            // get a refusal.
             Err(Halt::Stopped) if reader.passed() < fetch.first => return None,
             Err(Halt::Failed(FeedError::Store(error))) if reader.passed() < fetch.first => {
                 warn!(target: "skiff::feed", %error, "cannot read a held feed for a peer");

@@ -52,6 +52,7 @@ impl FromStr for Cursor {
             let instance = InstanceId(u128::from_str_radix(instance, 16).ok()?);
             Some(Self::new(instance, Index(index.parse().ok()?)))
         });
+        // The number parsers also accept forms such as `+1`. Only the printed form is valid.
         cursor.filter(|cursor| cursor.to_string() == text).ok_or_else(|| {
             Malformed::new(format!(
                 "invalid cursor {text:?}: expected 32 hexadecimal digits, a colon and an index"

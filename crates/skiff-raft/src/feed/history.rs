@@ -1,9 +1,18 @@
 //! What a feed needs besides the log: which entries executed no command, and the emitted items.
 //!
+//! Only `apply` knows these facts, and a restart does not apply the entries before its checkpoint
+//! or snapshot again. So the node stores them beside the log. The history is divided into
+//! *segments* of consecutive entries, each named by its first index. A save appends the new part of
+//! a segment to the store as one *frame*.
+//!
 //! The newest segment is in memory. It is [saved](History::save) when it is full, and before a
 //! checkpoint or a snapshot lets a restart skip its entries. A restart records the later entries
 //! again, in a new segment that supersedes whatever was stored for them. Each frame names the
 //! entries that it covers, so lost data always shows as a gap.
+//!
+//! For example, a node has a checkpoint at entry 100, has stored segments that start at 2 and at
+//! 130, and crashes. It applies the entries from 101 on again, into a new segment. Saving that
+//! segment removes the one at 130, and the one at 2 is from then on read only up to entry 100.
 
 mod segment;
 
@@ -29,6 +38,8 @@ const UNSAVED_BYTES_MAX: u64 = 32 << 20;
 /// what fills the disk, and only a checkpoint removes them from the state machine's files.
 const AWAITED_BYTES_MAX: u64 = 2 * SEGMENT_BYTES;
 
+/// The history of one node. The state machine's task records it, feeds read it, and blocking
+/// threads save it.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// Never held during I/O.
@@ -52,6 +63,7 @@ pub(crate) struct Bounds {
 /// The history from a requested index on.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
+    /// The last entry that the window describes, or the end of the gap.
     pub(crate) last: Index,
     /// `None` if the history of these entries is lost.
     pub(crate) segment: Option<Segment>,
@@ -72,6 +84,7 @@ struct State {
     lacks_space: bool,
 }
 
+/// How far the oldest segment in memory has been saved.
 #[derive(Debug, Default)]
 struct Writer {
     /// The stored size of the oldest segment in memory.
@@ -114,6 +127,9 @@ impl History {
     }
 
     /// Records applied entries. Returns whether [`save`](Self::save) is due.
+    ///
+    /// `unexecuted` has the session entries that executed no command, such as retries, and
+    /// `emitted` the items of the commands that have any. Both are in log order.
     pub(crate) fn record_batch(
         &self,
         run: &Run,
@@ -121,10 +137,14 @@ impl History {
         emitted: &[(Index, Emitted)],
     ) -> bool {
         let mut state = self.state();
+        // Skip the entries that the opened or restored state already included.
         let entries = &run[run.partition_point(|entry| entry.index <= state.bounds.last)..];
         let Some(last) = entries.last() else { return false };
+        // Once there are sessions, a later feed cannot tell retries apart without the history.
         state.is_needed = state.is_needed
             || entries.iter().any(|entry| matches!(entry.payload, Payload::Session(_)));
+        // A command that was executed and emitted nothing needs no record. A batch of only such
+        // commands is the common case, and merely moves the end of the segment.
         let is_plain = run.is_uniform() && unexecuted.is_empty() && emitted.is_empty();
         let mut emitted = emitted.iter().peekable();
         for Entry { index, payload, .. } in if is_plain { &[] } else { entries } {
@@ -158,6 +178,9 @@ impl History {
         let last = state.bounds.last.max(index);
         let in_memory = state.segments.iter().map(|one| one.first).find(|first| *first > index);
         drop(state);
+        // The entry can only be in the last segment that starts at or before it. The start of the
+        // next segment, stored or in memory, ends the window: it supersedes what follows, or ends a
+        // gap.
         let (earlier, later): (Vec<_>, _) = store.list()?.into_iter().partition(|at| *at <= index);
         let last = later.into_iter().chain(in_memory).map(Index::prev).fold(last, Index::min);
         let segment = match earlier.into_iter().max() {
@@ -175,6 +198,7 @@ impl History {
     pub(crate) fn save(&self, store: &dyn FeedStore) {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         self.state().is_save_due = false;
+        // Trim first, because that may free the space for the write. Its failure prevents no write.
         let trimmed = self.trim(store, &mut writer);
         let result = self.write(store, &mut writer).and(trimmed);
         let mut state = self.state();
@@ -187,6 +211,8 @@ impl History {
                 "cannot save the feed history; until that succeeds, a restart may leave a gap in \
                  this node's feed");
         }
+        // Bound the memory while the store fails. The dropped entries become a gap, and the next
+        // segment is written from its start.
         let mut state = self.state();
         while state.bytes() > UNSAVED_BYTES_MAX {
             state.segments.pop_front();
@@ -212,11 +238,13 @@ impl History {
         is_due && self.writer.try_lock().is_ok()
     }
 
-    /// Keeps the segment of the last compacted entry, which shows whether a cursor can resume.
+    /// Removes the stored segments of compacted entries. Keeps the segment of the last compacted
+    /// entry, which shows whether a cursor can resume.
     fn trim(&self, store: &dyn FeedStore, writer: &mut Writer) -> Result<(), StoreError> {
         let first = self.bounds().first;
         if writer.trimmed_for != first {
             let mut stored = store.list()?;
+            // A stored segment shows that an earlier run needed the history, so this one does too.
             self.state().is_needed |= !stored.is_empty();
             stored.retain(|segment| *segment < first);
             stored.sort_unstable();
@@ -227,16 +255,25 @@ impl History {
         Ok(())
     }
 
-    /// Writes the segments that are in memory now, while further batches may be recorded.
+    /// Writes the segments that are in memory, oldest first, and drops each one that is complete.
+    ///
+    /// Further batches may be recorded meanwhile, so `state` is locked only between the calls of
+    /// the store. They add to the back, and only the holder of `writer` removes from the front, so
+    /// `segments[0]` stays the same segment across those calls. After an error, `writer` says where
+    /// the next attempt continues.
     fn write(&self, store: &dyn FeedStore, writer: &mut Writer) -> Result<(), StoreError> {
         let mut state = self.state();
         let count = state.segments.len();
         let owner = state.owner();
+        // Nothing is stored for a node without feeds, sessions or items. It keeps only the newest
+        // segment, for a feed that may still be opened.
         if !state.is_needed {
             state.segments.drain(..count.saturating_sub(1));
             return Ok(());
         }
         drop(state);
+        // Segments that begin during this save are left to the next, so that a busy node cannot
+        // keep it from ending.
         for _ in 0..count {
             let first = self.state().segments[0].first;
             if writer.offset == 0 {
@@ -256,6 +293,8 @@ impl History {
                     }
                 }
             }
+            // The newest segment stays in memory, because it still grows. So does one that grew
+            // during the write, and has an unsaved end.
             let segments = &mut self.state().segments;
             if segments.len() > 1 && segments[0].last == writer.saved {
                 segments.pop_front();
@@ -268,7 +307,12 @@ impl History {
         Ok(())
     }
 
-    /// Removes the segments that a new one supersedes, and continues its predecessor's last run.
+    /// Prepares the first write of the segment that starts at `first`.
+    ///
+    /// Removes the stored segments that start later. They date from before a restart, and would
+    /// hide the new segment's entries. If a run of entries without a command crosses the boundary,
+    /// records the run's real start, which must still be known after the previous segment is
+    /// trimmed.
     fn prepare(&self, store: &dyn FeedStore, first: Index) -> Result<(), StoreError> {
         let mut superseded = store.list()?.into_iter().filter(|segment| *segment > first);
         superseded.try_for_each(|segment| store.remove(segment))?;
@@ -299,6 +343,7 @@ impl State {
     /// Extends the history to `index`, and returns the segment that ends there.
     fn advance(&mut self, index: Index) -> &mut Segment {
         let last = mem::replace(&mut self.bounds.last, index);
+        // A segment covers consecutive entries, so a restore that skips some starts a new one too.
         if self.segments.back().is_none_or(|one| one.last != last || one.bytes >= SEGMENT_BYTES) {
             self.is_save_due |= !self.segments.is_empty();
             self.segments.push_back(Segment::new(last.next()));

@@ -28,6 +28,8 @@ impl<M: Snapshots> Node<M> {
     /// name that is empty, over 128 bytes long or has a control character. [`FeedError::Read`] or
     /// [`FeedError::Write`] without a quorum; the latter also while a member is too old.
     pub async fn hold_feed(&self, name: &str, cursor: Cursor) -> Result<(), FeedError> {
+        // One linearizable read shows whether the hold exists, and whether it needs to move. It
+        // also brings this node up to date, so a cursor beyond its applied index is invalid.
         let (hold, is_new, is_covered) = self
             .read_holds(|table| {
                 let index = cursor.index().max(GENESIS);
@@ -46,6 +48,7 @@ impl<M: Snapshots> Node<M> {
             let reason = format!("cursor {cursor} is beyond the log: use the cursor of a feed");
             return Err(FeedError::InvalidHold { reason });
         } else if is_new {
+            // Opening a feed fails if this node has lost the commands after the cursor.
             self.feed_from(cursor).await?;
         }
         self.change_hold(HoldChange::Hold(hold)).await

@@ -1,5 +1,16 @@
 //! Joins the log with its history, for a feed of any command type. Entries before the log come from
 //! the copy of a held feed.
+//!
+//! The reader has one position, `passed`, and three buffers for what follows it: log entries, a
+//! *window* of the history, and a chunk of the copy. It reads the stores through requests to the
+//! driver, so a reader that is not polled keeps no store open.
+//!
+//! `Feed::next` must be cancel safe. All progress, including each read in flight, is therefore kept
+//! in the `Reader` and not in a future. A command that `peek` returns stays in its buffer until
+//! `consume`.
+//!
+//! A reader is *strict* if it was opened at a cursor. At a gap, a strict reader fails and stays
+//! where it is. Any other yields `FeedItem::Skipped` and continues.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -32,6 +43,7 @@ pub(super) const GENESIS: Index = Index(1);
 /// A read in flight. It outlives a cancelled call, so that repeated calls make progress.
 type Reading<T> = Option<oneshot::Receiver<Result<T, StoreError>>>;
 
+/// A position in the feed, which yields the encoded commands after it.
 pub(crate) struct Reader {
     log: Arc<AppliedLog>,
     mailbox: Mailbox,
@@ -42,6 +54,7 @@ pub(crate) struct Reader {
     /// The value of `passed` after the last item.
     reported: Index,
     entries: VecDeque<Entry>,
+    /// The history that was last loaded. It only moves forwards.
     window: Window,
     /// The copied chunk that follows `passed`. `entries` is empty meanwhile.
     copy: Option<Chunk>,
@@ -58,6 +71,7 @@ enum Location {
     Found,
     /// It may still be copied from a peer. Look again once the bounds differ from these.
     Expected(Bounds),
+    /// It is compacted, and no copy of it is stored or expected.
     Lost,
 }
 
@@ -74,6 +88,8 @@ impl From<FeedError> for Halt {
 }
 
 impl Reader {
+    /// Opens a reader whose first entry is `from`. Fails at once if the cursor is foreign or the
+    /// entry is lost, as far as the node can tell yet.
     pub(super) async fn open(
         node: &RunningNode,
         from: Index,
@@ -81,6 +97,8 @@ impl Reader {
     ) -> Result<Self, FeedError> {
         let log = Arc::clone(&node.applied);
         log.history.require();
+        // A restarted member knows the bounds of its log only once its driver has published them. A
+        // node that has yet to join may never know them, so it reports errors from `peek` instead.
         if node.status.borrow().standing() == NodeStanding::Member {
             log.wait_for(|log| (log.history.bounds().first > Index::ZERO).then_some(())).await;
         }
@@ -89,6 +107,7 @@ impl Reader {
         reader.check_instance(bounds)?;
         match reader.locate(bounds).await {
             Ok(Location::Found | Location::Expected(_)) => Ok(reader),
+            // A stop does not show that the entry is lost. The feed opens, and then ends at once.
             Err(Halt::Stopped) if origin.is_some() => Ok(reader),
             Ok(Location::Lost) | Err(Halt::Stopped) => {
                 Err(FeedError::Compacted { requested: from, first })
@@ -126,6 +145,8 @@ impl Reader {
         self.passed
     }
 
+    /// The position after `passed`. Until the reader has moved, that is the cursor it was opened
+    /// at, because the node may not know its instance yet.
     pub(super) fn cursor(&self) -> Cursor {
         match self.origin {
             Some(origin) if self.passed <= origin.index().max(GENESIS) => origin,
@@ -146,11 +167,15 @@ impl Reader {
                 return Ok(item);
             }
             while let Some(entry) = self.entries.front() {
+                // The entry stays in the buffer while its history loads, in case the call is
+                // cancelled.
                 if let Some(item) = self.item(entry.clone()).await? {
                     return Ok(item);
                 }
                 self.pass(self.passed.next());
             }
+            // Before waiting for more, let the consumer store the position after the entries that
+            // had no command.
             if self.is_strict() && self.reported < self.passed {
                 self.reported = self.passed;
                 return Ok(FeedItem::Progress);
@@ -161,22 +186,26 @@ impl Reader {
         }
     }
 
+    /// Moves past the command at `index`, which `peek` has returned.
     pub(crate) fn consume(&mut self, index: Index) {
         self.pass(index);
         self.reported = index;
     }
 
-    /// Takes one step towards more entries. Returns an item if entries had to be skipped.
+    /// Takes one step towards more entries: finishes the read in flight, starts one, or deals with
+    /// a next entry that is compacted. Returns an item if entries had to be skipped.
     async fn read_entries(&mut self) -> Result<Option<FeedItem<Bytes>>, Halt> {
         let next = self.passed.next();
         if self.reading_entries.is_some() {
             match finish(&mut self.reading_entries, &self.mailbox).await {
+                // Compaction has overtaken the read. The next step treats the entry as compacted.
                 Err(Halt::Failed(_)) if self.log.history.bounds().first > next => {}
                 entries => self.entries = entries?.into(),
             }
             return Ok(None);
         }
-        // Waiting for `first` too makes the state machine include all that is skipped.
+        // Wait until the next entry is applied. If it is compacted, also wait for all entries
+        // before `first`, so that the state machine includes whatever the feed reports as skipped.
         let available = self.log.wait_for(|log| {
             let bounds @ Bounds { first, last, .. } = log.history.bounds();
             let is_ready = first > Index::ZERO && last >= next.max(first.prev());
@@ -193,6 +222,7 @@ impl Reader {
         match self.locate(bounds).await? {
             Location::Found => {}
             Location::Expected(seen) => {
+                // `expected_from` changes whenever the node stores a chunk.
                 let changed = self.log.wait_for(|log| {
                     let now = log.history.bounds();
                     (now.first != seen.first || now.expected_from != seen.expected_from)
@@ -206,6 +236,9 @@ impl Reader {
     }
 
     /// Finds the next entry, which may be compacted. Cancel safe.
+    ///
+    /// The history may show that the compacted entries had no command, so that the reader can move
+    /// on to the log. Otherwise the entry must come from the copy of a held feed.
     async fn locate(&mut self, bounds: Bounds) -> Result<Location, Halt> {
         if self.reading_copy.is_none() {
             if self.reach(bounds.first).await? {
@@ -244,6 +277,8 @@ impl Reader {
         Some(FeedItem::Command { command: command.clone(), at, emitted: Some(emitted.clone()) })
     }
 
+    /// Fails for a cursor of another instance. `Cursor::START` fits any instance, and so does any
+    /// cursor until the node runs as a member.
     fn check_instance(&self, Bounds { instance, first, .. }: Bounds) -> Result<(), FeedError> {
         match self.origin.filter(|cursor| *cursor != Cursor::START && first > Index::ZERO) {
             Some(cursor) if cursor.instance() != instance => {
@@ -281,6 +316,7 @@ impl Reader {
             },
             _ => return Ok(None),
         };
+        // A command outside a session is always executed, so only its items could need the history.
         if !may_be_retry && !self.log.emits {
             return Ok(Some(FeedItem::Command { command, at, emitted: Some(Emitted::default()) }));
         }
@@ -288,6 +324,8 @@ impl Reader {
         let emitted = match &self.window.segment {
             Some(segment) if segment.empty_since(at.index).is_some() => return Ok(None),
             Some(segment) => Some(segment.emitted(at.index)),
+            // The history is lost. Delivering a possible retry could duplicate a command. Any other
+            // command only lacks its items, which a feed that tolerates gaps accepts.
             None if may_be_retry || self.is_strict() => {
                 return Ok(Some(self.skip(self.window.last)?));
             }
@@ -296,9 +334,11 @@ impl Reader {
         Ok(Some(FeedItem::Command { command, at, emitted }))
     }
 
-    /// Moves the window to `index`, which never decreases.
+    /// Moves the window to `index`, which never decreases. The newest history is in memory, and the
+    /// driver reads older parts from the store. Cancel safe.
     async fn load_window(&mut self, index: Index) -> Result<(), Halt> {
         while self.window.last < index {
+            // Copy the history of all buffered entries at once, as far as one segment has it.
             let last = self.entries.back().map_or(index, |entry| entry.index);
             if self.reading_window.is_some() {
                 self.window = finish(&mut self.reading_window, &self.mailbox).await?;
@@ -313,7 +353,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Reports that the entries up to `through` cannot be delivered.
+    /// Reports that the entries up to `through` cannot be delivered. A strict reader fails and
+    /// stays before them, and any other passes them.
     fn skip(&mut self, through: Index) -> Result<FeedItem<Bytes>, FeedError> {
         let from = self.passed.next();
         let first = self.log.history.bounds().first;
@@ -327,6 +368,7 @@ impl Reader {
         }
     }
 
+    /// Moves the position to `through`, and drops the buffered entries and commands up to there.
     fn pass(&mut self, through: Index) {
         while self.entries.front().is_some_and(|entry| entry.index <= through) {
             self.entries.pop_front();

@@ -98,6 +98,7 @@ impl Segment {
         segment
     }
 
+    /// Appends one frame. Returns `None`, and changes nothing, if the frame is unusable.
     fn join(&mut self, mut frame: Bytes, owner: Owner) -> Option<()> {
         let index = |frame: &mut Bytes| frame.try_get_u64_le().ok().map(Index);
         let format = frame.try_get_u8().ok()?;
@@ -125,6 +126,7 @@ impl Segment {
         self.records_from(index).first().filter(|record| record.from <= index)
     }
 
+    /// The records that end at or after `index`.
     fn records_from(&self, index: Index) -> &[Record] {
         &self.records[self.records.partition_point(|record| record.through < index)..]
     }
