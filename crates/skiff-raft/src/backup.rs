@@ -171,6 +171,7 @@ impl<G: SnapshotProvider> Download<'_, G> {
         decode_offer(offer_bytes, self.instance)
     }
 
+    /// Fetches the chunk at `offset`. It is empty at the end of the snapshot.
     async fn chunk(&self, info: &SnapshotInfo, offset: u64) -> Result<Bytes, BackupError> {
         if offset >= info.size {
             return Ok(Bytes::new());

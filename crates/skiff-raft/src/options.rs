@@ -376,6 +376,7 @@ impl Options {
         if max < min {
             return Err(OptionsError::TimeoutRange { min, max });
         }
+        // Followers would otherwise time out between two heartbeats of a healthy leader.
         if min <= self.heartbeat_interval {
             let heartbeat = self.heartbeat_interval;
             return Err(OptionsError::HeartbeatTooSlow { min, heartbeat });

@@ -160,12 +160,16 @@ impl Recovery {
         self.plan_for(&read(&self.dir)?)
     }
 
+    /// Builds the plan for a *survivor*, the readable content of the directory. Execution builds
+    /// the plan again under the lock and compares the two, so equal data must give an equal plan.
     fn plan_for(&self, survivor: &Survivor) -> Result<Plan, RecoverError> {
         let meta = &survivor.snapshot().info().meta;
         let identity = survivor.identity();
         let mut last = meta.position;
         let mut membership = meta.membership.clone();
         let mut not_found = self.skip.clone();
+        // One pass finds the last entry before any gap, the newest membership, and the entries to
+        // skip. Uncommitted entries count too: the old leader may have acknowledged them.
         let Ok(mut warnings) = survivor.entries(|entry| {
             last = entry.position();
             match entry.payload {
@@ -184,6 +188,8 @@ impl Recovery {
                 last: last.index,
             });
         }
+        // Tell the operator what corruption costs: the readable entries after a gap, or else
+        // whatever followed the last readable entry.
         let end = survivor.log_end().index;
         if end > last.index {
             warnings.push(format!("entries {} to {end} are dropped", last.index.next()));
@@ -199,6 +205,7 @@ impl Recovery {
         warnings.extend(Inspection::of(existing(&self.dir)?)?.superseded_by().map(|successor| {
             format!("all writes to instance {successor}, which has superseded this directory")
         }));
+        // The stored name stays usable whatever it contains. Only a new one is validated.
         let name = |given: &Option<String>, stored: Option<&String>, what| {
             let name = given.as_ref().or(stored).filter(|name| !name.is_empty());
             match name.cloned().ok_or(RecoverError::NoName(what))? {
@@ -207,6 +214,7 @@ impl Recovery {
             }
         };
         let id = name(&self.id, identity.map(|identity| &identity.name), "node")?;
+        // If the identity file is lost, the name finds the node in the membership.
         let named = || membership.nodes.iter().find(|(_, node)| node.name == id).map(|(id, _)| *id);
         let node = identity.map(|identity| identity.node).or_else(named).unwrap_or_default();
         let old_cluster = identity.map(|identity| &identity.cluster);
@@ -319,6 +327,9 @@ impl Plan {
         let (locked, survivor) = self.lock()?;
         let base = &survivor.snapshot().info().meta;
         let is_intact = || survivor.entries(|_| Ok::<_, ()>(())).is_ok_and(|lost| lost.is_empty());
+        // The state machine is needed if the snapshot is a stub, which has no content, or if it has
+        // applied more than the log still holds. If it cannot be used, that matters only for a stub
+        // or a corrupt log. In any other case, the directory alone has all the data.
         let mut state = match stub::State::open(open, &survivor) {
             Ok(state) if base.is_stub() || state.applied() > self.last.index => state,
             Err(error)
@@ -328,11 +339,14 @@ impl Plan {
             }
             _ => return self.recover(&locked, &survivor),
         };
+        // The state becomes the new snapshot, so a command in it cannot be skipped any more.
         let snapshot = state.applied();
         if let Some(&index) = self.skipped.first().filter(|index| **index <= snapshot) {
             let last = self.last.index.max(snapshot);
             return Err(RecoverError::NotSkippable { index, snapshot, last });
         }
+        // Write the state to a temporary file, and recover as if that were the directory's
+        // snapshot.
         let (meta, view) = state.capture(&survivor, true)?;
         let copy = self.recovery.dir.join(SALVAGED);
         let _absent_unless_killed = fs::remove_file(&copy);
@@ -356,12 +370,15 @@ impl Plan {
         Ok((locked, survivor))
     }
 
+    /// Rewrites the directory as the only member of a new instance.
     fn recover(
         &self,
         locked: &LockedDirectory,
         survivor: &Survivor,
     ) -> Result<Recovered, RecoverError> {
         let instance = Lineage::of(self.instance).recovered(random_u128()?);
+        // With a stub, the node continues with its state machine's files, whose checkpoint names
+        // the old node and instance. An ID that is derived from those lets it claim the files.
         let node = match survivor.identity() {
             Some(identity) if survivor.snapshot().info().meta.is_stub() => {
                 heir_of(identity.node, self.instance, instance)
@@ -443,6 +460,7 @@ pub fn finish(dir: &Path) -> Result<Recovered, RecoverError> {
 ///
 /// If a node uses the directory, or the disk fails.
 pub fn clear_lost_mark(dir: &Path) -> Result<bool, RecoverError> {
+    // Reading first rejects a directory without data, or with an interrupted recovery.
     read(dir)?;
     Ok(lock(dir)?.clear_lost_mark()?)
 }

@@ -23,6 +23,7 @@ pub(crate) struct ViewStream {
     /// The last chunk and its offset. A reader that lost a reply can request it again.
     chunk: Bytes,
     offset: u64,
+    /// The encoder holds a weak reference, which shows it that the stream was dropped.
     _alive: Arc<()>,
 }
 

@@ -169,6 +169,8 @@ pub fn restore_from<M: Snapshots>(
     run(&format, &mut backup, Path::new(label), data_dir, restore, &mut progress)
 }
 
+/// Writes the backup into `data_dir`, as the only member of a new instance. `restore` must be
+/// validated already.
 fn run(
     format: &MachineFormat,
     backup: &mut dyn Read,
@@ -178,10 +180,13 @@ fn run(
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Restored, RestoreError> {
     let mut backup = BackupReader::new(backup, label)?;
+    // The header is enough for these checks, so they fail before anything is created.
     let info = backup.info().clone();
     check_machine_format(format, &info.meta)?;
     let cluster = restore.cluster.as_deref().or_else(|| backup.cluster());
     let cluster = cluster.ok_or(RestoreError::NoCluster)?.to_owned();
+    // The member and the instance get new IDs, so that nodes of the old instance cannot take the
+    // restored node for one of their own.
     let instance = Lineage::of(info.meta.instance).restored(random_u128()?);
     let member = skiff_wal::backup::Restore {
         cluster: cluster.clone(),
@@ -191,6 +196,7 @@ fn run(
         instance,
         options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random_u128()?) },
     };
+    // Note which directories the restore will create, innermost first, to remove them on failure.
     let new_dirs: Vec<&Path> = data_dir.ancestors().take_while(|dir| !dir.exists()).collect();
     let disk = FileDisk::new(data_dir);
     let mut progress = |done| progress(done, info.size);
@@ -224,6 +230,7 @@ fn stored_address(address: &str) -> Result<String, RestoreError> {
         host.contains('.') && host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
     });
     match Address::listen(address) {
+        // An address that can be listened on but not dialled, such as port 0, is stored as empty.
         Ok(_) => Ok(address.parse::<Address>().map(String::from).unwrap_or_default()),
         Err(error) if has_numeric_host => invalid(error.reason),
         Err(_) if address.contains(char::is_control) => {
@@ -233,6 +240,7 @@ fn stored_address(address: &str) -> Result<String, RestoreError> {
     }
 }
 
+/// Fails unless a state machine of the `known` format can read this snapshot.
 pub(crate) fn check_machine_format(
     known: &MachineFormat,
     meta: &SnapshotMeta,

@@ -87,6 +87,7 @@ impl<M> Client<M> {
     /// The leader's status, or a follower's if this client cannot reach the leader directly.
     async fn leader_status(&self, timeout: Duration) -> Result<Status, ChangeError> {
         let deadline = Instant::now() + timeout;
+        // Only a member that knows a leader is of use, so the nodes are tried in turn.
         let with_leader = |attempt: &Attempt| match attempt {
             Attempt::Answered(Ok(json)) => {
                 serde_json::from_slice(json).ok().filter(|status: &Status| status.leader.is_some())
@@ -110,6 +111,8 @@ impl<M> Client<M> {
             }
             (None, _) => return Err(ChangeError::Timeout { begun: false }),
         };
+        // A follower's membership may be out of date, so ask the leader that it names. The wait is
+        // short, because that address may be unreachable from outside the cluster.
         let leader = status.leader_address.as_ref().filter(|_| status.role() != Role::Leader);
         let Some(leader) = leader else { return Ok(status) };
         let deadline = Instant::now() + LEADER_STATUS_TIMEOUT.min(timeout / 4);
@@ -117,6 +120,8 @@ impl<M> Client<M> {
         Ok(with_leader(&attempt).unwrap_or(status))
     }
 
+    /// Sends a membership change to the leader, and repeats it after a lost connection. The error
+    /// accounts for all attempts, because an earlier one may have begun the change.
     async fn change_within(&self, change: Ask, timeout: Duration) -> Result<(), ChangeError> {
         let deadline = Instant::now() + timeout;
         let is_removal = matches!(change, Ask::Change(MemberChange::Remove { .. }));

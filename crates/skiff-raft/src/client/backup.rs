@@ -100,6 +100,9 @@ impl<M> Client<M> {
         }
     }
 
+    /// Tries the given addresses in turn, and then any other leader that those nodes have named. If
+    /// the last failure was a snapshot that disappeared during its download, starts another round.
+    /// Returns the most informative error.
     async fn backup_from_any(
         &self,
         target: &mut Target<'_>,
@@ -116,14 +119,18 @@ impl<M> Client<M> {
                 tried += 1;
                 match self.backup_from(&address, target, false, progress).await {
                     Ok(done) => return Ok(done),
+                    // The fault is in the local file, so another node would not help.
                     Err(error @ (BackupError::Store(_) | BackupError::Exists { .. })) => {
                         return Err(error);
                     }
+                    // A stream cannot be rewound, and another node's snapshot would not continue
+                    // it.
                     Err(error) if matches!(target, Target::Stream(sink) if sink.has_begun()) => {
                         return Err(error);
                     }
                     // Keep an earlier node's error, which is more informative.
                     Err(BackupError::Snapshot(SnapshotError::Disconnected)) => {}
+                    // The same holds for a host that does not run the group.
                     Err(BackupError::Snapshot(error))
                         if error.code() == "EGROUP"
                             && !matches!(
@@ -131,6 +138,7 @@ impl<M> Client<M> {
                                 BackupError::Snapshot(SnapshotError::Disconnected)
                             ) => {}
                     Err(error) => {
+                        // Only the given nodes' hints are followed, which bounds the list.
                         if let BackupError::Snapshot(SnapshotError::NotLeader {
                             leader: Some(leader),
                         }) = &error
@@ -172,6 +180,7 @@ impl<M> Client<M> {
             .await
     }
 
+    /// Downloads a backup from one node. With `is_local`, that node consults no quorum.
     async fn backup_from(
         &self,
         address: &str,

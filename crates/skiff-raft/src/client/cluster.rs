@@ -1,4 +1,12 @@
 //! A client's connections, and its choice of the node to contact next.
+//!
+//! The client is not told who leads. It keeps one *preferred* address, which all its requests try
+//! first, and corrects it when a request is rejected: it follows the node's hint about the leader,
+//! or else *rotates* to the next of the given addresses.
+//!
+//! The addresses could also lead to two *instances* of the cluster, with separate data, for example
+//! after a recovery. The client keeps to the first instance that it meets, and fails its requests
+//! while one of the given addresses leads to another.
 
 use std::{
     collections::BTreeMap,
@@ -104,7 +112,7 @@ impl Cluster {
     }
 
     /// Fails while a node of another instance is connected. The first call contacts every address,
-    /// so that the result does not depend on their order.
+    /// which is called the *survey*, so that the result does not depend on their order.
     pub(super) async fn check_instances(&self, deadline: Instant) -> Result<(), Refused> {
         if !self.surveyed.load(Ordering::Relaxed) && self.addresses.len() > 1 {
             let now = Instant::now();
@@ -120,7 +128,7 @@ impl Cluster {
             return Ok(());
         }
         let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        // A link to a former leader may lead to any node by now; the given addresses count.
+        // Only the given addresses count. The address of a former leader may lead to any node.
         let mut given = self.addresses.iter().filter_map(|address| links.get(address));
         given.find_map(|link| link.conflict()).map_or(Ok(()), Err)
     }
@@ -201,7 +209,9 @@ impl Cluster {
                 };
                 if !is_up {
                     tokio::time::sleep_until(pause).await;
-                    // Another request may have reached the leader through the same address.
+                    // The leader may be reachable only through a load balancer at `address`, so
+                    // dial that again. Keep the link if another request has reached the leader
+                    // through it.
                     if self.connected_at(&leader.address) != address {
                         self.redial(address);
                     }
@@ -211,6 +221,7 @@ impl Cluster {
                 self.rotate(address);
                 tokio::time::sleep_until(pause).await;
             }
+            // The node is overloaded, but it is still the right one.
             Refused::Busy { .. } => tokio::time::sleep_until(pause).await,
             // The node is superseded. The next request tries another.
             Refused::Other(refusal) if refusal.code == OTHER_INSTANCE => {
@@ -231,6 +242,7 @@ impl Cluster {
         if let Some(link) = self.open(&first).ok().filter(|link| link.is_up()) {
             return Ok((first, link));
         }
+        // Subscribe before checking the links, so that a hello in between is not missed.
         let mut up = self.up.subscribe();
         loop {
             let first = self.first();
@@ -245,6 +257,7 @@ impl Cluster {
                     Err(reason) => refused = Some(reason),
                 }
             }
+            // If the wait times out, a TLS failure at one address explains more than the timeout.
             let is_tls =
                 |one: &Refused| matches!(one, Refused::Other(one) if one.code == TLS_FAILED);
             let tls_failure = refused.clone().filter(is_tls);
@@ -299,6 +312,7 @@ impl Cluster {
         // Close unused links to former addresses of members, which would be redialled forever.
         let first = self.first();
         links.retain(|at, link| {
+            // Another reference to the link belongs to a request in flight.
             let is_used = link.is_up() || Arc::strong_count(link) > 1;
             let stays = is_used || *at == first || self.addresses.contains(at);
             if !stays {

@@ -67,6 +67,7 @@ impl Groups {
     /// sessions that expire after that time.
     fn get(&self, group: u64, sibling: &Cluster, session_timeout: Option<Duration>) -> Cached {
         let mut cached = lock(&self.cached);
+        // Clean up only when the map would have to grow, so that the scan is rare.
         if cached.len() > CACHED_MAX && cached.len() == cached.capacity() {
             cached.retain(|_, entry| Arc::strong_count(&entry.cluster) > 1);
         }

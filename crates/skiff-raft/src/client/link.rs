@@ -1,4 +1,12 @@
 //! A client's connection to one node, and the requests that wait on it.
+//!
+//! The transport connects and reconnects in the background. On each new connection, both sides send
+//! a *hello*. The node's hello names its cluster and instance, and no command is sent before it has
+//! arrived. Requests carry an ID, so any number can be in flight.
+//!
+//! A node that shuts down gracefully says so in a further hello. The link then starts no new
+//! request except for the status, and sends a *farewell* once the last response has arrived. The
+//! node waits for that, so that its shutdown cuts off no request in flight.
 
 use std::{
     collections::BTreeMap,
@@ -75,6 +83,7 @@ pub(super) struct Link {
     redials: Redials,
 }
 
+/// The part of a link that the connection's inbox updates.
 struct State {
     address: String,
     cluster: String,
@@ -85,7 +94,7 @@ struct State {
     connected: AtomicBool,
     /// Whether the node's latest hello named an instance.
     has_instance: AtomicBool,
-    /// When the current series of such failures was first noticed.
+    /// When the current series of TLS or absent-group failures was first noticed.
     fails_since: Mutex<Option<Instant>>,
     node: watch::Sender<Node>,
     /// Notified when the node's hello arrives.
@@ -107,6 +116,7 @@ enum Node {
     OtherInstance(InstanceId),
 }
 
+/// The requests that await a response, by ID.
 #[derive(Default)]
 struct InFlight {
     last_id: u64,
@@ -287,6 +297,7 @@ impl Link {
         })
     }
 
+    /// Sends a request once, and waits for its response until the deadline.
     pub(super) async fn ask(&self, ask: Ask, deadline: Instant) -> Attempt {
         if let Some(refused) = self.unsupported(&ask) {
             return Attempt::Answered(Err(refused));
@@ -294,6 +305,7 @@ impl Link {
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();
         let timeout_ms = u64::try_from(left).unwrap_or(u64::MAX);
         let (reply, answer) = oneshot::channel();
+        // Register before sending, because the response may arrive before `send` returns.
         let Some(id) = self.state.register(reply, &ask) else { return Attempt::NotSent };
         let request = Request { id, timeout_ms, hops: 0, ask };
         let request = envelope(Body::Request(Box::new(request)));
@@ -377,6 +389,7 @@ impl State {
         }
     }
 
+    /// Handles an event of the connection. It runs on the transport's task, and must not block.
     fn on_signal(&self, connection: &dyn Connection, signal: Signal) {
         match signal {
             Signal::Up => {
@@ -395,10 +408,12 @@ impl State {
                     self.has_instance.store(has_instance, Ordering::Relaxed);
                 });
                 self.on_hello.send_replace(());
+                // If the node has just announced its shutdown, there may be no request to wait for.
                 self.send_farewell(connection);
             }
             Signal::Received(Envelope { body: Body::Answer(answer), .. }) => {
                 let mut waiting = self.waiting();
+                // A response that arrives after its request has timed out finds no entry.
                 let reply = waiting.requests.remove(&answer.id);
                 let was_last = waiting.requests.is_empty();
                 drop(waiting);

@@ -1,4 +1,11 @@
 //! A client's session pool. Each command borrows a session, which makes retries safe.
+//!
+//! The cluster remembers the number and the response of a session's latest command, and answers a
+//! repeated command from that record. A session therefore runs one command at a time, and the pool
+//! grows to the number of concurrent commands.
+//!
+//! A client can also send a *single-command session*, without the pool. That has a unique key and
+//! an expiry in log time, until which the cluster keeps the response.
 
 use std::{
     mem,
@@ -159,6 +166,8 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<Bytes, CommandError> {
         loop {
+            // The expiry is in the cluster's log time, so the client must ask for that first. The
+            // record then lasts as long as the client may retry.
             let now = decode_u64(&self.prepare(Ask::Time, deadline).await?)?;
             let left =
                 nanos(deadline.saturating_duration_since(Instant::now()).min(SINGLE_LIFETIME_MAX));

@@ -1,5 +1,13 @@
 //! The client's retry loop. A [`Route`] selects the node for each attempt, and a [`Policy`] decides
 //! whether another attempt is safe.
+//!
+//! The danger of a retry is that the request executes twice. So each attempt reports what is known
+//! about its effect: a rejection by a follower had none, but after a broken connection the request
+//! may have been applied.
+//!
+//! For example, a plain command is rejected by a follower, and is sent again to the leader that the
+//! follower names. If that connection breaks, the command fails with an unknown outcome. A command
+//! in a session is sent once more, because the cluster recognises the duplicate.
 
 use std::time::Duration;
 
@@ -69,6 +77,8 @@ impl Cluster {
                     again
                 }
                 (_, Attempt::Answered(Ok(_))) => false,
+                // The session makes every retry safe. `doubt` remembers an attempt that may have
+                // been applied, so that a later rejection is not reported as having had no effect.
                 (Policy::InSession { doubt }, _) => {
                     self.fail_over(&address, &attempt, deadline).await;
                     let error = attempt.clone().into_command_result().err();
@@ -80,6 +90,8 @@ impl Cluster {
                     }
                     again
                 }
+                // A node that is shutting down is left like one without a leader. This arm precedes
+                // the next, because a request that the node did not apply must not set the flag.
                 (
                     Policy::Idempotent { .. },
                     Attempt::Answered(Err(Refused::Stopped {
@@ -93,10 +105,13 @@ impl Cluster {
                     **maybe_applied = true;
                     self.redirect(&address, &NO_LEADER, deadline).await
                 }
+                // The remaining arms serve `IfNotApplied` too. `redirect` allows a retry only after
+                // a rejection that had no effect.
                 (_, Attempt::Answered(Err(refused))) => {
                     self.redirect(&address, refused, deadline).await
                 }
                 (_, Attempt::NotSent) => self.redirect(&address, &NO_LEADER, deadline).await,
+                // The request may have been applied, or there is no time left.
                 (_, Attempt::Lost | Attempt::TimedOut) => false,
             };
             if !again {
@@ -105,7 +120,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a request once. If no node is reachable, the result is a final rejection.
+    /// Sends a request once, and returns the node's address with the result. If no node is
+    /// reachable, the result is a final rejection with an empty address.
     pub(super) async fn attempt(
         &self,
         ask: Ask,
@@ -116,6 +132,9 @@ impl Cluster {
             Ok(match route {
                 Route::Leader { version } => {
                     let (address, link) = self.pick(deadline).await?;
+                    // A node that has not joined yet could run the request in another instance of
+                    // the cluster, with separate data. Report it as not sent, so that the caller
+                    // moves on.
                     if link.may_join_another_instance() {
                         return Ok((address, Attempt::NotSent));
                     }

@@ -156,6 +156,7 @@ impl<M: Snapshots> Builder<M> {
             if *group == 0 {
                 return Err(OptionsError::Zero("a group's number"));
             }
+            // A group listens at its host's address.
             self.options.listen = Some(host.mux.address().to_owned());
         }
         if let (Some(transport), Some(_)) = (&self.transport, &self.options.listen) {
@@ -168,6 +169,7 @@ impl<M: Snapshots> Builder<M> {
         if self.transport.is_some() && self.options.has_tls() {
             return Err(OptionsError::Both("transport", "tls"));
         }
+        // The certificate supplies the node's name and its cluster, unless the options give them.
         #[cfg(feature = "tls")]
         if let Some(identity) = self.options.tls.as_ref().map(|tls| tls.identity().clone()) {
             self.options.id.get_or_insert(identity.name);

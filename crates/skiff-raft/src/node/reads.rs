@@ -59,6 +59,7 @@ impl<M: Snapshots> Node<M> {
         self.read_applier(consistency, timeout, |applier| read(applier.machine())).await
     }
 
+    /// Like `read_within`, with access to the sessions as well as the state machine.
     pub(crate) async fn read_applier<T>(
         &self,
         consistency: Consistency,
@@ -68,6 +69,8 @@ impl<M: Snapshots> Node<M> {
         // The deadline also limits the wait for a slow state machine.
         let until = deadline_after(timeout);
         self.shared.await_consistency(consistency, timeout, until).await?;
+        // There is no state machine while a node that lost its data waits to rejoin, or after a
+        // durable one was closed. While a durable one is read, `_reading` delays `Node::stop`.
         let Some((_reading, machine)) = self.shared.machine.get() else {
             let away = ReadError::NotLeader { leader: None };
             return Err(if self.shared.mailbox.is_closed() { ReadError::Stopped } else { away });
@@ -114,14 +117,18 @@ impl RunningNode {
     }
 
     /// Waits until the state machine is new enough for a read.
+    ///
+    /// Where the driver's published facts are enough, this only waits for an applied index.
+    /// Otherwise, as for a linearizable read or an expired lease, the replica must allow the read.
     async fn await_consistency(
         &self,
         consistency: Consistency,
         timeout: Duration,
         until: Instant,
     ) -> Result<(), ReadError> {
+        // The index to wait for, or `None` to ask the replica.
         let index = match consistency {
-            // The replica refuses the read.
+            // A superseded node must not serve its data, so the replica refuses the read.
             Consistency::Local | Consistency::AtLeast(_) if self.is_superseded() => None,
             Consistency::Local => return Ok(self.replayed(until).await?),
             Consistency::AtLeast(index) => Some(self.replayed(until).await.map(|()| index)?),

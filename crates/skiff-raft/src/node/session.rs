@@ -110,6 +110,8 @@ impl<M: Snapshots> Session<M> {
         self.node.in_session(SessionAsk::End { session: self.id.0 }, deadline).await.map(drop)
     }
 
+    /// Sends the pending command until it succeeds, fails for good, or the command timeout expires.
+    /// The command stays pending if its outcome is unknown, so that `retry` can send it again.
     async fn run(&mut self) -> Result<M::Response, CommandError> {
         let deadline = deadline_after(self.node.options().command_timeout);
         let Some(pending) = &mut self.pending else { return Err(CommandError::Acknowledged) };

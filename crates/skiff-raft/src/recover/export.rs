@@ -49,6 +49,7 @@ pub fn backup<M: Snapshots>(
     applier.restore_from(&mut content, mark.with_version(meta.machine_version)).map_err(replay)?;
     let mut entries = Vec::new();
     let mut bytes = 0;
+    // The plan has found the last readable entry, which ends the final batch.
     let corruption = survivor.entries(|entry| {
         advance(&mut meta, &entry);
         bytes += entry.size();
@@ -57,10 +58,12 @@ pub fn backup<M: Snapshots>(
             bytes = 0;
             let apply = Apply { entries: mem::take(&mut entries), tokens: Vec::new() };
             applier.apply(&apply, &mut Vec::new()).map_err(replay)?;
+            // No caller waits for the answers to session entries, so they are discarded.
             applier.take_answers();
         }
         Ok::<(), RecoverError>(())
     })?;
+    // A recovery tolerates corruption with a warning, but a backup must be complete.
     if !corruption.is_empty() {
         return Err(RecoverError::Corrupt(corruption.join("; ")));
     }

@@ -29,6 +29,7 @@ pub fn store_snapshot<M: Snapshots>(
     if !read(dir)?.snapshot().info().meta.is_stub() {
         return Ok(());
     }
+    // Read again under the lock, because a node may have changed the directory meanwhile.
     let (locked, survivor) = (lock(dir)?, read(dir)?);
     let mut state = State::open(open, &survivor)?;
     let (meta, view) = state.capture(&survivor, false)?;
@@ -53,6 +54,7 @@ impl<M: Snapshots> State<M> {
         let base = &survivor.snapshot().info().meta;
         let machine = open().map_err(|error| unusable(error.reason))?;
         let mut opened = machine.opened_at();
+        // After an earlier recovery, the checkpoint may still name the previous node and instance.
         if let Some(identity) = survivor.identity() {
             inherit(&mut opened, base.instance, identity.node);
         }
@@ -81,6 +83,9 @@ impl<M: Snapshots> State<M> {
         self.applier.applied()
     }
 
+    /// Returns a snapshot of the state at its applied index. The log's entries up to there supply
+    /// the sessions and the membership.
+    ///
     /// With `salvages`, the log may lack entries that the state reflects. The snapshot then lacks
     /// their effects on the sessions and the membership, so only a new instance may use it.
     pub(super) fn capture(
@@ -105,6 +110,7 @@ impl<M: Snapshots> State<M> {
             if !salvages {
                 return Err(ends_early(meta.position.index, applied));
             }
+            // A no-op at the applied index stands in for the missing entries.
             let term = meta.position.term.max(self.term);
             let time = meta.time;
             replay(Entry { term, index: applied, time, payload: Payload::Noop }, &mut meta)?;

@@ -25,6 +25,8 @@ impl Status {
         let mut begun = false;
         loop {
             let status = fetch(left()).await?;
+            // The status may be a follower's and out of date, and a learner may be about to
+            // connect. So a rejection stands only if it is final, or after the grace period.
             if status.leader.is_some() {
                 match status.promotion(name) {
                     Ok(change) => return Ok(change.map(|change| (change, left()))),
@@ -41,7 +43,8 @@ impl Status {
         }
     }
 
-    /// Fails with `Timeout` while the member is already on its way to becoming a voter.
+    /// The change that promotes `name` according to this status, or `None` if none is needed. Fails
+    /// with `Timeout` while a replacement of the member is in progress.
     fn promotion(&self, name: &str) -> Result<Option<MemberChange>, ChangeError> {
         let refuse = |why, message| Err(ChangeError::Refused { why, message });
         let quoted = |name: &str| format!("`{}`", name.escape_debug());
