@@ -198,8 +198,8 @@ impl Node {
 
     /// Adds a peer as a voter. The membership is set directly, without consensus.
     fn join(&mut self, name: String) {
-        // A lost call times out well before the follower's election timer expires, so that it does
-        // not depose the leader.
+        // A call times out after half the minimum election timeout, so that the leader can repeat a
+        // lost call before the follower starts an election.
         let patience = self.settings.min_election_timeout / 2;
         self.lines.push(Line::new(id_of(&name), name, patience));
         let voters = self.lines.iter().map(|line| line.id).chain([self.raft.id()]);

@@ -66,7 +66,8 @@ pub(super) fn check<M: Snapshots>(
             if !is_same_content(&first, &second) {
                 return Err(Finding::StatesDiffer { number, cause: Cause::of(&first, &second) });
             }
-            // The previous snapshot is written only here, so any state that it shares has changed.
+            // The previous snapshot's writer runs only now, so that later commands have changed any
+            // state that it wrongly shares with the state machine.
             delayed.verify(number)?;
             delayed = original.delayed_snapshot(number)?;
             from_snapshot = Instance::new(machine());

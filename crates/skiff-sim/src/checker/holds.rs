@@ -5,9 +5,8 @@
 //! an index. A learner that starts from a snapshot lacks those entries, and copies them from a
 //! peer.
 //!
-//! The checker sees a node only between events, and one event can both apply entries and compact or
-//! promote. It therefore accepts an action that any of the holds in effect during the event would
-//! have allowed.
+//! The checker sees a node only between events, and one event can both change the holds and compact
+//! or promote. It therefore accepts an action that was allowed at any point of the event.
 
 use std::collections::{BTreeMap, BTreeSet};
 

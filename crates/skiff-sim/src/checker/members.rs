@@ -70,7 +70,7 @@ pub(crate) fn promotes(logs: &[DurableLog], members: &Membership, elected: Index
     must(replaced().count() == replaced().collect::<BTreeSet<_>>().len(), || {
         format!("a voter has two pending replacements: {:?}", members.wishes)
     })?;
-    // Voters change only by joint consensus.
+    // Voters change only by joint consensus, so no other entry can promote a node.
     if !members.is_joint() {
         return Ok(());
     }

@@ -88,8 +88,8 @@ impl Rescue {
         if !is_own {
             // It may replace the whole log.
             unsaved.base = unsaved.base.max(position.index);
-        // A snapshot that started before the report does not end the rescue.
         } else if unsaved.snapshot == Some(position) {
+            // Only a snapshot that started after the report ends the rescue.
             self.unsaved = None;
         }
     }

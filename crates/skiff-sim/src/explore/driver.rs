@@ -102,7 +102,7 @@ impl<'a> Driver<'a> {
             sent: Vec::new(),
             slow: false,
         };
-        // The generator's state is not part of the fingerprint, so it must not affect the outcome.
+        // The RNG's state is not part of the fingerprint, so it must not affect the outcome.
         driver.raft.seed_rng(RNG_SEED);
         if !driver.deliver_event(event)? {
             return Ok(None);

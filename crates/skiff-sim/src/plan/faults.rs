@@ -98,8 +98,8 @@ pub enum Fault {
         /// The duration.
         nanos: u64,
     },
-    /// A member is removed and later killed. If the removal succeeded, it restarts as a new node
-    /// and asks to be admitted.
+    /// A member is removed. If it knows of its removal after `stays`, it loses power, restarts as a
+    /// new node and asks to be admitted.
     Remove {
         /// The node that receives the request.
         asked: Who,
@@ -130,7 +130,7 @@ pub enum Fault {
         /// How long the replaced member keeps running after the request.
         stays: u64,
     },
-    /// A member is killed and restarts at a different address.
+    /// A member loses power and restarts at a different address.
     Move {
         /// The target node.
         who: Who,

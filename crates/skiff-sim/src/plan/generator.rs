@@ -36,7 +36,7 @@ impl SimPlan {
     #[must_use]
     pub fn of_seed(seed: u64, limits: Limits) -> Self {
         // The parts of the plan draw from separate, numbered random streams, so an extra draw for
-        // one part leaves the others unchanged.
+        // one part does not shift the draws of the others.
         let random = &mut stream(seed, 10);
         let nodes = limits
             .nodes

@@ -1,9 +1,9 @@
 //! Clients and operators: they send requests, await responses, and retry when it is safe.
 //!
 //! A client runs beside a node and calls its replica directly, so only forwarded requests cross the
-//! network. Each request that is sent is an *attempt*, whose `Purpose` decides how its response is
-//! checked. The workload's commands and linearizable reads also enter the *history*, which is
-//! checked for linearizability at the end of the run.
+//! network. Each request that is sent, except a membership change, is an *attempt*, whose `Purpose`
+//! decides how its response is checked. The workload's commands and linearizable reads also enter
+//! the *history*, which is checked for linearizability at the end of the run.
 
 mod attempts;
 mod backup;

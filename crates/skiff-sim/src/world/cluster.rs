@@ -171,7 +171,7 @@ impl<'w> Cluster<'w> {
             cx.reached.leaders_replaced += u64::from(!changed.same_term);
             cx.reached.quorum_step_downs += u64::from(changed.same_term);
         }
-        // A lease is violated by a new leader or a new commit, so other steps need no check.
+        // A follower holds no lease, and can invalidate another node's only by a new commit.
         if self.has_leases && (raft.is_leader() || changed.newly_committed > 0) {
             self.check_leases()?;
         }
@@ -181,8 +181,8 @@ impl<'w> Cluster<'w> {
 
     /// Checks that a node about to quarantine its files does not hold the only copy of any data.
     ///
-    /// The node rejoins with an empty log. A quorum of the other nodes must therefore hold the
-    /// newest committed entry, or a leader without that entry could be elected.
+    /// The node rejoins with an empty log. If it had the newest committed entry, a quorum of the
+    /// other nodes must therefore hold that entry, or a leader without it could be elected.
     pub(crate) fn check_quarantine(&self, node: usize) -> Step {
         let checkers = &self.cx.checkers;
         let logs = &self.cx.checkers.logs;

@@ -218,7 +218,7 @@ impl<'w> Network<'w> {
         } else {
             at = at.max(route.last_arrival);
         }
-        // A large request travels on a socket of its own, so later messages need not wait for it.
+        // A large request uses the transport's bulk lane, so later messages need not wait for it.
         if matches!(envelope.body, Body::Request(_)) && envelope.is_bulk() {
             self.counters.bulk += 1;
             at = route.last_bulk_arrival.max(at + self.random.u64(0..10 * MS));

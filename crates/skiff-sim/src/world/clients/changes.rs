@@ -95,7 +95,7 @@ impl Changes {
     }
 
     /// Handles the response to a membership change; `is_done` if it succeeded. A removal or
-    /// demotion is only recorded here, because its entries may not be applied yet.
+    /// demotion is checked at the end of the run, because its entries may not be applied yet.
     pub(super) fn responded(
         &mut self,
         cluster: &mut Cluster<'_>,

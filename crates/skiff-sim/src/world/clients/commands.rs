@@ -50,8 +50,8 @@ impl Commands {
         }
         cx.checkers.strict("answers", cx.checkers.responses.succeeded(command))?;
         cx.reached.commands_answered += 1;
-        // A forwarded command returns no index. The checkers know it, unless an equal command was
-        // committed too.
+        // An ordered command that was forwarded returns no index. The checkers know the index,
+        // unless an equal command was committed too.
         if call.request == Request::OrderedCommand
             && let Some(index) = index.or_else(|| cx.checkers.responses.only_index_of(command))
         {

@@ -20,7 +20,7 @@ pub(super) fn inject(
     number: usize,
     action: Action,
 ) -> Step<bool> {
-    // A removed member keeps running for `stays`, and `end` then restarts it.
+    // The member keeps running for `stays`. `end` then restarts it if it knows of its removal.
     if let Action::Fault(Fault::Remove { who, stays, .. } | Fault::Replace { who, stays, .. }) =
         action
         && stays < FOREVER

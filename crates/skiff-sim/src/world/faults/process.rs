@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-/// Injects a fault of a process, its clock or its state machine.
+/// Injects a fault. Returns `false` if the action belongs to another module.
 pub(super) fn inject(
     cluster: &mut Cluster<'_>,
     clients: &mut Clients,

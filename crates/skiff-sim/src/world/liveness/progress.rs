@@ -164,7 +164,8 @@ impl Progress {
         }
         let last = cluster.raft(leader).map(|raft| raft.last().index);
         // A repeating timer keeps extending the log, so the nodes might never be at its end
-        // together. They need only reach the index at which it ended when this check began.
+        // together. They need only reach the index at which it ended when the timer was first seen
+        // here.
         self.round.target =
             self.round.target.or(last).filter(|_| cluster.nodes[leader].timer().is_some());
         let range = self.round.target.or(last)..=last;

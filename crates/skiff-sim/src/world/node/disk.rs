@@ -63,7 +63,8 @@ impl Disk {
     }
 
     /// The evidence that would remain after a corruption, or `None` if no witness would. Without
-    /// the record, a corrupt last batch looks like a torn write, and recovery rightly drops it.
+    /// the record of the synced position, a corrupt last batch looks like a torn write, and
+    /// recovery rightly drops it.
     pub(crate) fn tail_after(&self, hits_batch: bool, hits_record: bool) -> Option<TailEvidence> {
         let mut tail = self.tail;
         tail.is_batch_corrupt |= hits_batch;

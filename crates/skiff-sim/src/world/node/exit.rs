@@ -80,7 +80,8 @@ impl Node {
     }
 
     /// Cuts the power if that is due after the job that the replica has just emitted. In a
-    /// crash-point run, the oldest pending write first performs the chosen number of operations.
+    /// crash-point run, the next log write, or else the next snapshot write, first performs the
+    /// chosen number of operations.
     pub(crate) fn pass_job(&mut self, cx: &mut Context<'_>) {
         if let Some(tripwire) = self.tripwire.as_mut().filter(|_| cx.is_fault_phase())
             && let Some(operations) = tripwire.count_job(cx.now())

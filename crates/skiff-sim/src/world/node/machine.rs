@@ -335,7 +335,7 @@ impl Machine {
 
 /// Compares the first state at a position with the reference, and all others with the first.
 fn check_state(cx: &mut Context<'_>, at: Position, state: &[u8]) -> Step {
-    // Only a canonical workload gives equal states equal bytes.
+    // States are compared as bytes, which needs a workload that encodes equal states equally.
     if !cx.workload.is_canonical() {
         return Ok(());
     }

@@ -137,8 +137,8 @@ impl Node {
     fn start_without_data(&mut self, cx: &mut Context<'_>, error: StoreError) -> Step {
         let reason = error.to_string();
         let launcher = self.launcher(cx);
-        // An injected I/O error can look like corruption. If the disk is not corrupt, the start is
-        // retried instead.
+        // A disk with injected I/O errors but no injected corruption is tried again, even if the
+        // error reports corruption.
         if !error.is_damage() || (self.disk.may_fail() && !self.disk.is_corrupt()) {
             return self.fail_start(cx, &reason, true);
         }
