@@ -47,8 +47,8 @@ const SUPERSEDED: &str = "EOTHERINSTANCE";
 impl From<CommandError> for Error {
     fn from(error: CommandError) -> Self {
         match error {
-            // This arm comes first, because every other error tells the client that its command had
-            // no effect.
+            // This arm comes first, because errors such as "no leader" tell the client that its
+            // command had no effect.
             _ if error.outcome() != Outcome::NotApplied => Self::Timeout,
             CommandError::NotLeader { .. } | CommandError::Timeout { .. } => Self::NoLeader,
             CommandError::Stopped { .. } => Self::Stopped,

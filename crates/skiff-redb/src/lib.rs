@@ -108,8 +108,8 @@ impl RedbKv {
         Ok(transaction.commit()?)
     }
 
-    /// Replaces the whole state and the checkpoint in one durable transaction. A crash or a corrupt
-    /// snapshot therefore leaves the old state, never a mixture.
+    /// Replaces the whole state and the checkpoint in one durable transaction. A crash or a
+    /// malformed snapshot therefore never leaves a mixture of the old and the new state.
     fn replace(&self, from: &mut dyn Read, mark: &Checkpoint) -> Result<(), MachineError> {
         let mut transaction = self.database.begin_write().map_err(MachineError::new)?;
         transaction.set_quick_repair(true);

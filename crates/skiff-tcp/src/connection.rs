@@ -72,7 +72,8 @@ impl Registered {
         self.state.detach(self.shared.tls.as_ref());
     }
 
-    /// Counts and logs the end of a link, unless the cause is an I/O error or a panic.
+    /// Counts the end of a link by its cause, and logs it unless the client limit was reached.
+    /// Ignores an I/O error and a panic.
     fn count(&self, ended: &Ended) {
         let tally = &self.shared.tally;
         let counter = match ended {

@@ -32,7 +32,7 @@
 //! An operator replaces `tls.crt` and `tls.key` in the directory of node `a`, which has dialled
 //! node `b`:
 //!
-//! 1. After about two seconds, the supervisor of `a` has read the files and installed the
+//! 1. Within about two seconds, the supervisor of `a` has read the files and installed the
 //!    new credentials. It finds that the connection to `b` still uses the old certificate.
 //! 2. `a` opens new sockets to `b` under the ID of the open connection. `b` confirms them, because
 //!    they prove the same identity.

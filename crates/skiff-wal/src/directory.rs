@@ -132,8 +132,8 @@ impl<D: Disk> Directory<D> {
         });
     }
 
-    /// Notes in memory that `batch` is synced. It must be, because SYNCED and IDENTITY copy the
-    /// number, and recovery reports data loss if the log ends before it.
+    /// Notes in memory that `batch` is synced. The sync must be complete, because SYNCED and
+    /// IDENTITY copy the number, and recovery reports data loss if the log ends before that batch.
     pub(crate) fn set_synced(&self, batch: u64) {
         self.synced.store(batch, Ordering::Release);
     }

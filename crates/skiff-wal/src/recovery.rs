@@ -144,8 +144,8 @@ pub(crate) fn recover_to<D: Disk>(
             }
             unread.push(format!("data after the end of the log cannot be read: {failure}"));
         }
-        // A log has at least its open marker, which is synced before its creation counts as
-        // complete.
+        // A log always has a batch, because its first open marker is synced before its creation
+        // counts as complete.
         if replay.last.is_none() {
             let proof = "and no valid batch remains at the start of the log";
             return Err(log_files.corrupt(&end, Index::ZERO, proof));

@@ -135,9 +135,9 @@ impl Security {
         let trust = read_trust(&self.config);
         let new_server = server.as_ref().ok().and_then(Option::as_ref).unwrap_or(&old.server);
         let new_trust = trust.as_ref().unwrap_or(&old.trust);
-        // If the new files do not work together, each side is tried with the old other side. The
-        // last attempt takes over only the node's own credentials. The first error is still
-        // reported.
+        // If the new files are unusable together, the attempts are: only the new CAs and revocation
+        // lists, only the new server certificate, and neither. Each attempt takes over the node's
+        // current credentials. The first error is still reported.
         install(new_server, new_trust).or_else(|error: ConfigError| {
             install(&old.server, new_trust)
                 .or_else(|_| install(new_server, &old.trust))

@@ -31,7 +31,7 @@ enum Kind {
 /// Running totals over all changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Totals {
-    /// A hash chain over the changes, so equal hashes mean equal histories.
+    /// A hash chain over the changes, by which two histories can be compared.
     pub(super) hash: u64,
     /// The cost of replaced and deleted records. Only differences are meaningful.
     pub(super) superseded_bytes: u64,

@@ -104,7 +104,7 @@ impl Keyspace {
         };
         let live = self.live.range::<_, [u8]>((Bound::Included(range.key), Bound::Unbounded));
         let mut live = live.map(|found| &found.0).take_while(in_range).peekable();
-        // The next key that has past records. None of those is visible at the current position.
+        // The next key that has past records. A read of the current state needs none of them.
         let mut past = if position < self.history.end() { next_past(range.key, 0) } else { None };
         iter::from_fn(move || {
             // A key without past records has only its live one, which may be newer than `position`.

@@ -43,9 +43,9 @@ impl Loader {
         }
     }
 
-    /// Adds a record without a value for a change of the compacted revision to supersede. A watch
-    /// can start at that revision, but the other store has dropped the earlier versions. Without a
-    /// record, a delete would leave no change in the history.
+    /// Adds a placeholder record, if a change at the compacted revision has no earlier version to
+    /// supersede. A watch can start at that revision, but etcd has dropped the earlier versions.
+    /// Without a record, a delete would leave no change in the history.
     fn stub_previous(&mut self, key: &Bytes, revision: i64) {
         if revision == self.0.compacted && !self.0.keys.has_versions(key) {
             self.0

@@ -66,8 +66,8 @@ impl Trust {
         let listed = der.authorities.iter().map(|der| parse(der)).collect::<Result<Vec<_>, _>>();
         let listed = listed.map_err(|reason| TlsError::invalid(CA, reason))?;
         let lists = parse_lists(&der.crls).map_err(|reason| TlsError::invalid(CRL, reason))?;
-        // webpki's parser is stricter. It refuses, for example, an indirect list, which would load
-        // here without revoking anything.
+        // webpki's parser is stricter. It refuses, for example, an indirect list, whose entries for
+        // other issuers `is_revoked` would miss.
         for list in &der.crls {
             OwnedCertRevocationList::from_der(list).map_err(|error| {
                 let need = "it must be complete and direct, and of version 2 with a CRL number";

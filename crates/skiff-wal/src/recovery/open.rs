@@ -214,8 +214,8 @@ fn create<D: Disk>(
 
 /// Opens an existing log: verifies all of it, makes its tail durable, then writes a new batch.
 ///
-/// No file changes until all checks have passed, so a refused directory stays as it was found.
-/// `view` shows the directory with the pages from TAIL, if that file exists.
+/// It writes nothing until the log has passed all checks, so a refused directory keeps its data as
+/// it was. `view` shows the directory with the pages from TAIL, if that file exists.
 fn reopen<D: Disk>(
     setup: Setup<D>,
     opening: &Opening,

@@ -279,8 +279,9 @@ impl<D: Disk> Log<D> {
             self.group.push(&Record::TruncateFrom(from));
             follows_truncation = true;
         }
-        // A flush before the first record of this write only ends the earlier writes. A later flush
-        // splits this write, which can then no longer fail without effect.
+        // A flush before this write's reset, truncation or first entry leaves it safe to retry: at
+        // most its compaction is durable, and that can be repeated. A later flush splits the write,
+        // which can then no longer fail without effect.
         let mut has_begun = write.begin_after.is_some() || write.truncate_from.is_some();
         let mut is_split = false;
         for entry in &write.entries {

@@ -1,7 +1,7 @@
 //! Wakes the streams that a write concerns.
 //!
-//! If every watch examined every change, each write would cost as much as there are watches. The
-//! hub instead looks up each new change once, in an index of the watched ranges. It queues no
+//! If every watch examined every change, the cost of a write would grow with the number of watches.
+//! The hub instead looks up each new change once, in an index of the watched ranges. It queues no
 //! events: it records only the position of each watch's first new change, and wakes that stream.
 //! The stream then reads the events from a `View` of the history.
 

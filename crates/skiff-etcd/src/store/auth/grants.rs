@@ -41,7 +41,7 @@ impl Auth {
             principal.as_ref().ok_or(Rejection::UserEmpty)?;
         let user = self.users.get(name);
         // A user that a certificate identifies has no password generation. The node key proves that
-        // a node has identified the user, and not a client of the peer port.
+        // the principal comes from a node, and not from a client of the peer port.
         let is_current = generation.is_none() || *generation == user.map(|user| user.generation);
         require(is_current && *node_key == secrets.node_key, Rejection::InvalidToken)?;
         let user = user.unwrap_or(&STRANGER);
