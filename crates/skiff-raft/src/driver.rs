@@ -68,7 +68,8 @@
 //! 5. The driver sends the entries and their reply channels to the state machine's task.
 //! 6. That task applies the entries, reports `Input::Applied`, and answers the callers itself.
 //!
-//! A follower forwards the command instead, and `Job::Respond` delivers the leader's response.
+//! A follower refuses the command, unless `forward_commands` is set. It then forwards the command,
+//! and `Job::Respond` delivers the leader's response.
 //!
 //! # Idle groups
 //!

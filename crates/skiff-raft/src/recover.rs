@@ -169,7 +169,8 @@ impl Recovery {
         let mut membership = meta.membership.clone();
         let mut not_found = self.skip.clone();
         // One pass finds the last entry before any gap, the newest membership, and the entries to
-        // skip. Uncommitted entries count too: the old leader may have acknowledged them.
+        // skip. The commit index is not stored, so all entries count: the old leader may have
+        // committed and acknowledged any of them.
         let Ok(mut warnings) = survivor.entries(|entry| {
             last = entry.position();
             match entry.payload {

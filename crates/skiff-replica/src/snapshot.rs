@@ -4,8 +4,9 @@
 //!
 //! A snapshot lets a node compact its log. It is also what a lagging or new member receives, what a
 //! backup reads, and what saves the state of a node whose files are corrupt. These uses conflict.
-//! The store keeps only two snapshots, so a new one *displaces* the older of them, which a slow
-//! reader may still need. But while the node waits for that reader, its log grows.
+//! Besides the cluster's initial snapshot, the store keeps only two, so a new one *displaces* the
+//! older of them, which a slow reader may still need. But while the node waits for that reader, its
+//! log grows.
 //!
 //! # The design
 //!

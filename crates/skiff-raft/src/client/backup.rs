@@ -102,7 +102,8 @@ impl<M> Client<M> {
 
     /// Tries the given addresses in turn, and then any other leader that those nodes have named. If
     /// the last failure was a snapshot that disappeared during its download, starts another round.
-    /// Returns the most informative error.
+    /// Returns the last error, but an unreachable node or an absent group does not hide an earlier
+    /// node's error.
     async fn backup_from_any(
         &self,
         target: &mut Target<'_>,
@@ -119,7 +120,8 @@ impl<M> Client<M> {
                 tried += 1;
                 match self.backup_from(&address, target, false, progress).await {
                     Ok(done) => return Ok(done),
-                    // The fault is in the local file, so another node would not help.
+                    // The file could not be written or failed verification. No other node is tried,
+                    // even if the cause was a corrupt snapshot on this one.
                     Err(error @ (BackupError::Store(_) | BackupError::Exists { .. })) => {
                         return Err(error);
                     }

@@ -1,8 +1,8 @@
 //! A client's connections, and its choice of the node to contact next.
 //!
-//! The client is not told who leads. It keeps one *preferred* address, which all its requests try
-//! first, and corrects it when a request is rejected: it follows the node's hint about the leader,
-//! or else *rotates* to the next of the given addresses.
+//! The client does not know in advance which node leads. It keeps one *preferred* address, which
+//! its requests for the leader try first, and corrects it when a request is rejected: it follows
+//! the node's hint about the leader, or else *rotates* to the next of the given addresses.
 //!
 //! The addresses could also lead to two *instances* of the cluster, with separate data, for example
 //! after a recovery. The client keeps to the first instance that it meets, and fails its requests

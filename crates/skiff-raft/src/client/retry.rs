@@ -90,8 +90,8 @@ impl Cluster {
                     }
                     again
                 }
-                // A node that is shutting down is left like one without a leader. This arm precedes
-                // the next, because a request that the node did not apply must not set the flag.
+                // The node is shutting down, so the next address is tried. This arm precedes the
+                // next, because a request that the node did not apply must not set the flag.
                 (
                     Policy::Idempotent { .. },
                     Attempt::Answered(Err(Refused::Stopped {

@@ -33,8 +33,8 @@ impl FinalSnapshot {
         Self { state, log: storage.reader(), snapshots, feed: storage.feed(), span }
     }
 
-    /// Writes a full snapshot if the stored data has a fault. Fails if that does not succeed, and a
-    /// restart may therefore lack data.
+    /// Writes a full snapshot if the stored data has a fault. A failure to write it is returned
+    /// only if a restart may lack data as a result, and is otherwise logged.
     ///
     /// Blocks. The log must still be open, to compare its files with those in the directory.
     /// `machine` is `None` if the state machine is stuck.

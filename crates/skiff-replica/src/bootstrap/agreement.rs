@@ -211,8 +211,8 @@ impl Survey {
 
     /// Compares the peer list with that of every connected node.
     ///
-    /// Each peer adds at most one obstacle. One that belongs or belonged to a cluster proves that
-    /// the cluster exists, whatever its list says.
+    /// Each peer adds at most one obstacle. A peer that belongs or belonged to a cluster proves
+    /// that the cluster exists, whatever its list says.
     fn compare(&mut self, links: &Links) {
         for (link, peer) in links.peers() {
             let hello = &peer.hello;

@@ -32,7 +32,8 @@ impl Bootstrap {
         };
         let node = peer.node;
         let too_old = peer.lacks_extended_encoding();
-        // Every hello of the new node leads here, and the genesis can be large.
+        // Sending is rate-limited, because every hello of the new node leads here, and the genesis
+        // can be large.
         if !cx.peers.permit_genesis(link, &cx.local) {
             return;
         }

@@ -36,7 +36,7 @@ pub(crate) struct Transfers {
     search: Option<Search>,
     /// When each voter was last chosen. If this node still leads, that transfer has failed.
     tried: BTreeMap<NodeId, Instant>,
-    /// Whether commands wait for the result of a full leader's first search.
+    /// Whether this leader's disk is full, and commands wait for its first search for a successor.
     holds_commands: bool,
 }
 

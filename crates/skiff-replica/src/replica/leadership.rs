@@ -44,7 +44,8 @@ impl Replica {
         let was_holding = self.transfers.holds_commands();
         member.sample_backlog(&self.cx.local);
         self.transfers.advance(member, &self.application, self.shutdown.is_some(), &mut self.cx);
-        // A full leader held its commands during the search. They are now routed or refused.
+        // A leader with a full disk held its commands during the search. They are now routed or
+        // refused.
         if was_holding && !self.transfers.holds_commands() {
             self.release_held();
         }

@@ -6,10 +6,11 @@
 //! start of a member --------------------+-----+----------+
 //! ```
 //!
-//! A restarted member passes through `Joining` if its state machine must load a snapshot first.
-//! Every phase can end in `Stopped`. `Exiting` is for a node that must take no further part: it was
-//! removed, its data is stale or has diverged, or a recovered cluster has superseded its own. The
-//! core is dropped at once, and the reason is stored so that a restart does not undo the exit.
+//! A restarted member passes through `Joining` if its state machine must load a snapshot first. The
+//! phases before `Member` can lead straight to `Exiting` too, and every phase can end in `Stopped`.
+//! `Exiting` is for a node that must take no further part: it was removed, its data is stale or has
+//! diverged, or a recovered or restored cluster has superseded its own. The core is dropped at
+//! once, and the reason is stored so that a restart does not undo the exit.
 
 use std::mem;
 

@@ -161,8 +161,8 @@ pub(crate) fn check_space(
     local: &Local,
 ) -> Option<Refused> {
     let own = space.refuses(proposal.size());
-    // The reserve is the space kept free below the limit for ordinary commands. Commands that free
-    // space may use it, or a full cluster could never delete anything.
+    // Ordinary commands are refused once only the log's reserve of disk space is left. Commands
+    // that free space may use the reserve, or a full cluster could never delete anything.
     let has_reserve = own.is_none() || space.reserve_holds(proposal.size());
     let reason = own.or_else(|| full_quorum(raft, links, local))?;
     // Only a command outside a session qualifies: a session would store the response, which may be

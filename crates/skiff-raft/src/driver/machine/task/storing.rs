@@ -17,7 +17,8 @@ use crate::driver::{
 };
 
 impl MachineTask {
-    /// Captures the state that a new cluster starts with.
+    /// Captures a new node's own state. If the node creates the cluster, that becomes the cluster's
+    /// initial state. Otherwise the replica only compares the two.
     pub(super) async fn capture(&self, log: &Arc<dyn LogReader>) {
         let guard = |view| guarded(view, log, &self.mailbox, false);
         let result = self.machine.read().await.capture_prefix(&guard);
