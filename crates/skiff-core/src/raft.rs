@@ -345,7 +345,8 @@ impl Raft {
             Transition::Lead => Some(self.local.id()),
             Transition::PreCampaign | Transition::Campaign { .. } => None,
         };
-        let (name, known) = (self.state(), self.leader());
+        let name = self.state();
+        let known = self.leader();
         let old = core::mem::replace(&mut self.role, Role::Follower(Follower::default()));
         old.retire(&mut self.local, leader);
         // Messages get their term when they are sent, so a vote or acknowledgement queued by the

@@ -30,7 +30,8 @@ pub fn store_snapshot<M: Snapshots>(
         return Ok(());
     }
     // Read again under the lock, because a node may have changed the directory meanwhile.
-    let (locked, survivor) = (lock(dir)?, read(dir)?);
+    let locked = lock(dir)?;
+    let survivor = read(dir)?;
     let mut state = State::open(open, &survivor)?;
     let (meta, view) = state.capture(&survivor, false)?;
     let written = write_snapshot(&locked.snapshots(), &meta, view, &|| true);

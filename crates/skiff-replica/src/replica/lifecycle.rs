@@ -351,7 +351,8 @@ impl Replica {
         if self.shutdown.is_some() {
             self.seek_successor();
         }
-        let (Some(shutdown), now) = (&mut self.shutdown, self.cx.local.now) else { return };
+        let Some(shutdown) = &mut self.shutdown else { return };
+        let now = self.cx.local.now;
         let may_stop = match &mut self.phase {
             _ if now >= shutdown.deadline() => true,
             Phase::Member(member) => {

@@ -248,7 +248,8 @@ impl Replica {
         }
         // The entry with the leader's wall clock must precede the first command of a term.
         self.write_environment();
-        let (Some(member), cx) = (self.phase.member(), &mut self.cx) else { return };
+        let Some(member) = self.phase.member() else { return };
+        let cx = &mut self.cx;
         let must_wait = validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local)
             || validation::awaits_quota_usage(&member.raft, &cx.local);
         match member.raft.leader() {

@@ -45,7 +45,9 @@ impl LogTimes {
         let time = raft.last_time().0;
         let (at, limit, gap) = self.running.entry(raft.term()).or_insert((now, time, 0));
         // The limit grows by the time since the leader's last event, up to that event's `gap_max`.
-        (*at, *limit, *gap) = (now, *limit + now.since(*at).min(*gap), gap_max);
+        *limit += now.since(*at).min(*gap);
+        *at = now;
+        *gap = gap_max;
         must(time <= *limit, || {
             format!("a leader counted {} ns too much of a pause", time - *limit)
         })

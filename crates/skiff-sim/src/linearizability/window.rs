@@ -29,7 +29,8 @@ impl Window {
         let mut order = Vec::new();
         for (op, invoked, returned) in ops {
             let (invocation, response) = indexes(op);
-            (times[invocation], times[response]) = (invoked, returned);
+            times[invocation] = invoked;
+            times[response] = returned;
             order.extend([invocation, response]);
         }
         // At equal times, invocations sort first, which makes the operations concurrent.

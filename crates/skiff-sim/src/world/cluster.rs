@@ -238,7 +238,9 @@ impl<'w> Cluster<'w> {
             let waiting = replica.status().waiting_for;
             return format!("n{node} is not a member and is waiting for {waiting:?}");
         };
-        let (role, term, last) = (raft.state(), raft.term(), raft.last());
+        let role = raft.state();
+        let term = raft.term();
+        let last = raft.last();
         let progress = format!("durable {} committed {}", raft.durable(), raft.committed());
         format!("n{node} {role:?} t{term} last {last} {progress} applied {applied}")
     }

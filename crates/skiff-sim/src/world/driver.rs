@@ -139,7 +139,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
     fn handle(&mut self, event: ProcessEvent) -> Step {
         let Cluster { cx, nodes, .. } = &mut *self.cluster;
         let number = self.node;
-        let (node, end) = (&mut nodes[number], |link| End { node: number, link });
+        let node = &mut nodes[number];
+        let end = |link| End { node: number, link };
         match event {
             ProcessEvent::Wake => node.wake(cx),
             ProcessEvent::Input(input) => node.step(cx, *input),
@@ -204,7 +205,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         if let Job::BeginAnew(_) = job {
             cluster.check_quarantine(number)?;
         }
-        let ((node, cx), end) = (cluster.node(number), |link| End { node: number, link });
+        let (node, cx) = cluster.node(number);
+        let end = |link| End { node: number, link };
         let mut reply = |reply| cx.replies.push_back((number, reply));
         match job {
             Job::Connect { link, address } => {

@@ -154,7 +154,8 @@ impl<'w> Network<'w> {
             let delay = self.random.u64(0..200 * MS);
             queue.after(delay, peer.node, ProcessEvent::Disconnected(peer.link));
         }
-        (self.hosts[node].dialled, self.hosts[node].accepted) = (Vec::new(), 0);
+        self.hosts[node].dialled = Vec::new();
+        self.hosts[node].accepted = 0;
     }
 
     /// Resets the connections between two nodes.

@@ -27,7 +27,8 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
             remarks.push(format!("renew the certificate of `{id}`: it is valid until {at}"));
         }
         for ca in tls.issuers.iter().filter(|ca| ca.is_expiring(now)) {
-            let (ca, at) = (&ca.subject, date(ca.not_after, now));
+            let at = date(ca.not_after, now);
+            let ca = &ca.subject;
             remarks.push(format!("replace the CA `{ca}` of `{id}`: it is valid until {at}"));
         }
         let plaintext = tls.links.iter().filter(|link| link.certificate.is_none());

@@ -63,8 +63,8 @@ impl Tokens {
         if hmac::verify(&key(secrets), &claims.encode_to_vec(), signature).is_err() {
             return false;
         }
-        let (mut used_at, issued_at) =
-            (lock(&self.used_at), Duration::from_millis(claims.issued_at));
+        let mut used_at = lock(&self.used_at);
+        let issued_at = Duration::from_millis(claims.issued_at);
         let is_recent = |at: &Duration| now.saturating_sub(*at) < self.ttl;
         if let Some(last) = used_at.get_mut(signature).filter(|last| is_recent(last)) {
             *last = now;

@@ -145,7 +145,8 @@ impl Hub {
     }
 
     pub(crate) fn subscribe(self: &Arc<Self>) -> Subscription {
-        let (mut state, subscriber) = (lock(&self.0), Subscriber::default());
+        let mut state = lock(&self.0);
+        let subscriber = Subscriber::default();
         state.next_id += 1;
         let id = state.next_id;
         let wake = Arc::clone(&subscriber.wake);

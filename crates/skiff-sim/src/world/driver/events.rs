@@ -17,7 +17,8 @@ pub(super) fn handle(cluster: &mut Cluster<'_>, node: usize, event: &Event) -> S
 
 /// Checks that an event is justified, and agrees with the node's state.
 fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event) -> Step {
-    let (now, Some(replica)) = (nodes[node].now(cx), nodes[node].replica()) else { return Ok(()) };
+    let now = nodes[node].now(cx);
+    let Some(replica) = nodes[node].replica() else { return Ok(()) };
     match event {
         Event::SnapshotSent { node: to, .. } => {
             cx.checkers.in_flight.reset_in_flight((node, *to));

@@ -172,7 +172,8 @@ impl Node {
         is_source_intact: bool,
     ) -> Step {
         self.halt_disk(None);
-        let (node, Some(process)) = (self.number, &mut self.process) else { return Ok(()) };
+        let node = self.number;
+        let Some(process) = &mut self.process else { return Ok(()) };
         let Some(job) = process.snapshots.take_write() else { return Ok(()) };
         let result = process.run_snapshot_job(&job);
         if let SnapshotJob::StoreChunk(chunk) = &job {
@@ -229,7 +230,8 @@ impl Node {
             cx.queue.at(due, self.number, ProcessEvent::MachineJobDone);
             return Ok(());
         }
-        let (now, Some(process)) = (self.now(cx), &mut self.process) else { return Ok(()) };
+        let now = self.now(cx);
+        let Some(process) = &mut self.process else { return Ok(()) };
         let (machine, mut host) = process.split(now, &self.disk);
         machine.finish_job(cx, &mut host)
     }
@@ -275,7 +277,8 @@ impl Node {
         result: &Input,
         unsynced: usize,
     ) -> Step {
-        let (node, Some(process)) = (self.number, &self.process) else { return Ok(()) };
+        let node = self.number;
+        let Some(process) = &self.process else { return Ok(()) };
         match (job, result) {
             (Job::Write(write), Input::Persisted { .. }) => {
                 self.disk.batch_appended();
