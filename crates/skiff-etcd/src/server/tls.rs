@@ -65,7 +65,7 @@ impl Security {
         Ok(Self { config: config.clone(), may_be_plaintext, current: watch::Sender::new(loaded) })
     }
 
-    /// Whether clients without a certificate have the admin role, although nobody has asked for it.
+    /// Whether clients without a certificate have the admin role, although no option asks for that.
     pub(super) fn is_open_by_default(&self) -> bool {
         let current = self.current.borrow();
         self.config.anonymous.is_none()

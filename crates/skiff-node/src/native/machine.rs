@@ -46,7 +46,7 @@ impl Encoded for Json {
         Ok(Self(bytes.clone()))
     }
 
-    /// Others may send anything, and whoever reads the log must be able to.
+    /// A remote client may send any bytes, but every reader of the log must be able to parse them.
     fn check(bytes: &Bytes) -> Result<(), Malformed> {
         raw(bytes).map(drop).map_err(Malformed::new)
     }

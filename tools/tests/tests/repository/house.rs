@@ -155,15 +155,6 @@ const NONSTANDARD_TERMS: &str = "ailment, anew, by turns, damage, damaged, dice,
     signs of life, somebody, story, trails by, turned away, turns away, under way, vacancy, \
     whoever, whom, wish, wishes";
 
-/// The comment lines with such terms that a crate may have; 0 if unlisted. Never raise a ceiling.
-const TERM_CEILINGS: &[(&str, usize)] = &[
-    ("skiff-etcd", 1),
-    ("skiff-node", 1),
-    ("skiff-original", 12),
-    ("skiff-raft", 1),
-    ("skiff-storage", 5),
-];
-
 #[test]
 fn modules_import_only_lower_layers() {
     let mut broken = Vec::new();
@@ -197,17 +188,12 @@ fn files_have_no_import_cycles() {
 }
 
 #[test]
-fn nonstandard_terms_in_source_comments_do_not_increase() {
+fn source_comments_use_standard_terms() {
     let mut broken = Vec::new();
     for dir in crate_dirs() {
-        let sources = imports::sources(&dir.join("src"));
-        let lines = sources.iter().flat_map(|(_, text)| text.lines());
-        let found: Vec<_> = lines.filter(|line| has_nonstandard_term(line)).collect();
-        let ceiling = TERM_CEILINGS.iter().find(|(name, _)| dir.ends_with(name));
-        let (count, ceiling) = (found.len(), ceiling.map_or(0, |(_, ceiling)| *ceiling));
-        if count > ceiling {
-            broken
-                .push(format!("{dir:?}: {count} lines, ceiling {ceiling}:\n{}", found.join("\n")));
+        for (file, text) in imports::sources(&dir.join("src")) {
+            let found = text.lines().filter(|line| has_nonstandard_term(line));
+            broken.extend(found.map(|line| format!("{file:?}: {}", line.trim())));
         }
     }
     assert_kept(&broken);
