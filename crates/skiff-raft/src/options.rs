@@ -28,9 +28,9 @@ impl IdGenerator {
 }
 
 impl Default for IdGenerator {
-    /// Generates collision-resistant cuid2 names.
+    /// Generates random names in the form of a cuid2: a letter, then 23 letters or digits.
     fn default() -> Self {
-        Self::new(cuid2::create_id)
+        Self::new(crate::random::random_name)
     }
 }
 

@@ -26,7 +26,7 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// Generates the node's name if none is set. Default: a cuid2.
+    /// Generates the node's name if none is set. Default: 24 random letters and digits.
     #[doc(alias = "uuid")]
     pub fn id_generator(mut self, make: impl Fn() -> String + Send + Sync + 'static) -> Self {
         self.options.id_generator = IdGenerator::new(make);
