@@ -40,7 +40,8 @@ fn peer_lists_parse_in_common_notations() {
         vec![a.clone(), b.clone()],
     ];
     let start = |(node, lists): (usize, &Vec<String>)| {
-        let (dir, listen) = (cluster.dir(node), format!(" {}", cluster.addresses[node]));
+        let dir = cluster.dir(node);
+        let listen = format!(" {}", cluster.addresses[node]);
         let mut args = vec!["--data-dir", path(&dir), "--listen", &listen];
         args.extend(lists.iter().flat_map(|list| ["--peers", list]));
         Server::start(&args)

@@ -54,7 +54,8 @@ fn retention_deletes_only_the_instances_oldest_backups_and_only_after_a_success(
     assert!(said(&output).contains("not counted: it is truncated"), "{}", said(&output));
     let done: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(done["deleted"], json!([2004, 2003].map(|year| format!("b/{}", dated(year)))));
-    let (new, kept) = (done["path"].as_str().unwrap(), [2001, 2002, 2005, 2006].map(dated));
+    let new = done["path"].as_str().unwrap();
+    let kept = [2001, 2002, 2005, 2006].map(dated);
     assert_eq!(names(&site), [&["manual.backup".into()][..], &kept, &[new[2..].into()]].concat());
     site.ok(&format!("restore {new} --data-dir r --id r"));
 }
@@ -92,7 +93,8 @@ fn inspect_shows_the_date_and_its_source() {
 
 #[test]
 fn the_metric_has_the_date_of_the_newest_valid_backup() {
-    let (site, metrics) = (site_with_backups(&[2003, 9001]), free_address());
+    let site = site_with_backups(&[2003, 9001]);
+    let metrics = free_address();
     fs::write(site.path("b").join(dated(2004)), "not a backup").unwrap();
     for (dir, date) in [("b", 1_041_476_645), ("absent", 0)] {
         let line = format!(

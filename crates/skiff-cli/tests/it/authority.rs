@@ -36,7 +36,8 @@ impl Authority {
 
     /// Writes a holder's key, and its certificate followed by this CA's. Returns the serial number.
     pub(crate) fn issue(&self, dir: &Path, uri: Option<&str>, valid: Range<i64>) -> u64 {
-        let ((mut params, key), serial) = (params("holder", valid), fastrand::u64(1..));
+        let (mut params, key) = params("holder", valid);
+        let serial = fastrand::u64(1..);
         params.subject_alt_names.extend(uri.map(|uri| SanType::URI(uri.try_into().unwrap())));
         params.serial_number = Some(serial.into());
         let own = params.signed_by(&key, &self.issuer).unwrap().pem();

@@ -103,7 +103,8 @@ fn backup_taken_under_load_is_restored() {
     let old = client(&runtime, &cluster.addresses);
     (0..300).for_each(|number| put(&runtime, &old, number));
     let file = cluster.folder.path().join("orders.backup");
-    let (stop, written) = (AtomicBool::new(false), AtomicU64::new(300));
+    let stop = AtomicBool::new(false);
+    let written = AtomicU64::new(300);
     let done: Value = thread::scope(|scope| {
         // It goes on serving meanwhile.
         scope.spawn(|| {
@@ -171,7 +172,8 @@ fn backup_taken_under_load_is_restored() {
 fn a_node_is_admitted_to_a_log_that_was_compacted_by_policy() {
     let runtime = Runtime::new().unwrap();
     let folder = tempfile::tempdir().unwrap();
-    let (first, second) = (free_address(), free_address());
+    let first = free_address();
+    let second = free_address();
     let start = |name: &str, address: &str, more: &[&str]| {
         let dir = folder.path().join(name);
         let args = ["--id", name, "--listen", address, "--data-dir", path(&dir)];
@@ -209,7 +211,8 @@ fn an_interrupted_backup_leaves_nothing_behind() {
 
     let runtime = Runtime::new().unwrap();
     let folder = tempfile::tempdir().unwrap();
-    let (address, dir) = (free_address(), folder.path().join("n"));
+    let address = free_address();
+    let dir = folder.path().join("n");
     let mut args = vec!["--listen", &address, "--data-dir", path(&dir), "--bootstrap"];
     args.extend(["--snapshot-rate", "100KiB"]);
     let mut server = Server::start(&args);

@@ -50,7 +50,8 @@ struct Node {
 
 impl Node {
     fn new(folder: &tempfile::TempDir, name: &str, size: &Size, more: &[&str]) -> Self {
-        let (address, dir) = (free_address(), folder.path().join(name));
+        let address = free_address();
+        let dir = folder.path().join(name);
         let own = ["--log", "info", "serve", "--listen", &address, "--id", name];
         // The log is given up as soon as there is a snapshot, so that whoever comes needs that.
         let log = ["--snapshot-after", "never", "--log-keep", "1,1KiB", "--data-dir", path(&dir)];
@@ -124,7 +125,8 @@ async fn fill(client: &Client<Kv>, bytes: u64) {
 }
 
 fn transfer(size: &Size) {
-    let (runtime, folder) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let runtime = Runtime::new().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let mut leader = Node::new(&folder, "n0", size, &["--bootstrap"]);
     if size.filled_within {
         leader.start()
@@ -172,7 +174,8 @@ fn transfer(size: &Size) {
         let asked = asked.query_at(Some(&node.address), Consistency::Local, Query::Digest);
         runtime.block_on(asked).unwrap()
     };
-    let (whole, count) = (digest(&leader), size.state / VALUE as u64);
+    let whole = digest(&leader);
+    let count = size.state / VALUE as u64;
     for node in &others {
         assert_eq!(digest(node), whole, "{}", node.name);
         let asked = asked.query_at(Some(&node.address), Consistency::Local, Query::Len);

@@ -70,7 +70,8 @@ impl Site {
 
     /// Every path under `dir`, with the contents of the files.
     fn files(&self, dir: &str) -> BTreeMap<PathBuf, String> {
-        let (mut files, mut dirs) = (BTreeMap::new(), vec![self.path(dir)]);
+        let mut files = BTreeMap::new();
+        let mut dirs = vec![self.path(dir)];
         while let Some(dir) = dirs.pop() {
             for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
                 dirs.extend(path.is_dir().then(|| path.clone()));
@@ -123,7 +124,8 @@ impl Site {
     /// Runs the blocks of docs/certificates.md that are marked as `language`.
     fn run_manual(&self, language: &str) {
         let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/certificates.md");
-        let (page, fence) = (fs::read_to_string(page).unwrap(), format!("```{language}\n"));
+        let page = fs::read_to_string(page).unwrap();
+        let fence = format!("```{language}\n");
         let blocks = page.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap());
         let programs = Path::new(SKIFF).parent().unwrap().display();
         let output = Command::new("bash")
@@ -323,7 +325,8 @@ fn renewal_replaces_only_the_key_and_the_certificate() {
     let site = Site::new();
     site.ok("renew certs a --host a.example.com");
     fs::write(site.path("certs/a/mode"), "dial\n").unwrap();
-    let (mut before, other) = (site.files("certs/a"), site.files("certs/b"));
+    let mut before = site.files("certs/a");
+    let other = site.files("certs/b");
     site.ok("renew certs a --valid-for 90days");
     let after = site.files("certs/a");
     before.retain(|path, text| after[path] != *text);
@@ -382,7 +385,8 @@ fn each_rotation_step_works_with_the_previous_one() {
     let site = Site::new();
     site.ok("add certs --role read day --valid-for 1day");
     site.ok("revoke certs b");
-    let (revoked, old_keys) = (site.files("certs/b"), site.ca_keys());
+    let revoked = site.files("certs/b");
+    let old_keys = site.ca_keys();
     site.copy("certs/a", "start");
     let mut previous = "start";
     for (step, cas, refused) in
@@ -472,7 +476,8 @@ fn files_saved_on_windows_work() {
 
 #[test]
 fn invalid_certificate_files_are_reported_by_name() {
-    let (site, other) = (Site::new(), Site::new());
+    let site = Site::new();
+    let other = Site::new();
     fs::copy(site.path("certs/b/tls.key"), site.path("certs/a/tls.key")).unwrap();
     site.refuses(1, "show certs/a", "key");
     site.refuses(1, "show certs", "certs/a: ");

@@ -86,7 +86,8 @@ fn bootstrapping_nodes_report_the_address_of_the_missing_peer() {
 
 #[test]
 fn peer_list_mismatch_is_reported_with_the_peer_name() {
-    let (one, other) = (free_address(), free_address());
+    let one = free_address();
+    let other = free_address();
     let folder = tempfile::tempdir().unwrap();
     let start = |id: &str, listen: &str, peers: &str| {
         let dir = folder.path().join(id);

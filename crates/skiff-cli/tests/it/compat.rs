@@ -59,9 +59,11 @@ async fn directories_of_a_serde_machine_open() {
 async fn backups_restore() {
     for release in releases() {
         for kind in [Kind::Memory, Kind::Redb, Kind::Serde] {
-            let (root, address) = (unpack(release, &kind.name()), free_address());
+            let root = unpack(release, &kind.name());
+            let address = free_address();
             if kind == Kind::Serde {
-                let (backup, dir) = (root.path().join("backup"), root.path().join("r"));
+                let backup = root.path().join("backup");
+                let dir = root.path().join("r");
                 let restore = Restore { name: "r".into(), address: address.clone(), cluster: None };
                 skiff::backup::restore::<Ledger>(&backup, &dir, &restore).unwrap();
             } else {
@@ -85,7 +87,8 @@ fn flags_metrics_and_status_fields_are_kept() {
 }
 
 async fn directories_open(release: &str, kind: Kind) {
-    let (root, addresses) = (unpack(release, &kind.name()), NAMES.map(|_| free_address()));
+    let root = unpack(release, &kind.name());
+    let addresses = NAMES.map(|_| free_address());
     let sessions = fs::read_to_string(root.path().join("sessions")).unwrap();
     let sessions: [u64; 2] = serde_json::from_str(&sessions).unwrap();
     // The second start opens what this build has appended to the release's files.
@@ -119,7 +122,8 @@ async fn directories_open(release: &str, kind: Kind) {
 
 /// Asserts that the node at `address` holds the result of exactly the first `count` commands.
 async fn assert_holds(kind: Kind, address: &str, count: u8) {
-    let (at, fresh) = (Some(address), Consistency::Linearizable);
+    let at = Some(address);
+    let fresh = Consistency::Linearizable;
     if kind == Kind::Serde {
         let found = client::<Ledger>(address).query_at(at, fresh, ()).await.unwrap();
         return assert_eq!(found, (0..count).map(ledger::posting).collect::<Vec<_>>());
@@ -163,7 +167,8 @@ fn fixture(release: &str, name: &str) -> PathBuf {
 }
 
 fn unpack(release: &str, name: &str) -> TempDir {
-    let (root, archive) = (TempDir::new().unwrap(), fixture(release, &format!("{name}.tar.gz")));
+    let root = TempDir::new().unwrap();
+    let archive = fixture(release, &format!("{name}.tar.gz"));
     let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(&root).status();
     assert!(tar.unwrap().success());
     root
@@ -171,7 +176,8 @@ fn unpack(release: &str, name: &str) -> TempDir {
 
 /// Restores the file `backup` in `root` as the node `r`.
 fn restore(root: &Path, address: &str) {
-    let (backup, dir) = (root.join("backup"), root.join("r"));
+    let backup = root.join("backup");
+    let dir = root.join("r");
     run(&["restore", path(&backup), "--data-dir", path(&dir), "--id", "r", "--listen", address]);
 }
 

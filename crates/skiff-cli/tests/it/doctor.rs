@@ -41,11 +41,13 @@ fn a_cluster_is_healthy_when_idle_under_load_and_after_a_transfer() {
     let cluster = Cluster::formed();
     let flags = ["--nodes", &cluster.addresses[follower(&cluster)]];
     healthy(&flags);
-    let (runtime, written) = (tokio::runtime::Runtime::new().unwrap(), Arc::new(AtomicU64::new(0)));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let written = Arc::new(AtomicU64::new(0));
     let client = runtime.block_on(async { Client::<Kv>::new("skiff", &cluster.addresses) });
     let client = client.unwrap().with_timeout(PATIENCE);
     for writer in 0..64 {
-        let (client, written) = (client.clone(), Arc::clone(&written));
+        let client = client.clone();
+        let written = Arc::clone(&written);
         runtime.spawn(async move {
             loop {
                 let result = client.command(Command::put(writer.to_string(), vec![0; 1000])).await;
@@ -61,7 +63,8 @@ fn a_cluster_is_healthy_when_idle_under_load_and_after_a_transfer() {
 
 #[test]
 fn a_single_node_is_healthy_and_a_stale_address_is_only_a_note() {
-    let (address, stale) = (free_address(), free_address());
+    let address = free_address();
+    let stale = free_address();
     let mut server = Server::start(&["--dev", "--listen", &address, "--id", "a"]);
     healthy(&["--nodes", &address]);
     let text = run(&["doctor", "--nodes", &format!("{address},{stale}"), "--timeout", "2s"]);
@@ -82,7 +85,8 @@ fn failures_use_up_the_fault_tolerance_and_then_the_quorum() {
     assert_eq!((finding.node.as_deref(), &*finding.severity), (Some("n2"), "warning"));
 
     // The printed command repairs the cluster.
-    let (dir, new) = (cluster.dir(3), free_address());
+    let dir = cluster.dir(3);
+    let new = free_address();
     let replacement = Server::start(&["--wait", "--listen", &new, "--data-dir", path(&dir)]);
     let command = finding.command.replace("NEW_ADDRESS", &new) + " --timeout 30s";
     run(&command.split(' ').skip(1).collect::<Vec<_>>());
@@ -152,7 +156,8 @@ fn a_second_instance_at_a_members_address_is_found_from_any_member() {
 
 #[test]
 fn a_deleted_data_directory_is_critical() {
-    let (root, address) = (tempfile::tempdir().unwrap(), free_address());
+    let root = tempfile::tempdir().unwrap();
+    let address = free_address();
     let dir = root.path().join("data");
     let _server = Server::start(&["--bootstrap", "--listen", &address, "--data-dir", path(&dir)]);
     healthy(&["--nodes", &address]);

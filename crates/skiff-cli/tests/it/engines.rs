@@ -37,7 +37,8 @@ fn holds(nodes: &Cluster, node: usize) -> String {
         let all = statuses.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
         all.filter_map(|one| one["status"][field].as_u64()).max().unwrap_or(0)
     };
-    let (at, wanted) = (nodes.address(node), highest(nodes.ok(&["status", "--json"]), "committed"));
+    let at = nodes.address(node);
+    let wanted = highest(nodes.ok(&["status", "--json"]), "committed");
     eventually(&format!("node {node} to apply entry {wanted}"), || {
         such_that(highest(ask(&["status", "--json"], at), "applied"), |index| *index >= wanted)
     });
@@ -85,7 +86,8 @@ fn both_engines_install_each_others_snapshots() {
     assert!(inspected.contains("encoded as `msgpack-named`"), "{inspected}");
     let all = holds(&nodes, 2);
     for engine in ["memory", "redb"] {
-        let (dir, at) = (nodes.folder.path().join(engine), free_address());
+        let dir = nodes.folder.path().join(engine);
+        let at = free_address();
         let restored = skiff(&["restore", path(&file), "--data-dir", path(&dir), "--id", "r"]);
         assert!(restored.status.success(), "{}", said(&restored));
         let serve = ["--data-dir", path(&dir), "--listen", &at, "--engine", engine];
@@ -142,7 +144,8 @@ fn engine_file_from_another_directory_is_rejected() {
     let mut nodes = formed(["redb", "memory", "memory"]);
     put(&nodes, 0..3);
     // A cluster of its own.
-    let (dir, at) = (nodes.folder.path().join("other"), free_address());
+    let dir = nodes.folder.path().join("other");
+    let at = free_address();
     let serve = ["--data-dir", path(&dir), "--listen", &at, "--engine", "redb"];
     let mut other = Server::start(&[&serve[..], &["--bootstrap"]].concat());
     other.hear("leads");
@@ -157,7 +160,8 @@ fn engine_file_from_another_directory_is_rejected() {
         told.contains("use a state machine and a data directory that belong together"),
         "{told}"
     );
-    let (from, to) = (path(&file).to_owned(), format!("{}.old", path(&file)));
+    let from = path(&file).to_owned();
+    let to = format!("{}.old", path(&file));
     nodes.server(0).hear(&format!("mv {from} {to}"));
     nodes.server(0).hear("skiff serve --engine redb --data-dir");
     assert!(!nodes.server(0).ended().success());

@@ -139,7 +139,8 @@ fn limits_and_the_token_lifetime_follow_their_flags() {
 
 #[test]
 fn a_cluster_is_inspected_changed_backed_up_and_recovered() {
-    let (mut cluster, site) = (Cluster::new(), Site::new());
+    let mut cluster = Cluster::new();
+    let site = Site::new();
     (0..3).for_each(|node| cluster.start_with(node, &["--etcd", "127.0.0.1:0"]));
     let urls: Vec<String> = cluster.servers.iter_mut().flatten().map(url_of).collect();
     call(&urls[0], "kv/put", PUT);

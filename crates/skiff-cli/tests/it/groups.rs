@@ -9,10 +9,12 @@ use skiff_test_support::{eventually, finish, free_address, said};
 
 #[test]
 fn one_group_is_inspected_backed_up_and_recovered() {
-    let (runtime, dir) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let addresses = [free_address(), free_address()];
     let start = async |at: usize| -> (Host, Vec<Node<Kv>>) {
-        let (name, mut nodes) = (["a", "b"][at], Vec::new());
+        let name = ["a", "b"][at];
+        let mut nodes = Vec::new();
         let host = Host::builder().id(name).listen(&addresses[at]).data_dir(dir.path().join(name));
         let host = host.start().await.unwrap();
         for group in [7, 8] {
@@ -91,9 +93,11 @@ fn one_group_is_inspected_backed_up_and_recovered() {
 
 #[test]
 fn a_host_without_the_group_does_not_hide_a_stopped_host() {
-    let (runtime, dir) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let host = runtime.block_on(Host::builder().listen(free_address()).start()).unwrap();
-    let (running, stopped) = (host.address(), free_address());
+    let running = host.address();
+    let stopped = free_address();
     for line in ["backup file", "member list", "status", "get key", "put key value"] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
         command.args(line.split(' ')).args(["--group", "7", "--timeout", "2s"]);

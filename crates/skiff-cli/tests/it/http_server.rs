@@ -141,7 +141,8 @@ fn node_is_live_without_a_quorum_and_ready_only_with_one() {
 
 #[test]
 fn http_server_answers_unsupported_requests_without_side_effects() {
-    let (listen, endpoint) = (free_address(), free_address());
+    let listen = free_address();
+    let endpoint = free_address();
     let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &endpoint]);
     server.hear("leads in term");
     server.hear(&format!("serving /metrics, /livez and /readyz at http://{endpoint}"));
@@ -174,7 +175,8 @@ fn the_log_names_node_term_and_index() {
 
 #[test]
 fn at_the_limit_a_probe_displaces_the_longest_idle_connection() {
-    let (listen, endpoint) = (free_address(), free_address());
+    let listen = free_address();
+    let endpoint = free_address();
     let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &endpoint]);
     server.hear("leads in term");
     server.hear("serving /metrics");
@@ -192,7 +194,8 @@ fn at_the_limit_a_probe_displaces_the_longest_idle_connection() {
 
 #[test]
 fn metrics_address_off_loopback_requires_an_insecure_flag() {
-    let (listen, endpoint) = (free_address(), free_address());
+    let listen = free_address();
+    let endpoint = free_address();
     let port = endpoint.rsplit_once(':').unwrap().1;
     let open = format!("0.0.0.0:{port}");
     let refused = skiff(&["serve", "--dev", "--listen", &listen, "--metrics", &open]);

@@ -30,7 +30,8 @@ enum Fault {
 #[test]
 fn locks_and_feeds_stay_correct_under_kills_and_pauses() {
     let mut service = Service::start(3);
-    let (clients, mut rng) = (&Clients::new(&service.http), rng());
+    let clients = &Clients::new(&service.http);
+    let mut rng = rng();
     let mut fork = || rng.fork();
     let mut feeds = thread::scope(|scope| {
         let stop = StopOnDrop(clients);

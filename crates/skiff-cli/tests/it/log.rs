@@ -112,7 +112,8 @@ fn log_dump_shows_corruption_and_the_entries_after_it() {
     let dump = skiff(&["log", "dump", path(&written.dir())]);
     assert_eq!(dump.status.code(), Some(5), "{}", said(&dump));
     let text = said(&dump);
-    let (damage, behind) = (text.find("CORRUPT"), text.find("put \"second\""));
+    let damage = text.find("CORRUPT");
+    let behind = text.find("put \"second\"");
     assert!(damage.is_some() && damage < behind, "{text}");
 }
 

@@ -62,7 +62,8 @@ impl Kept {
         }
         let instance = InstanceId(5);
         let position = Position::new(1, 1);
-        let (codec, machine_version) = ("codec".to_owned(), 1);
+        let codec = "codec".to_owned();
+        let machine_version = 1;
         let meta = SnapshotMeta {
             instance,
             position,
@@ -209,7 +210,8 @@ fn state(dir: &Path) -> Vec<(PathBuf, u32, i64, i64, u64, Vec<u8>)> {
             paths.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         }
         let content = if metadata.is_file() { fs::read(&path).unwrap_or_default() } else { vec![] };
-        let (mode, size) = (metadata.mode(), metadata.size());
+        let mode = metadata.mode();
+        let size = metadata.size();
         found.push((path, mode, metadata.mtime(), metadata.mtime_nsec(), size, content));
     }
     found.sort();
@@ -520,7 +522,8 @@ fn log_commands_report_a_path_that_is_not_a_directory() {
 #[test]
 fn symlinked_segments_are_followed_or_reported() {
     let kept = Kept::of_cluster(3);
-    let (file, moved) = (segments(&kept.dir()).remove(0), kept.folder.path().join("elsewhere"));
+    let file = segments(&kept.dir()).remove(0);
+    let moved = kept.folder.path().join("elsewhere");
     fs::rename(&file, &moved).unwrap();
     symlink(&moved, &file).unwrap();
     assert_eq!(look_in_every_way(&kept.dir()), [SOUND; 7]);
@@ -559,7 +562,8 @@ fn flip_value(dir: &Path, value: &str) {
 #[test]
 fn sole_voter_with_lost_entries_exits_with_the_corruption_code() {
     let folder = tempfile::tempdir().unwrap();
-    let (listen, dir) = (free_address(), folder.path().join("data"));
+    let listen = free_address();
+    let dir = folder.path().join("data");
     let args = ["--listen", &listen, "--data-dir", path(&dir), "--bootstrap"];
     let mut server = Server::start(&args);
     server.hear("leads in term");

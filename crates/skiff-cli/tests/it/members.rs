@@ -227,7 +227,8 @@ fn membership_change_ends_without_a_retry_after_the_leader_is_killed() {
     let gone = (leader + 1) % 4;
     let (_, address) = waiting(&mut nodes);
     // The caller gives up at once: the node is on its way to be a voter.
-    let (name, at) = (name(gone), nodes.addresses[leader].clone());
+    let name = name(gone);
+    let at = nodes.addresses[leader].clone();
     let args = ["member", "replace", &name, &address, "--nodes", &at, "--timeout", "30ms"];
     drop(skiff(&args));
     nodes.kill(leader);

@@ -40,7 +40,8 @@ fn checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
 #[test]
 fn a_lost_quorum_is_recovered_and_the_old_members_are_fenced_out() {
     let mut cluster = Cluster::formed();
-    let (dir, survivor) = (cluster.dir(0), cluster.addresses[0].clone());
+    let dir = cluster.dir(0);
+    let survivor = cluster.addresses[0].clone();
     expect(&cluster.run(&["put", "k", "v"]), 0, "");
     eventually("a local read", || at(&survivor, &["get", "k", "--local"]).status.success());
     (0..3).for_each(|node| cluster.kill(node));
@@ -75,8 +76,10 @@ fn a_lost_quorum_is_recovered_and_the_old_members_are_fenced_out() {
 
 /// Replaces node 0 of a stopped cluster by a new instance, and starts the old majority first.
 fn the_old_majority_is_superseded(replace: impl Fn(&Cluster, &str)) {
-    let (mut cluster, http) = (Cluster::formed(), free_address());
-    let (backup, old) = (cluster.dir(9), cluster.addresses[1..].join(","));
+    let mut cluster = Cluster::formed();
+    let http = free_address();
+    let backup = cluster.dir(9);
+    let old = cluster.addresses[1..].join(",");
     cluster.ok(&["put", "k", "v"]);
     cluster.ok(&["backup", path(&backup)]);
     cluster.kill_at_once(&[0, 1, 2]);
@@ -145,7 +148,8 @@ fn a_recovery_supersedes_the_old_majority_until_an_operator_overrides_it() {
 #[test]
 fn a_restore_supersedes_the_old_majority_until_an_operator_overrides_it() {
     the_old_majority_is_superseded(|cluster, backup| {
-        let (dir, address) = (cluster.dir(0), cluster.address(0));
+        let dir = cluster.dir(0);
+        let address = cluster.address(0);
         fs::remove_dir_all(&dir).unwrap();
         let place = ["--data-dir", path(&dir), "--id", "n0", "--listen", address];
         expect(&skiff(&[&["restore", backup], &place[..]].concat()), 0, "");
@@ -154,8 +158,10 @@ fn a_restore_supersedes_the_old_majority_until_an_operator_overrides_it() {
 
 #[test]
 fn a_restored_copy_that_dials_the_cluster_does_not_affect_it() {
-    let (cluster, address) = (Cluster::formed(), free_address());
-    let (backup, copy) = (cluster.dir(8), cluster.dir(9));
+    let cluster = Cluster::formed();
+    let address = free_address();
+    let backup = cluster.dir(8);
+    let copy = cluster.dir(9);
     cluster.ok(&["backup", path(&backup)]);
     expect(&skiff(&["restore", path(&backup), "--data-dir", path(&copy), "--id", "n0"]), 0, "");
     let _copy = serve(&copy, &address, &["--peers", &cluster.nodes()]);
@@ -170,9 +176,11 @@ fn a_restored_copy_that_dials_the_cluster_does_not_affect_it() {
 
 #[test]
 fn foreign_instance_at_a_dead_members_address_is_only_a_warning() {
-    let (mut cluster, spare) = (Cluster::formed_with(|_| vec!["--quota", "1B"]), free_address());
+    let mut cluster = Cluster::formed_with(|_| vec!["--quota", "1B"]);
+    let spare = free_address();
     cluster.ok(&["put", "k", "v"]);
-    let (dir, healthy) = (cluster.dir(8), cluster.addresses[..2].join(","));
+    let dir = cluster.dir(8);
+    let healthy = cluster.addresses[..2].join(",");
     cluster.kill(2);
     expect(&skiff(&["init", "--data-dir", path(&dir), "--id", "n0"]), 0, "");
     let _stranger = serve(&dir, cluster.address(2), &["--no-bootstrap"]);
@@ -202,7 +210,8 @@ fn recovery_is_refused_while_the_cluster_has_a_leader() {
 
 #[test]
 fn recovery_keeps_the_entries_before_a_corruption_and_names_the_rest() {
-    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_address();
     let mut server = serve(dir.path(), &address, &["--bootstrap", "--engine", "redb"]);
     for key in ["first", "second", "third"] {
         expect(&at(&address, &["put", key, "v"]), 0, "");
@@ -272,7 +281,8 @@ fn clients_and_status_fail_on_two_instances_in_any_order() {
 
 #[test]
 fn second_instance_on_wiped_initial_members_fails_status_and_readiness() {
-    let (cluster, http) = (Cluster::new(), free_address());
+    let cluster = Cluster::new();
+    let http = free_address();
     let founders = cluster.addresses[..2].join(",");
     let start = |node: usize| {
         let args = ["--peers", &founders, "--metrics", &http];
@@ -295,7 +305,9 @@ fn second_instance_on_wiped_initial_members_fails_status_and_readiness() {
 
 #[test]
 fn a_deleted_directory_refuses_writes_and_is_rescued_onto_a_new_volume() {
-    let (root, address, http) = (tempfile::tempdir().unwrap(), free_address(), free_address());
+    let root = tempfile::tempdir().unwrap();
+    let address = free_address();
+    let http = free_address();
     let [dir, backup, volume] = ["data", "backup", "volume"].map(|name| root.path().join(name));
     let mut server = serve(&dir, &address, &["--bootstrap", "--metrics", &http]);
     expect(&at(&address, &["put", "k", "rescued"]), 0, "");

@@ -22,7 +22,8 @@ fn cluster() -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::new();
     let pages: Vec<String> = NAMES.iter().map(|_| free_address()).collect();
     for (node, name) in NAMES.iter().enumerate() {
-        let (dir, peers) = (cluster.dir(node), cluster.nodes());
+        let dir = cluster.dir(node);
+        let peers = cluster.nodes();
         let args = [
             ["--listen", &cluster.addresses[node]],
             ["--data-dir", path(&dir)],
@@ -81,7 +82,8 @@ fn has_all_statuses(report: &Value) -> bool {
 }
 
 fn single_node() -> (Server, String) {
-    let (listen, page) = (free_address(), free_address());
+    let listen = free_address();
+    let page = free_address();
     let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &page]);
     server.hear("leads in term");
     (server, page)
@@ -132,8 +134,10 @@ fn open_tabs_leave_connections_for_the_probes() {
 
 #[test]
 fn status_page_of_a_joining_node_names_the_missing_peer() {
-    let (cluster, page) = (Cluster::new(), free_address());
-    let (dir, peers) = (cluster.dir(0), cluster.nodes());
+    let cluster = Cluster::new();
+    let page = free_address();
+    let dir = cluster.dir(0);
+    let peers = cluster.nodes();
     let args = ["--listen", &cluster.addresses[0], "--data-dir", path(&dir), "--peers", &peers];
     let mut server = Server::start(&[&args[..], &["--metrics", &page]].concat());
     server.hear("serving /metrics");
@@ -147,7 +151,8 @@ fn status_page_of_a_joining_node_names_the_missing_peer() {
 #[test]
 fn the_report_follows_writes_a_failover_and_the_loss_of_quorum() {
     let (mut cluster, pages) = cluster();
-    let (leader, follower) = (&pages[0], &pages[1]);
+    let leader = &pages[0];
+    let follower = &pages[1];
     let healthy = report_when(follower, |report| {
         has_all_statuses(report)
             && items(report, "links").filter(|link| link["state"] == "up").count() == 3
@@ -213,12 +218,15 @@ fn members_are_queried_only_for_viewers_and_once_for_all_of_them() {
 
 #[test]
 fn a_node_with_tls_surveys_with_its_own_certificate() {
-    let (mut cluster, page) = (Cluster::new(), free_address());
+    let mut cluster = Cluster::new();
+    let page = free_address();
     let certs = cluster.folder.path().join("certs");
     let created = skiff(&["cert", "init", path(&certs), "--cluster", "orders", "--nodes", "a,b,c"]);
     assert!(created.status.success(), "{}", said(&created));
     for (node, name) in ["a", "b", "c"].into_iter().enumerate() {
-        let (dir, peers, tls) = (cluster.dir(node), cluster.nodes(), certs.join(name));
+        let dir = cluster.dir(node);
+        let peers = cluster.nodes();
+        let tls = certs.join(name);
         let args = [
             ["--listen", &cluster.addresses[node]],
             ["--data-dir", path(&dir)],

@@ -36,9 +36,11 @@ fn voters(cluster: &Cluster) -> Vec<String> {
 fn cloned_directory() {
     let mut cluster = Cluster::formed();
     put(&cluster, "before");
-    let (original, elsewhere) = (cluster.dir(1), cluster.folder.path().join("copy"));
+    let original = cluster.dir(1);
+    let elsewhere = cluster.folder.path().join("copy");
     copy(&original, &elsewhere);
-    let (address, nodes) = (free_address(), cluster.nodes());
+    let address = free_address();
+    let nodes = cluster.nodes();
     let mut clone = Server::start(&[
         "--listen",
         &address,
@@ -116,7 +118,8 @@ fn two_of_three_wiped() {
 fn wiped_without_a_name() {
     let mut cluster = Cluster::new();
     let start = |cluster: &mut Cluster, node: usize| {
-        let (dir, nodes) = (cluster.dir(node), cluster.nodes());
+        let dir = cluster.dir(node);
+        let nodes = cluster.nodes();
         let listen = cluster.addresses[node].clone();
         let args = ["--listen", &listen, "--data-dir", path(&dir), "--peers", &nodes];
         cluster.servers[node] = Some(Server::start(&args));

@@ -184,7 +184,8 @@ fn duplicate_node_name_is_rejected() {
     let cluster = Cluster::new();
     let mut servers: Vec<Server> = (0..3)
         .map(|node| {
-            let (dir, nodes) = (cluster.dir(node), cluster.nodes());
+            let dir = cluster.dir(node);
+            let nodes = cluster.nodes();
             let listen = &cluster.addresses[node];
             let args = ["--listen", listen, "--data-dir", path(&dir), "--peers", &nodes];
             Server::start(&[&args[..], &["--id", "same"]].concat())

@@ -129,7 +129,8 @@ fn on_lost_data_refuse_leaves_the_corrupt_directory_unchanged() {
         segments(&cluster.dir(0)).iter().map(|file| fs::read(file).unwrap()).collect()
     };
     let before = bytes(&cluster);
-    let (dir, nodes) = (cluster.dir(0), cluster.nodes());
+    let dir = cluster.dir(0);
+    let nodes = cluster.nodes();
     let listen = cluster.addresses[0].clone();
     let args = ["serve", "--listen", &listen, "--data-dir", path(&dir), "--peers", &nodes];
     let refused = skiff(&[&args[..], &["--on-lost-data", "refuse"]].concat());
@@ -148,7 +149,8 @@ fn on_lost_data_refuse_leaves_the_corrupt_directory_unchanged() {
 #[test]
 fn sole_voter_with_a_corrupt_log_does_not_start() {
     let folder = tempfile::tempdir().unwrap();
-    let (listen, dir) = (free_address(), folder.path().join("data"));
+    let listen = free_address();
+    let dir = folder.path().join("data");
     let args = ["--listen", &listen, "--data-dir", path(&dir), "--bootstrap"];
     let mut server = Server::start(&args);
     server.hear("leads in term");

@@ -14,7 +14,8 @@ const NODE: Option<&str> = Some("skiff://skiff/peer/a");
 
 /// Creates the TLS directory `a`, with an intermediate CA.
 fn site_with_chain(intermediate: Range<i64>, own: Range<i64>) -> Site {
-    let (site, root) = (Site::new(), Authority::new(None, "root", -YEAR..9 * YEAR));
+    let site = Site::new();
+    let root = Authority::new(None, "root", -YEAR..9 * YEAR);
     Authority::new(Some(&root), "middle", intermediate).issue(&site.path("a"), NODE, own);
     fs::write(site.path("a/ca.crt"), &root.pem).unwrap();
     site
@@ -53,7 +54,8 @@ fn an_expiring_intermediate_is_named_everywhere() {
 fn a_node_with_an_expired_certificate_is_live_but_not_ready() {
     // A slow start misses a short validity period.
     let start = |seconds| {
-        let (site, metrics) = (site_with_chain(-YEAR..YEAR, -60..seconds), free_address());
+        let site = site_with_chain(-YEAR..YEAR, -60..seconds);
+        let metrics = free_address();
         let line = format!("serve --dev --tls a --listen 127.0.0.1:0 --metrics {metrics}");
         let mut server = Server::spawn(site.command(&line));
         let has_started = |server: &mut Server| server.all_said().concat().contains("listens on");
@@ -173,7 +175,8 @@ fn memory_is_shown_and_its_limit_is_a_finding() {
 #[test]
 fn the_version_and_its_metric_name_the_commit_and_the_formats() {
     let site = Site::new();
-    let (version, commit) = (env!("CARGO_PKG_VERSION"), skiff_console::COMMIT);
+    let version = env!("CARGO_PKG_VERSION");
+    let commit = skiff_console::COMMIT;
     assert_ne!(version, "0.1.0", "two releases with different disk formats had this version");
     let formats = "disk format 2, snapshot format 1, wire format 1, feature level 6";
     let printed = site.run("--version").stdout;

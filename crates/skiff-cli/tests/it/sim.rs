@@ -108,7 +108,8 @@ fn crash_point_run_ends_with_a_json_summary() {
 #[test]
 fn saved_plans_replay_the_same_run_in_both_formats() {
     let dir = tempdir().unwrap();
-    let (input, out) = (dir.path().join("plan.json"), dir.path().join("out"));
+    let input = dir.path().join("plan.json");
+    let out = dir.path().join("out");
     let read = |file| serde_json::from_slice::<Value>(&fs::read(file).unwrap()).unwrap();
     let save = |plan: &Value, flags: &[&str]| {
         fs::write(&input, plan.to_string()).unwrap();

@@ -79,7 +79,8 @@ fn connect(address: &str, number: u32, ask: &Ask) -> [TcpStream; 3] {
 
 /// Reads about 300 kB/s from each socket and keeps it alive, until the sender is dropped.
 fn read_slowly(new: &mpsc::Receiver<[TcpStream; 3]>) {
-    let (mut sockets, mut buffer) = (Vec::new(), vec![0; 100_000]);
+    let mut sockets = Vec::new();
+    let mut buffer = vec![0; 100_000];
     loop {
         match new.recv_timeout(Duration::ZERO) {
             Ok(more) => sockets.extend(more),

@@ -147,7 +147,8 @@ fn certificates_from_the_manuals_openssl_recipe_run_a_cluster() {
     let ecdsa = "ec -pkeyopt ec_paramgen_curve:P-256";
     assert!(recipe.contains(ecdsa));
     for key in [ecdsa, "rsa:2048", "ed25519"] {
-        let (node, mut bash) = (Site::new(), Command::new("bash"));
+        let node = Site::new();
+        let mut bash = Command::new("bash");
         bash.args(["-ec", &recipe.replace(ecdsa, key)]).current_dir(&node.dir);
         assert!(finish(bash).status.success());
         let _server = node.serve_tls("a");

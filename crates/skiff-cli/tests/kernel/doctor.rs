@@ -14,11 +14,13 @@ fn a_slow_disk_is_named_until_it_recovers() {
     if !can_trace() {
         return;
     }
-    let (history, mut nodes) = (History::new(), Nodes::formed(3));
+    let history = History::new();
+    let mut nodes = Nodes::formed(3);
     let slow = (nodes.leader() + 1) % 3;
     let pid = nodes.server(slow).pid();
     let Some(attached) = Attached::to(pid, "fdatasync:delay_exit=400000") else { return };
-    let (flags, count) = (["--nodes", nodes.address(0)], Cell::new(0));
+    let flags = ["--nodes", nodes.address(0)];
+    let count = Cell::new(0);
     // Only writes show the speed of a disk.
     let write = || drop(nodes.put(&history, &count.replace(count.get() + 1).to_string()));
     let found = findings::until(&flags, |found| {
@@ -48,7 +50,8 @@ fn a_full_disk_is_named_until_there_is_space() {
         let ballast = disk.fill_but(0);
         // The log's preallocated space lasts for a while.
         assert_eq!(findings::only(&flags, "disk-full").severity, "warning");
-        let (history, key) = (History::of_values(900_000), Cell::new(0));
+        let history = History::of_values(900_000);
+        let key = Cell::new(0);
         let write = || nodes.put(&history, &key.replace(key.get() + 1).to_string());
         let is_full = |one: &findings::Finding| {
             one.code == "disk-full" && one.severity == severity && one.problem.contains(effect)

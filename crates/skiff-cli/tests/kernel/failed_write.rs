@@ -95,7 +95,8 @@ fn the_rest_of_a_short_write_is_written() {
         (0..5).for_each(|number| nodes.put(&history, &format!("key-{number}")).unwrap());
         nodes.kill(0);
         let (_before, short, after) = trace.around_the_change(pid);
-        let ((offset, length), rest) = (short.place(), &after[0]);
+        let (offset, length) = short.place();
+        let rest = &after[0];
         assert_eq!(
             (rest.name.as_str(), rest.place()),
             ("pwrite64", (offset + written, length - written))

@@ -191,7 +191,8 @@ fn goes_on(mut small: Small, room: u64) {
 fn node_whose_engine_ran_out_of_space_continues_when_space_is_freed() {
     let folder = tempfile::tempdir().unwrap();
     let Some(disk) = Mounted::tmpfs(&folder.path().join("disk"), 160 << 20) else { return };
-    let (data, address) = (disk.path().join("data"), free_address());
+    let data = disk.path().join("data");
+    let address = free_address();
     let args = ["--engine", "redb", "--bootstrap", "--data-dir", path(&data), "--listen", &address];
     let mut server = Server::start(&[&args[..], &["--checkpoint-idle-ms", "5000"]].concat());
     server.hear("leads in term 2");
@@ -225,7 +226,8 @@ fn node_whose_engine_ran_out_of_space_continues_when_space_is_freed() {
 fn node_whose_engine_is_out_of_space_exits_on_a_signal() {
     let folder = tempfile::tempdir().unwrap();
     let Some(disk) = Mounted::tmpfs(&folder.path().join("disk"), 160 << 20) else { return };
-    let (data, address) = (disk.path().join("data"), free_address());
+    let data = disk.path().join("data");
+    let address = free_address();
     let args = ["--engine", "redb", "--bootstrap", "--data-dir", path(&data), "--listen", &address];
     let mut server = Server::start(&[&args[..], &["--checkpoint-idle-ms", "60000"]].concat());
     server.hear("leads in term 2");
@@ -252,7 +254,8 @@ async fn a_volume_full_of_redb_data_serves_reads_backups_and_deletes() {
 }
 
 async fn fill_with_data(engine: &str, bytes: u64) {
-    let (root, address) = (tempfile::tempdir().unwrap(), free_address());
+    let root = tempfile::tempdir().unwrap();
+    let address = free_address();
     let Some(disk) = Mounted::tmpfs(&root.path().join("disk"), bytes) else { return };
     let mut server = Server::start(&[
         "--data-dir",

@@ -80,7 +80,8 @@ impl History {
     /// Waits until so many writes more are acknowledged.
     pub(crate) fn wait_for_more(&self, count: u64) {
         let mut state = self.lock();
-        let (wanted, end) = (state.acknowledged + count, Instant::now() + PATIENCE);
+        let wanted = state.acknowledged + count;
+        let end = Instant::now() + PATIENCE;
         while state.acknowledged < wanted {
             let left = end.saturating_duration_since(Instant::now());
             assert!(!left.is_zero(), "nothing is acknowledged any more");

@@ -27,8 +27,10 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
         for writer in 0..writers {
-            let (client, history) = (nodes.client(ATTEMPT), Arc::clone(history));
-            let (stop, name) = (Arc::clone(&stop), format!("{name}-{writer}"));
+            let client = nodes.client(ATTEMPT);
+            let history = Arc::clone(history);
+            let stop = Arc::clone(&stop);
+            let name = format!("{name}-{writer}");
             tasks.spawn_on(write(client, history, name, stop), nodes.runtime().handle());
         }
         Self { writers: tasks, stop }

@@ -51,7 +51,8 @@ impl Drop for Group {
 async fn put_all(client: &Client<Kv>, keys: std::ops::Range<u64>) -> usize {
     let mut writers = JoinSet::new();
     for first in keys.clone().take(32) {
-        let (client, end) = (client.clone(), keys.end);
+        let client = client.clone();
+        let end = keys.end;
         writers.spawn(async move {
             let mut refused = 0;
             for key in (first..end).step_by(32) {
@@ -72,7 +73,8 @@ fn a_full_store_installs_a_snapshot_within_the_documented_limit() {
     let Some(groups) = (0..3).map(Group::new).collect::<Option<Vec<_>>>() else {
         return skip("creating a memory control group needs root");
     };
-    let (mut cluster, runtime) = (Cluster::new(), tokio::runtime::Runtime::new().unwrap());
+    let mut cluster = Cluster::new();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     (0..3).for_each(|node| groups[node].start(&mut cluster, node));
     let client = runtime.block_on(async { Client::<Kv>::new("skiff", &cluster.addresses) });
     let client = client.unwrap().with_timeout(PATIENCE);

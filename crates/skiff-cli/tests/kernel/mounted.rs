@@ -31,7 +31,8 @@ pub(crate) struct Mounted {
 impl Mounted {
     /// A file system in memory, with so many bytes. `None` where that is not allowed.
     pub(crate) fn tmpfs(at: &Path, bytes: u64) -> Option<Self> {
-        let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+        let user = geteuid().as_raw();
+        let group = getegid().as_raw();
         let options = format!("size={bytes},mode=0700,uid={user},gid={group}");
         Self::mount(at, &["-t", "tmpfs", "-o", &options, "tmpfs"])
     }

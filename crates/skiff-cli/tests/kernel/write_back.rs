@@ -73,16 +73,19 @@ fn data_lost_in_write_back_is_unacknowledged_or_rewritten() {
 
 #[tokio::test]
 async fn a_failed_sync_stops_all_groups_of_a_host_and_keeps_their_writes() {
-    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_address();
     let Some(below) = Mounted::tmpfs(&dir.path().join("below"), 200 << 20) else { return };
-    let (image, at) = (below.path().join("image"), dir.path().join("disk"));
+    let image = below.path().join("image");
+    let at = dir.path().join("disk");
     if !make_ext4(&image, 192 << 20) {
         return;
     }
     let Some(disk) = Mounted::image(&image, &at) else { return };
     let start = async || {
         let host = Host::builder().id("a").listen(&address).data_dir(at.join("data"));
-        let (host, mut nodes) = (host.start().await.unwrap(), Vec::new());
+        let host = host.start().await.unwrap();
+        let mut nodes = Vec::new();
         for group in 1..=2 {
             let node = host.group(group).state_machine(Kv::default()).command_timeout(PATIENCE);
             let node = node.bootstrap().start().await.unwrap();

@@ -37,7 +37,8 @@ impl WallClocks {
         clocks.set(0, -3600);
         let mut date = Command::new("date");
         clocks.give(0, date.arg("+%s"));
-        let (shown, is) = (said(&date.output().unwrap()), said(&run_date()));
+        let shown = said(&date.output().unwrap());
+        let is = said(&run_date());
         let behind = is.trim().parse::<u64>().unwrap() - shown.trim().parse::<u64>().unwrap();
         assert!(behind >= 3599, "{} sets no clock", clocks.library.display());
         clocks.set(0, 0);
@@ -104,7 +105,8 @@ fn lease_not_by_wall_clock() {
     assert!(cluster.status(leader).is_some_and(|status| status.lease_ms.is_some()));
     cluster.network.cut(leader_alone(3, leader));
     cluster.clocks().set(leader, 3600 - 1);
-    let (client, at) = (cluster.client().with_timeout(ATTEMPT), cluster.address(leader));
+    let client = cluster.client().with_timeout(ATTEMPT);
+    let at = cluster.address(leader);
     let leads = |node: usize| cluster.status(node).is_some_and(|status| status.state == "leader");
     let mut others_led = false;
     while !others_led || leads(leader) {
@@ -117,8 +119,8 @@ fn lease_not_by_wall_clock() {
             cluster.history.note(Op { key, act: Act::Get }, invoked, end);
         }
         for consistency in [Consistency::Lease, Consistency::BoundedStale(1)] {
-            let (query, client) =
-                (Query::Get { key: "0-0".to_owned() }, client.clone().with_timeout(ATTEMPT / 10));
+            let query = Query::Get { key: "0-0".to_owned() };
+            let client = client.clone().with_timeout(ATTEMPT / 10);
             let read = cluster.run(client.query_at(Some(at), consistency, query));
             assert!(
                 read.is_err() || (consistency == Consistency::Lease && !others_led),

@@ -105,7 +105,8 @@ impl Cluster {
     }
 
     fn add_proxied(&mut self) -> usize {
-        let (node, public) = (self.nodes.add(), free_address());
+        let node = self.nodes.add();
+        let public = free_address();
         self.network.stand_before(node, self.nodes.address(node), &public);
         self.public.push(public);
         node
@@ -342,7 +343,8 @@ impl Cluster {
             });
         }
         let digest = |node: usize| {
-            let (client, at) = (self.client(), self.address(node));
+            let client = self.client();
+            let at = self.address(node);
             self.run(client.query_at(Some(at), Consistency::Local, Query::Digest)).unwrap()
         };
         let digests: Vec<Answer> = all().map(digest).collect();

@@ -44,7 +44,8 @@ fn kill_leaders(times: usize) {
     }
     assert!(!unknown.is_empty(), "no outcome was unknown: this tests nothing");
 
-    let (clients, mut applied) = ([0, 1, 2].map(|node| cluster.client_of(node)), 0);
+    let clients = [0, 1, 2].map(|node| cluster.client_of(node));
+    let mut applied = 0;
     cluster.run(async {
         // It has seen none of these leaders.
         let newcomer = member(&cluster.founders()).await;
@@ -70,7 +71,8 @@ fn kill_leaders(times: usize) {
 fn left_unknown(cluster: &Cluster, node: usize, time: usize) -> Vec<(String, EntryPosition)> {
     let client = cluster.client_of(node).with_timeout(UNHURRIED);
     let put = |call| {
-        let (client, key) = (client.clone(), format!("{time}-{call}"));
+        let client = client.clone();
+        let key = format!("{time}-{call}");
         async move {
             let error = client.command(Command::put(&key, "")).await.err()?;
             Some((key, error.position()?))

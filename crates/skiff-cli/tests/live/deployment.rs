@@ -28,7 +28,8 @@ fn scenario(lab: &Lab) {
 
     let admin = lab.admin();
     let term = lab.until(&admin, "a", Status::is_ready).term;
-    let (history, asked) = (Arc::new(History::new()), Arc::new(Mutex::new(addresses(NODES))));
+    let history = Arc::new(History::new());
+    let asked = Arc::new(Mutex::new(addresses(NODES)));
     let shop = Some(Tls::from_dir(lab.dir.join("certs/shop")).unwrap());
     let clients = Clients::start(lab.runtime.handle(), &history, &asked, (4, UNHURRIED), shop);
     history.wait_for_more(100);

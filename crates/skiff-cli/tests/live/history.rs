@@ -91,7 +91,8 @@ impl History {
     /// Waits until so many more calls are answered.
     pub(crate) fn wait_for_more(&self, count: u64) {
         let mut state = self.lock();
-        let (wanted, end) = (state.answered + count, Instant::now() + PATIENCE);
+        let wanted = state.answered + count;
+        let end = Instant::now() + PATIENCE;
         while state.answered < wanted {
             let left = end.saturating_duration_since(Instant::now());
             assert!(!left.is_zero(), "nothing is answered any more: {:?}", state.failures.last());

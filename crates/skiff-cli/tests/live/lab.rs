@@ -70,7 +70,8 @@ impl Lab {
         if !probe.is_ok_and(|output| output.status.success()) {
             return skip("network namespaces need root and iproute2");
         }
-        let (dir, mut test) = (tempfile::tempdir().unwrap(), isolated());
+        let dir = tempfile::tempdir().unwrap();
+        let mut test = isolated();
         let name = thread::current().name().unwrap().to_owned();
         test.arg(env::current_exe().unwrap())
             .args(["--exact", &name, "--include-ignored"])

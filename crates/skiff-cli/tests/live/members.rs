@@ -28,7 +28,8 @@ fn replace_all(times: usize) {
     for _ in 0..times {
         for place in 0..3 {
             cluster.history.wait_for_more(100);
-            let (old, new) = (members[place], cluster.add());
+            let old = members[place];
+            let new = cluster.add();
             cluster.ask_no_more(old);
             cluster.change(cluster.replace(old, new)).unwrap();
             members[place] = new;
@@ -134,7 +135,8 @@ fn kill_in_mid_change(times: usize) {
     let mut cluster = Cluster::formed(5);
     let clients = cluster.clients();
     let mut members = vec![0, 1, 2, 3, 4];
-    let (mut hits, mut tries) = (0, 0);
+    let mut hits = 0;
+    let mut tries = 0;
     while hits < times {
         tries += 1;
         assert!(tries < 10 * times, "it was half done in {hits} of {tries} only");

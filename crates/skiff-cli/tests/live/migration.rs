@@ -53,7 +53,8 @@ fn migration_to_tls_fails_no_request() {
     assert!(said(&plain).contains("requires TLS"), "{plain:?}");
 
     cluster.history.wait_for_more(50);
-    let (failed, after) = (cluster.history.failed(), term(&cluster));
+    let failed = cluster.history.failed();
+    let after = term(&cluster);
     cluster.judge(clients, "a migration from plaintext to TLS");
     assert_eq!((failed, after), (Vec::new(), before));
 }

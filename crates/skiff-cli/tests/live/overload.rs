@@ -54,7 +54,9 @@ fn flood(waves: usize) {
     let before = cluster.resident(leader);
     cluster.ask_no_more(still);
     cluster.signal(still, Signal::STOP);
-    let (mut done, mut busy, mut most) = (0, 0, 0);
+    let mut done = 0;
+    let mut busy = 0;
+    let mut most = 0;
     for wave in 0..waves + SPARE_WAVES {
         if wave >= waves && done > 0 && busy > 0 {
             break;
@@ -123,15 +125,18 @@ impl Crowd {
         }));
         greeted.recv_timeout(PATIENCE).unwrap();
         let command = Command::put("flood", vec![7; BULK]).encode().unwrap();
-        let (_transport, _runtime) = (transport, runtime);
+        let _transport = transport;
+        let _runtime = runtime;
         let crowd = Self { connection, answers, command, _transport, _runtime };
-        let (cluster, standing) = ("skiff".to_owned(), Standing::Client);
+        let cluster = "skiff".to_owned();
+        let standing = Standing::Client;
         crowd.say(Body::Hello(Box::new(Hello { cluster, standing, ..Hello::default() })));
         crowd
     }
 
     fn say(&self, body: Body) {
-        let (from, to) = (NodeId(0), NodeId(0));
+        let from = NodeId(0);
+        let to = NodeId(0);
         // If the connection is broken, that is among the answers.
         let _down = self.connection.send(Envelope { group: 0, from, to, boot: 0, body });
     }

@@ -31,7 +31,8 @@ fn pause_leaders(times: u64) {
     for time in 0..times {
         cluster.history.wait_for_more(100);
         let leader = cluster.leader();
-        let (reader, at) = (cluster.client_of(leader), cluster.address(leader));
+        let reader = cluster.client_of(leader);
+        let at = cluster.address(leader);
         cluster.run(reader.status(at)).unwrap();
         cluster.signal(leader, Signal::STOP);
         // Every other time the news of its successor cannot even overtake the read.

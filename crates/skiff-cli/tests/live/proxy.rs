@@ -54,19 +54,23 @@ impl Network {
 
     /// Lets others reach a node that listens at `at` by another address.
     pub(crate) fn stand_before(&self, node: usize, at: &str, public: &str) {
-        let (at, cuts, pids) = (at.to_owned(), self.cuts.subscribe(), Arc::clone(&self.pids));
+        let at = at.to_owned();
+        let cuts = self.cuts.subscribe();
+        let pids = Arc::clone(&self.pids);
         let listener = self.runtime.block_on(TcpListener::bind(public)).unwrap();
         self.runtime.spawn(async move {
             loop {
                 let (from, address) = listener.accept().await.unwrap();
                 let ports = (address.port(), listener.local_addr().unwrap().port());
-                let (accepted, pids) = (Instant::now(), Arc::clone(&pids));
+                let accepted = Instant::now();
+                let pids = Arc::clone(&pids);
                 let dialler = Arc::new(Dialler { ports, accepted, pids, node: OnceCell::new() });
                 // A node that does not run: the connection ends, as one that is refused.
                 let Ok(to) = TcpStream::connect(&at).await else { continue };
                 // As the nodes do: or small messages would wait here for some 40 ms.
                 let _closed = (from.set_nodelay(true), to.set_nodelay(true));
-                let ((from_in, from_out), (to_in, to_out)) = (from.into_split(), to.into_split());
+                let (from_in, from_out) = from.into_split();
+                let (to_in, to_out) = to.into_split();
                 tokio::spawn(carry(
                     from_in,
                     to_out,
@@ -118,7 +122,8 @@ impl Dialler {
     /// `None` if it is no node: such are never cut off.
     async fn node(&self) -> Option<usize> {
         let find = async || {
-            let ((from, to), pids) = (self.ports, self.pids.lock().unwrap().clone());
+            let (from, to) = self.ports;
+            let pids = self.pids.lock().unwrap().clone();
             let accepted = self.accepted;
             spawn_blocking(move || owner(&sockets_since(accepted), from, to, &pids)).await.ok()?
         };

@@ -37,7 +37,9 @@ fn twenty_thousand_leases_survive_an_outage_of_fifteen_seconds() {
     if !has_client() {
         return;
     }
-    let (dir, listen, etcd) = (tempfile::tempdir().unwrap(), free_address(), free_address());
+    let dir = tempfile::tempdir().unwrap();
+    let listen = free_address();
+    let etcd = free_address();
     let args =
         ["--bootstrap", "--data-dir", path(dir.path()), "--listen", &listen, "--etcd", &etcd];
     let mut server = Server::start(&args);
@@ -75,7 +77,9 @@ fn scenario(lab: &Lab) {
     lab.run("for node in b c; do skiff member add $node.example.com:7001 --timeout 30s; done");
     lab.run("skiff cert add ~/certs --role write shop");
 
-    let (history, calls, is_done) = (History::new(), AtomicU64::new(0), AtomicBool::new(false));
+    let history = History::new();
+    let calls = AtomicU64::new(0);
+    let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
         for _ in 0..6 {
             scope.spawn(|| load(lab, &history, &calls, &is_done));
@@ -195,7 +199,8 @@ fn load(lab: &Lab, history: &History, calls: &AtomicU64, is_done: &AtomicBool) {
     command.args(["-endpoints", &endpoints, "-tls", path(&lab.dir.join("certs/shop"))]);
     let mut client = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut answers = BufReader::new(client.stdout.take().unwrap()).lines().map(Result::unwrap);
-    let (mut random, mut expected) = (rng(), None);
+    let mut random = rng();
+    let mut expected = None;
     while !is_done.load(Relaxed) {
         let new = calls.fetch_add(1, Relaxed) + 1;
         let key = format!("{}-{}", new / 300, random.u8(..2));

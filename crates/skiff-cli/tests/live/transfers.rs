@@ -27,7 +27,8 @@ fn hand_over(times: usize) {
         assert_eq!(cluster.leader(), to);
     }
     gaps.sort();
-    let (median, longest) = (gaps[gaps.len() / 2], gaps[gaps.len() - 1]);
+    let median = gaps[gaps.len() / 2];
+    let longest = gaps[gaps.len() - 1];
     say(&format!(
         "around a transfer no change was acknowledged for {:.1} ms in the median, {:.1} ms at most",
         median.as_secs_f64() * 1e3,

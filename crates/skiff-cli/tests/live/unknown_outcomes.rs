@@ -55,11 +55,14 @@ fn kill_leaders(times: u64) {
     let clients = cluster.clients();
     let node = cluster.run(member(&cluster.founders()));
     let (tally, mut seen) = watch::channel(Tally::default());
-    let (tally, stop) = (Arc::new(tally), Arc::new(AtomicBool::new(false)));
+    let tally = Arc::new(tally);
+    let stop = Arc::new(AtomicBool::new(false));
     let mut callers = JoinSet::new();
     cluster.run(async {
         for caller in 0..CALLERS {
-            let (node, tally, stop) = (node.clone(), Arc::clone(&tally), Arc::clone(&stop));
+            let node = node.clone();
+            let tally = Arc::clone(&tally);
+            let stop = Arc::clone(&stop);
             callers.spawn(call_on_and_on(node, caller, tally, stop));
         }
     });

@@ -70,7 +70,8 @@ fn a_rolling_upgrade_of_an_etcd_cluster_keeps_its_nodes_equal() {
     (0..3).for_each(|node| cluster.start(node, &released));
     cluster.write(3);
     // As above, the released `n2` catches up from each upgraded leader, and then leads.
-    let (current, mut programs) = (OsStr::new(SKIFF), [&*released; 3]);
+    let current = OsStr::new(SKIFF);
+    let mut programs = [&*released; 3];
     for (node, program) in
         [(0, current), (2, &released), (1, current), (2, &released), (2, current)]
     {
@@ -111,7 +112,8 @@ struct Etcd {
 
 impl Etcd {
     fn start(&mut self, node: usize, program: &OsStr) {
-        let (mut serve, name) = (Command::new(program), format!("n{node}"));
+        let mut serve = Command::new(program);
+        let name = format!("n{node}");
         serve.args(["serve", "--id", &name, "--data-dir", &name, "--listen", &self.peers[node]]);
         serve.args(["--peers", &self.peers.join(","), "--etcd", &self.clients[node]]);
         serve.arg("--snapshot-after=20").args(&REDB[2..]).current_dir(&self.root);

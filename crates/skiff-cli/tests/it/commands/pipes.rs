@@ -85,7 +85,8 @@ fn a_backup_fails_if_its_node_dies_mid_stream() {
     shell.stdout("for k in a b c; do head -c 1000000 /dev/zero | client put $k -; done");
     let mut backup = shell.command("TMPDIR=missing exec skiff backup - --timeout 5s");
     let mut backup = backup.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-    let (mut stream, mut partial) = (backup.stdout.take().unwrap(), vec![0; 1000]);
+    let mut stream = backup.stdout.take().unwrap();
+    let mut partial = vec![0; 1000];
     stream.read_exact(&mut partial).unwrap();
     node.kill();
     stream.read_to_end(&mut partial).unwrap();

@@ -40,7 +40,8 @@ fn an_etcd_directory_keeps_its_history_and_leases() {
 #[test]
 fn an_etcd_backup_keeps_its_history_and_leases() {
     for release in later_releases() {
-        let (root, address) = (unpack(release, "etcd"), free_address());
+        let root = unpack(release, "etcd");
+        let address = free_address();
         restore(root.path(), &address);
         let node = Etcd::start(&root.path().join("r"), &address, &[]);
         node.assert_history(3, 6);
@@ -51,7 +52,8 @@ fn an_etcd_backup_keeps_its_history_and_leases() {
 #[test]
 #[ignore = "run by compat/write-fixtures"]
 fn write_fixture() {
-    let (root, address) = (output("etcd"), free_address());
+    let root = output("etcd");
+    let address = free_address();
     let mut node = Etcd::start(&root.join("a"), &address, &["--bootstrap", "--id", "a"]);
     let commit = |revision| {
         let changes = CHANGES.iter().filter(|change| change.0 == revision);

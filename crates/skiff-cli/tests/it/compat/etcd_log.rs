@@ -41,7 +41,8 @@ fn a_recorded_etcd_log_reaches_its_digest() {
 #[test]
 #[ignore = "run by compat/write-fixtures"]
 fn write_fixture() {
-    let (mut log, mut rng) = (Log::default(), Rng(1));
+    let mut log = Log::default();
+    let mut rng = Rng(1);
     for _ in 0..1000 {
         log.pass([0, 1, SECOND / 50, SECOND / 5][index(&mut rng, 4)]);
         // An outage, in which no timer fires.
@@ -181,7 +182,8 @@ fn random_txn(rng: &mut Rng, revision: i64, depth: u64) -> TxnRequest {
         };
         (0..rng.below(3)).map(|_| RequestOp { request: Some(operation(rng)) }).collect()
     };
-    let (success, failure) = (branch(), branch());
+    let success = branch();
+    let failure = branch();
     let compare = (0..rng.below(3)).map(|_| {
         let (target, operand) = match rng.below(5) {
             0 => (0, TargetUnion::Version(number(rng, 3))),
@@ -198,7 +200,8 @@ fn random_txn(rng: &mut Rng, revision: i64, depth: u64) -> TxnRequest {
 }
 
 fn random_put(rng: &mut Rng) -> PutRequest {
-    let (ignore_value, ignore_lease) = (rng.below(12) == 0, rng.below(12) == 0);
+    let ignore_value = rng.below(12) == 0;
+    let ignore_lease = rng.below(12) == 0;
     PutRequest {
         key: if rng.below(100) == 0 { "" } else { word(rng) }.into(),
         value: if ignore_value && rng.below(4) > 0 { "" } else { word(rng) }.into(),

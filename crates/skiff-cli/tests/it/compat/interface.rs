@@ -29,7 +29,8 @@ pub(super) fn describe() -> BTreeSet<String> {
 
 /// The etcd server exports no list of its metrics, so they are read from a running node.
 fn describe_etcd_metrics(facts: &mut BTreeSet<String>) {
-    let (address, end) = (free_address(), Instant::now() + PATIENCE);
+    let address = free_address();
+    let end = Instant::now() + PATIENCE;
     let listeners = ["--listen", "127.0.0.1:0", "--etcd", "127.0.0.1:0", "--metrics", &address];
     let _server = Server::start(&[&["--dev"], &listeners[..]].concat());
     let text = loop {
@@ -91,7 +92,8 @@ fn items(help: &str, section: &str) -> Vec<(String, String)> {
     let lines = help.lines().skip_while(|line| *line != section).skip(1);
     let mut items: Vec<(String, String)> = Vec::new();
     for line in lines.take_while(|line| line.starts_with(' ')) {
-        let (is_continued, line) = (line.starts_with("       "), line.trim());
+        let is_continued = line.starts_with("       ");
+        let line = line.trim();
         if is_continued {
             items.last_mut().unwrap().1.extend([" ", line]);
         } else {

@@ -149,7 +149,8 @@ pub(super) fn http_as(
 
 /// Sends a session request until a node accepts it. `Client` cannot resume another's session.
 pub(super) async fn in_session(addresses: &[String], ask: SessionAsk) -> Bytes {
-    let (transport, end) = (TcpTransport::new().unwrap(), Instant::now() + PATIENCE);
+    let transport = TcpTransport::new().unwrap();
+    let end = Instant::now() + PATIENCE;
     let mut addresses = addresses.iter().cycle();
     loop {
         let connection = transport.connect(addresses.next().unwrap()).unwrap();
@@ -170,7 +171,8 @@ pub(super) async fn in_session(addresses: &[String], ask: SessionAsk) -> Bytes {
                         ask: Ask::Session(ask.clone()),
                     };
                     for body in [Body::Hello(hello.into()), Body::Request(request.into())] {
-                        let (from, to) = (NodeId(0), NodeId(0));
+                        let from = NodeId(0);
+                        let to = NodeId(0);
                         connection.send(Envelope { group: 0, from, to, boot: 0, body }).unwrap();
                     }
                 }

@@ -33,7 +33,9 @@ pub(super) fn output(name: &str) -> PathBuf {
 /// Grows a cluster from one node to three, with a snapshot in between, and kills all nodes.
 async fn write_cluster(kind: Kind, root: &Path) {
     let addresses = NAMES.map(|_| free_address());
-    let (first, mut servers, mut sessions) = (&addresses[0], Vec::new(), Vec::new());
+    let first = &addresses[0];
+    let mut servers = Vec::new();
+    let mut sessions = Vec::new();
     let client = client::<Opaque>(first);
     for number in 0..COMMANDS {
         if [0, 5, 25].contains(&number) {
@@ -69,7 +71,8 @@ async fn write_cluster(kind: Kind, root: &Path) {
 }
 
 async fn wait_for(address: &str, wanted: impl Fn(&Status) -> bool) {
-    let (client, end) = (client::<Opaque>(address), Instant::now() + PATIENCE);
+    let client = client::<Opaque>(address);
+    let end = Instant::now() + PATIENCE;
     while !wanted(&client.status(address).await.unwrap()) {
         assert!(Instant::now() < end, "timed out waiting for {address}");
     }

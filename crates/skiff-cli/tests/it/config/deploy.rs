@@ -28,7 +28,8 @@ fn every_metric_in_the_alert_rules_exists() {
 
 #[test]
 fn every_alert_has_a_test_and_a_runbook_entry() {
-    let (tests, guide) = (read("deploy/alerts_test.yml"), read("docs/deployment.md"));
+    let tests = read("deploy/alerts_test.yml");
+    let guide = read("docs/deployment.md");
     for alert in read("deploy/alerts.yml").lines().filter_map(|line| line.split("alert: ").nth(1)) {
         assert!(tests.lines().any(|line| line.ends_with(alert)), "no test fires {alert}");
         assert!(guide.contains(&format!("`{alert}`")), "the runbook lacks {alert}");
@@ -44,7 +45,8 @@ fn the_example_configuration_is_valid_with_and_without_its_commented_keys() {
     });
     for text in [enabled.collect::<Vec<_>>().join("\n"), example.clone()] {
         let setup = Setup::new(text);
-        let (tls, data) = (setup.create_certificates().join("a"), setup.dir.path().join("data"));
+        let tls = setup.create_certificates().join("a");
+        let data = setup.dir.path().join("data");
         let output = setup.check(&[], &["--tls", path(&tls), "--data-dir", path(&data)]);
         assert_contains(&succeeded(&output), &["is valid; TLS on, mode require"]);
     }
@@ -53,8 +55,10 @@ fn the_example_configuration_is_valid_with_and_without_its_commented_keys() {
 #[test]
 #[ignore = "needs prometheus and promtool"]
 fn every_query_of_the_dashboard_returns_data() {
-    let (mut cluster, targets) = (Cluster::formed(), [(); 3].map(|()| free_address()));
-    let (dir, web) = (tempfile::tempdir().unwrap(), free_address());
+    let mut cluster = Cluster::formed();
+    let targets = [(); 3].map(|()| free_address());
+    let dir = tempfile::tempdir().unwrap();
+    let web = free_address();
     for (node, target) in targets.iter().enumerate() {
         cluster.kill(node);
         cluster.start_with(node, &["--metrics", target, "--backup-dir", path(dir.path())]);

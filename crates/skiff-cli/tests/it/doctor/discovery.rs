@@ -41,7 +41,8 @@ fn rows(text: &str) -> Vec<Vec<&str>> {
 #[test]
 fn a_follower_leads_to_every_member_once() {
     let cluster = Cluster::formed();
-    let (runtime, alias) = (Runtime::new().unwrap(), free_address());
+    let runtime = Runtime::new().unwrap();
+    let alias = free_address();
     let address = &cluster.addresses[follower(&cluster)];
     relay(&runtime, &alias, address);
     for nodes in [address.clone(), alias.clone(), format!("{alias},{}", cluster.nodes())] {

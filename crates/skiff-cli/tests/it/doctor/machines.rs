@@ -76,7 +76,8 @@ impl Cluster {
         configure: impl FnOnce(Builder) -> Builder,
     ) -> Node<Sum<KIND>> {
         let _context = self.runtime.enter();
-        let (listen, blocked) = (self.addresses[node].clone(), self.blocked.clone());
+        let listen = self.addresses[node].clone();
+        let blocked = self.blocked.clone();
         let transport =
             Firewall { inner: TcpTransport::builder().build().unwrap(), listen, blocked };
         let builder =

@@ -14,7 +14,8 @@ use crate::common::{Cluster, Server, free_address, path};
 
 #[test]
 fn an_unreachable_advertised_address_is_named_and_is_no_outage() {
-    let (mut cluster, wrong) = (Cluster::new(), free_address());
+    let mut cluster = Cluster::new();
+    let wrong = free_address();
     cluster.start(0);
     cluster.start(1);
     cluster.start_with(2, &["--advertise", &wrong]);
@@ -38,10 +39,13 @@ fn an_unreachable_advertised_address_is_named_and_is_no_outage() {
 
 #[test]
 fn packets_that_are_dropped_one_way_are_a_partition() {
-    let (runtime, cluster) = (Runtime::new().unwrap(), Cluster::new());
+    let runtime = Runtime::new().unwrap();
+    let cluster = Cluster::new();
     let network = proxy::Network::new(runtime.handle());
     let start = |node: usize| {
-        let (public, listen, dir) = (&cluster.addresses[node], free_address(), cluster.dir(node));
+        let public = &cluster.addresses[node];
+        let listen = free_address();
+        let dir = cluster.dir(node);
         network.stand_before(node, &listen, public);
         let server = Server::start(&[
             &format!("--listen={listen}"),

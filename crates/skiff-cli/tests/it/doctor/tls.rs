@@ -26,7 +26,8 @@ struct Secure {
 
 impl Secure {
     fn new() -> Self {
-        let (mut cluster, http) = (Cluster::new(), free_address());
+        let mut cluster = Cluster::new();
+        let http = free_address();
         let certs = path(&cluster.folder.path().join("certs")).to_owned();
         run(&["cert", "init", &certs, "--nodes", "n0,n1,n2"]);
         run(&["cert", "add", &certs, "--role", "read", "monitor"]);
@@ -116,7 +117,8 @@ fn a_rejected_reload_and_an_unfinished_migration_are_named() {
     fs::write(file("mode"), "dial\n").unwrap();
     let finding = only(&secure.flags(), "tls-not-required");
     assert_eq!(finding.command, "echo require > TLS_DIR/mode");
-    let (runtime, address) = (Runtime::new().unwrap(), &secure.cluster.addresses[0]);
+    let runtime = Runtime::new().unwrap();
+    let address = &secure.cluster.addresses[0];
     let _plaintext = runtime.block_on(async {
         let client = Client::<Kv>::new("skiff", [address]).unwrap().with_timeout(PATIENCE);
         client.status(address).await.map(|_| client).unwrap()

@@ -70,7 +70,9 @@ fn only_the_corrupt_node_stops_and_the_remedy_restores_it() {
 #[test]
 fn a_single_corrupt_node_serves_nothing_wrong_and_loses_nothing() {
     let folder = tempfile::tempdir().unwrap();
-    let (dir, backup, at) = (folder.path().join("a"), folder.path().join("backup"), free_address());
+    let dir = folder.path().join("a");
+    let backup = folder.path().join("backup");
+    let at = free_address();
     let serve = ["--data-dir", path(&dir), "--listen", &at, "--engine", "redb", "--bootstrap"];
     let serve = [&serve[..], &super::LITTLE_LOG, &NO_CACHE].concat();
     let mut server = Server::start(&serve);

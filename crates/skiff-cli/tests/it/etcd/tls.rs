@@ -181,12 +181,14 @@ fn plaintext_ends_with_the_migration() {
 #[test]
 fn two_cas_with_one_name_keep_their_own_lists() {
     let site = Site::with_certificates();
-    let (mut authorities, mut lists) = (String::new(), String::new());
+    let mut authorities = String::new();
+    let mut lists = String::new();
     for dir in ["old", "new"] {
         let ca = Authority::new(None, "etcd-ca", -60..3600);
         ca.issue(&site.path(dir), None, -60..3600);
         let revoked = ca.issue(&site.path(&format!("{dir}-revoked")), None, -60..3600);
-        (authorities, lists) = (authorities + &ca.pem, lists + &ca.list(revoked));
+        authorities = authorities + &ca.pem;
+        lists = lists + &ca.list(revoked);
     }
     let expired = Authority::new(None, "expired", -120..-60);
     expired.issue(&site.path("late"), None, -60..3600);

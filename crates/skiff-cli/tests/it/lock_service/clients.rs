@@ -50,7 +50,8 @@ impl Clients {
         let mut round = 0;
         while !self.is_stopped.load(SeqCst) {
             round += 1;
-            let (name, owner) = (format!("lock-{}", rng.u64(..3)), format!("{client}-{round}"));
+            let name = format!("lock-{}", rng.u64(..3));
+            let owner = format!("{client}-{round}");
             let acquire = json!({ "acquire": { "owner": owner, "ttl_ms": rng.u64(20..220) } });
             let holder = self.retry(&mut rng, &name, &acquire).and_then(|seen| seen.holder);
             let Some(lock) = holder.filter(|lock| lock.owner == owner) else {
@@ -73,7 +74,8 @@ impl Clients {
     pub(super) fn consume(&self, mut rng: Rng) -> Vec<Applied> {
         let mut feed = Vec::new();
         while !self.is_stopped.load(SeqCst) {
-            let (node, count) = (self.any_node(&mut rng), rng.u64(1..21));
+            let node = self.any_node(&mut rng);
+            let count = rng.u64(1..21);
             let last = feed.last().map_or(0, |applied: &Applied| applied.index);
             self.resume(node, &mut feed, last + count);
             thread::sleep(THINK_TIME);

@@ -100,7 +100,8 @@ impl History {
 
 /// Derives the grants from the feed, and the indexes of the commands that must fail.
 fn replay(feed: &[Applied]) -> (Vec<Grant>, BTreeSet<u64>) {
-    let (mut grants, mut failed) = (Vec::<Grant>::new(), BTreeSet::new());
+    let mut grants = Vec::<Grant>::new();
+    let mut failed = BTreeSet::new();
     let latest = |grant: &Grant| grant.versions.values().next_back().unwrap().clone();
     for &Applied { index, time, command: (ref name, ref action) } in feed {
         let mut held = None;

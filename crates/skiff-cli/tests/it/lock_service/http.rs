@@ -33,7 +33,8 @@ impl Pending {
     }
 
     pub(super) fn reply(mut self) -> Option<Reply> {
-        let (status, mut body) = (self.status()?, String::new());
+        let status = self.status()?;
+        let mut body = String::new();
         self.0.read_to_string(&mut body).ok().filter(|length| *length > 0)?;
         Some(Reply { status, body })
     }

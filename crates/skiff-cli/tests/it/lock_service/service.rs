@@ -60,7 +60,8 @@ impl Service {
     }
 
     fn spawn(&mut self, node: usize) {
-        let (mut command, raft) = (Command::new(&*PROGRAM), &self.nodes.addresses);
+        let mut command = Command::new(&*PROGRAM);
+        let raft = &self.nodes.addresses;
         command.arg(&self.http[node]).arg(self.nodes.dir(node));
         command.args(&raft[node..]).args(&raft[..node]);
         self.nodes.start_as(node, command);

@@ -22,7 +22,8 @@ fn a_directory_that_is_read_only_is_shown_and_not_started() {
 #[test]
 fn a_directory_in_use_is_shown_while_it_is_written() {
     let folder = tempfile::tempdir().unwrap();
-    let (listen, dir) = (free_address(), folder.path().join("data"));
+    let listen = free_address();
+    let dir = folder.path().join("data");
     let mut server = Server::start(&["--listen", &listen, "--data-dir", path(&dir), "--bootstrap"]);
     server.hear("leads in term");
     let plan = |dir: &Path| said(&look(dir, &["repair-plan", "--json"]));

@@ -131,7 +131,8 @@ fn a_cluster_follows_its_host_names_to_new_ip_addresses() {
 #[test]
 fn a_host_name_that_the_node_does_not_advertise_is_reported() {
     let Some(network) = Network::new() else { return };
-    let (name, ip) = (network.address("c"), network.socket("c").to_string());
+    let name = network.address("c");
+    let ip = network.socket("c").to_string();
     let _servers = [network.start("a", "a"), network.start("b", "b"), network.start_at("c", &ip)];
     assert!(!network.run(&["member", "add", &network.address("b")]).contains("note"));
     let said = network.run(&["member", "add", &name]);

@@ -14,7 +14,8 @@ use super::{formed, leader, lone, members, until_members, waiting};
 use crate::common::{Cluster, eventually, free_address, name, path, said, skiff, such_that};
 
 fn open(dir: &Path, name: &str) -> Store {
-    let (cluster, name) = ("skiff".to_owned(), Some(name.to_owned()));
+    let cluster = "skiff".to_owned();
+    let name = Some(name.to_owned());
     let opening = Opening { cluster, name, fresh_node: NodeId(1), ..Opening::default() };
     DiskPersistence::new(dir).open(&opening).unwrap()
 }
@@ -22,7 +23,8 @@ fn open(dir: &Path, name: &str) -> Store {
 #[test]
 fn a_promoted_learner_stays_a_voter_after_a_restart_with_its_old_flags() {
     let mut nodes = lone();
-    let (learner, leader) = (nodes.add(), nodes.addresses[0].clone());
+    let learner = nodes.add();
+    let leader = nodes.addresses[0].clone();
     let flags = ["--peers", &leader, "--learner"];
     nodes.serve(learner, &flags);
     until_members(&nodes, &["n0 voter", "n1 learner"]);
@@ -60,7 +62,8 @@ fn a_demoted_leader_stays_a_learner_until_it_is_promoted() {
     let mut nodes = formed();
     let demoted = leader(&nodes);
     let name = name(demoted);
-    let (all, other) = (nodes.addresses.join(","), &nodes.addresses[(demoted + 1) % 3]);
+    let all = nodes.addresses.join(",");
+    let other = &nodes.addresses[(demoted + 1) % 3];
     let add = skiff(&["member", "add", other, "--learner", "--nodes", &all, "--timeout", "25s"]);
     assert!(said(&add).contains("use `skiff member demote NAME"), "{}", said(&add));
     assert_eq!(nodes.ok(&["member", "demote", &name]), format!("`{name}` is now a learner\n"));
@@ -112,8 +115,10 @@ fn an_unusable_address_is_a_usage_error() {
 
 #[test]
 fn control_characters_in_a_stored_name_are_escaped() {
-    let (mut nodes, node) = (Cluster::of(1), 0);
-    let (dir, address) = (nodes.dir(node), nodes.addresses[node].clone());
+    let mut nodes = Cluster::of(1);
+    let node = 0;
+    let dir = nodes.dir(node);
+    let address = nodes.addresses[node].clone();
     drop(open(&dir, "it's\r\n\u{1b}[2J"));
     let args = ["--listen", &address, "--data-dir", path(&dir), "--bootstrap"];
     nodes.servers[node] = Some(crate::common::Server::start(&args));
@@ -170,7 +175,8 @@ fn a_cluster_that_is_wrongly_marked_as_stale_returns_once_the_marks_are_cleared(
 
 #[test]
 fn a_removal_under_tls_names_the_command_that_revokes_the_certificate() {
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let certs = dir.path().join("certs");
     let init = skiff(&["cert", "init", path(&certs), "--cluster", "skiff", "--nodes", "a,b,c"]);
     assert!(init.status.success(), "{}", said(&init));

@@ -35,7 +35,8 @@ fn wait_until_recorded(dir: &Path) {
 #[test]
 fn a_single_node_refuses_a_log_whose_tail_is_missing() {
     let folder = tempfile::tempdir().unwrap();
-    let (listen, dir) = (free_address(), folder.path().join("data"));
+    let listen = free_address();
+    let dir = folder.path().join("data");
     let args = ["serve", "--listen", &listen, "--data-dir", path(&dir), "--bootstrap"];
     let mut server = Server::start(&args[1..]);
     server.hear("leads in term");
