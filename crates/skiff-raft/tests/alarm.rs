@@ -34,19 +34,23 @@ async fn divergence_of_all_state_machines_is_logged_as_error_and_counted() {
     errors.with_writer(log.reopen().unwrap()).init();
     let metrics = PrometheusBuilder::new().install_recorder().unwrap();
 
-    let (network, names, mut nodes) = (MemoryNetwork::new(), ["a", "b"], Vec::new());
+    let network = MemoryNetwork::new();
+    let names = ["a", "b"];
+    let mut nodes = Vec::new();
     for name in names {
         let builder = Node::builder().state_machine(Gambler::default()).id(name).peers(names);
         let builder = builder.transport(network.transport()).forward_commands(true);
         nodes.push(builder.start().await.unwrap());
     }
-    let (node, mut events) = (&nodes[0], nodes[0].events());
+    let node = &nodes[0];
+    let mut events = nodes[0].events();
     soon("ready", node.ready()).await.unwrap();
     node.command(()).await.unwrap();
     assert!(!soon("a comparison", node.compare()).await.unwrap().is_equal());
     while !matches!(soon("the news", events.next()).await.unwrap(), Event::ReplicasDiffer(_)) {}
 
-    let (log, metrics) = (std::fs::read_to_string(log).unwrap(), metrics.render());
+    let log = std::fs::read_to_string(log).unwrap();
+    let metrics = metrics.render();
     assert!(log.contains("the state machines of a, b diverged at index"), "{log}");
     assert!(metrics.contains("skiff_replicas_differ_total{node=\"a\"} 1"), "{metrics}");
 }

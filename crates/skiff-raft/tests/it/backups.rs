@@ -32,7 +32,8 @@ async fn serve(network: &MemoryNetwork, dir: &Path, name: &str) -> Node<Counter>
 
 /// Elsewhere, since it blocks: whoever shares a worker with it would miss heartbeats.
 async fn restored<M: Snapshots>(file: &Path, dir: &Path) -> Result<Restored, RestoreError> {
-    let (file, dir) = (file.to_owned(), dir.to_owned());
+    let file = file.to_owned();
+    let dir = dir.to_owned();
     let restored = tokio::task::spawn_blocking(move || restore::<M>(&file, &dir, &wish("r")));
     restored.await.unwrap()
 }
@@ -71,7 +72,8 @@ async fn session_resumes_after_restore_from_backup() {
     until(&first, |status| status.state == "leader" && status.committed == status.last).await;
     assert_eq!(first.read(Consistency::Linearizable, |m| m.value).await.unwrap(), 42);
     let folder = tempfile::tempdir().unwrap();
-    let (file, dir) = (folder.path().join("backup"), folder.path().join("r"));
+    let file = folder.path().join("backup");
+    let dir = folder.path().join("r");
     let done = soon("a backup", first.backup(&file)).await.unwrap();
     assert!(done.size > 0);
     let error = first.backup(&file).await.unwrap_err();
@@ -98,7 +100,8 @@ async fn outcome_of_another_instance() {
     let first = soon("a leader", leader(&nodes)).await;
     first.command(1).await.unwrap();
     let folder = tempfile::tempdir().unwrap();
-    let (file, dir) = (folder.path().join("backup"), folder.path().join("r"));
+    let file = folder.path().join("backup");
+    let dir = folder.path().join("r");
     let done = soon("a backup", first.backup(&file)).await.unwrap();
     restored::<Counter>(&file, &dir).await.unwrap();
     let node = serve(&MemoryNetwork::new(), &dir, "r").await;
@@ -106,7 +109,8 @@ async fn outcome_of_another_instance() {
         first.command(by).await.unwrap();
         node.command(by).await.unwrap();
     }
-    let (status, theirs) = (node.status().await, first.status().await);
+    let status = node.status().await;
+    let theirs = first.status().await;
     let index = status.committed.min(theirs.committed);
     assert!(index > done.index.0, "both have gone on");
     for term in done.term.0..=status.term.max(theirs.term) {
@@ -238,7 +242,8 @@ impl Snapshots for Other {
 #[tokio::test]
 async fn restore_rejects_backup_of_incompatible_state_machine() {
     let folder = tempfile::tempdir().unwrap();
-    let (old, new) = (folder.path().join("old"), folder.path().join("new"));
+    let old = folder.path().join("old");
+    let new = folder.path().join("new");
     let network = MemoryNetwork::new();
     let nodes = start(&network, &["a"], |builder| builder.bootstrap()).await;
     soon("ready", nodes[0].ready()).await.unwrap();

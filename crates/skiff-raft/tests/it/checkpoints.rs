@@ -161,12 +161,14 @@ fn copy(disk: &SimDisk) -> SimDisk {
 /// little of the log's last writes landed, and however much of the machine's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_loss_never_leaves_state_machine_ahead_of_log() {
-    let (disk, medium) = (SimDisk::new(), Medium::default());
+    let disk = SimDisk::new();
+    let medium = Medium::default();
     let node = start(&disk, &medium, 16).await.unwrap();
     let (told, mut grows) = watch::channel(0_i64);
     let adding: Vec<_> = (0..4)
         .map(|_| {
-            let (node, told) = (node.clone(), told.clone());
+            let node = node.clone();
+            let told = told.clone();
             tokio::spawn(async move {
                 while node.command(1).await.is_ok() {
                     told.send_modify(|told| *told += 1);
@@ -201,10 +203,12 @@ async fn power_loss_never_leaves_state_machine_ahead_of_log() {
 #[tokio::test]
 async fn state_machine_ahead_of_its_log_is_rejected() {
     for every in [4, u64::MAX] {
-        let (disk, medium) = (SimDisk::new(), Medium::default());
+        let disk = SimDisk::new();
+        let medium = Medium::default();
         let node = start(&disk, &medium, every).await.unwrap();
         add(&node, 10).await;
-        let (old_log, old) = (copy(&disk), medium.kept().clone());
+        let old_log = copy(&disk);
+        let old = medium.kept().clone();
         add(&node, 10).await;
         // By its mark, or by what it has stored since.
         let newer = medium.kept().clone();
@@ -222,9 +226,11 @@ async fn state_machine_ahead_of_its_log_is_rejected() {
 /// Two copies of one directory went different ways, and the engine's file of one came to the other.
 #[tokio::test]
 async fn state_machine_from_another_log_is_rejected() {
-    let (disk, medium) = (SimDisk::new(), Medium::default());
+    let disk = SimDisk::new();
+    let medium = Medium::default();
     let node = start(&disk, &medium, u64::MAX).await.unwrap();
-    let (other_log, begun) = (copy(&disk), medium.kept().clone());
+    let other_log = copy(&disk);
+    let begun = medium.kept().clone();
     add(&node, 10).await;
     node.stop().await.unwrap();
     // The mark that was made at the stop is in the term of the first.
@@ -251,7 +257,8 @@ async fn state_machine_from_another_log_is_rejected() {
 /// next start, whatever the medium has kept of the batches since the last mark.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failing_checkpoint_stops_the_node_and_loses_nothing() {
-    let (disk, medium) = (SimDisk::new(), Medium::default());
+    let disk = SimDisk::new();
+    let medium = Medium::default();
     let node = start(&disk, &medium, 4).await.unwrap();
     let mut events = node.events();
     add(&node, 9).await;
@@ -292,7 +299,8 @@ async fn a_failing_checkpoint_stops_the_node_and_loses_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::await_holding_lock, reason = "the machine waits for it, not this task")]
 async fn stop_waits_for_the_final_checkpoint() {
-    let (disk, medium) = (SimDisk::new(), Medium::default());
+    let disk = SimDisk::new();
+    let medium = Medium::default();
     let node = start(&disk, &medium, u64::MAX).await.unwrap();
     add(&node, 10).await;
     let last = until(&node, |status| status.applied == status.last).await.applied;
@@ -311,7 +319,8 @@ async fn stop_waits_for_the_final_checkpoint() {
 /// The last mark fails: whoever stops the node is told so, and the log has all of it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_final_checkpoint_is_reported_and_loses_no_data() {
-    let (disk, medium) = (SimDisk::new(), Medium::default());
+    let disk = SimDisk::new();
+    let medium = Medium::default();
     let node = start(&disk, &medium, u64::MAX).await.unwrap();
     add(&node, 10).await;
     medium.fail(true);
@@ -328,13 +337,15 @@ async fn failed_final_checkpoint_is_reported_and_loses_no_data() {
 /// the sessions.
 #[tokio::test]
 async fn a_feed_delivers_the_entries_that_a_crashed_state_machine_had_stored() {
-    let (disk, medium) = (SimDisk::new(), Medium::default());
+    let disk = SimDisk::new();
+    let medium = Medium::default();
     let node = start(&disk, &medium, u64::MAX).await.unwrap();
     let mut session = node.session().await.unwrap();
     session.command(1).await.unwrap();
     node.command(2).await.unwrap();
     session.command(3).await.unwrap();
-    let (log, kept) = (copy(&disk), medium.kept().clone());
+    let log = copy(&disk);
+    let kept = medium.kept().clone();
     node.stop().await.unwrap();
     let node = start(&log, &Medium::of(kept), u64::MAX).await.unwrap();
     let mut feed = node.feed(Index(0)).await.unwrap();

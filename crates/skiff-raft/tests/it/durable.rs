@@ -59,7 +59,8 @@ async fn add(client: Client<Counter>, ends: Arc<AtomicBool>, told: watch::Sender
 }
 
 async fn killed_again_and_again(rounds: u64) {
-    let (mut cluster, mut rng) = (Cluster::of(3), rng());
+    let mut cluster = Cluster::of(3);
+    let mut rng = rng();
     (0..3).for_each(|node| start(&mut cluster, node));
     let client = Client::<Counter>::new("skiff", cluster.addresses.clone()).unwrap();
     let client =

@@ -107,7 +107,9 @@ impl Queries for Engine {
     }
 
     fn defer_query(&self, divisor: &Option<u64>) -> Option<DeferredAnswer<u64>> {
-        let (gate, total, divisor) = (Arc::clone(&self.gate), self.total, (*divisor)?);
+        let gate = Arc::clone(&self.gate);
+        let total = self.total;
+        let divisor = (*divisor)?;
         gate.views.fetch_add(1, SeqCst);
         Some(Box::new(move || {
             gate.pass("query");
@@ -141,7 +143,8 @@ async fn stops_only_once_opened<M: Snapshots>(node: &Node<M>, gate: &Gate) {
 
 async fn stop_waits_for<T>(name: &'static str, call: impl AsyncFn(&Node<Engine>) -> T) {
     for isolated in [false, true] {
-        let (gate, dir) = (Arc::default(), tempfile::tempdir().unwrap());
+        let gate = Arc::default();
+        let dir = tempfile::tempdir().unwrap();
         let start = || builder(&gate).data_dir(dir.path()).isolated(isolated).start();
         let node = start().await.unwrap();
         node.command(1_u64).await.unwrap();
@@ -180,7 +183,8 @@ async fn stop_waits_until_a_durable_engine_is_dropped() {
         gate.close(name);
         if name == "read" {
             node.snapshot().await.unwrap();
-            let (node, runtime) = (node.clone(), Handle::current());
+            let node = node.clone();
+            let runtime = Handle::current();
             let read = async move { node.read(Consistency::Local, |it| it.gate.pass(name)).await };
             std::thread::spawn(move || runtime.block_on(read));
             gate.reached(1).await;
@@ -193,7 +197,8 @@ async fn stop_waits_until_a_durable_engine_is_dropped() {
 #[tokio::test]
 async fn deferred_queries_are_bounded_and_delay_only_each_other_and_the_stop() {
     for isolated in [false, true] {
-        let (gate, network) = (Arc::default(), MemoryNetwork::new());
+        let gate = Arc::default();
+        let network = MemoryNetwork::new();
         let node = builder::<false>(&gate).transport(network.transport()).isolated(isolated);
         let node = node.answer_queries().max_deferred_queries(2).start().await.unwrap();
         let client = Client::<Engine>::over(network.transport(), "skiff", ["a"]).unwrap();

@@ -144,8 +144,10 @@ async fn rejected_write_triggers_free_space_check_and_one_event() {
         refusals += 1;
         tokio::task::yield_now().await;
     }
-    let (looks, refused) = (&store.0.looks, &store.0.refused);
-    let (looks, refused) = (looks.load(Ordering::SeqCst), refused.load(Ordering::SeqCst));
+    let looks = &store.0.looks;
+    let refused = &store.0.refused;
+    let looks = looks.load(Ordering::SeqCst);
+    let refused = refused.load(Ordering::SeqCst);
     assert!(looks >= 2 && looks <= refused + 3, "{looks} looks, {refused} refused writes");
     store.0.refuses.store(false, Ordering::SeqCst);
     told(&mut events, |event| {

@@ -138,7 +138,8 @@ async fn a_feed_hold_moves_with_its_group() {
 #[tokio::test]
 async fn a_group_moves_and_stays_deleted() {
     let site = Site::new();
-    let (hosts, fourth) = (site.three(2).await, site.builder(3).start().await.unwrap());
+    let hosts = site.three(2).await;
+    let fourth = site.builder(3).start().await.unwrap();
     let (old, nodes) = &hosts[0];
     let new = counter(&fourth, 1).forbid_bootstrap().start().await.unwrap();
     let change = MemberChange::Replace { name: "a".into(), address: fourth.address().into() };
@@ -195,8 +196,10 @@ async fn a_replica_rejoins_although_its_snapshot_names_no_other_member() {
 #[tokio::test]
 async fn a_last_replica_is_saved_from_a_journal_that_lost_its_end() {
     let site = Site::new();
-    let (host, dir) = (site.builder(0).start().await.unwrap(), site.dir.path().join("a"));
-    let (node, filler) = (alone(counter(&host, 1)).await, alone(host.group(2)).await);
+    let host = site.builder(0).start().await.unwrap();
+    let dir = site.dir.path().join("a");
+    let node = alone(counter(&host, 1)).await;
+    let filler = alone(host.group(2)).await;
     node.command(1).await.unwrap();
     for _ in 0..24 {
         filler.command(vec![1_u8; 900_000]).await.unwrap();
@@ -255,7 +258,8 @@ async fn a_finished_import_is_removed_and_not_repeated() {
 #[tokio::test]
 async fn a_running_host_imports_a_node_but_replaces_no_member() {
     let site = Site::new();
-    let (host, dir) = (site.builder(0).start().await.unwrap(), site.dir.path());
+    let host = site.builder(0).start().await.unwrap();
+    let dir = site.dir.path();
     // The source contains the host's own directory, which must not be copied.
     let source =
         alone(Node::builder().id("a").data_dir(dir).state_machine(Counter::default())).await;
@@ -289,7 +293,8 @@ async fn a_group_without_its_directory_acknowledges_no_write() {
     let site = Site::new();
     let host = site.builder(0).start().await.unwrap();
     let node = counter(&host, 1).command_timeout(Duration::from_secs(1)).bootstrap();
-    let (node, other) = (node.start().await.unwrap(), alone(counter(&host, 2)).await);
+    let node = node.start().await.unwrap();
+    let other = alone(counter(&host, 2)).await;
     eventually("a write", async || node.command(1).await).await;
     fs::remove_dir_all(host.group_dir(1).unwrap()).unwrap();
     eventually("a refusal", async || node.command(1).await.is_err()).await;
@@ -329,9 +334,11 @@ async fn mistakes_get_typed_errors_and_create_nothing() {
 #[tokio::test]
 async fn a_host_and_a_standalone_node_refuse_each_other() {
     let site = Site::new();
-    let (host, peers) = (site.builder(0).start().await.unwrap(), &site.addresses[..2]);
+    let host = site.builder(0).start().await.unwrap();
+    let peers = &site.addresses[..2];
     let idle = Node::builder().listen(&peers[1]).peers(peers).build().unwrap();
-    let (mut events, standalone) = (idle.events(), idle.start().await.unwrap());
+    let mut events = idle.events();
+    let standalone = idle.start().await.unwrap();
     while !matches!(
         soon("a refusal", events.next()).await,
         Some(Event::PeerRefused { reason: Refusal::Host, .. })
@@ -384,8 +391,8 @@ async fn the_budgets_of_a_host_limit_its_largest_group() {
     let site = Site::new();
     let host =
         site.builder(0).max_queue_bytes(100_000).max_log_bytes(500_000).start().await.unwrap();
-    let (large, small) =
-        (alone(host.group(1).state_machine(Unruly)).await, alone(counter(&host, 2)).await);
+    let large = alone(host.group(1).state_machine(Unruly)).await;
+    let small = alone(counter(&host, 2)).await;
     settled(&host).await;
     let results = join_all((0..200).map(|_| large.command("x".repeat(60_000)))).await;
     assert!(results.iter().any(|it| matches!(it, Err(CommandError::Busy { .. }))));
@@ -430,8 +437,8 @@ async fn a_sleeping_group_stops_ticking() {
 async fn series_grow_with_the_groups_only_on_request() {
     for per_group in [false, true] {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
-        let (handle, _recorder) =
-            (recorder.handle(), metrics::set_default_local_recorder(&recorder));
+        let handle = recorder.handle();
+        let _recorder = metrics::set_default_local_recorder(&recorder);
         let host = Host::builder()
             .id("a")
             .listen("127.0.0.1:0")
@@ -454,7 +461,8 @@ async fn series_grow_with_the_groups_only_on_request() {
 #[cfg(feature = "tls")]
 #[tokio::test]
 async fn roles_and_closed_state_machines_hold_on_a_host() {
-    let (ca, site) = (crate::pki::Ca::new("CA"), Site::new());
+    let ca = crate::pki::Ca::new("CA");
+    let site = Site::new();
     let hosts = ["peer/a", "peer/b", "peer/c"].into_iter().enumerate();
     let hosts =
         join_all(hosts.map(|(at, path)| site.start(site.builder(at).tls(ca.tls(path)), 1))).await;

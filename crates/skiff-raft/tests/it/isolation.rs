@@ -73,7 +73,8 @@ struct Cluster {
 
 impl Cluster {
     fn start(workers: usize, configure: impl Fn(Builder<Sleeper>) -> Builder<Sleeper>) -> Self {
-        let (busy, quiet) = (runtime(workers), runtime(1));
+        let busy = runtime(workers);
+        let quiet = runtime(1);
         let addresses = [(); 3].map(|()| free_address());
         let start = |(at, runtime): (usize, &Runtime)| {
             let builder = Node::builder()
@@ -196,9 +197,11 @@ fn without_isolation_an_offloaded_command_causes_no_election() {
 
 #[test]
 fn a_tcp_transport_built_by_the_application_moves_to_the_thread_of_its_node() {
-    let (application, other) = (runtime(0), runtime(0));
+    let application = runtime(0);
+    let other = runtime(0);
     let transport = application.block_on(async { TcpTransport::new().unwrap() });
-    let (local, (accept, accepted)) = (free_address(), std::sync::mpsc::channel());
+    let local = free_address();
+    let (accept, accepted) = std::sync::mpsc::channel();
     let local = skiff::transport::Local { listen: Some(local), ..Default::default() };
     let handler = skiff::transport::Accepted::new(move |new| drop(accept.send(new)));
     // `application` is never driven again, so only `other` can accept.
@@ -245,7 +248,8 @@ fn a_stalled_leader_transfers_leadership_only_if_others_progress() {
 
 #[test]
 fn a_node_ends_with_its_runtime_and_frees_its_directory_and_port() {
-    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_address();
     for (round, workers) in (1..=6).zip([0, 2].into_iter().cycle()) {
         let application = runtime(workers);
         let node = application.block_on(async {

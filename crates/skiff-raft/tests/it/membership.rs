@@ -55,7 +55,8 @@ async fn new_node_replaces_a_member() {
     let leads = soon("a leader", leader(&nodes)).await;
     leads.command(5).await.unwrap();
     let mut others = nodes.iter().filter(|node| node.id() != leads.id());
-    let (asked, gone) = (others.next().unwrap(), others.next().unwrap());
+    let asked = others.next().unwrap();
+    let gone = others.next().unwrap();
     let fresh = start(&network, &["d"], |builder| builder.peers(Vec::<String>::new())).await;
     soon("replaced", asked.replace(gone.id(), "d")).await.unwrap();
     let mut voters = [leads.id(), asked.id(), "d"].map(|name| format!("{name} voter"));

@@ -119,7 +119,8 @@ async fn a_lost_or_outdated_state_machine_is_fetched_from_any_kind_of_member() {
 
 #[tokio::test(start_paused = true)]
 async fn the_only_voter_starts_only_with_its_state() {
-    let (host, store) = (Host::new("a", &MemoryNetwork::new()), MemoryPersistence::new());
+    let host = Host::new("a", &MemoryNetwork::new());
+    let store = MemoryPersistence::new();
     let store = std::sync::Arc::new(store);
     let builder = || host.without_storage().persistence(store.clone()).bootstrap();
     let node = builder().start().await.unwrap();
@@ -189,7 +190,8 @@ async fn the_log_is_kept_while_a_new_member_loads_its_snapshot() {
     let first = a.builder().bootstrap().start().await.unwrap();
     add(&first, 1).await;
     a.until_only_stubs().await;
-    let (before, gate) = (a.engine.copies(), b.engine.gate.lock().await);
+    let before = a.engine.copies();
+    let gate = b.engine.gate.lock().await;
     let mut events = first.events();
     let second = b.builder().learner().peers(["a"]).start().await.unwrap();
     while !matches!(soon("an event", events.next()).await.unwrap(), Event::SnapshotSent { .. }) {}

@@ -67,7 +67,8 @@ async fn consume<M>(node: &Node<M>, cursor: Cursor) -> Result<Vec<i64>, FeedErro
 where
     M: Snapshots + StateMachine<Command = i64>,
 {
-    let (mut feed, mut commands) = (node.feed_from(cursor).await?, Vec::new());
+    let mut feed = node.feed_from(cursor).await?;
+    let mut commands = Vec::new();
     while feed.cursor().index() < node.applied() {
         let item = soon("an item", feed.next()).await?.unwrap();
         if let FeedItem::Command { command, .. } = item {
@@ -164,7 +165,8 @@ async fn two_frames() -> (SimDisk, Cursor) {
 
 #[tokio::test(start_paused = true)]
 async fn a_missing_corrupt_stale_or_foreign_history_is_a_gap() {
-    let ((original, end), (other, _)) = (two_frames().await, two_frames().await);
+    let (original, end) = two_frames().await;
+    let (other, _) = two_frames().await;
     let name = &files(&original)[0];
     let whole = original.content(name).unwrap();
     let mut contents = vec![None, other.content(name), Some(vec![0; whole.len()])];
@@ -255,7 +257,8 @@ async fn a_history_that_could_not_be_saved_is_saved_later() {
 async fn the_history_has_its_documented_format() {
     let (disk, end) = two_frames().await;
     let file = disk.content("feed-00000000000000000002").unwrap();
-    let (frame, index) = (&file[4096..], end.index().0.to_le_bytes());
+    let frame = &file[4096..];
+    let index = end.index().0.to_le_bytes();
     let items = b"\x03\0\0\0\xa200\x03\0\0\0\xa211";
     assert_eq!((file.len(), &frame[4..13]), (8192, &[87, 0, 0, 0, 0, 0, 0, 0, 1][..]));
     assert_eq!(frame[13..29], end.instance().0.to_le_bytes());

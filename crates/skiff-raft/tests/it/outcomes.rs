@@ -123,7 +123,8 @@ async fn every_unknown_outcome_is_eventually_resolved() {
         let others: Vec<&str> = NAMES.into_iter().filter(|name| *name != leading.id()).collect();
         let mut calls = JoinSet::new();
         for _ in 0..CALLS {
-            let (node, mine) = (leading.clone(), number);
+            let node = leading.clone();
+            let mine = number;
             number += 1;
             calls.spawn(async move { (mine, node.command(mine).await) });
         }

@@ -56,7 +56,8 @@ async fn the_clock_waits_for_the_disk() {
     })
     .await;
     soon("ready", nodes[0].ready()).await.unwrap();
-    let (leader, began) = (leader(&nodes).await, Instant::now());
+    let leader = leader(&nodes).await;
+    let began = Instant::now();
     for count in 1..=20 {
         assert_eq!(leader.command(1).await.unwrap(), count);
     }

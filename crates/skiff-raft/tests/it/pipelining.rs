@@ -62,12 +62,15 @@ async fn the_order_holds_through_a_follower_with_mixed_sizes_and_transfers() {
         nodes.push(builder.peers(addresses.clone()).start().await.unwrap());
     }
     soon("ready", nodes[0].ready()).await.unwrap();
-    let (mut window, mut last, mut successes) = (VecDeque::new(), 0, 0);
+    let mut window = VecDeque::new();
+    let mut last = 0;
+    let mut successes = 0;
     let mut transfers = JoinSet::new();
     for number in 0..3_000 {
         if number % 300 == 0 {
             for node in nodes.iter().filter(|node| node.state() == "leader") {
-                let (node, to) = (node.clone(), format!("n{}", number / 300 % 3));
+                let node = node.clone();
+                let to = format!("n{}", number / 300 % 3);
                 transfers.spawn(async move { node.transfer_leadership(Some(&to)).await });
             }
         }
@@ -77,7 +80,8 @@ async fn the_order_holds_through_a_follower_with_mixed_sizes_and_transfers() {
             && let Ok(index) = window.pop_front().unwrap().await
         {
             assert!(index > last, "command {number} was applied at {index}, before {last}");
-            (last, successes) = (index, successes + 1);
+            last = index;
+            successes += 1;
         }
     }
     assert!(successes > 1_000, "{successes}");
@@ -95,8 +99,10 @@ async fn follower_bounds_in_flight_requests_when_forwarding_a_burst() {
     let leader = leader(&nodes).await;
     let follower = nodes.iter().find(|node| node.id() != leader.id()).unwrap();
     follower.command(0).await.unwrap();
-    let (unanswered, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-    let (sent, peak) = (Arc::clone(&unanswered), Arc::clone(&most));
+    let unanswered = Arc::new(AtomicUsize::new(0));
+    let most = Arc::new(AtomicUsize::new(0));
+    let sent = Arc::clone(&unanswered);
+    let peak = Arc::clone(&most);
     network.lose(follower.id(), leader.id(), move |envelope: &Envelope| {
         if let Body::Request(_) = envelope.body {
             peak.fetch_max(sent.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);

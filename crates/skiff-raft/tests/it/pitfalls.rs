@@ -129,7 +129,8 @@ async fn lagging_listener_receives_lagged_event() {
 #[tokio::test]
 async fn two_watchers_see_all() {
     let idle = Node::builder().state_machine(Counter::default()).build().unwrap();
-    let (mut one, mut other) = (idle.events(), idle.events());
+    let mut one = idle.events();
+    let mut other = idle.events();
     let node = idle.start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
     let mut watches = [node.watch(), node.watch()];
@@ -140,7 +141,8 @@ async fn two_watchers_see_all() {
     }
     node.stop().await.unwrap();
     drop(node);
-    let (mut first, mut second) = (Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut second = Vec::new();
     while let Some(event) = soon("an event", one.next()).await {
         first.push(event);
     }

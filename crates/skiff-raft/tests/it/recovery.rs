@@ -51,7 +51,8 @@ async fn tokens(node: &Node<Tokens>) -> Vec<u64> {
 
 #[tokio::test]
 async fn an_entry_that_stops_every_node_is_skipped_on_all() {
-    let (network, dir) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let network = MemoryNetwork::new();
+    let dir = tempfile::tempdir().unwrap();
     builder(&network, dir.path(), "a").init().await.unwrap();
     let [a, b] = pair(&network, dir.path(), ["a", "b"]).await;
     let mut acknowledged = vec![a.command(1_u64).await.unwrap()];
@@ -79,7 +80,8 @@ async fn an_entry_that_stops_every_node_is_skipped_on_all() {
 
 #[tokio::test]
 async fn a_survivor_is_backed_up_and_never_reads_as_empty() {
-    let (network, dir) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let network = MemoryNetwork::new();
+    let dir = tempfile::tempdir().unwrap();
     let root = dir.path();
     builder(&network, root, "a").init().await.unwrap();
     let [a, b] = pair(&network, root, ["a", "b"]).await;
@@ -109,8 +111,10 @@ async fn a_survivor_is_backed_up_and_never_reads_as_empty() {
 
 #[tokio::test]
 async fn a_lost_mark_can_be_cleared() {
-    let (network, dir) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
-    let (node, data) = (|| builder(&network, dir.path(), "a"), dir.path().join("a"));
+    let network = MemoryNetwork::new();
+    let dir = tempfile::tempdir().unwrap();
+    let node = || builder(&network, dir.path(), "a");
+    let data = dir.path().join("a");
     node().state_machine(Tokens(vec![7])).init().await.unwrap();
     assert!(!recover::clear_lost_mark(&data).unwrap());
     let opening = Opening { cluster: "skiff".to_owned(), ..Opening::default() };
@@ -141,7 +145,8 @@ impl StateMachine for BadTimer {
 
 #[tokio::test]
 async fn a_timer_whose_command_panics_is_named_and_cleared_with_timers_off() {
-    let (network, dir) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let network = MemoryNetwork::new();
+    let dir = tempfile::tempdir().unwrap();
     let node = || builder(&network, dir.path(), "a").state_machine(BadTimer(false));
     node().init().await.unwrap();
     let a = node().start().await.unwrap();

@@ -51,7 +51,8 @@ async fn with_slow_learner(network: &MemoryNetwork) -> [Node<Blob>; 2] {
 #[tokio::test]
 async fn the_log_retained_for_a_slow_learner_is_capped() {
     let [leader, _learner] = with_slow_learner(&MemoryNetwork::new()).await;
-    let (mut events, warning) = (leader.events(), Arc::new(Mutex::new(String::new())));
+    let mut events = leader.events();
+    let warning = Arc::new(Mutex::new(String::new()));
     let seen = Arc::clone(&warning);
     tokio::spawn(async move {
         while let Some(event) = events.next().await {

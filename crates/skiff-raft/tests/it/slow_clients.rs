@@ -28,13 +28,15 @@ impl Client {
     fn of(network: &MemoryNetwork) -> Self {
         let transport = network.transport();
         let client = Self { connection: transport.connect("a").unwrap(), _transport: transport };
-        let (cluster, standing) = ("skiff".to_owned(), Standing::Client);
+        let cluster = "skiff".to_owned();
+        let standing = Standing::Client;
         client.say(Body::Hello(Box::new(Hello { cluster, standing, ..Hello::default() }))).unwrap();
         client
     }
 
     fn say(&self, body: Body) -> Result<(), NotSent> {
-        let (from, to) = (NodeId(0), NodeId(0));
+        let from = NodeId(0);
+        let to = NodeId(0);
         self.connection.send(Envelope { group: 0, from, to, boot: 0, body })
     }
 

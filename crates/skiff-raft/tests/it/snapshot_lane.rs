@@ -73,7 +73,8 @@ async fn pass(mut from: TcpStream, to: String, counted: Arc<Counted>) -> std::io
     let mut there = TcpStream::connect(&to).await?;
     there.write_all(&preamble).await?;
     let is_counted = preamble[12] == SNAPSHOTS;
-    let ((mut from_in, mut from_out), (mut to_in, mut to_out)) = (from.split(), there.split());
+    let (mut from_in, mut from_out) = from.split();
+    let (mut to_in, mut to_out) = there.split();
     let flow = async |read: &mut (dyn tokio::io::AsyncRead + Unpin + Send),
                       write: &mut (dyn tokio::io::AsyncWrite + Unpin + Send)| {
         let mut bytes = vec![0; 32 << 10];
@@ -99,7 +100,8 @@ struct Addresses {
 }
 
 async fn addresses(count: usize, counted: &Arc<Counted>) -> Addresses {
-    let (mut listen, mut public) = (Vec::new(), Vec::new());
+    let mut listen = Vec::new();
+    let mut public = Vec::new();
     for _ in 0..count {
         let before = TcpListener::bind("127.0.0.1:0").await.unwrap();
         listen.push(free_address());
@@ -149,7 +151,8 @@ async fn installed(events: &mut Events) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_snapshot_transfers_resume_after_disconnect() {
-    let (counted, folder) = (Arc::new(Counted::default()), tempfile::tempdir().unwrap());
+    let counted = Arc::new(Counted::default());
+    let folder = tempfile::tempdir().unwrap();
     let all = addresses(5, &counted).await;
     let mut nodes = Vec::new();
     for place in 0..5 {
@@ -174,7 +177,8 @@ async fn concurrent_snapshot_transfers_resume_after_disconnect() {
     *counted.cut_at.lock().unwrap() = Some(size);
     let (d, mut told_d) = start(folder.path(), &all, 3).await;
     let (e, mut told_e) = start(folder.path(), &all, 4).await;
-    let (mut goes_on, mut meanwhile) = (1000, 0);
+    let mut goes_on = 1000;
+    let mut meanwhile = 0;
     let arrive = async {
         tokio::join!(installed(&mut told_d), installed(&mut told_e));
     };

@@ -82,7 +82,8 @@ impl Snapshots for Slow {
             std::thread::sleep(Duration::from_millis(1));
             Ok(())
         })?;
-        let (value, gate) = (self.value, Arc::clone(&self.gate));
+        let value = self.value;
+        let gate = Arc::clone(&self.gate);
         Ok(Box::new(move |to: &mut dyn Write| {
             to.write_all(&value.to_le_bytes())?;
             // As long as it lasts there is more of it.
@@ -247,7 +248,8 @@ async fn one_away(network: &MemoryNetwork, folder: &TempDir) -> (Node<Blocks>, N
 /// Stopping, again, while a snapshot is on its way: both ends do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stop_during_snapshot_transfer() {
-    let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let network = MemoryNetwork::new();
+    let folder = tempfile::tempdir().unwrap();
     let (a, b) = one_away(&network, &folder).await;
     for from in ["a", "b"] {
         let is_later = |body: &Body| matches!(body, Body::Piece(piece) if piece.offset > 0);
@@ -299,15 +301,18 @@ async fn stop_during_leadership_transfer_and_membership_change() {
 /// every tenth piece is lost: what is kept only grows, and it ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chunk_timeout_resumes() {
-    let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let network = MemoryNetwork::new();
+    let folder = tempfile::tempdir().unwrap();
     let (a, b) = one_away(&network, &folder).await;
     let leads = if a.status().await.state == "leader" { a.clone() } else { b.clone() };
     until(&leads, |status| status.first > 60).await;
 
-    let (pieces, lost) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
+    let pieces = Arc::<AtomicU64>::default();
+    let lost = Arc::<AtomicU64>::default();
     let kept = Arc::<Mutex<Vec<((&str, u64), u64)>>>::default();
     for from in ["a", "b"] {
-        let (pieces, lost) = (Arc::clone(&pieces), Arc::clone(&lost));
+        let pieces = Arc::clone(&pieces);
+        let lost = Arc::clone(&lost);
         network.lose(from, "c", move |envelope| {
             let is_piece = matches!(envelope.body, Body::Piece(_));
             let is_lost = is_piece && pieces.fetch_add(1, Ordering::SeqCst) % 10 == 4;

@@ -67,7 +67,8 @@ async fn event<T>(events: &mut Events, what: &str, wanted: impl Fn(&Event) -> Op
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_behind_compacted_log_receives_snapshot() {
-    let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let network = MemoryNetwork::new();
+    let folder = tempfile::tempdir().unwrap();
     let (a, _) = start(&network, folder.path(), "a").await;
     let (b, _) = start(&network, folder.path(), "b").await;
     let (c, _) = start(&network, folder.path(), "c").await;

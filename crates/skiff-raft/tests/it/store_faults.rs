@@ -115,7 +115,8 @@ struct SlowStore {
 impl Persistence for SlowStore {
     fn open(&self, opening: &Opening) -> Result<Store, StoreError> {
         let store = MemoryPersistence::new().open(opening)?;
-        let (closing, go_on) = (self.closing.clone(), Arc::clone(&self.go_on));
+        let closing = self.closing.clone();
+        let go_on = Arc::clone(&self.go_on);
         let log = Box::new(SlowToClose { log: store.log, closing, go_on });
         Ok(Store { log, ..store })
     }

@@ -25,7 +25,8 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 async fn cluster(
     configure: impl Fn(usize, Builder<Counter>) -> Builder<Counter>,
 ) -> (Vec<Node<Counter>>, [String; 3]) {
-    let (mut nodes, addresses) = (Vec::new(), [(); 3].map(|()| free_address()));
+    let mut nodes = Vec::new();
+    let addresses = [(); 3].map(|()| free_address());
     for (at, address) in addresses.iter().enumerate() {
         let builder = Node::builder().state_machine(Counter::default()).listen(address);
         let builder = builder
@@ -42,7 +43,8 @@ async fn cluster(
 
 #[tokio::test]
 async fn migration_and_rotation_fail_no_write_and_cause_no_election() {
-    let (old, new) = (Ca::new("old"), Ca::new("new"));
+    let old = Ca::new("old");
+    let new = Ca::new("new");
     let paths = ["peer/a", "peer/b", "peer/c", "write/app"];
     let mut holders = paths.map(|path| old.issue(path));
     let tls =
@@ -57,9 +59,12 @@ async fn migration_and_rotation_fail_no_write_and_cause_no_election() {
     // Without sessions, a cut connection would fail a command.
     let client =
         Client::<Counter>::with_tls(tls[3].clone(), addresses).unwrap().with_timeout(PATIENCE);
-    let (stop, mut writers) = (Arc::new(AtomicBool::new(false)), tokio::task::JoinSet::new());
+    let stop = Arc::new(AtomicBool::new(false));
+    let mut writers = tokio::task::JoinSet::new();
     for node in &nodes {
-        let (node, client, stop) = (node.clone(), client.clone(), Arc::clone(&stop));
+        let node = node.clone();
+        let client = client.clone();
+        let stop = Arc::clone(&stop);
         writers.spawn(async move {
             let mut written = 0;
             while !stop.load(Ordering::Relaxed) {
@@ -113,7 +118,8 @@ async fn a_client_gets_its_role_and_the_reason_for_a_refusal() {
     let client = |tls| {
         Client::<Counter>::with_tls(tls, addresses.clone()).unwrap().with_timeout(PATIENCE * 3)
     };
-    let (reader, writer) = (client(ca.tls("read/x")), client(ca.tls("write/x")));
+    let reader = client(ca.tls("read/x"));
+    let writer = client(ca.tls("write/x"));
     for denied in
         [soon("a denial", reader.command(1)).await, soon("a denial", reader.command_once(1)).await]
     {

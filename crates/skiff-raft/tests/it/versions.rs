@@ -45,7 +45,8 @@ impl Cluster {
 async fn a_command_is_refused_while_a_member_is_older() {
     let cluster = Cluster(MemoryNetwork::new(), Default::default());
     let old = cluster.start::<0>(0).await;
-    let (b, c) = (cluster.start::<1>(1).await, cluster.start::<1>(2).await);
+    let b = cluster.start::<1>(1).await;
+    let c = cluster.start::<1>(2).await;
     soon("members", async { tokio::try_join!(old.ready(), b.ready(), c.ready()) }).await.unwrap();
     let client = Client::<Account<1>>::over(cluster.0.transport(), "skiff", NAMES).unwrap();
     let client = client.with_timeout(PATIENCE);
@@ -75,7 +76,8 @@ async fn a_command_is_refused_while_a_member_is_older() {
     let a = cluster.start::<1>(0).await;
     until(&c, |status| status.committed > before).await;
     tokio::try_join!(a.stop(), b.stop(), c.stop()).unwrap();
-    let (b, _c) = (cluster.start::<1>(1).await, cluster.start::<1>(2).await);
+    let b = cluster.start::<1>(1).await;
+    let _c = cluster.start::<1>(2).await;
     assert_eq!(b.command((1, 100)).await, Ok(102));
     assert_eq!(versions(&b.status().await), [1, 1, 1]);
 }

@@ -53,7 +53,8 @@ async fn a_feed_makes_progress_if_every_call_is_cancelled() {
     let cluster = Cluster::start(|_, builder| builder).await;
     let [leader, ..] = cluster.by_role().await;
     add(&leader, 1..=5).await;
-    let (mut feed, mut delivered) = (leader.feed(Index(0)).await.unwrap(), 0);
+    let mut feed = leader.feed(Index(0)).await.unwrap();
+    let mut delivered = 0;
     for _ in 0..20 {
         tokio::select! { biased; _ = feed.next() => delivered += 1, () = async {} => {} }
         sleep(ms(1)).await;

@@ -34,7 +34,8 @@ async fn every_node_keeps_the_held_log_across_restarts_until_the_release() {
     write_and_compact(&cluster, 10).await;
     for node in &cluster.nodes {
         assert_eq!(node.feed_holds().await.unwrap()["outbox"], cursor);
-        let (mut feed, mut count) = (node.feed_from(cursor).await.unwrap(), 0);
+        let mut feed = node.feed_from(cursor).await.unwrap();
+        let mut count = 0;
         while count < 20 {
             let item = soon("an item", feed.next()).await.unwrap();
             count += u32::from(matches!(item, Some(FeedItem::Command { .. })));
@@ -66,7 +67,8 @@ async fn a_hold_past_the_limit_is_reported_and_other_holds_stay() {
     node.hold_feed("forgotten", Cursor::START).await.unwrap();
     write_and_compact(&cluster, 70).await;
     assert_eq!(node.status().await.conditions[0].code, "feed-hold-lagging");
-    let (cursor, mut events) = (node.cursor(), node.events());
+    let cursor = node.cursor();
+    let mut events = node.events();
     node.hold_feed("current", cursor).await.unwrap();
     write_and_compact(&cluster, 40).await;
     assert!(is_compacted(&node, Cursor::START).await && !is_compacted(&node, cursor).await);

@@ -42,12 +42,15 @@ impl Runs {
     }
 
     fn spawn(&self, node: &Node<Clockwork>) -> JoinHandle<Result<(), NodeError>> {
-        let (runs, node) = (self.clone(), node.clone());
+        let runs = self.clone();
+        let node = node.clone();
         tokio::spawn(async move {
-            let (runs, node) = (&runs, &node);
+            let runs = &runs;
+            let node = &node;
             node.while_leader(|leadership| async move {
                 let total = node.read(Consistency::Local, |state| state.total).await.unwrap();
-                let (node, token) = (node.id().to_owned(), leadership.token);
+                let node = node.id().to_owned();
+                let token = leadership.token;
                 let _guard = runs.record(Run { node, token, total, has_ended: false });
                 pending().await
             })
@@ -67,7 +70,8 @@ impl Runs {
 
 #[tokio::test(start_paused = true)]
 async fn the_task_ends_however_leadership_ends_and_tokens_increase() {
-    let (cluster, runs) = (Cluster::start(|_, builder| builder).await, Runs::default());
+    let cluster = Cluster::start(|_, builder| builder).await;
+    let runs = Runs::default();
     cluster.nodes.iter().for_each(|node| drop(runs.spawn(node)));
     let leader = async |number| {
         let run = runs.only(number).await;
@@ -96,7 +100,8 @@ async fn the_task_ends_however_leadership_ends_and_tokens_increase() {
 
 #[tokio::test(start_paused = true)]
 async fn a_removed_leader_ends_its_task() {
-    let (cluster, runs) = (Cluster::start(|_, builder| builder).await, Runs::default());
+    let cluster = Cluster::start(|_, builder| builder).await;
+    let runs = Runs::default();
     let [leader, ..] = cluster.by_role().await;
     let task = runs.spawn(&leader);
     runs.only(1).await;
@@ -108,7 +113,8 @@ async fn a_removed_leader_ends_its_task() {
 
 #[tokio::test(start_paused = true)]
 async fn the_task_starts_after_the_replay() {
-    let (mut cluster, runs) = (Cluster::start(|_, builder| builder).await, Runs::default());
+    let mut cluster = Cluster::start(|_, builder| builder).await;
+    let runs = Runs::default();
     let [leader, ..] = cluster.by_role().await;
     for _ in 0..50 {
         leader.command(Op::Add(1)).await.unwrap();
@@ -142,7 +148,8 @@ async fn identity_is_available_without_a_request() {
 #[tokio::test(start_paused = true)]
 async fn a_task_that_panics_moves_to_another_node() {
     for is_in_closure in [false, true] {
-        let (cluster, runs) = (Cluster::start(|_, builder| builder).await, Runs::default());
+        let cluster = Cluster::start(|_, builder| builder).await;
+        let runs = Runs::default();
         let [leader, followers @ ..] = cluster.by_role().await;
         followers.iter().for_each(|node| drop(runs.spawn(node)));
         let task = move |_| {

@@ -69,7 +69,8 @@ async fn an_impossible_demotion_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_preferred_voter_that_keeps_stepping_down_is_tried_ever_less_often() {
     let cluster = Cluster::start(|at, builder| builder.priority([0, 0, 1][at])).await;
-    let (preferred, mut waits) = (&cluster.nodes[2], Vec::new());
+    let preferred = &cluster.nodes[2];
+    let mut waits = Vec::new();
     eventually("the transfer", async || preferred.role() == Role::Leader).await;
     for _ in 0..4 {
         sleep(ms(700)).await;

@@ -108,7 +108,8 @@ async fn a_partitioned_node_serves_only_within_the_bound() {
     for role in [0, 1] {
         let cluster = Cluster::start(|_, builder| builder).await;
         let nodes = cluster.by_role().await;
-        let (node, other) = (&nodes[role], &nodes[2]);
+        let node = &nodes[role];
+        let other = &nodes[2];
         other.command(Op::Add(1)).await.unwrap();
         assert_eq!(total(node, Consistency::BoundedStale(0)).await, Ok(1));
         sleep(ms(10_000)).await;
@@ -128,7 +129,8 @@ async fn a_partitioned_node_serves_only_within_the_bound() {
 async fn a_command_returns_its_index_and_any_node_waits_for_it() {
     let cluster = Cluster::start(|_, builder| builder).await;
     for count in 1..=30 {
-        let (writer, reader) = (&cluster.nodes[count % 3], &cluster.nodes[count / 3 % 3]);
+        let writer = &cluster.nodes[count % 3];
+        let reader = &cluster.nodes[count / 3 % 3];
         let ((applied_at, _), index) = writer.command_indexed(Op::Add(1)).await.unwrap();
         assert_eq!(index, Index(applied_at));
         assert_eq!(total(reader, Consistency::AtLeast(index)).await, Ok(count as u64));

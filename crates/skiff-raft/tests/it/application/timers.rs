@@ -26,7 +26,8 @@ async fn rung(node: &Node<Clockwork>) {
 #[tokio::test(start_paused = true)]
 async fn a_timer_fires_once_on_time_and_then_the_log_is_quiet() {
     let cluster = Cluster::start(|_, builder| builder.forward_commands(false)).await;
-    let ([leader, ..], set_at) = (cluster.by_role().await, Instant::now());
+    let [leader, ..] = cluster.by_role().await;
+    let set_at = Instant::now();
     leader.command(Op::Alarm(60_000)).await.unwrap();
     leader.command(Op::Alarm(1_234)).await.unwrap();
     for node in &cluster.nodes {
@@ -41,7 +42,8 @@ async fn a_timer_fires_once_on_time_and_then_the_log_is_quiet() {
 #[tokio::test(start_paused = true)]
 async fn a_timer_survives_a_snapshot_and_a_restart_of_all_nodes() {
     let mut cluster = Cluster::start(|_, builder| builder.log_keep(0, 0)).await;
-    let ([leader, ..], set_at) = (cluster.by_role().await, Instant::now());
+    let [leader, ..] = cluster.by_role().await;
+    let set_at = Instant::now();
     leader.command(Op::Alarm(10_000)).await.unwrap();
     sleep(ms(8_000)).await;
     for node in &cluster.nodes {
@@ -62,7 +64,8 @@ async fn a_timer_survives_a_snapshot_and_a_restart_of_all_nodes() {
 #[tokio::test(start_paused = true)]
 async fn log_time_keeps_the_idle_time_across_changes_of_leader() {
     let cluster = Cluster::start(|_, builder| builder).await;
-    let ([first, ..], began) = (cluster.by_role().await, Instant::now());
+    let [first, ..] = cluster.by_role().await;
+    let began = Instant::now();
     let (_, before) = first.command(Op::Add(1)).await.unwrap();
     sleep(ms(4_000)).await;
     first.transfer_leadership(None).await.unwrap();
@@ -218,7 +221,8 @@ async fn a_leader_that_had_restarted_or_was_cut_off_keeps_the_time_of_a_distant_
         if restarts {
             cluster.restart(&[next]).await;
         }
-        let (first, next) = (&cluster.nodes[first], &cluster.nodes[next]);
+        let first = &cluster.nodes[first];
+        let next = &cluster.nodes[next];
         cluster.heal(next);
         eventually("a transfer", async || first.transfer_leadership(Some(next.id())).await.ok())
             .await;

@@ -80,7 +80,8 @@ fn any(rng: &mut Rng, depth: u8) -> Any {
     match rng.u8(..if depth == 0 { 9 } else { 23 }) {
         0 => Any::Empty,
         1 => {
-            let (unsigned, float) = (number.unsigned_abs(), rng.i16(..).into());
+            let unsigned = number.unsigned_abs();
+            let float = rng.i16(..).into();
             Any::Scalars(
                 rng.bool(),
                 rng.i8(..),
@@ -116,7 +117,9 @@ fn any(rng: &mut Rng, depth: u8) -> Any {
 
 #[test]
 fn generated_values_are_preserved_or_refused() {
-    let (mut plain, mut extended, mut refused) = (0, 0, 0);
+    let mut plain = 0;
+    let mut extended = 0;
+    let mut refused = 0;
     for seed in 0..2000 {
         let mut rng = Rng::with_seed(seed);
         let value = any(&mut rng, 3);

@@ -177,7 +177,8 @@ async fn an_old_node_cannot_join_after_an_extended_command() {
 
 #[tokio::test]
 async fn an_old_member_receives_plain_snapshots_and_blocks_extended_commands() {
-    let (cluster, plain) = (Cluster::new(PLAIN).await, (Some(Value::Bool(true)), None));
+    let cluster = Cluster::new(PLAIN).await;
+    let plain = (Some(Value::Bool(true)), None);
     cluster.leader.command(plain.clone()).await.unwrap();
     cluster.leader.snapshot().await.unwrap();
     let old = cluster.start_old().await;

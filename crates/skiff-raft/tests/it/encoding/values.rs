@@ -47,7 +47,8 @@ const fn empty_job() -> Item {
 }
 
 async fn start(dir: &Path, names: &[&str]) -> Vec<Node<Items>> {
-    let (network, mut nodes) = (MemoryNetwork::new(), Vec::new());
+    let network = MemoryNetwork::new();
+    let mut nodes = Vec::new();
     for name in names {
         let node = Node::builder().state_machine(Items::default()).id(*name);
         let node = node.data_dir(dir.join(name)).log_keep(0, 0).forward_commands(true);
@@ -65,7 +66,8 @@ async fn items(node: &Node<Items>) -> Vec<Item> {
 }
 
 async fn survives_as_command_response_and_state(item: Item) {
-    let (dir, names) = (tempfile::tempdir().unwrap(), ["a", "b"]);
+    let dir = tempfile::tempdir().unwrap();
+    let names = ["a", "b"];
     let nodes = start(dir.path(), &names).await;
     for node in &nodes {
         assert_eq!(node.command(item.clone()).await.unwrap(), item);

@@ -65,18 +65,20 @@ impl Network {
         to: usize,
         address: String,
     ) -> io::Result<()> {
-        let (mut far, mut preamble) = (TcpStream::connect(address).await?, [0; 36]);
+        let mut far = TcpStream::connect(address).await?;
+        let mut preamble = [0; 36];
         near.set_nodelay(true).and_then(|()| far.set_nodelay(true))?;
         near.read_exact(&mut preamble).await?;
         far.write_all(&preamble).await?;
-        let (id, is_hosts_control_lane) = (&preamble[16..32], preamble[12..14] == [0, 0]);
+        let id = &preamble[16..32];
+        let is_hosts_control_lane = preamble[12..14] == [0, 0];
         let copy = async |mut from: tokio::net::tcp::OwnedReadHalf,
                           mut into: tokio::net::tcp::OwnedWriteHalf,
                           has_hello: bool| {
             let mut buffer = vec![0; 64 << 10];
             while let length @ 1.. = from.read(&mut buffer).await? {
-                let (bytes, dialler) =
-                    (&buffer[..length], || self.diallers.lock().unwrap().get(id).copied());
+                let bytes = &buffer[..length];
+                let dialler = || self.diallers.lock().unwrap().get(id).copied();
                 if has_hello && dialler().is_none() {
                     let named = |at| {
                         self.advertised.iter().position(|it| bytes[at..].starts_with(it.as_bytes()))
@@ -95,7 +97,8 @@ impl Network {
             }
             Ok(())
         };
-        let (near, far) = (near.into_split(), far.into_split());
+        let near = near.into_split();
+        let far = far.into_split();
         tokio::select! { ended = copy(near.0, far.1, is_hosts_control_lane) => ended, ended = copy(far.0, near.1, false) => ended }
     }
 }
@@ -130,7 +133,8 @@ struct History {
 impl History {
     /// Returns whether the operation succeeded.
     async fn record(&self, client: &Client<Shard>, shard: u64, is_write: bool) -> bool {
-        let (client, invoked) = (client.group(shard), self.clock.fetch_add(1, SeqCst));
+        let client = client.group(shard);
+        let invoked = self.clock.fetch_add(1, SeqCst);
         let (op, output) = if is_write {
             match client.command(("register".to_owned(), invoked.to_string())).await {
                 Err(error) if error.outcome() == Outcome::NotApplied => return false,
@@ -176,12 +180,13 @@ fn corrupt_a_page(dir: &std::path::Path) -> usize {
 #[tokio::test]
 async fn every_shard_stays_linearizable_under_faults_and_moves() {
     let shards: u64 = env::var("SKIFF_SHARDS").map_or(20, |it| it.parse().unwrap());
-    let (site, advertised, (isolated, diallers)) =
-        (Site::new(), [(); 4].map(|()| free_address()), Default::default());
+    let site = Site::new();
+    let advertised = [(); 4].map(|()| free_address());
+    let (isolated, diallers) = Default::default();
     let network = Arc::new(Network { advertised, isolated, diallers });
     for (at, address) in site.addresses.clone().into_iter().enumerate() {
-        let (listener, network) =
-            (TcpListener::bind(&network.advertised[at]).await.unwrap(), network.clone());
+        let listener = TcpListener::bind(&network.advertised[at]).await.unwrap();
+        let network = network.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(network.clone().relay(stream, at, address.clone()));
@@ -208,12 +213,15 @@ async fn every_shard_stays_linearizable_under_faults_and_moves() {
         lines.next_line().await.unwrap().expect("the host did not start");
         Process(child, lines)
     };
-    let (mut hosts, mut fourth) = (join_all((0..3).map(&start)).await, start(3).await);
+    let mut hosts = join_all((0..3).map(&start)).await;
+    let mut fourth = start(3).await;
     assert_eq!(join_all(hosts.iter_mut().map(|it| it.ask("create"))).await, ["ok"; 3]);
     join_all(hosts.iter_mut().map(|it| it.all_ready(shards))).await;
     WAIT.eventually_async("a put", async || hosts[0].ask("put colour blue").await == "ok").await;
 
-    let (history, is_done, mut rng) = (History::default(), AtomicBool::new(false), rng());
+    let history = History::default();
+    let is_done = AtomicBool::new(false);
+    let mut rng = rng();
     let clients = [(); 2].map(|()| {
         Client::new("skiff", &network.advertised).unwrap().with_timeout(Duration::from_secs(1))
     });

@@ -81,7 +81,8 @@ impl Snapshots for Engine {
 
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
         self.copies.fetch_add(1, Ordering::Relaxed);
-        let (Data { value, padding, .. }, engine) = (self.data().clone(), self.clone());
+        let Data { value, padding, .. } = self.data().clone();
+        let engine = self.clone();
         Ok(Box::new(move |to| {
             to.write_all(&value.to_le_bytes())?;
             to.write_all(&vec![0; padding])?;
@@ -116,7 +117,8 @@ impl Snapshots for Engine {
 
     fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         let mut data = self.data();
-        (data.mark, data.stored) = (Some(mark), Vec::new());
+        data.mark = Some(mark);
+        data.stored = Vec::new();
         Ok(())
     }
 }

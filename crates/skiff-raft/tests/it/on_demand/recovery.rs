@@ -73,7 +73,8 @@ async fn an_offline_backup_needs_a_stored_snapshot() {
 async fn a_failed_recovery_leaves_the_old_instance_no_snapshot() {
     let (host, node) = compacted().await;
     node.stop().await.unwrap();
-    let (before, open) = (host.snapshots(), || Ok(host.engine.clone()));
+    let before = host.snapshots();
+    let open = || Ok(host.engine.clone());
     let refused = Recovery::new(host.dir()).skip(node.applied()).plan().unwrap().execute_with(open);
     assert!(matches!(refused, Err(RecoverError::NotSkippable { .. })), "{refused:?}");
     assert_eq!(host.snapshots(), before);
@@ -168,7 +169,8 @@ async fn the_state_machine_of_another_member_is_refused() {
     }
     hosts[1].until_only_stubs().await;
     nodes[1].stop().await.unwrap();
-    let (dir, open) = (hosts[1].dir(), || Ok(hosts[2].engine.clone()));
+    let dir = hosts[1].dir();
+    let open = || Ok(hosts[2].engine.clone());
     let plan = Recovery::new(dir).plan().unwrap();
     for refused in [recover::store_snapshot(open, dir), plan.execute_with(open).map(drop)] {
         let error = refused.unwrap_err().to_string();
