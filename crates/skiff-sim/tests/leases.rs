@@ -86,7 +86,8 @@ fn lease_clock_is_real_time() {
 #[test]
 fn leases_five_ways_delayed_timeout_now() {
     assert_no_stale_reads(|seed| {
-        let (ask, to) = (Who::Leader, Successor::Node(Who::Node(0)));
+        let ask = Who::Leader;
+        let to = Successor::Node(Who::Node(0));
         let late = |from| (START, Fault::Clog { from, to: 0, nanos: FAILOVER });
         let drop_inbound = cut(START + FAILOVER - MS, Cut::Inbound(Who::Leader));
         let faults = [late(1), late(2), (START, Fault::Transfer { ask, to }), drop_inbound];

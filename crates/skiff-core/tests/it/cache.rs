@@ -13,7 +13,8 @@ const COMMANDS: u8 = 16;
 /// Commits 1 MiB through `A`, which is more than stays cached after a release.
 fn fill(cluster: &mut Cluster) {
     for number in 1..=COMMANDS {
-        let (token, payload) = (Token(number.into()), Bytes::from(vec![number; 64 << 10]));
+        let token = Token(number.into());
+        let payload = Bytes::from(vec![number; 64 << 10]);
         let propose =
             Input::Propose { token, payload: Payload::Command(payload), time: LogTime(1) };
         cluster.step(A, propose);

@@ -94,8 +94,10 @@ impl Chaos {
         }
         cluster.checker = Some(Checker::default());
         cluster.start_all();
-        let (loss, crashes) = (dice.below(30), dice.chance(50));
-        let (fixed, stuck) = (options.fixed_membership, BTreeSet::new());
+        let loss = dice.below(30);
+        let crashes = dice.chance(50);
+        let fixed = options.fixed_membership;
+        let stuck = BTreeSet::new();
         Self { dice, cluster, ids, token: 0, loss, crashes, fixed, stuck }
     }
 
@@ -180,7 +182,8 @@ impl Chaos {
     /// Somebody wants this node to lead, or anybody but who does.
     fn transfer(&mut self, to: NodeId) {
         self.token += 1;
-        let (token, to) = (Token(self.token), self.dice.chance(70).then_some(to));
+        let token = Token(self.token);
+        let to = self.dice.chance(70).then_some(to);
         let leader = self.cluster.leader().unwrap_or(NodeId(1));
         self.cluster.step(leader, Input::TransferLeadership { token, to });
     }
@@ -253,7 +256,9 @@ impl Chaos {
                 self.cluster.step(id, Input::Loaded { load: wanted.load, result });
             }
             let member = self.cluster.member(id);
-            (member.slow_disk, member.slow_machine, member.slow_loads) = (false, false, false);
+            member.slow_disk = false;
+            member.slow_machine = false;
+            member.slow_loads = false;
             self.cluster.persist(id);
             while !self.cluster.members[&id].applying.is_empty() {
                 self.cluster.finish_apply(id);
@@ -276,7 +281,8 @@ impl Chaos {
             // Without pre-vote candidates with short logs get in the way of those who can win.
             assert!(self.cluster.run_until(60_000, settled), "seed {seed}: no leader");
             self.propose();
-            let (token, leader) = (self.token, self.cluster.leader().unwrap());
+            let token = self.token;
+            let leader = self.cluster.leader().unwrap();
             let done = |c: &Cluster| {
                 let last = c.raft(leader).last().index;
                 matches!(c.answer(leader, token), Some(Ok(_)))
@@ -339,9 +345,11 @@ fn chaos(seed: u64, options: Options) -> [usize; 2] {
 /// Runs all these schedules, which are worth little if next to nothing happens in them.
 fn all_of(seeds: std::ops::Range<u64>, options: Options) {
     let count = usize::try_from(seeds.end - seeds.start).unwrap();
-    let (mut answered, mut led) = (0, 0);
+    let mut answered = 0;
+    let mut led = 0;
     for [answers, leaders] in seeds.map(|seed| chaos(seed, options)) {
-        (answered, led) = (answered + answers, led + leaders);
+        answered += answers;
+        led += leaders;
     }
     assert!(answered > 30 * count && led > 2 * count, "{answered} answers, {led} leaders");
 }
@@ -378,10 +386,12 @@ fn schedules_are_safe_with_2014_rules_and_fixed_membership() {
 fn setting_members_at_any_time_breaks_no_invariant() {
     for seed in 0..seeds() / 2 {
         let mut chaos = Chaos::new(3_000_000 + seed, Options::foreign());
-        (chaos.cluster.may_stop, chaos.cluster.checker) = (true, None);
+        chaos.cluster.may_stop = true;
+        chaos.cluster.checker = None;
         for _ in 0..1_000 {
             if chaos.dice.chance(5) {
-                let (id, ids) = (chaos.anybody(), chaos.ids.clone());
+                let id = chaos.anybody();
+                let ids = chaos.ids.clone();
                 let membership = Membership::of(chaos.dice.some_of(&ids));
                 chaos.cluster.step(id, Input::SetMembership { membership: Box::new(membership) });
             }

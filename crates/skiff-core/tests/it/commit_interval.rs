@@ -38,7 +38,8 @@ fn an_isolated_commit_is_not_delayed() {
 #[test]
 fn a_later_commit_goes_out_with_entries_or_after_the_interval() {
     let mut cluster = idle();
-    let (start, first) = (cluster.now, commit(&mut cluster, 1));
+    let start = cluster.now;
+    let first = commit(&mut cluster, 1);
     let second = commit(&mut cluster, 2);
     assert_eq!(cluster.raft(B).committed(), first);
     let third = commit(&mut cluster, 3);

@@ -79,7 +79,8 @@ fn append_reply() -> impl Strategy<Value = Message> {
             .prop_map(|(prev, hint)| AppendOutcome::Mismatch { prev: Index(prev), hint }),
     ];
     (number(), number(), number(), outcome).prop_map(|(seq, round, last, outcome)| {
-        let (round, last) = (Round(round), Index(last));
+        let round = Round(round);
+        let last = Index(last);
         Message::AppendReply(AppendReply { seq, round, last, outcome })
     })
 }
@@ -174,8 +175,12 @@ fn begin((options, terms, membership, slow): Beginning) -> Cluster {
     let mut cluster = Cluster::founded(founded, |config| {
         config.options = options;
         if slow[3] {
-            (config.cache_bytes, config.append_bytes, config.write_bytes) = (80, 80, 80);
-            (config.apply_bytes, config.window_messages, config.uncommitted_bytes) = (80, 1, 300);
+            config.cache_bytes = 80;
+            config.append_bytes = 80;
+            config.write_bytes = 80;
+            config.apply_bytes = 80;
+            config.window_messages = 1;
+            config.uncommitted_bytes = 300;
         }
     });
     cluster.put(ME, terms.last().copied().unwrap_or(0), None, log(&terms));
@@ -208,7 +213,8 @@ fn act(cluster: &mut Cluster, step: Step, token: u64) {
         Step::Loaded(how) => load(cluster, how),
         Step::Propose(time) => {
             let payload = Payload::Command(Bytes::from_static(b"x"));
-            let (token, time) = (Token(token), LogTime(time));
+            let token = Token(token);
+            let time = LogTime(time);
             cluster.step(ME, Input::Propose { token, payload, time });
         }
         Step::Read => cluster.read(ME, token),

@@ -367,7 +367,8 @@ fn section_3_8_persisted_state() {
     cluster.make_leader(A);
     cluster.propose(A, 1, "x");
     cluster.settle();
-    let (term, vote) = (cluster.raft(B).term(), cluster.raft(B).status().vote);
+    let term = cluster.raft(B).term();
+    let vote = cluster.raft(B).status().vote;
     for id in [A, B, C] {
         cluster.crash(id);
         cluster.start(id);

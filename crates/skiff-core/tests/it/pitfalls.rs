@@ -185,7 +185,8 @@ fn apply_lag_bounded() {
         cluster.settle();
         assert!(matches!(cluster.answer(A, token), Some(Ok(_))));
     }
-    let (handed, durable) = (cluster.members[&C].applied.len(), cluster.raft(C).durable());
+    let handed = cluster.members[&C].applied.len();
+    let durable = cluster.raft(C).durable();
     assert!(handed + 900 < usize::try_from(durable.0).unwrap(), "{handed} of {durable}");
     while !cluster.members[&C].applying.is_empty() {
         cluster.finish_apply(C);

@@ -214,7 +214,9 @@ fn read(name: &str) -> String {
 
 /// The commands of a script, without comments; and the numbers of the lines of its transcript.
 fn split(text: &str) -> (Vec<&str>, Vec<usize>) {
-    let (mut commands, mut answers, mut in_answer) = (Vec::new(), Vec::new(), false);
+    let mut commands = Vec::new();
+    let mut answers = Vec::new();
+    let mut in_answer = false;
     for (number, line) in text.lines().enumerate() {
         match (in_answer, line) {
             (true, "") => in_answer = false,

@@ -123,7 +123,9 @@ fn reply_to_stale_term_append_does_not_mark_follower_reverted() {
     // C has voted in this term, has not heard its leader yet, and now gets what A sent in a term before.
     let term = Term(cluster.raft(A).term().0 - 1);
     cluster.flights.clear();
-    let (seq, round, prev) = (1, Round(1), Position::ZERO);
+    let seq = 1;
+    let round = Round(1);
+    let prev = Position::ZERO;
     let append = Append { seq, round, prev, entries: Vec::new(), commit: Index::ZERO };
     cluster.step(C, Input::Message { from: A, term, message: Message::Append(append) });
     cluster.settle_if(|flight| flight.from == C);

@@ -57,7 +57,8 @@ fn moved_nodes_discover_each_other_through_an_unmoved_node() {
 
 #[test]
 fn moved_nodes_no_longer_need_the_unmoved_node_after_discovery() {
-    let (mut world, moved) = (without_a(&FIVE), &FIVE[1..]);
+    let mut world = without_a(&FIVE);
+    let moved = &FIVE[1..];
     move_at_once(&mut world, moved);
     world.start("a");
     world.elect_among(|_| true);
@@ -70,7 +71,8 @@ fn unmoved_node_relays_addresses_of_members_it_does_not_know() {
     let mut world = without_a(&THREE);
     for (old, new) in [("b", "d"), ("c", "e")] {
         world.add(new, Spec::default());
-        let (name, address) = (old.to_owned(), format!("{new}:1"));
+        let name = old.to_owned();
+        let address = format!("{new}:1");
         let leader = world.elect_among(|_| true);
         let call =
             world.call(&leader, Call::Change(MemberChange::Replace { name, address }), 30 * SECOND);

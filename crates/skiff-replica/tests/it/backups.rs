@@ -150,7 +150,8 @@ fn backup_respects_the_snapshot_rate_limit() {
         command(&mut world, &leader, number);
     }
     let offer = begin(&mut world, &leader);
-    let (mut length, begun) = (0, world.now);
+    let mut length = 0;
+    let begun = world.now;
     while length < offer.size {
         let ask = piece(Some(offer.position), length, u32::MAX);
         let call = world.call(&leader, ask, PATIENCE);
@@ -171,7 +172,9 @@ fn snapshot_transfer_to_a_follower_respects_the_rate_limit() {
     const RATE: u64 = 1 << 20;
     let mut world = World::new();
     for name in ["a", "b", "c"] {
-        let (history, rate, snapshots) = (vec![1; 400_000], Some(RATE), Some(5));
+        let history = vec![1; 400_000];
+        let rate = Some(RATE);
+        let snapshots = Some(5);
         world.add(name, Spec { history, rate, snapshots, ..Spec::peers(&["a", "b", "c"]) });
     }
     let leader = world.elect();
@@ -181,7 +184,8 @@ fn snapshot_transfer_to_a_follower_respects_the_rate_limit() {
     take(&mut world, &leader);
     world.start(&lags);
     world.until("one is sent", |world| !world.status(&leader).sending.is_empty());
-    let (mut size, begun) = (0, world.now);
+    let mut size = 0;
+    let begun = world.now;
     while let Some(transfer) = world.status(&leader).sending.first() {
         let most = RATE * world.now.since(begun) / SECOND + PIECE;
         assert!(transfer.kept <= most, "{transfer:?}, {most} at most");

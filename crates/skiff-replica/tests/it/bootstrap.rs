@@ -259,7 +259,8 @@ fn separately_bootstrapped_pairs_report_two_clusters() {
     assert_eq!(instances(&world).len(), 2);
     world.join("a", "c:1");
     world.run(SECOND);
-    let (ours, theirs) = (world.status("a").instance, world.status("c").instance);
+    let ours = world.status("a").instance;
+    let theirs = world.status("c").instance;
     let refused = world.events("a").iter().any(|event| match event {
         Event::PeerRefused {
             reason: Refusal::OtherInstance { name, ours: o, theirs: t }, ..
@@ -508,7 +509,8 @@ fn the_same_inputs_give_the_same_jobs() {
         serves(&mut world, &["a", "b", "c"]);
         world.record.expect("it was asked for")
     };
-    let (one, other) = (run(), run());
+    let one = run();
+    let other = run();
     assert!(one.len() > 100);
     assert_eq!(one, other);
 }

@@ -75,7 +75,8 @@ fn diverged_follower_stops_and_reports_the_index_range() {
     let stopped = world.stopped(&sick).cloned();
     let expected = StartError::Differs { name: sick.clone() };
     assert_eq!(stopped, Some(Err(ReplicaError::Start(expected))));
-    let (rejoin, value) = (Spec { rejoin: true, ..Spec::peers(&["a", "b", "c"]) }, 11);
+    let rejoin = Spec { rejoin: true, ..Spec::peers(&["a", "b", "c"]) };
+    let value = 11;
     *world.spec(&sick) = rejoin.forwarding();
     world.start(&sick);
     world.until("it has its place again", |world| {

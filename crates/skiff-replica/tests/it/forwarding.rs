@@ -95,7 +95,8 @@ fn another_nodes_refusal_reaches_the_caller_as_it_is() {
 fn forward_once_and_to_whom_asked() {
     let mut forwarding = Forwarding::new();
     let call = forwarding.world.command_within("b", 7, SECOND);
-    let (mut seen, mut answered) = (0, 0);
+    let mut seen = 0;
+    let mut answered = 0;
     for _ in 0..2_000 {
         forwarding.world.run(MS);
         let requests = forwarding.requests();
@@ -118,7 +119,8 @@ fn forward_once_and_to_whom_asked() {
 
     // Many at once, through nodes that do not lead, while leaders change: each answer is its own.
     let mut world = three_forwarding();
-    let (mut calls, mut number) = (Vec::new(), 0);
+    let mut calls = Vec::new();
+    let mut number = 0;
     for round in 0..4 {
         let leader = world.elect();
         for name in followers(&world, &leader).into_iter().cycle().take(250) {
@@ -243,7 +245,8 @@ fn request_before_the_handshake_is_rejected_and_counted() {
 fn message_with_a_forged_sender_is_dropped() {
     let mut world = World::of_three();
     let leader = world.elect();
-    let (term, state) = (world.status(&leader).term, world.status(&leader).state);
+    let term = world.status(&leader).term;
+    let state = world.status(&leader).state;
     let other = world.status(&leader).peers[0].node.expect("it is known");
     let link = world.stranger(&leader);
     world.strange(&leader, link, client_hello());

@@ -226,7 +226,8 @@ fn sole_voter_with_a_full_disk_rejects_held_commands() {
     world.start("a");
     world.until("it is a member", |world| world.status("a").core.is_some());
     assert_eq!(world.leader(), None);
-    let (call, read) = (world.command("a", 1000), world.read("a", Consistency::Linearizable));
+    let call = world.command("a", 1000);
+    let read = world.read("a", Consistency::Linearizable);
     world.run(MS);
     assert_eq!(world.answer(&call), None, "it will lead, shortly");
     world.spec("a").full = true;

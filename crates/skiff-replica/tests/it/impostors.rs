@@ -76,7 +76,8 @@ fn a_peer_is_rejected_once_the_log_gives_its_id_another_name() {
     let term = Term(2);
     let (mut world, leader, to_leader) = Stranger::leads(Spec::default(), term, 20 * MS);
     let mut early = Stranger::new(7, "z");
-    (early.hello.standing, early.hello.instance) = (wire::Standing::Member, Some(9));
+    early.hello.standing = wire::Standing::Member;
+    early.hello.instance = Some(9);
     let link = early.meets(&mut world, "b");
     assert!(!world.was_closed("b", link));
 

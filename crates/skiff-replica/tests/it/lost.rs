@@ -135,7 +135,8 @@ fn node_with_lost_data_blocks_a_new_bootstrap() {
 #[test]
 fn rejoin_survives_a_crash_of_the_node_or_the_leader() {
     let names = ["a", "b", "c"];
-    let (mut own, mut of_leader) = (0, 0);
+    let mut own = 0;
+    let mut of_leader = 0;
     for jobs in 0..90 {
         let mut world = of(&names);
         let leader = world.elect();
@@ -189,12 +190,14 @@ fn node_with_lost_data_rejoins_after_all_its_peers_were_replaced() {
     let leader = world.elect();
     done(&mut world, 3);
     let others = followers(&world, &leader);
-    let (lost, gone) = (others[0].clone(), [leader, others[1].clone()]);
+    let lost = others[0].clone();
+    let gone = [leader, others[1].clone()];
     world.lose(&lost);
     for (old, new) in gone.iter().zip(["d", "e"]) {
         world.add(new, Spec::default());
         let at = world.elect_among(|_| true);
-        let (name, address) = (old.clone(), format!("{new}:1"));
+        let name = old.clone();
+        let address = format!("{new}:1");
         let change = Call::Change(MemberChange::Replace { name, address });
         let call = world.call(&at, change, GONE);
         assert!(matches!(world.wait(&call), Answer::Told(_)));
@@ -351,7 +354,8 @@ fn promoted_voter_does_not_vote_after_losing_its_data() {
 }
 
 fn does_not_vote_without_what_it_had(genesis_bytes: Option<usize>) {
-    let (mut world, founders) = (World::new(), ["a", "b", "c"]);
+    let mut world = World::new();
+    let founders = ["a", "b", "c"];
     for name in founders {
         world.add(name, Spec { genesis_bytes, ..Spec::peers(&founders) });
     }

@@ -437,7 +437,8 @@ fn membership_change_succeeds_despite_a_lost_response() {
             let (mut world, leader) = of_five();
             let others: Vec<_> = followers(&world, &leader);
             let others: Vec<_> = others.into_iter().filter(|name| name != "x").collect();
-            let (asked, gone) = (&others[0], &others[1]);
+            let asked = &others[0];
+            let gone = &others[1];
             let wanted = match kind {
                 0 => remove(gone),
                 1 => add_learner("x:1"),

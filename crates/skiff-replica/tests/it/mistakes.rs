@@ -143,7 +143,8 @@ fn wiped_founders_that_may_not_bootstrap_wait() {
 
 #[test]
 fn a_non_member_neither_stops_a_node_nor_marks_its_data() {
-    let (term, index) = (Term(90), Index(2));
+    let term = Term(90);
+    let index = Index(2);
     let entries = vec![Entry { term, index, time: LogTime::ZERO, payload: Payload::Noop }];
     let overwrite =
         Append { seq: 1, round: Round(1), prev: Position::new(1, 1), entries, commit: index };

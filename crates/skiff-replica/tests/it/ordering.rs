@@ -9,7 +9,8 @@ use crate::world::{
 
 /// A cluster, its leader and its followers.
 fn three() -> (World, String, Vec<String>) {
-    let (mut world, names) = (World::new(), ["a", "b", "c"]);
+    let mut world = World::new();
+    let names = ["a", "b", "c"];
     for name in names {
         let policy = Policy::new::<Counter>();
         world.add(name, Spec { padded: true, policy, ..Spec::peers(&names).forwarding() });

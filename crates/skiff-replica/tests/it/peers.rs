@@ -151,11 +151,13 @@ fn data_of_an_earlier_term_is_refused() {
 fn peer_missing_committed_entries_is_rejected() {
     let mut world = lone();
     let mut node = Stranger::new(5, "x");
-    (node.hello.durable, node.hello.committed) = (Index(9), Index(8));
+    node.hello.durable = Index(9);
+    node.hello.committed = Index(8);
     node.meets(&mut world, "a");
     world.run(5 * SECOND);
     node.boot = 9;
-    (node.hello.durable, node.hello.committed) = (Index(7), Index(7));
+    node.hello.durable = Index(7);
+    node.hello.committed = Index(7);
     let second = node.meets(&mut world, "a");
     assert!(world.was_closed("a", second));
     let expected = Refusal::OldLog { theirs: Index(7), seen: Index(8) };

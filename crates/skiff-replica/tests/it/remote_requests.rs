@@ -171,7 +171,8 @@ fn pending_queries_to_a_slow_state_machine_are_bounded() {
 #[test]
 fn cancelling_reads_needs_no_linear_search() {
     const READERS: u64 = 200_000;
-    let (me, other) = (NodeId(1), NodeId(2));
+    let me = NodeId(1);
+    let other = NodeId(2);
     let raft = |members: &[NodeId]| {
         let mut config = Config::new(me);
         config.check_invariants = false;

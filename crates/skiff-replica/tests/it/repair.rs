@@ -36,7 +36,8 @@ fn open_hole(log: &mut Recovered) {
 }
 
 fn hole(first: u64, last: Position) -> Hole {
-    let (path, reason) = (PathBuf::new(), String::new());
+    let path = PathBuf::new();
+    let reason = String::new();
     Hole { first: Index(first), last, path, offset: 0, reason }
 }
 
@@ -264,7 +265,8 @@ fn log_gap_and_its_repair_are_reported() {
         assert!(is_taken(&jobs(replica)));
     };
     give(&mut replica, 1);
-    let (prev, reason) = (Some(Position::new(1, 4)), String::from("no room"));
+    let prev = Some(Position::new(1, 4));
+    let reason = String::from("no room");
     let full = NotMended { recoverable: true, damaged: false, reason: reason.clone() };
     replica.step(Instant(4_000_000), Input::Mended { prev, result: Err(full) });
     assert_eq!(events(&mut replica), [Event::MendRefused { reason }]);
@@ -586,7 +588,8 @@ fn slow_state_machine_restores_the_newest_snapshot() {
     for (transfer, index) in [(1, 20), (2, 30)] {
         let reception = transfer;
         let position = Position::new(1, index);
-        let (membership, terms) = (Membership::of([ME, PEER]), vec![(Index(1), Term(1))]);
+        let membership = Membership::of([ME, PEER]);
+        let terms = vec![(Index(1), Term(1))];
         let codec = "own".into();
         let offer = Offer { transfer, position, membership, terms, codec, ..Offer::default() };
         says(&mut replica, link, Body::Offer(Box::new(offer)));

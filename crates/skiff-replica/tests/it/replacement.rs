@@ -51,7 +51,8 @@ fn with_an_heir(world: &mut World) -> (String, String, impl Fn(&mut World, u64) 
     let others = followers(world, &member);
     others.iter().for_each(|other| world.cut(other, &member));
     let mut heir = Stranger::new(99, &member);
-    (heir.hello.nonce, heir.hello.joins) = (5, Joins::AsVoter);
+    heir.hello.nonce = 5;
+    heir.hello.joins = Joins::AsVoter;
     let links: Vec<_> =
         others.into_iter().map(|other| (heir.meets(world, &other), other)).collect();
     let answers = move |world: &mut World, seconds: u64| {
@@ -78,7 +79,8 @@ fn members(world: &World, name: &str) -> Arc<Membership> {
 fn returning_voter_is_not_replaced() {
     let mut world = World::of_three();
     let (leader, member, answers) = with_an_heir(&mut world);
-    let (node, others) = (world.status(&member).node, followers(&world, &member));
+    let node = world.status(&member).node;
+    let others = followers(&world, &member);
     others.iter().for_each(|other| world.heal(other, &member));
     answers(&mut world, 3);
     for other in &others {

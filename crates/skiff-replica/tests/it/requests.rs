@@ -85,7 +85,8 @@ fn appended_command_times_out_with_its_log_position() {
     for name in followers(&world, &leader) {
         world.crash(&name);
     }
-    let (core, begun) = (world.status(&leader).core.expect("a member"), world.now);
+    let core = world.status(&leader).core.expect("a member");
+    let begun = world.now;
     let call = world.command_within(&leader, 1, 100 * MS);
     let error = refused(&mut world, &call);
     assert_eq!(world.now.since(begun), 100 * MS);

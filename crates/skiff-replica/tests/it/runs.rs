@@ -29,7 +29,9 @@ fn padded(padding: usize) -> Bytes {
 /// Gives the commands to a leader that receives no replies. Returns whether they were appended
 /// together, and the leader's writes and refusals up to its stop.
 fn outcomes(case: &Case, is_run: bool) -> (bool, Vec<Job>) {
-    let (mut world, names, mut policy) = (World::new(), ["a", "b", "c"], Policy::new::<Counter>());
+    let mut world = World::new();
+    let names = ["a", "b", "c"];
+    let mut policy = Policy::new::<Counter>();
     policy.quota_bytes = case.quota;
     for name in names {
         let command_bytes = Some(1 << 20);
@@ -45,14 +47,16 @@ fn outcomes(case: &Case, is_run: bool) -> (bool, Vec<Job>) {
     for number in 0..COUNT {
         let usual = (padded(0), if number < COUNT / 4 { MS } else { SECOND });
         let (command, timeout) = if number == COUNT / 2 { case.odd.clone() } else { usual };
-        let (token, deadline) = (Token(2 + number), now.after(timeout));
+        let token = Token(2 + number);
+        let deadline = now.after(timeout);
         if is_run {
             run.push(LocalCommand::new(command, CommandMode::Ordered, deadline));
         } else {
             replica.request(now, token, LocalRequest::OrderedCommand(command), deadline);
         }
     }
-    let (is_appended, mut jobs) = (replica.request_run(now, Token(2), &mut run), Vec::new());
+    let is_appended = replica.request_run(now, Token(2), &mut run);
+    let mut jobs = Vec::new();
     for input in [Input::Timeout, Input::Stop] {
         replica.step(now.after(2 * MS), input);
         jobs.extend(iter::from_fn(|| replica.poll()));
@@ -76,7 +80,8 @@ fn a_run_is_appended_only_if_each_of_its_commands_would_be() {
         after(Input::Call { token: Token(1), call, deadline: Instant(u64::MAX) })
     };
     let is_appended = |name, case| {
-        let ((is_appended, run), (_, single)) = (outcomes(&case, true), outcomes(&case, false));
+        let (is_appended, run) = outcomes(&case, true);
+        let (_, single) = outcomes(&case, false);
         assert!(run == single && run.len() as u64 >= COUNT, "{name}");
         is_appended
     };

@@ -179,7 +179,8 @@ fn sessions_with_durable_machine() {
     let machine = Durable { sum: Sum::default(), mark: mark(0), stored: Vec::new() };
     let mut applier = Applier::new(machine);
     apply(&mut applier, vec![begin(1), in_session(2, 1, 1, 10), in_session(3, 1, 2, 100)]);
-    let (kept, tables) = (applier.machine().clone(), applier.sessions().encode());
+    let kept = applier.machine().clone();
+    let tables = applier.sessions().encode();
     // It is started again: its data is at 3, its mark at the beginning.
     let mut applier = Applier::new(kept.clone());
     assert_eq!(applier.applied(), Index(3));
@@ -206,7 +207,8 @@ fn sessions_with_durable_machine() {
 fn snapshots_include_sessions() {
     let mut applier = Applier::new(Sum::default());
     apply(&mut applier, vec![begin(1), in_session(2, 1, 1, 10)]);
-    let (content, tables) = (applier.capture().expect("it can"), applier.sessions().encode());
+    let content = applier.capture().expect("it can");
+    let tables = applier.sessions().encode();
     let with_sessions = mark(2).with_sessions(tables.clone());
     assert_eq!(Mark::decode(&with_sessions.encode()), Ok(with_sessions));
     let content = [&applier.sessions().head()[..], &content].concat();
@@ -275,7 +277,8 @@ fn retry_across_failover_once() {
 /// leads, an old try gets its old answer.
 #[test]
 fn retry_on_node_restored_from_snapshot_executes_once() {
-    let (mut world, names) = (World::new(), ["a", "b", "c"]);
+    let mut world = World::new();
+    let names = ["a", "b", "c"];
     for name in names {
         world.add(name, Spec { snapshots: Some(5), ..Spec::peers(&names) });
     }

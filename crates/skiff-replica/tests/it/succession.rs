@@ -96,8 +96,8 @@ fn a_voter_of_any_release_precedes_a_last_resort() {
     for (level, causes) in [(2, &CAUSES[..5]), (3, &CAUSES), (4, &CAUSES)] {
         for (cause, (best, last)) in causes.iter().flat_map(|it| FOLLOWERS.map(|pair| (it, pair))) {
             let world = cluster(|name, spec| {
-                (spec.policy.last_resort, spec.policy.priority) =
-                    (name == last, u32::from(name == last));
+                spec.policy.last_resort = name == last;
+                spec.policy.priority = u32::from(name == last);
                 spec.level = (name == best).then_some(level);
             });
             assert_successor(world, cause, best);

@@ -36,7 +36,8 @@ fn old_node_reports_an_incompatible_snapshot_and_serves_local_reads() {
     let leader = world.elect();
     add(&mut world, &leader, 3);
     let others = followers(&world, &leader);
-    let (old, new) = (others[0].clone(), [leader, others[1].clone()]);
+    let old = others[0].clone();
+    let new = [leader, others[1].clone()];
     world.until("it has it all", |world| world.value(&old) == 6);
     new.iter().for_each(|one| world.cut(&old, one));
     upgrade(&mut world, &new, 1);

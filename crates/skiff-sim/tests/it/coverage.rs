@@ -6,7 +6,8 @@ use skiff_sim::{
 };
 
 const fn campaign(mode: Mode, seconds: u64) -> Campaign {
-    let (mode, nanos) = (Some(mode), seconds * SECOND);
+    let mode = Some(mode);
+    let nanos = seconds * SECOND;
     Campaign { first: 0, count: Some(12), mode, nodes: Some(4), nanos, canary: false }
 }
 
@@ -76,7 +77,8 @@ fn pages_are_destroyed_and_the_last_batch_is_corrupted() {
 #[test]
 fn every_extension_is_reached() {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-    let (first, count) = (number("SKIFF_FIRST", 0), Some(number("SKIFF_SEEDS", 60)));
+    let first = number("SKIFF_FIRST", 0);
+    let count = Some(number("SKIFF_SEEDS", 60));
     let all = Campaign { first, count, mode: None, nodes: None, nanos: 10 * SECOND, canary: false };
     let (totals, coverage) = all.run_with_coverage(&Registers, 2, |_| true);
     println!("{coverage:#?}");

@@ -9,7 +9,9 @@ use crate::common::{fault_free, run_seeds};
 
 /// A node is removed and reset, then invited as a voter, as a learner, or not at all.
 fn remove_then_invite(seed: u64, voter: Option<bool>) -> Plan {
-    let (mut plan, asked, who) = (fault_free(seed, 3), Who::Node(0), Who::Node(1));
+    let mut plan = fault_free(seed, 3);
+    let asked = Who::Node(0);
+    let who = Who::Node(1);
     plan.knobs.invited = true;
     plan.faults.push((2 * SECOND, Fault::Remove { asked, who, stays: SECOND }));
     plan.faults.extend(voter.map(|voter| (5 * SECOND, Fault::Invite { asked, who, voter })));
@@ -29,7 +31,8 @@ fn waiting_node_joins_only_when_invited_and_in_the_invited_role() {
 /// Adds removals to a random plan, each followed by invitations regardless of the node's state.
 fn with_random_faults(seed: u64) -> Plan {
     let limits = Limits { mode: Mode::Crash, nodes: Some(5), nanos: 10 * SECOND };
-    let (mut plan, mut random) = (Plan::of_seed(seed, limits), fastrand::Rng::with_seed(seed));
+    let mut plan = Plan::of_seed(seed, limits);
+    let mut random = fastrand::Rng::with_seed(seed);
     plan.knobs.invited = true;
     // These faults can make a node need join addresses: to rejoin, or because all of its known
     // peers have moved too.
@@ -40,7 +43,8 @@ fn with_random_faults(seed: u64) -> Plan {
         let who = Who::Node(random.usize(..5));
         plan.faults.push((since, Fault::Remove { asked: Who::Leader, who, stays: 500 * MS }));
         for _ in 0..4 {
-            let (asked, voter) = (Who::Node(random.usize(..5)), random.bool());
+            let asked = Who::Node(random.usize(..5));
+            let voter = random.bool();
             plan.faults
                 .push((since + random.u64(..3 * SECOND), Fault::Invite { asked, who, voter }));
         }

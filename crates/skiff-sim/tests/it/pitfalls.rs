@@ -106,13 +106,15 @@ fn staged_joins() {
 fn two_of_three_wiped() {
     let (runs, reached) = run_seeds(24, |seed| {
         let wipe = |node: usize| {
-            let (who, damage) = (Who::Node(node), Damage::Wipe);
+            let who = Who::Node(node);
+            let damage = Damage::Wipe;
             (4 * SECOND, Fault::Damage { who, damage, place: 0, down: 200 * MS })
         };
         // The first seeds wipe the node with the lowest name, which is the one that would
         // bootstrap.
         let kept = usize::try_from(seed / 3 + 2).unwrap() % 3;
-        let (who, down) = (Who::Node(kept), seed % 3 * 4 * SECOND);
+        let who = Who::Node(kept);
+        let down = seed % 3 * 4 * SECOND;
         let third = Fault::Crash { who, power: true, down };
         let faults = vec![(3 * SECOND, third), wipe((kept + 1) % 3), wipe((kept + 2) % 3)];
         Plan { mode: Mode::Unlimited, faults, ..fault_free(seed, 3) }
@@ -126,7 +128,8 @@ fn two_of_three_wiped() {
 fn rolled_back_directory() {
     let (runs, reached) = run_seeds(16, |seed| {
         let roll_back = |at: u64| {
-            let (who, damage) = (Who::Node(1), Damage::RollBack);
+            let who = Who::Node(1);
+            let damage = Damage::RollBack;
             (at, Fault::Damage { who, damage, place: 0, down: 300 * MS })
         };
         let faults = vec![roll_back(3 * SECOND), roll_back(6 * SECOND)];
@@ -155,11 +158,13 @@ fn vote_inside_the_hole() {
 fn two_holes_third_down() {
     let (runs, reached) = run_seeds(120, |seed| {
         let corrupt = |node: usize, place: u64| {
-            let (who, damage) = (Who::Node(node), Damage::FlipBit);
+            let who = Who::Node(node);
+            let damage = Damage::FlipBit;
             (5 * SECOND, Fault::Damage { who, damage, place, down: 200 * MS })
         };
         let third = Fault::Crash { who: Who::Node(0), power: true, down: 3 * SECOND };
-        let (one, other) = (seed * 7_919 + 1, seed * 104_729 + 2);
+        let one = seed * 7_919 + 1;
+        let other = seed * 104_729 + 2;
         let faults = vec![(5 * SECOND, third), corrupt(1, one), corrupt(2, other)];
         Plan { mode: Mode::Unlimited, faults, ..fault_free(seed, 3) }
     });
@@ -200,7 +205,8 @@ fn vote_on_disk_before_reply() {
     let (runs, reached) = run_seeds(40, |seed| {
         let cut = |at: u64, node: usize, after: u64| {
             let after = u32::try_from(after).unwrap();
-            let (who, point) = (Who::Node(node), Point::AfterSend);
+            let who = Who::Node(node);
+            let point = Point::AfterSend;
             (at, Fault::CrashAt { who, point, after, down: 50 * MS })
         };
         let crash_leader = Fault::Crash { who: Who::Leader, power: false, down: SECOND };
@@ -276,7 +282,8 @@ fn dedup_outlives_retries() {
         let fault_free = fault_free(seed, 3);
         let knobs = Knobs { machine_max: 100 * MS, ..fault_free.knobs };
         let faults = (2..5).map(|nth| crash(nth * 2 * SECOND)).collect();
-        let (sessions, calls) = (session_clients(seed, 120 * MS), Vec::new());
+        let sessions = session_clients(seed, 120 * MS);
+        let calls = Vec::new();
         Plan { sessions, calls, knobs, faults, ..fault_free }
     });
     assert!(reached.session_commands > runs, "{reached:?}");

@@ -12,12 +12,15 @@ use crate::common::fault_free;
 /// of transfers that start during the fault phase, and the number of runs that place their leader
 /// after it. The liveness check requires that placement.
 fn transfers(each: u64) -> (usize, usize) {
-    let (mut during, mut after) = (0, 0);
+    let mut during = 0;
+    let mut after = 0;
     for seed in 0..3 {
         let mut plan = fault_free(seed, 3);
         plan.knobs = plan.knobs.with(Feature::Priorities);
         plan.faults = vec![(500 * MS, Fault::SlowDisks { each, nanos: 10 * SECOND })];
-        let (mut is_slow, mut is_requested, mut is_placed_late) = (true, false, false);
+        let mut is_slow = true;
+        let mut is_requested = false;
+        let mut is_placed_late = false;
         let report = run_with_trace(&plan, &Registers, &mut |line| {
             is_slow &= !line.contains("fault phase ends");
             // Every run ends with a manual transfer.

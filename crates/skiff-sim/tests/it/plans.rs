@@ -9,7 +9,8 @@ use skiff_sim::{
 
 #[test]
 fn special_values_of_a_plan_become_named_fields() {
-    let (who, nanos) = (Who::Leader, SECOND);
+    let who = Who::Leader;
+    let nanos = SECOND;
     let requests = [
         (false, 4, Request::Command),
         (false, 7, Request::OrderedCommand),
@@ -21,7 +22,8 @@ fn special_values_of_a_plan_become_named_fields() {
     ];
     let call = |(read, digit, _)| PlannedCall { at: 0, seed: 1, read, patience: SECOND + digit };
     let mut old = Plan::from(&SimPlan::new(1, 3, SECOND));
-    (old.knobs.latency_min, old.knobs.machine_max) = (200_037, 100_001);
+    old.knobs.latency_min = 200_037;
+    old.knobs.machine_max = 100_001;
     old.calls = requests.map(call).to_vec();
     (old.calls[0].seed, old.calls[1].seed) = (0x713e_1253_e800_0009, 0xb01c_b01c_0000_0009);
     old.faults = vec![

@@ -400,7 +400,8 @@ impl Cluster {
     /// Runs until `done` holds, for at most `ms` milliseconds of virtual time.
     pub fn run_until(&mut self, ms: u64, done: impl Fn(&Self) -> bool) -> bool {
         let end = self.now.after(ms * MS);
-        let (mut last, mut rounds) = (self.now, 0);
+        let mut last = self.now;
+        let mut rounds = 0;
         loop {
             self.settle();
             if done(self) {

@@ -19,7 +19,8 @@ pub struct Store {
 impl Store {
     pub fn write(&mut self, write: Write) {
         if let Some(base) = write.begin_after {
-            (self.base, self.entries) = (base, Vec::new());
+            self.base = base;
+            self.entries = Vec::new();
         }
         if let Some(base) = write.compact_to {
             assert_eq!(self.get(base.index).map(Entry::position), Some(base), "compacted astray");
@@ -84,8 +85,10 @@ impl Store {
         let held = self.get(position.index).map(Entry::position) == Some(*position);
         recovered.begin_anew = !held && self.base != *position;
         if recovered.begin_anew {
-            (recovered.base, recovered.last) = (*position, *position);
-            (recovered.terms, recovered.memberships) = (Vec::new(), Vec::new());
+            recovered.base = *position;
+            recovered.last = *position;
+            recovered.terms = Vec::new();
+            recovered.memberships = Vec::new();
         }
         recovered.memberships.retain(|(index, _)| *index > position.index);
         recovered.hard_state.term = recovered.hard_state.term.max(position.term);

@@ -134,7 +134,8 @@ fn applied_ahead_of_known_commit() {
     assert_eq!(indices, (1..=8).collect::<Vec<_>>(), "each once");
     cluster.crash(A);
     cluster.member(A).store.entries.truncate(3);
-    let (applied, last) = (Index(8), Index(3));
+    let applied = Index(8);
+    let last = Index(3);
     let expected = skiff_core::StartError::AppliedBeyondLog { applied, last };
     cluster.member(A).store.hard.term = Term(2);
     assert_eq!(cluster.try_start(A), Err(expected));

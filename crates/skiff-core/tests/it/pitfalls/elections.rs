@@ -187,7 +187,8 @@ fn refused_candidate_yields() {
         let leader = c.leader();
         leader.is_some() && c.ids().iter().all(|id| c.raft(*id).leader() == leader)
     }));
-    let (leader, term) = (cluster.leader(), cluster.raft(sixth).term());
+    let leader = cluster.leader();
+    let term = cluster.raft(sixth).term();
     cluster.run(3_000);
     assert_eq!((cluster.leader(), cluster.raft(sixth).term()), (leader, term), "and then follows");
 }

@@ -45,7 +45,8 @@ fn config_rollback_exact() {
     cluster.member(B).store.base = skiff_core::Position::new(1, 10);
     cluster.put(B, 1, None, Vec::new());
     cluster.start(B);
-    let (c2, c3) = (Membership::of([A, B]), Membership::of([A, B, C, D]));
+    let c2 = Membership::of([A, B]);
+    let c3 = Membership::of([A, B, C, D]);
     let tail =
         vec![entry(11, 1), change(12, 1, c2.clone()), entry(13, 1), change(14, 1, c3.clone())];
     cluster.hear(A, B, 1, append(1, (10, 1), tail, 0));
@@ -102,7 +103,8 @@ fn removed_node_is_quiet() {
         cluster.isolate(&[C]);
         cluster.make_leader(A);
         cluster.run(30_000);
-        let (term, campaigns) = (cluster.raft(A).term(), cluster.raft(C).term());
+        let term = cluster.raft(A).term();
+        let campaigns = cluster.raft(C).term();
         assert_eq!(campaigns > term, !pre_vote, "it campaigned a hundred timeouts long");
         cluster.heal();
         cluster.run(30_000);
@@ -111,7 +113,8 @@ fn removed_node_is_quiet() {
 }
 
 fn remove(cluster: &mut Cluster, at: NodeId, token: u64, id: NodeId) {
-    let (token, change) = (Token(token), Change::Remove { id });
+    let token = Token(token);
+    let change = Change::Remove { id };
     cluster.step(at, Input::ChangeMembership { token, change });
 }
 
@@ -372,7 +375,8 @@ fn log_is_kept_for_a_learner_up_to_a_limit() {
     }
     cluster.run(100);
     cluster.snapshot(A);
-    let (base, last) = (cluster.raft(A).base().index, cluster.raft(A).last().index);
+    let base = cluster.raft(A).base().index;
+    let last = cluster.raft(A).last().index;
     assert!(base > Index(20) && base < Index(last.0 - 50), "{base} of {last}");
 }
 

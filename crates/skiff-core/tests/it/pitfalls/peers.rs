@@ -87,7 +87,8 @@ fn no_flood_to_a_new_or_dead_peer() {
     };
     assert_eq!(needs(&cluster), 1);
     cluster.crash(C);
-    let (mut to_new, mut to_dead) = (0, 0);
+    let mut to_new = 0;
+    let mut to_dead = 0;
     let end = cluster.now.after(60_000 * MS);
     let mut token = 0;
     while cluster.now < end {

@@ -180,7 +180,8 @@ fn retried_read_index_requests_do_not_accumulate() {
         }
     }
     cluster.heal();
-    let (all, newest) = (Cell::new(0), Cell::new(false));
+    let all = Cell::new(0);
+    let newest = Cell::new(false);
     for _ in 0..5 {
         cluster.time_out(A);
         cluster.settle_if(|flight| {

@@ -192,7 +192,8 @@ fn rolled_back_directory() {
     cluster.member(B).store.entries.truncate(1);
     cluster.start(B);
     cluster.run(100);
-    let (matched, last) = (Index(2), Index(1));
+    let matched = Index(2);
+    let last = Index(1);
     assert!(cluster.members[&A].events.contains(&Event::Reverted { node: B, matched, last }));
     assert_eq!(cluster.terms(B), [1, 1], "and it gets back what it lost");
 }
@@ -323,7 +324,8 @@ fn stale_mismatch_hint_does_not_trigger_snapshot() {
     (1..4).for_each(|token| cluster.propose(A, token, "x"));
     cluster.run(100);
     cluster.snapshot(A);
-    let (has, term) = (cluster.raft(A).base(), cluster.raft(A).term());
+    let has = cluster.raft(A).base();
+    let term = cluster.raft(A).term();
     assert_eq!(cluster.raft(A).status().peers[&B].matched, has.index);
     (4..6).for_each(|token| cluster.propose(A, token, "y"));
     let second = |flight: &Flight| match &flight.message {

@@ -73,8 +73,10 @@ fn timeout_now_only_when_equal() {
     let mut cluster = three();
     let mut token = 0;
     for round in 0..100 {
-        let (from, to) = (cluster.leader().unwrap(), if round % 2 == 0 { B } else { C });
-        let (to, term) = (if to == from { A } else { to }, cluster.raft(from).term());
+        let from = cluster.leader().unwrap();
+        let to = if round % 2 == 0 { B } else { C };
+        let to = if to == from { A } else { to };
+        let term = cluster.raft(from).term();
         for _ in 0..3 {
             token += 1;
             cluster.propose(from, 1_000 + token, "x");
@@ -90,7 +92,8 @@ fn timeout_now_only_when_equal() {
         let until = cluster.now.after(300 * MS);
         while cluster.raft(from).is_leader() && cluster.now < until {
             if cluster.flights.iter().any(told) {
-                let (last, theirs) = (cluster.raft(from).last(), cluster.raft(to).last());
+                let last = cluster.raft(from).last();
+                let theirs = cluster.raft(to).last();
                 assert_eq!((theirs, cluster.raft(to).durable()), (last, last.index));
                 assert_eq!(cluster.raft(from).committed(), last.index, "nothing is left behind");
             }
@@ -154,7 +157,8 @@ fn failed_transfer_is_short() {
 }
 
 fn fails_shortly(mut cluster: Cluster, what: &str, why: TransferFailure) {
-    let (term, begun) = (cluster.raft(A).term(), cluster.now);
+    let term = cluster.raft(A).term();
+    let begun = cluster.now;
     transfer(&mut cluster, A, B);
     assert!(!is_taken(&mut cluster, A, 7), "{what}");
     assert!(cluster.run_until(1_000, |c| failure(c, A).is_some()), "{what}");

@@ -74,7 +74,8 @@ impl Runner {
                 self.step(id, Input::TransferLeadership { token, to })
             }
             "unreachable" => {
-                let (id, node) = (args.node()?, args.node()?);
+                let id = args.node()?;
+                let node = args.node()?;
                 self.step(id, Input::Unreachable { node })
             }
             _ => self.lane(name, args),
@@ -275,7 +276,8 @@ impl Runner {
             Some(_) => Err(LoadError::Failed),
             None => member.store.read(wanted.from, wanted.to, wanted.bytes_max),
         };
-        let (skip, take) = (args.number_or("skip", 0)?, args.number_or("take", usize::MAX)?);
+        let skip = args.number_or("skip", 0)?;
+        let take = args.number_or("take", usize::MAX)?;
         let result = result.map(|entries| entries.into_iter().skip(skip).take(take).collect());
         self.step(id, Input::Loaded { load: wanted.load, result })
     }

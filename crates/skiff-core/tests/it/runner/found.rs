@@ -40,7 +40,8 @@ impl Runner {
             None => args.membership()?,
         };
         let mut cluster = Cluster::founded(membership, |one| {
-            let (id, seed) = (one.id, one.seed);
+            let id = one.id;
+            let seed = one.seed;
             *one = Config { id, seed, ..config.clone() };
         });
         cluster.may_stop = true;

@@ -10,7 +10,8 @@ use super::{
 impl Runner {
     /// `say 2 1 append term=2 ..`: node 1 receives this from 2.
     pub(super) fn say(&mut self, args: &mut Args) -> Res<()> {
-        let (from, to) = (args.node()?, args.node()?);
+        let from = args.node()?;
+        let to = args.node()?;
         let kind = args.must_word()?;
         let term = Term(args.number("term")?.ok_or("term= is missing")?);
         let message = match kind.as_str() {

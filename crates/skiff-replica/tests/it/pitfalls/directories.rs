@@ -57,7 +57,8 @@ fn wiped_before_met() {
     let mut world = World::of_three();
     let first = world.elect();
     let [voter, late] = <[String; 2]>::try_from(followers(&world, &first)).unwrap();
-    let (old, before) = (world.status(&voter).node, world.status(&first).term);
+    let old = world.status(&voter).node;
+    let before = world.status(&first).term;
     // The next leader is elected without the late one, by the one that will be wiped.
     world.cut(&late, &first);
     world.cut(&late, &voter);

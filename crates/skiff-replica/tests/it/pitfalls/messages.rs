@@ -10,7 +10,9 @@ use skiff_replica::{
 };
 
 fn starts() -> Vec<StartError> {
-    let (applied, last, base) = (Index(9), Index(7), Index(12));
+    let applied = Index(9);
+    let last = Index(7);
+    let base = Index(12);
     let instance = |number: u128| InstanceId(number << 96);
     vec![
         core::StartError::AppliedBeyondLog { applied, last }.into(),
@@ -27,7 +29,8 @@ fn starts() -> Vec<StartError> {
 }
 
 fn stores() -> Vec<StoreError> {
-    let (path, reason) = (|| "data/a".into(), || "the first failure".to_owned());
+    let path = || "data/a".into();
+    let reason = || "the first failure".to_owned();
     let denied = std::io::Error::from(std::io::ErrorKind::PermissionDenied);
     vec![
         StoreError::io("open", "data/a", denied),
@@ -48,7 +51,8 @@ fn stores() -> Vec<StoreError> {
 }
 
 fn stops() -> Vec<ReplicaError> {
-    let (leader, term) = (NodeId(0xb << 96), Term(3));
+    let leader = NodeId(0xb << 96);
+    let term = Term(3);
     let instance = |number: u128| InstanceId(number << 96);
     vec![
         ReplicaError::Core(Fatal::UnknownEntry { index: Index(7), kind: 9 }),
@@ -75,7 +79,8 @@ fn stops() -> Vec<ReplicaError> {
 }
 
 fn refusals() -> Vec<Refusal> {
-    let (name, instance) = (|| "b".to_owned(), |number: u128| InstanceId(number << 96));
+    let name = || "b".to_owned();
+    let instance = |number: u128| InstanceId(number << 96);
     vec![
         Refusal::OtherCluster { ours: "orders".into(), theirs: "users".into() },
         Refusal::OtherInstance { name: name(), ours: instance(1), theirs: instance(2) },
@@ -90,8 +95,10 @@ fn refusals() -> Vec<Refusal> {
 }
 
 fn waits() -> Vec<Waiting> {
-    let (name, address) = (|| "b".to_owned(), || "127.0.0.1:7002".to_owned());
-    let (only_there, only_here) = (vec!["c".to_owned()], vec!["d".to_owned()]);
+    let name = || "b".to_owned();
+    let address = || "127.0.0.1:7002".to_owned();
+    let only_there = vec!["c".to_owned()];
+    let only_here = vec!["d".to_owned()];
     vec![
         Waiting::Peers,
         Waiting::OwnList,

@@ -43,7 +43,8 @@ fn checksum(content: &Bytes) -> u32 {
 }
 
 fn piece(transfer: u64, content: &Bytes, from: usize, to: usize) -> Body {
-    let (offset, bytes) = (from as u64, content.slice(from..to));
+    let offset = from as u64;
+    let bytes = content.slice(from..to);
     Body::Piece(Box::new(SnapshotPiece { transfer, offset, bytes }))
 }
 
@@ -62,7 +63,8 @@ fn ends(world: &World, link: LinkId) -> Vec<(u64, Progress)> {
 #[test]
 fn chunk_of_one_snapshot_does_not_complete_another() {
     let (mut world, leader, link) = follower();
-    let (old, new) = (content(80), content(20));
+    let old = content(80);
+    let new = content(20);
     let say = |world: &mut World, body| world.strange("b", link, leader.says(body));
     let body = offer(&world, 1, 50, &old);
     say(&mut world, body);
@@ -87,7 +89,8 @@ fn chunk_of_one_snapshot_does_not_complete_another() {
 fn two_snapshots_in_flight() {
     for order in 0..3 {
         let (mut world, leader, link) = follower();
-        let (old, new) = (content(40), content(80));
+        let old = content(40);
+        let new = content(80);
         let say = |world: &mut World, body| world.strange("b", link, leader.says(body));
         let body = offer(&world, 1, 50, &old);
         say(&mut world, body);

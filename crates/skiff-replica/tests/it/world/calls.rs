@@ -18,7 +18,8 @@ impl World {
     /// Submits an ordered command.
     pub(crate) fn submit(&mut self, name: &str, command: Bytes) -> CallId {
         let id = self.number_call(name, &Call::Command(command.clone()));
-        let (token, deadline) = (id.2, self.now.after(PATIENCE));
+        let token = id.2;
+        let deadline = self.now.after(PATIENCE);
         self.happen(name, 0, Happening::Submit { token, command, deadline });
         id
     }
@@ -26,7 +27,8 @@ impl World {
     pub(crate) fn ask(&mut self, name: &str, ask: skiff_transport::Ask) -> CallId {
         // Its response is not decoded, like that of any request other than a command.
         let id = self.number_call(name, &Call::Time);
-        let (token, deadline) = (id.2, self.now.after(PATIENCE));
+        let token = id.2;
+        let deadline = self.now.after(PATIENCE);
         self.happen(name, 0, Happening::Ask { token, ask, deadline });
         id
     }

@@ -14,7 +14,8 @@ pub(super) fn execute<M: Snapshots + Queries>(
     applier: &mut Applier<M>,
     incoming: &mut Incoming,
 ) -> Option<Input> {
-    let (log, snapshots) = (&mut store.log, &*store.snapshots);
+    let log = &mut store.log;
+    let snapshots = &*store.snapshots;
     Some(match job {
         Job::Write(write) => {
             let id = write.id;

@@ -405,7 +405,8 @@ impl World {
         let leads = running.replica.raft().is_some_and(skiff_core::Raft::is_leader);
         if let Some(call) = self.with_election.take_if(|_| leads) {
             let id = self.number_call(name, &call);
-            let (token, deadline) = (id.2, now.after(PATIENCE));
+            let token = id.2;
+            let deadline = now.after(PATIENCE);
             let running = self.node_mut(name).running.as_mut().expect("it was just there");
             running.replica.step(now, Input::Call { token, call, deadline });
         }

@@ -199,8 +199,8 @@ impl Node {
     pub(crate) fn start(&mut self, now: Instant) -> Result<(), ReplicaError> {
         let mut store = self.persistence.open(&self.opening()).expect("the store opens");
         let machine = self.machine();
-        let (mut identity, mut log) =
-            (store.identity.clone(), store.log.load().expect("the log loads"));
+        let mut identity = store.identity.clone();
+        let mut log = store.log.load().expect("the log loads");
         identity.boot -= std::mem::take(&mut self.older);
         if self.is_lost {
             identity.standing = Standing::Lost;
@@ -231,7 +231,8 @@ impl Node {
         if self.spec.durable {
             return Counter::open(&self.kept);
         }
-        let (history, fails_at) = (self.spec.history.clone(), self.spec.fails_at);
+        let history = self.spec.history.clone();
+        let fails_at = self.spec.fails_at;
         Counter { value: history.iter().sum(), history, fails_at, ..Counter::default() }
     }
 
@@ -324,13 +325,15 @@ impl Node {
 
     /// Runs a disk or state machine job with this node's faults. Returns each result and its delay.
     pub(crate) fn work(&mut self, job: Job) -> Vec<(u64, Done)> {
-        let (disk, machine) = (self.spec.disk.max(MS / 10), self.spec.machine.max(MS / 100));
+        let disk = self.spec.disk.max(MS / 10);
+        let machine = self.spec.machine.max(MS / 100);
         let running = self.running.as_mut().expect("the node runs");
         let done = |after, input| vec![(after, Done::Input(input))];
         let mut after = disk;
         match &job {
             Job::Write(write) if self.spec.full => {
-                let (recoverable, reason) = (true, "no room at all".to_owned());
+                let recoverable = true;
+                let reason = "no room at all".to_owned();
                 return done(disk, Input::WriteFailed { write: write.id, recoverable, reason });
             }
             Job::Write(write) => running.begun |= write.begin_after.is_some(),

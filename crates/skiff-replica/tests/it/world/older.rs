@@ -60,7 +60,8 @@ fn forget(members: &mut Membership) {
 
 /// The same message with a field more, and another in its body.
 fn with_unknown_fields(message: &[u8]) -> Bytes {
-    let (mut from, mut out) = (message, BytesMut::new());
+    let mut from = message;
+    let mut out = BytesMut::new();
     while !from.is_empty() {
         let field = from;
         let key = take_number(&mut from);

@@ -63,7 +63,8 @@ impl Stranger {
     }
 
     pub(crate) fn says(&self, body: Body) -> Envelope {
-        let (from, boot) = (NodeId(self.node), self.boot);
+        let from = NodeId(self.node);
+        let boot = self.boot;
         Envelope { group: 0, from, to: NodeId(0), boot, body }
     }
 

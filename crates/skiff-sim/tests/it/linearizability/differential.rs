@@ -99,8 +99,8 @@ fn check_violation<M: Model>(
         assert!(violation.order.contains(op), "#{op} is not in the order\n{violation}");
     }
     for (index, _) in &before {
-        let (placed, unplaced) =
-            (violation.order.contains(index), violation.unplaced.contains(index));
+        let placed = violation.order.contains(index);
+        let unplaced = violation.unplaced.contains(index);
         assert!(placed != unplaced || *index == violation.culprit, "#{index}\n{violation}");
     }
     let observed: Vec<_> = before.into_iter().map(|(_, observed)| observed).collect();

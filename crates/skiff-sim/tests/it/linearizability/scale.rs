@@ -39,7 +39,8 @@ fn one_stale_read_in_a_long_history_is_found() {
             .filter(|op| history[*op].op == (1, Act::Read) && history[*op].returned.is_some())
             .collect();
         reads.sort_by_key(|op| history[*op].invoked);
-        let (old, new) = (reads[reads.len() / 4], reads[reads.len() * 3 / 4]);
+        let old = reads[reads.len() / 4];
+        let new = reads[reads.len() * 3 / 4];
         let response = history[old].returned.as_ref().unwrap().1;
         history[new].returned.as_mut().unwrap().1 = response;
         let verdict = check(&Register, &history);
