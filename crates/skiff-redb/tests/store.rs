@@ -94,9 +94,12 @@ proptest! {
     ) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("kv.redb");
-        let (mut file, mut memory) = (begin(&path), Applier::new(Kv::new()));
+        let mut file = begin(&path);
+        let mut memory = Applier::new(Kv::new());
         memory.restore(&memory.capture().unwrap(), mark(1)).unwrap();
-        let (mut done, mut next, mut marked) = (Vec::new(), 2, 1);
+        let mut done = Vec::new();
+        let mut next = 2;
+        let mut marked = 1;
         for (at, commands) in batches.iter().enumerate() {
             let work = entries(next, commands);
             prop_assert_eq!(apply(&mut file, &work), apply(&mut memory, &work));
@@ -131,7 +134,8 @@ fn snapshot_view_is_isolated_from_later_writes() {
     let folder = tempfile::tempdir().unwrap();
     let mut file = begin(&folder.path().join("one"));
     apply(&mut file, &entries(2, &[Command::put("a", "1"), Command::put("b", "2")]));
-    let (seen, view) = (all(file.machine()), file.view(Index(3)).unwrap());
+    let seen = all(file.machine());
+    let view = file.view(Index(3)).unwrap();
     apply(&mut file, &entries(4, &[Command::put("a", "3"), Command::delete("b")]));
     let mut content = Vec::new();
     view(&mut content).unwrap();

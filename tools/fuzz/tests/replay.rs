@@ -100,7 +100,8 @@ fn run_mutated(target: &Target, inputs: &[Vec<u8>]) {
 /// Changes a byte, or replaces a span with nothing, a token or a span of `other`.
 fn mutate(input: &mut Vec<u8>, other: &[u8], rng: &mut Rng) {
     let span = |rng: &mut Rng, length: usize| {
-        let (start, most) = (rng.usize(..=length), 1 << rng.u8(..9));
+        let start = rng.usize(..=length);
+        let most = 1 << rng.u8(..9);
         start..length.min(start + rng.usize(..most))
     };
     let at = span(rng, input.len());

@@ -44,7 +44,8 @@ impl Client {
     }
 
     async fn add_user(&self, name: &str) {
-        let (name, password) = (name.into(), PASSWORD.into());
+        let name = name.into();
+        let password = PASSWORD.into();
         self.manage("UserAdd", UserAddRequest { name, password, ..Default::default() }).await;
     }
 
@@ -83,7 +84,8 @@ fn outdated<T: std::fmt::Debug>(result: Result<T, Status>) {
 #[tokio::test]
 async fn no_call_is_served_without_a_check() {
     let anonymous = Member::alone().await.client;
-    let ((_, app), forged) = (anonymous.secure().await, anonymous.with_token(Some("x.1".into())));
+    let (_, app) = anonymous.secure().await;
+    let forged = anonymous.with_token(Some("x.1".into()));
     for (service, for_users, for_root) in [
         ("KV", "Range RangeStream Put Txn DeleteRange", "Compact"),
         ("Lease", "LeaseGrant LeaseRevoke LeaseKeepAlive LeaseTimeToLive LeaseLeases", ""),
@@ -171,7 +173,8 @@ async fn open_streams_lose_a_permission_that_is_withdrawn() {
     let mut early = anonymous.watch(watch("r", 0)).await;
     let (root, app) = anonymous.secure().await;
     assert_error(early.try_next().await, Code::Unavailable, "log in again");
-    let (mut lost, mut kept) = (app.watch(watch("app/*", 0)).await, app.watch(watch("r", 0)).await);
+    let mut lost = app.watch(watch("app/*", 0)).await;
+    let mut kept = app.watch(watch("r", 0)).await;
     let election = LeaderRequest { name: "app".into() };
     let mut leaders: Duplex<_, LeaderResponse> =
         app.stream("v3electionpb.Election/Observe", election, false).await.unwrap();
@@ -185,11 +188,13 @@ async fn open_streams_lose_a_permission_that_is_withdrawn() {
 #[tokio::test]
 async fn a_token_works_on_every_node_until_its_password_or_user_is_replaced() {
     let cluster = Cluster::new().await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let (root, app) = leader.client.secure().await;
     let elsewhere = follower.client.with_token(app.token.clone());
     elsewhere.put("w", "").await;
-    let (name, password) = ("app".into(), PASSWORD.into());
+    let name = "app".into();
+    let password = PASSWORD.into();
     let change = ChangePasswordRequest { name, password, ..Default::default() };
     cluster
         .lagging(follower, async {
@@ -209,7 +214,8 @@ async fn a_token_works_on_every_node_until_its_password_or_user_is_replaced() {
 #[tokio::test]
 async fn a_lagging_node_asks_for_a_new_token_when_authentication_returns() {
     let cluster = Cluster::new().await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let (root, app) = leader.client.secure().await;
     root.manage("AuthDisable", Empty {}).await;
     let app = follower.client.with_token(app.token);
@@ -223,7 +229,8 @@ async fn the_log_has_no_password_and_earlier_releases_get_no_new_command() {
     let Member { node, client, .. } = Member::alone().await;
     let version = async || node.read(Consistency::Local, Store::snapshot_version).await.unwrap();
     client.put("old", "").await;
-    let (last_old, mut feed) = (node.applied(), node.feed(Index(2)).await.unwrap());
+    let last_old = node.applied();
+    let mut feed = node.feed(Index(2)).await.unwrap();
     assert_eq!(version().await, 0);
     client.secure().await.0.put("new", "").await;
     assert_eq!(version().await, 1);
@@ -263,7 +270,8 @@ async fn a_command_that_no_front_end_has_admitted_has_no_effect() {
 #[tokio::test]
 async fn a_token_survives_a_restart_but_not_a_restore() {
     let (root, app) = Member::alone().await.client.secure().await;
-    let (file, dir) = (root.snapshot().await, tempfile::tempdir().unwrap());
+    let file = root.snapshot().await;
+    let dir = tempfile::tempdir().unwrap();
     let member = backup::Restore { name: "r".into(), address: String::new(), cluster: None };
     let file = SnapshotFile::new(&file[..]);
     backup::restore_from::<Store>(file, "", dir.path(), &member, |_, _| {}).unwrap();

@@ -55,12 +55,15 @@ async fn only_a_serving_node_completes_grpc_handshakes() {
 #[tokio::test]
 async fn a_drain_finishes_calls_and_ends_streams() {
     let server = Server::bind(Config::new(Address::listen("127.0.0.1:0").unwrap())).await.unwrap();
-    let (address, node) = (server.address(), builder().start().await.unwrap());
-    let ((shutdown, requested), served) = (oneshot::channel(), node.clone());
+    let address = server.address();
+    let node = builder().start().await.unwrap();
+    let (shutdown, requested) = oneshot::channel();
+    let served = node.clone();
     let shutdown_requested = async { requested.await.unwrap() };
     let server = tokio::spawn(async move { server.serve_until(served, shutdown_requested).await });
     let mut watcher = Client::new(address).watch(watch("other", 0)).await;
-    let (client, connection) = (Client::new(address), Connection::open(address).await);
+    let client = Client::new(address);
+    let connection = Connection::open(address).await;
     let lock = |lease| LockRequest { name: bytes("lock"), lease };
     client.call::<LockResponse>("v3lockpb.Lock/Lock", lock(0)).await.unwrap();
     let mut waiting = Vec::new();
@@ -120,7 +123,8 @@ async fn a_burst_of_renewals_is_answered() {
     for left in (1..RENEWALS).rev() {
         body.send_data(Bytes::from_static(&[0, 0, 0, 0, 2, 8, 1]), left == 1).unwrap();
     }
-    let (mut response, mut received) = (response.await.unwrap().into_body(), Vec::new());
+    let mut response = response.await.unwrap().into_body();
+    let mut received = Vec::new();
     while let Some(chunk) = response.data().await {
         received.extend_from_slice(chunk.as_ref().unwrap());
         response.flow_control().release_capacity(chunk.unwrap().len()).unwrap();
@@ -131,7 +135,8 @@ async fn a_burst_of_renewals_is_answered() {
 #[tokio::test]
 async fn a_deadline_ends_a_waiting_call() {
     let member = Member::alone().await;
-    let (holder, waiter) = (member.client.grant(600).await, member.client.grant(600).await);
+    let holder = member.client.grant(600).await;
+    let waiter = member.client.grant(600).await;
     let request = LockRequest { name: bytes("k"), lease: holder };
     member.client.call::<LockResponse>("v3lockpb.Lock/Lock", request).await.unwrap();
     let body = format!(r#"{{"name":"aw==","lease":"{waiter}"}}"#);
@@ -146,7 +151,8 @@ async fn a_deadline_ends_a_waiting_call() {
 #[tokio::test]
 async fn grpc_needs_http2() {
     let member = Member::alone().await;
-    let (request, kind) = ("POST /etcdserverpb.KV/Put", "Content-Type: application/grpc\r\n");
+    let request = "POST /etcdserverpb.KV/Put";
+    let kind = "Content-Type: application/grpc\r\n";
     let response = Response::of(member.address, request, kind, "\0\0\0\0\x03\x0a\x01k").await;
     assert_eq!((response.status, member.client.get("k").await.count), (404, 0));
 }

@@ -77,7 +77,8 @@ impl Client {
         if self.needs_leader {
             request.metadata_mut().insert("hasleader", "true".parse().unwrap());
         }
-        let (mut grpc, path) = (self.grpc.clone(), format!("/{package}{method}").parse().unwrap());
+        let mut grpc = self.grpc.clone();
+        let path = format!("/{package}{method}").parse().unwrap();
         grpc.ready().await.unwrap();
         let responses = grpc.streaming(request, path, ProstCodec::default()).await?.into_inner();
         Ok(Duplex { requests, responses })

@@ -42,7 +42,8 @@ impl Member {
     ) -> Self {
         let mut config = Config::new(Address::listen("127.0.0.1:0").unwrap());
         configure(&mut config);
-        let (server, node) = (Server::bind(config).await.unwrap(), builder.start().await.unwrap());
+        let server = Server::bind(config).await.unwrap();
+        let node = builder.start().await.unwrap();
         let member = Self {
             node: node.clone(),
             address: server.address(),
@@ -68,7 +69,8 @@ impl Cluster {
     }
 
     pub(crate) async fn with(adjust: impl Fn(Builder<Store>) -> Builder<Store>) -> Self {
-        let (network, mut members) = (MemoryNetwork::new(), Vec::new());
+        let network = MemoryNetwork::new();
+        let mut members = Vec::new();
         for name in NAMES {
             let builder = builder().id(name).peers(NAMES).transport(network.transport());
             // Long, so that a loaded machine causes no election.
@@ -108,7 +110,8 @@ impl Cluster {
 
     /// Stops replication to a follower while `during` runs. Forwarded commands are still answered.
     pub(crate) async fn lagging(&self, follower: &Member, during: impl Future<Output = ()>) {
-        let (from, to) = (self.leader().await.node.id(), follower.node.id());
+        let from = self.leader().await.node.id();
+        let to = follower.node.id();
         self.network.lose(from, to, |envelope| matches!(envelope.body, Body::Raft { .. }));
         during.await;
         self.network.lose_nothing(from, to);

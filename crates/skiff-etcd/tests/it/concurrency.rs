@@ -22,7 +22,8 @@ async fn until_contenders(client: &Client, count: i64) {
 
 #[tokio::test]
 async fn one_client_holds_a_lock_at_a_time() {
-    let (cluster, is_held) = (Cluster::new().await, Cell::new(false));
+    let cluster = Cluster::new().await;
+    let is_held = Cell::new(false);
     let contenders =
         cluster.members.iter().cycle().take(6).map(async |Member { client, .. }| {
             let lease = client.grant(600).await;
@@ -44,7 +45,8 @@ async fn one_client_holds_a_lock_at_a_time() {
 #[tokio::test]
 async fn a_waiter_leaves_if_it_cancels_or_its_lease_ends() {
     let client = Member::alone().await.client;
-    let (mut leases, mut calls) = (Vec::new(), Vec::new());
+    let mut leases = Vec::new();
+    let mut calls = Vec::new();
     for count in 1..=4 {
         let lease = client.grant(600).await;
         leases.push(lease);
@@ -67,9 +69,11 @@ async fn a_waiter_leaves_if_it_cancels_or_its_lease_ends() {
 async fn cancelled_lock_request_never_leaves_its_retry_holding_a_deleted_key() {
     for cancels_first in [true, false] {
         let client = Member::alone().await.client;
-        let (holder, waiter) = (client.grant(600).await, client.grant(600).await);
+        let holder = client.grant(600).await;
+        let waiter = client.grant(600).await;
         lock(client.clone(), holder).await.unwrap();
-        let (key, mut calls) = (format!("m/{waiter:x}"), Vec::new());
+        let key = format!("m/{waiter:x}");
+        let mut calls = Vec::new();
         for version in 1..=2 {
             calls.push(tokio::spawn(lock(client.clone(), waiter)));
             until(async || client.get(&key).await.kvs.iter().any(|kv| kv.version == version)).await;

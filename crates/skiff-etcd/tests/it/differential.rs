@@ -44,7 +44,8 @@ async fn skiff_responds_as_etcd_does() {
     let seed = setting("DIFFERENTIAL_SEED", DEFAULT_SEED);
     let requests = setting("DIFFERENTIAL_REQUESTS", DEFAULT_REQUESTS);
     let servers = Servers::start(&binary).await;
-    let (mut run, began) = (Run::new(&servers, seed).await, Instant::now());
+    let mut run = Run::new(&servers, seed).await;
+    let began = Instant::now();
     for phase in 0.. {
         if let Err(difference) = run.phase(phase).await {
             panic!("DIFFERENTIAL_SEED={seed}, request {}: {difference}", run.requests);
@@ -67,8 +68,8 @@ async fn skiff_permits_what_etcd_permits() {
     let Some(binary) = servers::find_etcd() else {
         return skiff_test_support::skip("etcd is not on PATH, and ETCD_BIN is not set");
     };
-    let (servers, seed) =
-        (Servers::start(&binary).await, setting("DIFFERENTIAL_SEED", DEFAULT_SEED));
+    let servers = Servers::start(&binary).await;
+    let seed = setting("DIFFERENTIAL_SEED", DEFAULT_SEED);
     let requests = setting("DIFFERENTIAL_REQUESTS", DEFAULT_REQUESTS).max(DEFAULT_REQUESTS);
     let fail = |difference| panic!("DIFFERENTIAL_SEED={seed}: {difference}");
     auth::run(&servers, seed, requests).await.unwrap_or_else(fail);
@@ -84,7 +85,9 @@ fn compare<T: Debug + PartialEq>(request: &impl Debug, etcd: &T, skiff: &T) -> C
     if etcd == skiff {
         return Ok(());
     }
-    let (request, etcd, skiff) = (show(request), show(etcd), show(skiff));
+    let request = show(request);
+    let etcd = show(etcd);
+    let skiff = show(skiff);
     Err(format!("the responses differ\nrequest: {request}\n\netcd:    {etcd}\n\nskiff:   {skiff}"))
 }
 

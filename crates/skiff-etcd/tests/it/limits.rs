@@ -82,7 +82,8 @@ async fn above_the_quota_only_growth_is_refused() {
             client.call::<AlarmResponse>("Maintenance/Alarm", AlarmRequest::default()).await;
         listed.unwrap().alarms.iter().map(AlarmMember::alarm).collect::<Vec<_>>()
     };
-    let (id, value) = (client.grant(600).await, [0; 40_000]);
+    let id = client.grant(600).await;
+    let value = [0; 40_000];
     client.put("a", value).await;
     let full = client.put("a", value).await;
     let both =
@@ -302,7 +303,8 @@ async fn the_memory_of_requests_is_limited_and_returned() {
 async fn streams_have_their_own_memory_for_requests() {
     let Member { address, client, .. } =
         Member::start(builder(), |config| config.limits.stream_bytes = MEMORY).await;
-    let (path, large) = ("/etcdserverpb.Watch/Watch", create(&"k".repeat(LARGE)));
+    let path = "/etcdserverpb.Watch/Watch";
+    let large = create(&"k".repeat(LARGE));
     let is_full = async || {
         let watcher = client.stream::<_, WatchResponse>("Watch/Watch", large.clone(), true);
         is_refused(watcher.await.unwrap().try_next().await)
@@ -421,7 +423,8 @@ async fn snapshot_downloads_are_limited_and_returned() {
     let is_full = async || {
         is_refused(client.call::<SnapshotResponse>("Maintenance/Snapshot", Empty {}).await)
     };
-    let (connection, mut unread) = (Connection::open(address).await, Vec::new());
+    let connection = Connection::open(address).await;
+    let mut unread = Vec::new();
     for _ in 0..4 {
         let (response, body) =
             connection.grpc("/etcdserverpb.Maintenance/Snapshot", &Empty {}, 0).await;
@@ -485,7 +488,8 @@ async fn an_unsafe_or_invalid_configuration_is_refused() {
 async fn the_request_limits_can_be_raised_and_lowered() {
     for (bytes, operations) in [(3 << 20, 300), (1000, 2)] {
         let Member { client, .. } = Member::start(builder(), |config| {
-            (config.max_request_bytes, config.max_txn_ops) = (bytes, operations);
+            config.max_request_bytes = bytes;
+            config.max_txn_ops = operations;
         })
         .await;
         client.put("k", vec![0; bytes - 16]).await;

@@ -100,9 +100,11 @@ impl Timed {
 
     /// Lets time pass, and applies the timer's commands as a leader would. Returns their number.
     fn run_for(&mut self, duration: Duration) -> usize {
-        let (end, mut ticks) = (self.now + duration, 0);
+        let end = self.now + duration;
+        let mut ticks = 0;
         while let Some((due, command)) = self.store.timer().filter(|(due, _)| *due <= end) {
-            (self.now, ticks) = (self.now.max(due), ticks + 1);
+            self.now = self.now.max(due);
+            ticks += 1;
             self.apply(command);
         }
         self.now = end;

@@ -23,7 +23,8 @@ async fn member_id(client: &Client) -> u64 {
 #[tokio::test]
 async fn members_are_listed_moved_and_removed() {
     let cluster = Cluster::new().await;
-    let (leader, follower) = (&cluster.leader().await.client, &cluster.follower().await.client);
+    let leader = &cluster.leader().await.client;
+    let follower = &cluster.follower().await.client;
     let request = MemberListRequest { linearizable: true };
     let listed: MembersResponse = follower.call("Cluster/MemberList", request).await.unwrap();
     assert_eq!(listed.members.len(), 3);
@@ -32,7 +33,8 @@ async fn members_are_listed_moved_and_removed() {
         assert_eq!((listed.id, &*listed.name), (member_id(&member.client).await, member.node.id()));
     }
 
-    let (old, new) = (member_id(leader).await, member_id(follower).await);
+    let old = member_id(leader).await;
+    let new = member_id(follower).await;
     let move_to = async |client: &Client, target_id| {
         client
             .call::<HeaderResponse>("Maintenance/MoveLeader", MoveLeaderRequest { target_id })
@@ -115,7 +117,8 @@ async fn a_snapshot_has_the_trailer_that_etcdctl_checks() {
     assert!(content.len() % 512 == 0 && digest(&SHA256, content).as_ref() == hash);
 
     let restores = |file: &[u8]| {
-        let (dir, file) = (tempfile::tempdir().unwrap(), SnapshotFile::new(file));
+        let dir = tempfile::tempdir().unwrap();
+        let file = SnapshotFile::new(file);
         let restore = Restore { name: "r".into(), address: String::new(), cluster: None };
         restore_from::<Store>(file, "file", dir.path(), &restore, |_, _| {}).is_ok()
     };

@@ -25,7 +25,8 @@ fn store(commands: impl IntoIterator<Item = Kind>) -> Store {
 
 /// The database of an export, without its hash.
 fn database(store: &Store) -> Vec<u8> {
-    let (export, mut file) = (Export::new(store).unwrap(), Vec::new());
+    let export = Export::new(store).unwrap();
+    let mut file = Vec::new();
     export.write(&mut file).unwrap();
     assert_eq!(file.len() as u64, export.size());
     file[..file.len() - 32].to_vec()
@@ -104,7 +105,9 @@ fn a_database_without_a_hash_is_checked_page_by_page() {
         import(&file)
     };
     // Two leaves of five pages precede the branch, which the bucket `meta` follows.
-    let (leaf, child, second_row) = (3 * PAGE, 13 * PAGE + 24, 14 * PAGE + 32);
+    let leaf = 3 * PAGE;
+    let child = 13 * PAGE + 24;
+    let second_row = 14 * PAGE + 32;
     assert_refused(patched(&[(child, &[13])]), "page 13 is used twice");
     assert_refused(patched(&[(child, &[255; 8])]), "outside the database");
     assert_refused(patched(&[(child, &[8]), (child + 16, &[3])]), "out of order");

@@ -67,8 +67,8 @@ async fn etcd_txn_sees_its_own_writes() {
     let client = &cluster.follower().await.client;
     client.put("a", "0").await;
     let read = || Request::RequestRange(range("a*"));
-    let (create, remove) =
-        (Request::RequestPut(put("ab", "1")), Request::RequestDeleteRange(delete("a")));
+    let create = Request::RequestPut(put("ab", "1"));
+    let remove = Request::RequestDeleteRange(delete("a"));
     let response = client.txn(txn([read(), create, read(), remove, read()])).await.unwrap();
     let summary = |range: &&RangeResponse| {
         (revision(range.header), range.kvs.iter().map(number).collect::<Vec<_>>())
@@ -86,15 +86,16 @@ async fn etcd_txns_are_serializable() {
     cluster.members[0].client.txn(txn(write(0))).await.unwrap();
     let increments =
         cluster.members.iter().cycle().take(6).map(async |Member { client, .. }| {
-            let (mut done, mut request) = (0, txn(read()));
+            let mut done = 0;
+            let mut request = txn(read());
             while done < 20 {
                 let response = client.txn(request.clone()).await.unwrap();
                 done += usize::from(response.succeeded && !request.compare.is_empty());
                 let [x, y] = [0, 1].map(|index| ranges(&response)[index].kvs[0].clone());
                 assert_eq!((number(&x), x.mod_revision), (-number(&y), y.mod_revision));
                 request = txn(write(number(&x) + 1).into_iter().chain(read()));
-                (request.compare, request.failure) =
-                    (vec![modified_at("x", x.mod_revision)], txn(read()).success);
+                request.compare = vec![modified_at("x", x.mod_revision)];
+                request.failure = txn(read()).success;
             }
         });
     join_all(increments).await;
@@ -132,8 +133,8 @@ async fn etcd_granted_lease_is_readable() {
     let cluster = Cluster::new().await;
     for number in 0..30 {
         let id = cluster.members[number % 3].client.grant(600).await;
-        let (other, request) =
-            (&cluster.members[(number + 1) % 3], LeaseTimeToLiveRequest { id, keys: false });
+        let other = &cluster.members[(number + 1) % 3];
+        let request = LeaseTimeToLiveRequest { id, keys: false };
         let lease: LeaseTimeToLiveResponse =
             other.client.call("Lease/LeaseTimeToLive", request).await.unwrap();
         assert!(id > 0 && lease.granted_ttl == 600 && (500..600).contains(&lease.ttl), "{lease:?}");
@@ -161,7 +162,8 @@ async fn etcd_progress_follows_events() {
         }
     };
     let reader = async {
-        let (mut last_event, mut promised) = (1, 0);
+        let mut last_event = 1;
+        let mut promised = 0;
         watcher.request_progress();
         while promised < 141 {
             let response = watcher.next().await;
@@ -199,7 +201,8 @@ async fn etcd_compaction_keeps_its_delete() {
 #[tokio::test]
 async fn etcd_elections_do_not_renew_leases() {
     let cluster = Cluster::new().await;
-    let (client, granted) = (&cluster.members[0].client, Instant::now());
+    let client = &cluster.members[0].client;
+    let granted = Instant::now();
     client.try_put(PutRequest { lease: client.grant(2).await, ..put("k", "") }).await.unwrap();
     until(async || {
         cluster.leader().await.node.transfer_leadership(None).await.unwrap();
@@ -213,7 +216,8 @@ async fn etcd_elections_do_not_renew_leases() {
 #[tokio::test]
 async fn etcd_deposed_leader_holds_up_no_renewal() {
     let cluster = Cluster::new().await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let id = follower.client.grant(600).await;
     // The link stays open, so the follower cannot tell whether the leader got the renewal.
     cluster.silence(leader);
@@ -227,7 +231,8 @@ async fn etcd_watch_survives_a_snapshot() {
     for is_compacted in [false, true] {
         let cluster =
             Cluster::with(|builder| builder.log_keep(1, 1).max_retained_log_bytes(1)).await;
-        let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+        let leader = cluster.leader().await;
+        let follower = cluster.follower().await;
         let mut watcher = follower.client.watch(watch("k", 0)).await;
         cluster.isolate(follower);
         let first = leader.client.put("k", [0; 50_000]).await;
@@ -279,7 +284,8 @@ async fn etcd_fresh_node_refuses_local_reads() {
 #[tokio::test]
 async fn etcd_nested_txn_is_linearizable() {
     let cluster = Cluster::new().await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let local = || Request::RequestRange(RangeRequest { serializable: true, ..range("k") });
     follower.client.put("k", "old").await;
     cluster.isolate(follower);
@@ -294,7 +300,8 @@ async fn etcd_nested_txn_is_linearizable() {
 #[tokio::test]
 async fn etcd_wide_delete_returns_its_response() {
     let cluster = Cluster::new().await;
-    let (client, value) = (&cluster.follower().await.client, vec![7; 1 << 20]);
+    let client = &cluster.follower().await.client;
+    let value = vec![7; 1 << 20];
     for number in 0..34 {
         client.put(&format!("k{number}"), &value).await;
     }
@@ -318,7 +325,8 @@ async fn etcd_paging_counts_the_rest() {
 
 #[tokio::test]
 async fn etcd_restore_raises_the_revision() {
-    let (client, dir) = (Member::alone().await.client, tempfile::tempdir().unwrap());
+    let client = Member::alone().await.client;
+    let dir = tempfile::tempdir().unwrap();
     let saved = client.put("k", "v").await;
     let file = client.snapshot().await;
     let restore = Restore { name: "r".into(), address: String::new(), cluster: None };

@@ -41,8 +41,8 @@ pub(crate) fn watch(keys: &str, start_revision: i64) -> WatchCreateRequest {
 
 pub(crate) fn modified_at(keys: &str, revision: i64) -> Compare {
     let (key, range_end) = bounds(keys);
-    let (target, target_union) =
-        (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(revision)));
+    let target = CompareTarget::Mod.into();
+    let target_union = Some(TargetUnion::ModRevision(revision));
     Compare { key, range_end, target, target_union, result: 0 }
 }
 

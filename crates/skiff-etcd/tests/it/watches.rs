@@ -59,7 +59,8 @@ async fn only_an_idle_watch_that_asks_is_notified_of_progress() {
         let request = WatchCreateRequest { progress_notify: true, watch_id, ..watch("k", start) };
         watcher.send(RequestUnion::CreateRequest(request));
     }
-    let (latest, mut notified) = (client.put("other", "").await, 0);
+    let latest = client.put("other", "").await;
+    let mut notified = 0;
     while notified < 3 {
         let response = watcher.next().await;
         assert!(response.created || response.watch_id == 7, "{response:?}");
@@ -99,7 +100,8 @@ async fn a_write_is_visible_on_the_follower_that_acknowledged_it() {
 #[tokio::test]
 async fn only_streams_that_need_a_leader_end_without_one() {
     let cluster = Cluster::new().await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let mut strict = follower.client.clone();
     strict.needs_leader = true;
     let mut ending = strict.watch(watch("k", 0)).await;

@@ -62,7 +62,9 @@ fn recovered_log_is_applied_and_replicated_in_bounded_batches() {
     let log = std::iter::repeat_n(entry, ENTRIES).collect();
     let mut now = Instant(0);
     let mut node = node(Saved { term: 1, voted_for: None, log, applied: 0 });
-    let (mut applied, mut theirs, mut asked) = (0, 0, false);
+    let mut applied = 0;
+    let mut theirs = 0;
+    let mut asked = false;
     while applied <= ENTRIES || theirs <= ENTRIES {
         let Some(output) = node.poll() else {
             now = node.deadline().unwrap().max(now);
@@ -109,7 +111,9 @@ fn every_wait_between_failed_elections_is_within_the_configured_range() {
             calls_at_once: 1,
             seed: 7,
         };
-        let (mut now, mut previous, mut elections) = (Instant(0), Instant(0), 0);
+        let mut now = Instant(0);
+        let mut previous = Instant(0);
+        let mut elections = 0;
         let mut node = Node::new(now, settings, Saved::default()).unwrap();
         node.step(now, Input::Joined { name: "silent".to_owned() });
         while elections < 50 {
@@ -120,7 +124,8 @@ fn every_wait_between_failed_elections_is_within_the_configured_range() {
                 Some(Output::Event(Event::ElectionTimeout)) => {
                     let wait = now.since(previous);
                     assert!((min * MS..=max * MS).contains(&wait), "{wait} ns, {min}..={max} ms");
-                    (previous, elections) = (now, elections + 1);
+                    previous = now;
+                    elections += 1;
                 }
                 Some(_) => {}
                 None => {

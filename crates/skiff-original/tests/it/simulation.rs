@@ -33,7 +33,8 @@ fn simulated_clusters_agree_under_random_faults() {
         Some(seed) => seed..seed + 1,
         None => 0..number("SKIFF_SEEDS").unwrap_or(1_000),
     };
-    let (mut events, mut acknowledged) = (0, 0);
+    let mut events = 0;
+    let mut acknowledged = 0;
     for seed in seeds {
         let result = std::panic::catch_unwind(|| run(seed));
         let Ok(world) = result else { panic!("seed {seed} failed: {:?}", Plan::of_seed(seed)) };

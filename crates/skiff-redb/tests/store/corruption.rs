@@ -50,7 +50,8 @@ fn ask(store: &Applier<RedbKv>, query: Query) -> Outcome {
 }
 
 fn write(store: &mut Applier<RedbKv>, command: fn(String) -> Command) -> Outcome {
-    let (commands, mut responses) = (Vec::from_iter((0..KEYS).map(key).map(command)), Vec::new());
+    let commands = Vec::from_iter((0..KEYS).map(key).map(command));
+    let mut responses = Vec::new();
     store.apply(&entries(LAST + 1, &commands), &mut responses).map_err(|error| error.reason)?;
     Ok(format!("{responses:?}").into())
 }

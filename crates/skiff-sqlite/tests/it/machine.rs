@@ -92,8 +92,8 @@ async fn a_rejected_command_changes_and_emits_nothing() {
     assert_eq!(after_insert("SELECT 1 WHERE 0").await, Err(Rejection::NotFound));
     assert_eq!(after_insert("SELECT 1").await, Ok(()));
     assert_eq!(state(&node).await, [1]);
-    let (mut feed, mut items) =
-        (node.feed_from(Cursor::START).await.unwrap(), Vec::<String>::new());
+    let mut feed = node.feed_from(Cursor::START).await.unwrap();
+    let mut items = Vec::<String>::new();
     while items.is_empty() {
         items = feed.next().await.unwrap().unwrap().emitted().unwrap();
     }
@@ -159,9 +159,10 @@ async fn an_existing_database_is_refused_unless_it_is_adopted() {
 #[test]
 fn a_restore_stores_upgraded_data_with_its_checkpoint_and_spares_open_views() {
     for has_view in [false, true] {
-        let (source, dir) = (tempdir().unwrap(), tempdir().unwrap());
-        let (content, file) =
-            (snapshot(existing(&source.path().join(FILE), 7)).unwrap(), dir.path().join(FILE));
+        let source = tempdir().unwrap();
+        let dir = tempdir().unwrap();
+        let content = snapshot(existing(&source.path().join(FILE), 7)).unwrap();
+        let file = dir.path().join(FILE);
         let mut machine = Sqlite::<Script<1>>::open(existing(&file, 1)).unwrap();
         let view = machine.view().ok().filter(|_| has_view);
         let mut mark = Checkpoint::default().with_version(1);
@@ -190,7 +191,8 @@ fn an_invalid_snapshot_leaves_the_database_unchanged() {
 #[test]
 fn opening_upgrades_once_refuses_newer_data_and_deletes_unfinished_copies() {
     let dir = tempdir().unwrap();
-    let (file, copy) = (dir.path().join(FILE), dir.path().join(format!("{FILE}-skiff-tmp-x")));
+    let file = dir.path().join(FILE);
+    let copy = dir.path().join(format!("{FILE}-skiff-tmp-x"));
     fs::write(&copy, "x").unwrap();
     Sqlite::<Script>::open(existing(&file, 7)).unwrap();
     assert!(!copy.exists());

@@ -51,7 +51,8 @@ async fn produce(client: Client<Sqlite<Queue>>, name: u8, jobs: watch::Sender<Jo
 }
 
 async fn run(rounds: usize) {
-    let (mut cluster, mut rng) = (Cluster::of(3), rng());
+    let mut cluster = Cluster::of(3);
+    let mut rng = rng();
     (0..3).for_each(|node| start(&mut cluster, node));
     let client = Client::new("skiff", cluster.addresses.clone()).unwrap();
     let client: Client<Sqlite<Queue>> =

@@ -60,7 +60,9 @@ impl Proxy {
             back: gates(),
             streams: Arc::default(),
         };
-        let (to, there, back) = (address.to_owned(), proxy.there.clone(), proxy.back.clone());
+        let to = address.to_owned();
+        let there = proxy.there.clone();
+        let back = proxy.back.clone();
         let streams = proxy.streams.clone();
         thread::spawn(move || {
             for dialling in listener.incoming().map_while(Result::ok) {
@@ -123,7 +125,8 @@ fn node() -> Node {
 /// A snapshot that does not move holds up neither heartbeats nor entries.
 #[test]
 fn snapshot_never_delays_heartbeat_or_entries() {
-    let (a, b) = (node(), node());
+    let a = node();
+    let b = node();
     let proxy = Proxy::to(&b.address);
     let connection = a.dial(&proxy.address);
     a.wait_up();
@@ -151,7 +154,8 @@ fn snapshot_never_delays_heartbeat_or_entries() {
 /// Megabytes that do not move hold no heartbeat up; within the bulk lane order holds.
 #[test]
 fn bulk_never_delays_heartbeat() {
-    let (a, b) = (node(), node());
+    let a = node();
+    let b = node();
     let proxy = Proxy::to(&b.address);
     let connection = a.dial(&proxy.address);
     a.wait_up();
@@ -180,7 +184,8 @@ fn bulk_never_delays_heartbeat() {
 /// Commands on their way to another node, and its responses, went ahead of heartbeats.
 #[test]
 fn large_requests_and_responses_never_delay_heartbeats() {
-    let (a, b) = (node(), node());
+    let a = node();
+    let b = node();
     let proxy = Proxy::to(&b.address);
     let connection = a.dial(&proxy.address);
     a.wait_up();
@@ -215,7 +220,8 @@ fn large_requests_and_responses_never_delay_heartbeats() {
 /// Entries arrived before the words that said who sends them: whoever sends them was turned away.
 #[test]
 fn first_control_message_is_delivered_before_later_bulk_messages() {
-    let (a, b) = (node(), node());
+    let a = node();
+    let b = node();
     let proxy = Proxy::to(&b.address);
     let control = &proxy.there[usize::from(CONTROL)];
     let bulk_gate = &proxy.there[usize::from(BULK)];
@@ -241,10 +247,8 @@ fn first_control_message_is_delivered_before_later_bulk_messages() {
 #[test]
 fn bulk_message_is_delivered_without_a_prior_control_message() {
     let limit = Duration::from_secs(1);
-    let (a, b) = (
-        Node::start(TcpTransport::builder().idle_timeout(limit)),
-        Node::start(TcpTransport::builder().idle_timeout(limit)),
-    );
+    let a = Node::start(TcpTransport::builder().idle_timeout(limit));
+    let b = Node::start(TcpTransport::builder().idle_timeout(limit));
     let connection = a.dial(&b.address);
     a.wait_up();
     assert_eq!(connection.send(bulk(1, 1000)), Ok(()));
@@ -262,7 +266,8 @@ fn dead_link_noticed_fast() {
         let builder = builder.handshake_timeout(limit);
         Node::start(builder.backoff(Duration::from_millis(1), Duration::from_millis(5)))
     };
-    let (a, b) = (short(), short());
+    let a = short();
+    let b = short();
     let proxy = Proxy::to(&b.address);
     let connection = a.dial(&proxy.address);
     a.wait_up();
@@ -284,7 +289,8 @@ fn dead_link_noticed_fast() {
 /// What was on its way when a connection died does not arrive on the next.
 #[test]
 fn old_connection_late_reply() {
-    let (a, b) = (node(), node());
+    let a = node();
+    let b = node();
     let proxy = Proxy::to(&b.address);
     let connection = a.dial(&proxy.address);
     a.wait_up();
@@ -313,7 +319,8 @@ fn old_connection_late_reply() {
 /// Cut again and again, from both sides at once: Up and Down take turns all the while.
 #[test]
 fn up_and_down_signals_alternate_across_repeated_disconnects() {
-    let (a, b) = (node(), node());
+    let a = node();
+    let b = node();
     let proxy = Proxy::to(&b.address);
     let connection = a.dial(&proxy.address);
     let ups = |told: &[Signal]| told.iter().filter(|signal| **signal == Signal::Up).count();

@@ -36,7 +36,8 @@ fn a_client_opens_three_sockets_to_an_old_listener() {
     connection.send(bulk(1, 10)).unwrap();
     std::io::Write::write_all(&mut old.control, &framed(&heartbeat(2))).unwrap();
     client.wait_received(&heartbeat(2));
-    let (expected, mut got) = (framed(&bulk(1, 10)), Vec::new());
+    let expected = framed(&bulk(1, 10));
+    let mut got = Vec::new();
     while !got.ends_with(&expected) {
         let mut byte = [0];
         std::io::Read::read_exact(&mut old.bulk, &mut byte).unwrap();
@@ -47,8 +48,8 @@ fn a_client_opens_three_sockets_to_an_old_listener() {
 #[test]
 fn a_client_bypasses_a_paused_node_behind_a_balancer() {
     let paused = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (paused_at, node) =
-        (paused.local_addr().unwrap().to_string(), Node::start(TcpTransport::builder()));
+    let paused_at = paused.local_addr().unwrap().to_string();
+    let node = Node::start(TcpTransport::builder());
     let client =
         Node::client(TcpTransport::builder().handshake_timeout(crate::support::DEADLINE * 3));
     let connection = client.dial(&Relay::to(&[&paused_at, &node.address, &paused_at]).address);

@@ -31,7 +31,8 @@ fn local(name: &str) -> Local {
 fn listen(transport: &dyn Transport, name: &str) -> mpsc::Receiver<(Arc<dyn Connection>, Signal)> {
     let (sender, receiver) = mpsc::channel();
     let accepted = Accepted::new(move |connection: Arc<dyn Connection>| {
-        let (sender, kept) = (sender.clone(), connection.clone());
+        let sender = sender.clone();
+        let kept = connection.clone();
         connection.listen(Inbox::new(move |signal| {
             let _ = sender.send((kept.clone(), signal));
         }));
@@ -52,7 +53,8 @@ fn dial(from: &dyn Transport, to: &str) -> (Arc<dyn Connection>, mpsc::Receiver<
 #[test]
 fn two_nodes_connect_and_exchange_envelopes() {
     let network = MemoryNetwork::new();
-    let (a, b) = (network.transport(), network.transport());
+    let a = network.transport();
+    let b = network.transport();
     let at_b = listen(&b, "b");
     let (connection, at_a) = dial(&a, "b");
     assert_eq!(at_a.try_recv(), Ok(Signal::Up));
@@ -67,8 +69,10 @@ fn two_nodes_connect_and_exchange_envelopes() {
 #[test]
 fn partition_drops_connections_and_healing_restores_them() {
     let network = MemoryNetwork::new();
-    let (a, b) = (network.transport(), network.transport());
-    let (_at_a, _at_b) = (listen(&a, "a"), listen(&b, "b"));
+    let a = network.transport();
+    let b = network.transport();
+    let _at_a = listen(&a, "a");
+    let _at_b = listen(&b, "b");
     let (a_to_b, signals_a) = dial(&a, "b");
     let (_b_to_a, signals_b) = dial(&b, "a");
     assert_eq!((signals_a.try_recv(), signals_b.try_recv()), (Ok(Signal::Up), Ok(Signal::Up)));
@@ -94,8 +98,10 @@ fn partition_drops_connections_and_healing_restores_them() {
 #[test]
 fn loss_rule_applies_to_one_direction() {
     let network = MemoryNetwork::new();
-    let (a, b) = (network.transport(), network.transport());
-    let (_at_a, at_b) = (listen(&a, "a"), listen(&b, "b"));
+    let a = network.transport();
+    let b = network.transport();
+    let _at_a = listen(&a, "a");
+    let at_b = listen(&b, "b");
     let (a_to_b, signals) = dial(&a, "b");
     assert_eq!(signals.try_recv(), Ok(Signal::Up));
     assert_eq!(at_b.try_recv().unwrap().1, Signal::Up);
@@ -114,7 +120,8 @@ fn loss_rule_applies_to_one_direction() {
 #[test]
 fn listen_address_in_use_is_rejected_until_its_owner_shuts_down() {
     let network = MemoryNetwork::new();
-    let (a, b) = (network.transport(), network.transport());
+    let a = network.transport();
+    let b = network.transport();
     let _at_a = listen(&a, "a");
     let error = b.open(local("a"), Accepted::new(|_| ())).unwrap_err().to_string();
     assert!(error.starts_with("cannot listen on a: another node"), "{error}");
@@ -136,10 +143,12 @@ fn node_listens_on_the_configured_address_or_defaults_to_its_name() {
 #[test]
 fn inbox_may_own_its_connection() {
     let network = MemoryNetwork::new();
-    let (a, b) = (network.transport(), Arc::new(network.transport()));
+    let a = network.transport();
+    let b = Arc::new(network.transport());
     let own = b.clone();
     let accepted = Accepted::new(move |connection: Arc<dyn Connection>| {
-        let (own, kept) = (own.clone(), connection.clone());
+        let own = own.clone();
+        let kept = connection.clone();
         connection.listen(Inbox::new(move |_| {
             let _ = (&own, &kept);
         }));
@@ -165,7 +174,8 @@ fn concurrent_dials_sends_and_partitions_do_not_deadlock() {
         .into();
     std::thread::scope(|scope| {
         for (name, transport, _) in &nodes {
-            let (network, nodes) = (&network, ["a", "b", "c"]);
+            let network = &network;
+            let nodes = ["a", "b", "c"];
             scope.spawn(move || {
                 for round in 0..200 {
                     let other = nodes[round % 3];
@@ -197,8 +207,10 @@ fn check_alternation(signals: &[Signal]) {
 #[test]
 fn in_flight_envelope_is_not_delivered_after_a_reconnect() {
     let network = MemoryNetwork::new();
-    let (a, b) = (network.transport(), network.transport());
-    let (_at_a, at_b) = (listen(&a, "a"), listen(&b, "b"));
+    let a = network.transport();
+    let b = network.transport();
+    let _at_a = listen(&a, "a");
+    let at_b = listen(&b, "b");
     let (a_to_b, _signals) = dial(&a, "b");
     // The loss rule runs while the envelope is in flight, so use it to partition and heal the
     // network.
@@ -221,7 +233,8 @@ fn in_flight_envelope_is_not_delivered_after_a_reconnect() {
 #[test]
 fn inbox_callback_is_not_reentered() {
     let network = MemoryNetwork::new();
-    let (a, b) = (network.transport(), network.transport());
+    let a = network.transport();
+    let b = network.transport();
     let at_b = listen(&b, "b");
     let (sender, done) = mpsc::channel();
     let connection = a.connect("b").unwrap();

@@ -183,7 +183,8 @@ fn directory_can_be_inspected_while_in_use() {
 
 #[test]
 fn copy_of_a_live_directory_can_be_opened() {
-    let (dir, copy) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let copy = TempDir::new().unwrap();
     let mut store = open(dir.path());
     (1..100).for_each(|index| write(&mut store, index));
     // As after `kill -9`: nothing was closed.

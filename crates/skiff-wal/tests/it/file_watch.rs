@@ -24,7 +24,8 @@ impl Member {
     /// Creates a member with a snapshot and two segments. A third has not been requested yet.
     fn new() -> Self {
         let root = TempDir::new().unwrap();
-        let (dir, elsewhere) = (root.path().join("data"), root.path().join("elsewhere"));
+        let dir = root.path().join("data");
+        let elsewhere = root.path().join("elsewhere");
         let mut store = DiskPersistence::new(&dir).segment_size(32 << 10).open(&opening()).unwrap();
         store.snapshots.save(&snapshot(1), b"state").unwrap();
         let identity = Identity { standing: Standing::Member, ..store.identity.clone() };

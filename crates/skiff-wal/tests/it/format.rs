@@ -20,7 +20,8 @@ fn directory() -> SimDisk {
     let mut opened = open(&disk, 32 << 10);
     let mut membership = Membership::of([NodeId(7)]);
     let node = membership.nodes.get_mut(&NodeId(7)).unwrap();
-    (node.name, node.address) = ("a".to_owned(), "localhost:1".to_owned());
+    node.name = "a".to_owned();
+    node.address = "localhost:1".to_owned();
     let meta = SnapshotMeta {
         instance: InstanceId(0x1122_3344),
         position: Position::new(1, 1),
@@ -92,7 +93,8 @@ fn the_conversion_to_format_1_gives_the_released_bytes() {
 
 /// Creates the files of a hex dump on `disk`.
 fn restore(disk: &SimDisk, dump: &str) {
-    let (mut name, mut content) = (String::new(), Vec::new());
+    let mut name = String::new();
+    let mut content = Vec::new();
     for line in dump.lines().chain(["end"]) {
         let mut words = line.split(' ');
         let first = words.next().unwrap();

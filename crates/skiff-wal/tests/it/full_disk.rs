@@ -66,7 +66,8 @@ fn assert_full<T>(result: Result<T, StoreError>, context: &str) {
 #[test]
 fn full_disk_during_segment_roll_is_recoverable() {
     let (disk, model) = nearly_full_segment();
-    let (mut refused, mut accepted) = (0, 0);
+    let mut refused = 0;
+    let mut accepted = 0;
     for space in free_spaces(SMALLEST + 600) {
         let context = format!("{space} bytes free");
         let (disk, mut opened) = open_with_space(&disk, space);
@@ -131,7 +132,8 @@ fn full_disk_during_snapshot_save_is_recoverable() {
         |index| SnapshotMeta { position: Position::new(1, index), ..SnapshotMeta::default() };
     let content = [7; 300];
     let newest = |opened: &Opened<SimDisk>| opened.snapshots.newest().unwrap();
-    let (old, new) = (meta(1), meta(2));
+    let old = meta(1);
+    let new = meta(2);
     {
         let opened = open(&disk, TINY);
         opened.snapshots.save(&old, b"old").unwrap();
@@ -183,7 +185,8 @@ fn failed_segment_creation_consumes_no_segment_number() {
             result
         };
         let first = (2..9).find(|index| write(*index).is_err()).unwrap();
-        let (last, before) = (numbers(&disk).pop().unwrap(), used(&disk));
+        let last = numbers(&disk).pop().unwrap();
+        let before = used(&disk);
         for _ in 0..50 {
             assert_full(write(first), "retry");
             assert_eq!(used(&disk), before, "a partial segment remains");

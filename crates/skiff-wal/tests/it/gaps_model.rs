@@ -35,7 +35,9 @@ fn write(model: &Model, (kind, by, size): Step) -> Write {
     let entries = |term: u64, from: u64, count: u64| -> Vec<Entry> {
         (from..from + count).map(|index| entry(term, index, usize::from(size % 700))).collect()
     };
-    let (term, next, by) = (last.term.0.max(1), last.index.0 + 1, u64::from(by));
+    let term = last.term.0.max(1);
+    let next = last.index.0 + 1;
+    let by = u64::from(by);
     let term_now = model.hard_state.term.0.max(term);
     match kind % 8 {
         0 => vote(term_now + 1, u128::from(by) + 1),
@@ -61,7 +63,8 @@ fn write(model: &Model, (kind, by, size): Step) -> Write {
 fn corrupt(disk: &SimDisk, (place, end): (Place, u64), (kind, at): (u8, u16)) {
     let name = segment(place.segment);
     let Some(mut content) = disk.content(&name) else { return };
-    let (from, to) = (usize::try_from(place.offset).unwrap(), usize::try_from(end).unwrap());
+    let from = usize::try_from(place.offset).unwrap();
+    let to = usize::try_from(end).unwrap();
     let at = from + usize::from(at) % (to - from);
     match kind % 3 {
         // Flip a header bit, because no checksum covers the padding after the records.

@@ -56,7 +56,10 @@ fn files(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
 
 /// Returns directories that cannot be opened, each with a description of its data loss.
 fn losses() -> Vec<(&'static str, SimDisk)> {
-    let (no_identity, bad_identity, no_log, no_tail) = (member(), member(), member(), member());
+    let no_identity = member();
+    let bad_identity = member();
+    let no_log = member();
+    let no_tail = member();
     no_identity.take_away("IDENTITY");
     bad_identity.flip_bit("IDENTITY", 40, 3);
     let segments = |disk: &SimDisk| -> Vec<String> {
@@ -115,7 +118,9 @@ fn power_cut_during_quarantine_loses_no_files() {
         node: NodeId(99),
         boot: 1,
     };
-    let (mut rejoined, mut still_lost, mut state) = (0, 0, 1);
+    let mut rejoined = 0;
+    let mut still_lost = 0;
+    let mut state = 1;
     for (case, corrupted) in losses() {
         let before = files(&corrupted);
         for operations in 0..60 {

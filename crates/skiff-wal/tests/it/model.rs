@@ -90,7 +90,8 @@ impl WriteSpec {
 
 /// The writes of a group, and all states from before the first to after the last.
 fn group(spec: &[WriteSpec], model: &Model) -> (Vec<Write>, Vec<Model>) {
-    let (mut writes, mut states) = (Vec::new(), vec![model.clone()]);
+    let mut writes = Vec::new();
+    let mut states = vec![model.clone()];
     for spec in spec {
         let now = states.last().unwrap().clone();
         let write = spec.write(&now);

@@ -238,7 +238,8 @@ impl Scenario {
         let term = Term(state.hard_state.term.0 + self.below(2));
         // Entries that a snapshot covers are committed, so they are never truncated.
         let covered = self.snapshots.iter().flatten().map(|(position, _)| position.index.0).max();
-        let (last, base) = (state.last().index.0, state.base.index.0.max(covered.unwrap_or(0)));
+        let last = state.last().index.0;
+        let base = state.base.index.0.max(covered.unwrap_or(0));
         let truncated = if self.chance(4) { self.below(6) } else { 0 };
         let from = last.saturating_sub(truncated).max(base) + 1;
         let first = if truncated > 0 { from } else { last + 1 };
@@ -492,7 +493,8 @@ impl Scenario {
 
     fn check_reads(&mut self) {
         let opened = self.opened.as_ref().unwrap();
-        let (base, last) = (self.current.base.index, self.current.last().index);
+        let base = self.current.base.index;
+        let last = self.current.last().index;
         if base < last {
             let read = opened.log.reader().read(base.next(), last.next(), usize::MAX).unwrap();
             assert!(read == self.current.entries, "the entries read differ from those written");

@@ -543,7 +543,8 @@ fn batch_from_another_history_is_reported_as_corruption() {
         put(&mut opened.log, append(9, 3, 4));
         disk
     };
-    let (disk, other) = (history(1), history(2));
+    let disk = history(1);
+    let other = history(2);
     let (place, end) = batches(&disk)[2];
     let range = usize::try_from(place.offset).unwrap()..usize::try_from(end).unwrap();
     let name = segment(place.segment);

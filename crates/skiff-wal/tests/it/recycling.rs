@@ -12,7 +12,8 @@ use crate::common::{append, open, put};
 fn file_counts(disk_bytes: u64) -> BTreeSet<usize> {
     let disk = SimDisk::new();
     disk.limit(Some(disk_bytes));
-    let (mut opened, mut counts) = (open(&disk, 16 << 10), BTreeSet::new());
+    let mut opened = open(&disk, 16 << 10);
+    let mut counts = BTreeSet::new();
     for index in 1..200 {
         let compact_to = (index % 12 == 0).then(|| Position::new(1, index - 1));
         put(&mut opened.log, Write { compact_to, ..append(1, index, index + 1) });
@@ -49,7 +50,9 @@ fn large_batches_need_no_zeros_and_survive_a_restart() {
     };
     let dir = tempfile::tempdir().unwrap();
     let open = || Log::open(FileDisk::new(dir.path()), &opening(), options(1 << 20)).unwrap();
-    let (mut opened, before, mut entries) = (open(), written(), Vec::new());
+    let mut opened = open();
+    let before = written();
+    let mut entries = Vec::new();
     for index in 1..=64 {
         let mut write = append(1, index, index + 1);
         write.entries[0].payload = Payload::Command(vec![7; 256 << 10].into());

@@ -147,7 +147,8 @@ fn write(model: &Model, rng: &mut Rng) -> Write {
     let entries = |term: u64, from: u64, count: u64| -> Vec<Entry> {
         (from..from + count).map(|index| entry(term, index, size)).collect()
     };
-    let (term, next) = (last.term.0.max(1), last.index.0 + 1);
+    let term = last.term.0.max(1);
+    let next = last.index.0 + 1;
     let term_now = model.hard_state.term.0.max(term);
     match rng.below(8) {
         0 => vote(term_now + 1, u128::from(rng.below(5)) + 1),
@@ -175,7 +176,8 @@ fn at(model: &Model, index: Index) -> Position {
 
 fn corrupt(disk: &SimDisk, name: &str, from: u64, to: u64, rng: &mut Rng) {
     let Some(mut content) = disk.content(name) else { return };
-    let (from, to) = (from as usize, (to as usize).min(content.len()));
+    let from = from as usize;
+    let to = (to as usize).min(content.len());
     if from >= to {
         return;
     }

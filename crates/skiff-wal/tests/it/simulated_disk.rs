@@ -510,7 +510,8 @@ fn forked_disk_is_independent_of_the_original() {
     a.write_at(b"disk", 200).unwrap();
     disk.crash(|_| Fate::Keep);
     fork.crash(|_| Fate::Keep);
-    let (disk, fork) = (read(&disk, "a").unwrap(), read(&fork, "a").unwrap());
+    let disk = read(&disk, "a").unwrap();
+    let fork = read(&fork, "a").unwrap();
     assert_eq!((&disk[..8], &fork[..8]), (&b"unsynced"[..], &b"unsynced"[..]));
     assert_eq!((&disk[200..204], &fork[100..104]), (&b"disk"[..], &b"fork"[..]));
     assert_eq!((&disk[100..104], &fork[200..204]), (&[0; 4][..], &[0; 4][..]));

@@ -44,7 +44,8 @@ fn submit(store: &mut Store, writes: &[Write]) -> (usize, Results) {
 
 fn random_writes(seed: u64) -> Vec<Write> {
     let mut state = seed;
-    let (mut last, mut writes) = (0, Vec::new());
+    let mut last = 0;
+    let mut writes = Vec::new();
     for _ in 0..random(&mut state) % 40 + 1 {
         let from = last + 1 - (random(&mut state) % 3).min(last);
         let count = random(&mut state) % 5;

@@ -94,7 +94,8 @@ fn the_upgrade_survives_a_power_cut_at_every_step() {
 /// The link to the next segment extends the full one, and a power cut can undo that extension.
 #[test]
 fn the_upgrade_of_a_full_segment_survives_a_kill_and_then_a_power_cut() {
-    let (old, model) = (old_log(16, 13, false), Model::default().after(&append(1, 1, 14)));
+    let old = old_log(16, 13, false);
+    let model = Model::default().after(&append(1, 1, 14));
     let work = |disk: &SimDisk| drop(try_open(disk, TINY));
     let whole = old.fork();
     work(&whole);
@@ -111,7 +112,8 @@ fn the_upgrade_of_a_full_segment_survives_a_kill_and_then_a_power_cut() {
 
 #[test]
 fn the_upgrade_survives_a_power_cut_that_leaves_the_last_page_unreadable() {
-    let (old, model) = (old_log(40, 9, false), Model::default().after(&append(1, 1, 10)));
+    let old = old_log(40, 9, false);
+    let model = Model::default().after(&append(1, 1, 10));
     let mut tried = 0;
     let work = |disk: &SimDisk| drop(try_open(disk, TINY));
     crash_at_each_step(&old, work, |disk, ()| {

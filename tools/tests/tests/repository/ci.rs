@@ -31,7 +31,8 @@ fn run(args: &[&str], variables: &[(&str, &str)]) -> (i32, Vec<String>) {
     let text = said(&output);
     let rows = text.lines().skip_while(|line| *line != "##### summary").skip(1);
     let rows = rows.take_while(|line| !line.starts_with("total")).map(|line| {
-        let (name, result) = (line.split(' ').next().unwrap(), line.rsplit("  ").next().unwrap());
+        let name = line.split(' ').next().unwrap();
+        let result = line.rsplit("  ").next().unwrap();
         format!("{name} {}", result.split([' ', ':', ',']).next().unwrap())
     });
     (output.status.code().unwrap(), rows.collect())

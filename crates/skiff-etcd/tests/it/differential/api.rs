@@ -153,7 +153,8 @@ impl Client {
     ) -> Result<Streaming<R>, Status> {
         let mut grpc = self.0.clone();
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (mut requests, path) = (tonic::Request::new(requests), path.parse().unwrap());
+        let mut requests = tonic::Request::new(requests);
+        let path = path.parse().unwrap();
         if let Some(token) = &self.1 {
             requests.metadata_mut().insert("token", token.parse().unwrap());
         }

@@ -67,7 +67,8 @@ pub(crate) async fn run(servers: &Servers, seed: u64, requests: u64) -> Checked 
 }
 
 fn add_user(name: &str) -> Request {
-    let (name, password) = (name.into(), PASSWORDS[0].into());
+    let name = name.into();
+    let password = PASSWORDS[0].into();
     Request::UserAdd(UserAddRequest { name, password, ..UserAddRequest::default() })
 }
 
@@ -89,7 +90,8 @@ impl Run<'_> {
 
     async fn step(&mut self) -> Checked {
         let random = &mut self.random;
-        let (mut user, id) = (random.pick(&NAMES), random.lease());
+        let mut user = random.pick(&NAMES);
+        let id = random.lease();
         let mut request = match random.rng.u32(if user.is_empty() { 55 } else { 0 }..100) {
             0..15 => Request::Range(random.range()),
             15..35 => Request::Put(random.put()),
@@ -125,7 +127,8 @@ impl Run<'_> {
             0 => Request::UserDelete(NameRequest { name }),
             1 => Request::RoleDelete(RoleRequest { role }),
             2 | 3 => {
-                let (password, hashed_password) = (PASSWORDS[0].into(), String::new());
+                let password = PASSWORDS[0].into();
+                let hashed_password = String::new();
                 Request::UserChangePassword(ChangePasswordRequest {
                     name,
                     password,

@@ -55,7 +55,9 @@ const RUN_SECONDS_MAX: i64 = 1_000_000;
 
 pub(crate) const fn erase_identity(header: &mut Option<ResponseHeader>) {
     if let Some(header) = header {
-        (header.cluster_id, header.member_id, header.raft_term) = (0, 0, 0);
+        header.cluster_id = 0;
+        header.member_id = 0;
+        header.raft_term = 0;
     }
 }
 
@@ -164,7 +166,8 @@ pub(crate) fn avoid_crash(txn: &mut TxnRequest) {
                     deleted_from.push(delete.key.clone());
                 }
                 Operation::RequestPut(put) if deleted_from.iter().any(|key| *key <= put.key) => {
-                    (put.ignore_value, put.ignore_lease) = (false, false);
+                    put.ignore_value = false;
+                    put.ignore_lease = false;
                 }
                 Operation::RequestTxn(nested) => {
                     visit(&mut nested.success, deleted_from);

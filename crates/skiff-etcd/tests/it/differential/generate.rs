@@ -36,7 +36,8 @@ pub(crate) const fn operation(request: Operation) -> RequestOp {
 
 impl Generator {
     pub(crate) fn new(seed: u64) -> Self {
-        let (rng, sample) = (Rng::with_seed(seed), KeyValue::default());
+        let rng = Rng::with_seed(seed);
+        let sample = KeyValue::default();
         Self { rng, revision: 1, compacted: 0, is_wide: false, sample }
     }
 
@@ -65,7 +66,8 @@ impl Generator {
 
     /// A key and a range end.
     fn span(&mut self) -> (Bytes, Bytes) {
-        let (key, other) = (self.key(), self.key());
+        let key = self.key();
+        let other = self.key();
         match self.rng.u32(..16) {
             0..5 => (key, Bytes::new()),
             5..9 => (key.clone().min(other.clone()), key.max(other)),
@@ -128,7 +130,8 @@ impl Generator {
     }
 
     pub(crate) fn put(&mut self) -> PutRequest {
-        let (ignore_value, ignore_lease) = (self.one_in(10), self.one_in(10));
+        let ignore_value = self.one_in(10);
+        let ignore_lease = self.one_in(10);
         let has_value = !ignore_value || self.one_in(6);
         let has_lease = self.one_in(if ignore_lease { 8 } else { 4 });
         PutRequest {
@@ -154,7 +157,8 @@ impl Generator {
             1 if !self.sample.key.is_empty() => (self.sample.key.clone(), Bytes::new()),
             _ => (self.key(), Bytes::new()),
         };
-        let (target, sample) = (self.variant(5), self.sample.clone());
+        let target = self.variant(5);
+        let sample = self.sample.clone();
         let operand = if self.one_in(15) { self.rng.i32(0..6) } else { target };
         let mut near = |number: i64| {
             self.pick(&[0, number, number, number.wrapping_sub(1), number.wrapping_add(1)])
@@ -202,7 +206,8 @@ impl Generator {
 
     /// Extends one list to about the most items allowed.
     fn pad_to_limit(&mut self, txn: &mut TxnRequest) {
-        let (length, key) = (self.rng.usize(OPERATIONS_MAX - 2..=OPERATIONS_MAX + 2), self.key());
+        let length = self.rng.usize(OPERATIONS_MAX - 2..=OPERATIONS_MAX + 2);
+        let key = self.key();
         let range = RangeRequest { key: key.clone(), count_only: true, ..RangeRequest::default() };
         match self.rng.u32(..3) {
             0 => txn.compare.resize(length, Compare { key, ..Compare::default() }),

@@ -24,7 +24,8 @@ use crate::cluster::{Member, builder};
 pub(crate) async fn check(binary: &Path, original: &Client) -> Checked {
     let original = as_root(original).await;
     let import = Import::read(Cursor::new(snapshot(&original).await), true).unwrap();
-    let (mut file, dir) = (Vec::new(), tempfile::tempdir().unwrap());
+    let mut file = Vec::new();
+    let dir = tempfile::tempdir().unwrap();
     import.write_backup(&mut file).unwrap();
     let member = backup::Restore { name: "r".into(), address: String::new(), cluster: None };
     backup::restore_from::<Store>(&file[..], "", dir.path(), &member, |_, _| {}).unwrap();
@@ -35,7 +36,8 @@ pub(crate) async fn check(binary: &Path, original: &Client) -> Checked {
 
     let summary = import.store.summary();
     let revisions = summary.compact_revision.max(1)..=summary.revision;
-    let (key, range_end) = (vec![0].into(), vec![0].into());
+    let key = vec![0].into();
+    let range_end = vec![0].into();
     let all = RangeRequest { key, range_end, ..RangeRequest::default() };
     let past = (revisions.start() - 1..=revisions.end() + 1)
         .map(|revision| Request::Range(RangeRequest { revision, ..all.clone() }));

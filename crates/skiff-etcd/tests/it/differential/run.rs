@@ -52,7 +52,8 @@ impl<'a> Run<'a> {
 
     /// Sends some hundred requests, with new watch streams.
     pub(crate) async fn phase(&mut self, phase: u64) -> Checked {
-        let (Servers { etcd, skiff, .. }, end) = (self.servers, self.requests + PHASE_REQUESTS);
+        let Servers { etcd, skiff, .. } = self.servers;
+        let end = self.requests + PHASE_REQUESTS;
         self.streams =
             skiff.iter().cycle().take(STREAMS).map(|node| Pair::open(etcd, node)).collect();
         self.random.is_wide = phase % 4 == 1;
@@ -85,7 +86,8 @@ impl<'a> Run<'a> {
             815..823 => Request::LeaseRevoke(LeaseId { id: random.lease() }),
             823..835 => Request::LeaseKeepAlive(LeaseId { id: random.lease() }),
             835..855 => {
-                let (id, keys) = (random.lease(), !random.one_in(4));
+                let id = random.lease();
+                let keys = !random.one_in(4);
                 Request::LeaseTimeToLive(LeaseTimeToLiveRequest { id, keys })
             }
             855..862 => Request::LeaseLeases(Empty {}),
@@ -145,7 +147,8 @@ impl<'a> Run<'a> {
         self.random.rng.shuffle(&mut keys);
         for chunk in keys.chunks(self.random.pick(&[20, 50, 128])) {
             let put = |key: &Bytes| {
-                let (key, value) = (key.clone(), self.random.value());
+                let key = key.clone();
+                let value = self.random.value();
                 operation(Operation::RequestPut(PutRequest { key, value, ..PutRequest::default() }))
             };
             let txn =
@@ -181,7 +184,8 @@ impl<'a> Run<'a> {
     async fn large_values(&mut self) -> Checked {
         let range @ (key, end) = ("large/", "large0");
         let put = |index: u32, length| {
-            let (key, value) = (format!("{key}{index}").into(), vec![b'v'; length].into());
+            let key = format!("{key}{index}").into();
+            let value = vec![b'v'; length].into();
             Request::Put(PutRequest { key, value, ..PutRequest::default() })
         };
         self.send(put(0, 1600 << 10)).await?;
@@ -191,7 +195,8 @@ impl<'a> Run<'a> {
         self.catch_up(0).await?;
         for fragment in [true, false] {
             self.requests += 1;
-            let (key, range_end) = (key.into(), end.into());
+            let key = key.into();
+            let range_end = end.into();
             let watch = WatchCreateRequest {
                 key,
                 range_end,
@@ -207,8 +212,8 @@ impl<'a> Run<'a> {
 
     /// Grants a lease with a short TTL or an ID of the server's choice, and revokes it at once.
     async fn transient_lease(&mut self) -> Checked {
-        let (ttl, id) =
-            (self.random.pick(&[i64::MIN, -1, 0, 1, 2, 3, LONG_TTL]), self.random.pick(&[0, 99]));
+        let ttl = self.random.pick(&[i64::MIN, -1, 0, 1, 2, 3, LONG_TTL]);
+        let id = self.random.pick(&[0, 99]);
         let replies = self.send_to_both(Request::LeaseGrant(LeaseGrantRequest { ttl, id })).await?;
         for (client, reply) in [&self.servers.etcd, &self.servers.skiff[0]].into_iter().zip(replies)
         {
@@ -242,11 +247,13 @@ impl<'a> Run<'a> {
     /// Sends a request of the Lock or Election service that cannot block.
     async fn contend(&mut self) -> Checked {
         let index = self.random.rng.usize(..NAMES.len());
-        let (name, value) = (Bytes::from(NAMES[index]), self.random.value());
+        let name = Bytes::from(NAMES[index]);
+        let value = self.random.value();
         let mut leader = self.contenders[index].clone();
         let request = match self.random.rng.u32(..12) {
             choice @ 0..4 => {
-                let (key, range_end) = ([&name, &b"/"[..]].concat(), [&name, &b"0"[..]].concat());
+                let key = [&name, &b"/"[..]].concat();
+                let range_end = [&name, &b"0"[..]].concat();
                 let all = RangeRequest {
                     key: key.into(),
                     range_end: range_end.into(),
@@ -288,7 +295,8 @@ impl<'a> Run<'a> {
         };
         // Random deletes and revocations soon remove the key.
         if self.random.rng.bool() {
-            let (leader, value) = (Some(self.contenders[index].clone()), self.random.value());
+            let leader = Some(self.contenders[index].clone());
+            let value = self.random.value();
             self.send(Request::Proclaim(ProclaimRequest { leader, value })).await?;
             self.send(Request::Leader(LeaderRequest { name: NAMES[index].into() })).await?;
         }
@@ -300,7 +308,8 @@ impl<'a> Run<'a> {
         let stream = self.random.rng.usize(..STREAMS);
         self.catch_up(stream).await?;
         let Self { random, history, coverage, streams, .. } = self;
-        let (pair, choice) = (&mut streams[stream], random.rng.u32(..20));
+        let pair = &mut streams[stream];
+        let choice = random.rng.u32(..20);
         let ids = pair.ids();
         match choice {
             0 | 1 => pair.progress(history, coverage).await,

@@ -65,7 +65,9 @@ fn skiff_arguments(_: &Path, client: SocketAddr, peer: SocketAddr) -> String {
 
 /// Three nodes that run until the runtime ends.
 async fn start_cluster() -> Vec<Client> {
-    let (network, names, mut clients) = (MemoryNetwork::new(), ["a", "b", "c"], Vec::new());
+    let network = MemoryNetwork::new();
+    let names = ["a", "b", "c"];
+    let mut clients = Vec::new();
     for name in names {
         let builder = Node::builder()
             .state_machine(Store::new())
@@ -136,8 +138,8 @@ impl Process {
                 .args(arguments(dir.path(), address, peer).split(' '))
                 .env_clear()
                 .current_dir(&dir);
-            let (mut server, client) =
-                (skiff_test_support::Server::spawn(command), Client::new(address));
+            let mut server = skiff_test_support::Server::spawn(command);
+            let client = Client::new(address);
             let needs_login = |(code, _)| code == tonic::Code::InvalidArgument;
             let has_settled =
                 async || !server.runs() || client.barrier().await.err().is_none_or(needs_login);

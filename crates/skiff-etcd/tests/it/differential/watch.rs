@@ -65,8 +65,8 @@ struct Stream {
 
 impl Stream {
     fn open(server: &'static str, client: &Client) -> Self {
-        let ((requests, mut outbox), (inbox, responses)) =
-            (unbounded_channel(), unbounded_channel());
+        let (requests, mut outbox) = unbounded_channel();
+        let (inbox, responses) = unbounded_channel();
         let outbox = stream::poll_fn(move |context| {
             let wrap = |request| WatchRequest { request_union: Some(request) };
             outbox.poll_recv(context).map(|request| request.map(wrap))
@@ -150,7 +150,8 @@ impl Stream {
             return fail("too large a fragment");
         }
         self.fragments.extend(response.fragment.then_some(id));
-        (watch.last_revision, watch.is_within_fragments) = (revision_of(last), response.fragment);
+        watch.last_revision = revision_of(last);
+        watch.is_within_fragments = response.fragment;
         watch.events.append(&mut response.events);
         Ok(())
     }
@@ -173,7 +174,8 @@ pub(crate) struct History {
 impl History {
     /// Starts on an empty store.
     pub(crate) async fn start(etcd: &Client) -> Self {
-        let (mut stream, range_end) = (Stream::open("etcd", etcd), vec![0].into());
+        let mut stream = Stream::open("etcd", etcd);
+        let range_end = vec![0].into();
         stream.send(RequestUnion::CreateRequest(WatchCreateRequest {
             range_end,
             ..WatchCreateRequest::default()
@@ -244,7 +246,8 @@ pub(crate) struct Pair {
 
 impl Pair {
     pub(crate) fn open(etcd: &Client, skiff: &Client) -> Self {
-        let (etcd, skiff) = (Stream::open("etcd", etcd), Stream::open("skiff", skiff));
+        let etcd = Stream::open("etcd", etcd);
+        let skiff = Stream::open("skiff", skiff);
         Self { etcd, skiff, watches: BTreeMap::new(), is_catching_up: false, progress_revision: 0 }
     }
 
@@ -263,14 +266,16 @@ impl Pair {
 
     async fn exchange(&mut self, request: RequestUnion) -> Checked<WatchResponse> {
         self.send(&request);
-        let (etcd, skiff) = (self.etcd.reply().await?, self.skiff.reply().await?);
+        let etcd = self.etcd.reply().await?;
+        let skiff = self.skiff.reply().await?;
         compare(&request, &etcd, &skiff)?;
         etcd.ok_or_else(|| format!("neither server answered {request:?}"))
     }
 
     /// Sends a request that is refused, so that an answer to an earlier one would arrive first.
     async fn flush(&mut self) -> Checked {
-        let (key, range_end) = ("b".into(), "a".into());
+        let key = "b".into();
+        let range_end = "a".into();
         let request = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
         self.exchange(RequestUnion::CreateRequest(request)).await.map(drop)
     }
@@ -332,7 +337,8 @@ impl Pair {
     /// Sends a progress request, and compares the answers and all events so far.
     pub(crate) async fn progress(&mut self, history: &History, coverage: &mut Coverage) -> Checked {
         self.cancel_compacted(history, coverage).await?;
-        let (request, revision) = (RequestUnion::ProgressRequest(Empty {}), history.revision);
+        let request = RequestUnion::ProgressRequest(Empty {});
+        let revision = history.revision;
         let is_answered = |stream: &Stream| stream.has_progress_at(revision);
         // etcd may still answer repetitions of the last request.
         if mem::replace(&mut self.progress_revision, revision) == revision {

@@ -45,13 +45,19 @@ impl Plan {
     pub(crate) fn of_seed(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
         let mut upto = |most: u64| if rng.bool() { 0 } else { rng.u64(0..=most) };
-        let (lost, failed, repeated) = (upto(200), upto(100), upto(100));
-        let (delay, save, save_fails) = (upto(30), upto(60), upto(50));
-        let (apply, crashes) = (upto(20), upto(8));
+        let lost = upto(200);
+        let failed = upto(100);
+        let repeated = upto(100);
+        let delay = upto(30);
+        let save = upto(60);
+        let save_fails = upto(50);
+        let apply = upto(20);
+        let crashes = upto(8);
         let nodes = rng.usize(1..=5);
         let old = if nodes > 2 { rng.usize(0..=2) } else { 0 };
         let calls_at_once = if rng.u8(0..4) == 0 { rng.usize(2..=8) } else { 1 };
-        let (addresses, faults) = (rng.bool(), rng.u64(1_000..=6_000));
+        let addresses = rng.bool();
+        let faults = rng.u64(1_000..=6_000);
         Self {
             nodes,
             old,
@@ -278,7 +284,8 @@ impl World {
             let failed = Scheduled::Answered { peer, call, answer: None };
             return self.after(span, at, failed);
         }
-        let (to, from_run) = (self.peers_of(at)[peer], self.members[at].run);
+        let to = self.peers_of(at)[peer];
+        let from_run = self.members[at].run;
         for _ in 0..=usize::from(self.chance(self.plan.repeated)) {
             let span = self.span(self.plan.delay);
             let question = question.clone();

@@ -18,7 +18,8 @@ impl Old {
         };
         let asked = asked.expect("ours name their terms");
         if asked > self.term {
-            (self.term, self.voted_for) = (asked, None);
+            self.term = asked;
+            self.voted_for = None;
         }
         let agrees = asked == self.term
             && match question {

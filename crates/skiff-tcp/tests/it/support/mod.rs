@@ -84,7 +84,9 @@ impl Node {
             let noting = noting.clone();
             connection.listen(Inbox::new(move |signal| noting.note(signal)));
         });
-        let (cluster, name, listen) = (cluster.into(), name.into(), Some("127.0.0.1:0".into()));
+        let cluster = cluster.into();
+        let name = name.into();
+        let listen = Some("127.0.0.1:0".into());
         let local = Local { cluster, name, listen, ..Local::default() };
         node.address = node.transport.open(local, accepted).expect("it opens").expect("it listens");
         node

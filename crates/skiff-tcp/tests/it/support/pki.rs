@@ -75,7 +75,8 @@ impl Ca {
             vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
         params.not_before = OffsetDateTime::now_utc() - Duration::hours(1);
         params.not_after = OffsetDateTime::now_utc() + Duration::seconds(seconds_left);
-        let (key, serial) = (new_key(), getrandom::u64().unwrap());
+        let key = new_key();
+        let serial = getrandom::u64().unwrap();
         params.serial_number = Some(serial.into());
         let cert = params.signed_by(&key, &self.issuer).unwrap().pem();
         Holder { cert, key: key.serialize_pem(), serial }

@@ -25,7 +25,8 @@ impl Relay {
             for (client, target) in listener.incoming().flatten().zip(targets.iter().cycle()) {
                 let Ok(server) = TcpStream::connect(target) else { continue };
                 for (from, to) in [(&client, &server), (&server, &client)] {
-                    let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                    let from = from.try_clone().unwrap();
+                    let to = to.try_clone().unwrap();
                     let record = Arc::clone(&record);
                     thread::spawn(move || pass(from, to, chunk, &record));
                 }

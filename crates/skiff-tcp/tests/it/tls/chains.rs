@@ -30,7 +30,8 @@ fn a_revoked_intermediate_is_refused_even_if_it_is_listed() {
     let root = Ca::new("root");
     let middle = Ca::below(Some(&root), "middle", 3600);
     let lower = Ca::below(Some(&middle), "lower", 3600);
-    let (listed, crl) = ([&root, &middle, &lower], root.crl(&[&middle.holder()]));
+    let listed = [&root, &middle, &lower];
+    let crl = root.crl(&[&middle.holder()]);
     let crl = crl + &middle.crl(&[]) + &lower.crl(&[]);
     let own = Tls::from_pem(root.issue("peer/a").pem(&listed).crl(&*crl)).unwrap();
     assert_eq!((own.status().authorities.len(), own.status().revoked_authorities.len()), (1, 2));
@@ -40,9 +41,10 @@ fn a_revoked_intermediate_is_refused_even_if_it_is_listed() {
 
 #[test]
 fn an_expired_ca_is_named_and_its_holders_are_refused() {
-    let (root, expired) = (Ca::new("root"), Ca::below(None, "old", -60));
-    let (middle, orphan) =
-        (Ca::below(Some(&root), "old", -60), Ca::below(Some(&expired), "new", 60));
+    let root = Ca::new("root");
+    let expired = Ca::below(None, "old", -60);
+    let middle = Ca::below(Some(&root), "old", -60);
+    let orphan = Ca::below(Some(&expired), "new", 60);
     for pem in [
         expired.issue("peer/a").pem(&[&root, &expired]),
         orphan.issue("peer/a").pem(&[&expired, &orphan]),
@@ -66,7 +68,8 @@ fn a_ca_that_expires_later_ends_its_clients_connections() {
     };
     let (client, brief) = [2, 8].into_iter().find_map(issue).unwrap();
     let own = Tls::from_pem(root.issue("peer/a").pem(&[&root, &brief])).unwrap();
-    let (node, client) = (party(&own), party(&client));
+    let node = party(&own);
+    let client = party(&client);
     let _connection = client.dial(&node.address);
     reports(&node, "the CA \"CN=brief\", which expired");
 }
@@ -84,7 +87,8 @@ fn the_status_names_the_first_certificate_to_expire() {
 
 #[test]
 fn crl_applies_only_to_the_ca_that_signed_it() {
-    let (old, new) = (Ca::new("CA"), Ca::new("CA"));
+    let old = Ca::new("CA");
+    let new = Ca::new("CA");
     let pem = old.issue("peer/a").pem(&[&old, &new]);
     assert_refused(pem.clone().crl(old.crl(&[])), "no list from the trusted CA");
     assert_refused(pem.crl(Ca::new("CA").crl(&[])), "no list from the trusted CA");
@@ -92,8 +96,11 @@ fn crl_applies_only_to_the_ca_that_signed_it() {
 
 #[test]
 fn an_expired_decoy_does_not_hide_a_revocation() {
-    let (ca, namesake, decoy) = (Ca::new("CA"), Ca::new("CA"), Ca::below(None, "CA", -60));
-    let (revoked, valid) = (ca.issue("write/x"), ca.issue("write/y"));
+    let ca = Ca::new("CA");
+    let namesake = Ca::new("CA");
+    let decoy = Ca::below(None, "CA", -60);
+    let revoked = ca.issue("write/x");
+    let valid = ca.issue("write/y");
     let mut der = Der::default();
     der.authorities = vec![certificate(&namesake.pem), certificate(&ca.pem)];
     der.crls = vec![list(&namesake.crl(&[&valid])), list(&ca.crl(&[&revoked]))];
@@ -106,12 +113,13 @@ fn an_expired_decoy_does_not_hide_a_revocation() {
 #[test]
 fn crl_not_signed_by_a_listed_ca_is_matched_by_issuer_name() {
     let root = Ca::new("root");
-    let (middle, other) = (Ca::below(Some(&root), "middle", 3600), Ca::new("other"));
+    let middle = Ca::below(Some(&root), "middle", 3600);
+    let other = Ca::new("other");
     let holder = middle.issue("write/x");
     let chain = [&*holder.cert, &middle.pem].map(certificate);
     let mut der = Der::default();
-    (der.authorities, der.crls) =
-        (vec![certificate(&root.pem)], vec![list(&Ca::new("middle").crl(&[&holder]))]);
+    der.authorities = vec![certificate(&root.pem)];
+    der.crls = vec![list(&Ca::new("middle").crl(&[&holder]))];
     assert_eq!(Trust::new(&der).unwrap().check_client(&chain), Err("is revoked".to_owned()));
     der.authorities = [&*middle.pem, &other.pem].map(certificate).into();
     der.crls = vec![list(&root.crl(&[&middle.holder()]))];
@@ -140,8 +148,10 @@ fn a_listed_intermediate_is_revoked_only_by_its_own_issuer_whatever_the_names() 
 
 #[test]
 fn a_ca_file_is_trusted_whole_or_refused_with_the_line() {
-    let (one, two) = (Ca::new("one"), Ca::new("two"));
-    let (holder, first) = (one.issue("peer/a"), one.pem.lines().count() + 1);
+    let one = Ca::new("one");
+    let two = Ca::new("two");
+    let holder = one.issue("peer/a");
+    let first = one.pem.lines().count() + 1;
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
     let appended = |bytes: &[u8]| [one.pem.as_bytes(), bytes].concat();
     for (ca, line) in [

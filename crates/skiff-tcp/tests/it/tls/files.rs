@@ -20,7 +20,9 @@ fn write_all(dir: &Path, cas: [&Ca; 2]) {
 
 #[test]
 fn other_line_ends_and_encodings_work() {
-    let (dir, one, two) = (tempdir().unwrap(), Ca::new("one"), Ca::new("two"));
+    let dir = tempdir().unwrap();
+    let one = Ca::new("one");
+    let two = Ca::new("two");
     let variants: [fn(&str) -> Vec<u8>; 6] = [
         |text| text.replace('\n', "\r\n").into(),
         |text| format!("\u{feff}{text}").replace("\n-----BEGIN", "\n\u{feff}-----BEGIN").into(),
@@ -41,10 +43,13 @@ fn other_line_ends_and_encodings_work() {
 
 #[test]
 fn invalid_tls_files_are_reported_and_leave_the_configuration_unchanged() {
-    let (dir, one, two) = (tempdir().unwrap(), Ca::new("one"), Ca::new("two"));
+    let dir = tempdir().unwrap();
+    let one = Ca::new("one");
+    let two = Ca::new("two");
     write_all(dir.path(), [&one, &two]);
     let tls = Tls::from_dir(dir.path()).unwrap();
-    let (before, read) = (tls.status(), |name| fs::read_to_string(dir.path().join(name)).unwrap());
+    let before = tls.status();
+    let read = |name| fs::read_to_string(dir.path().join(name)).unwrap();
     let key = read("tls.key");
     let mut cases = vec![
         ("tls.key", one.issue("peer/a").key, "does not belong"),
@@ -85,7 +90,8 @@ fn invalid_tls_files_are_reported_and_leave_the_configuration_unchanged() {
 
 #[test]
 fn transport_reloads_changed_tls_files_automatically() {
-    let (dir, ca) = (tempdir().unwrap(), Ca::new("CA"));
+    let dir = tempdir().unwrap();
+    let ca = Ca::new("CA");
     ca.issue("peer/a").write(dir.path(), &[&ca]);
     let tls = Tls::from_dir(dir.path()).unwrap();
     let node = party(&tls);

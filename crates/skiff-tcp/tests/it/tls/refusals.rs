@@ -40,7 +40,8 @@ fn a_relay_sees_the_payload_on_no_lane() {
 
 #[test]
 fn dialer_and_listener_both_report_why_a_certificate_was_rejected() {
-    let (ca, foreign) = (Ca::new("CA"), Ca::new("foreign"));
+    let ca = Ca::new("CA");
+    let foreign = Ca::new("foreign");
     let revoked = ca.issue("admin/x");
     let own = ca.issue("peer/a").pem(&[&ca]).crl(ca.crl(&[&revoked]));
     let other_cluster = ca.issue_with(&["skiff://billing/peer/b"], 3600);
@@ -58,8 +59,8 @@ fn dialer_and_listener_both_report_why_a_certificate_was_rejected() {
         (revoked.pem(&[&ca]), "it is revoked", "is revoked"),
         (other_cluster.pem(&[&ca]), "belongs to cluster `orders`", "belongs to cluster `billing`"),
     ] {
-        let (server, dialler) =
-            (party(&Tls::from_pem(own.clone()).unwrap()), party(&Tls::from_pem(pem).unwrap()));
+        let server = party(&Tls::from_pem(own.clone()).unwrap());
+        let dialler = party(&Tls::from_pem(pem).unwrap());
         let _connection = dialler.dial(&server.address);
         reports(&dialler, at_dialler);
         reports(&server, at_listener);
@@ -104,7 +105,8 @@ fn an_unusable_certificate_gets_no_welcome() {
 
 #[test]
 fn a_client_certificate_cannot_serve() {
-    let (ca, runtime) = (Ca::new("CA"), runtime());
+    let ca = Ca::new("CA");
+    let runtime = runtime();
     let transport =
         TcpTransport::builder().tls(ca.tls("admin/a")).runtime(runtime.handle().clone());
     let local = Local { cluster: "orders".into(), name: "a".into(), ..Local::default() };
@@ -128,13 +130,15 @@ fn a_client_certificate_cannot_serve() {
 fn lanes_of_two_identities_do_not_join() {
     let ca = Ca::new("CA");
     let server = party(&ca.tls("peer/a"));
-    let (member, reader) = (ca.issue("peer/b"), ca.issue("read/b"));
+    let member = ca.issue("peer/b");
+    let reader = ca.issue("read/b");
     let lane = |lane, holder| {
         let mut socket = raw_tls(&server.address, &ca, Some(holder));
         socket.write_all(&preamble((1, 1), lane, 7)).unwrap();
         socket
     };
-    let (mut control, mut intruder) = (lane(LANES[0], &member), lane(LANES[1], &reader));
+    let mut control = lane(LANES[0], &member);
+    let mut intruder = lane(LANES[1], &reader);
     let _others = (lane(LANES[2], &member), lane(LANES[1], &member));
     control.read_exact(&mut [0; 20]).unwrap();
     assert_eq!(intruder.read(&mut [0]).unwrap_or(0), 0, "the intruder was welcomed");

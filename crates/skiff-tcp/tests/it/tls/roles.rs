@@ -41,7 +41,8 @@ enum Fate {
 
 /// Sends an envelope on a new connection, and then a request that every role may send.
 fn fate(ca: &Ca, role: Role, sent: &Envelope) -> Fate {
-    let (server, sender) = (party(&ca.tls("peer/a")), party(&ca.tls(&format!("{role}/x"))));
+    let server = party(&ca.tls("peer/a"));
+    let sender = party(&ca.tls(&format!("{role}/x")));
     let connection = sender.dial(&server.address);
     sender.wait_up();
     connection.send(sent.clone()).unwrap();
@@ -78,7 +79,8 @@ fn denial(client: &Node) -> String {
 
 #[test]
 fn each_role_sends_exactly_its_messages() {
-    let (ca, mut tried) = (Ca::new("CA"), BTreeSet::new());
+    let ca = Ca::new("CA");
+    let mut tried = BTreeSet::new();
     for (name, example) in examples().filter(|(_, one)| !matches!(one.body, Body::Hello(_))) {
         let needed = least_role(name);
         tried.insert(needed);
@@ -116,7 +118,8 @@ fn a_hello_must_match_the_certificate() {
 
 #[test]
 fn a_client_cannot_claim_a_node_id() {
-    let (ca, hello) = (Ca::new("CA"), hello("orders", "", Standing::Client));
+    let ca = Ca::new("CA");
+    let hello = hello("orders", "", Standing::Client);
     let as_member = Envelope { from: skiff_core::NodeId(2), ..hello.clone() };
     assert_eq!(fate(&ca, Role::Admin, &as_member), Fate::Disconnected);
     assert_eq!(fate(&ca, Role::Admin, &Envelope { group: 1, ..as_member }), Fate::Disconnected);
@@ -126,7 +129,8 @@ fn a_client_cannot_claim_a_node_id() {
 #[test]
 fn repeated_and_server_hellos_are_checked_against_the_certificate() {
     let ca = Ca::new("CA");
-    let (server, client) = (party(&ca.tls("peer/a")), party(&ca.tls("read/x")));
+    let server = party(&ca.tls("peer/a"));
+    let client = party(&ca.tls("read/x"));
     let _connection = client.dial(&server.address);
     server.wait_up();
     for name in ["a", "b"] {
@@ -141,7 +145,8 @@ fn repeated_and_server_hellos_are_checked_against_the_certificate() {
 fn client_quota_is_based_on_the_certificate_role() {
     let ca = Ca::new("CA");
     let builder = skiff_tcp::TcpTransport::builder().connections(8).tls(ca.tls("peer/a"));
-    let (server, client) = (Node::named(builder, "orders", "a"), party(&ca.tls("read/x")));
+    let server = Node::named(builder, "orders", "a");
+    let client = party(&ca.tls("read/x"));
     // These clients send no hello.
     let _connections: Vec<_> = (0..7).map(|_| client.dial(&server.address)).collect();
     assert_eq!(server.wait_down(), "too many client connections");

@@ -51,15 +51,18 @@ impl Drop for StopOnDrop<'_> {
 
 #[test]
 fn migration_and_rotation_lose_no_message_and_end_no_connection() {
-    let (old, new) = (Ca::new("old"), Ca::new("new"));
+    let old = Ca::new("old");
+    let new = Ca::new("new");
     let mut holders = ["peer/a", "peer/b"].map(|path| old.issue(path));
     let tls =
         holders.each_ref().map(|one| Tls::from_pem(one.pem(&[&old]).mode(Mode::Accept)).unwrap());
-    let (a, b) = (party(&tls[0]), party(&tls[1]));
+    let a = party(&tls[0]);
+    let b = party(&tls[1]);
     let outgoing = a.dial(&Relay::to(&[&b.address]).address);
     a.wait_up();
     b.wait_up();
-    let (incoming, stop) = (b.accepted().remove(0), AtomicBool::new(false));
+    let incoming = b.accepted().remove(0);
+    let stop = AtomicBool::new(false);
     let sent = thread::scope(|scope| {
         let pumps =
             [&incoming, &outgoing].map(|connection| scope.spawn(|| pump(&**connection, &stop)));
@@ -101,11 +104,13 @@ fn migration_and_rotation_lose_no_message_and_end_no_connection() {
 
 #[test]
 fn a_client_renews_its_socket_through_a_load_balancer() {
-    let (old, new) = (Ca::new("old"), Ca::new("new"));
+    let old = Ca::new("old");
+    let new = Ca::new("new");
     let tls = |path| Tls::from_pem(old.issue(path).pem(&[&old, &new])).unwrap();
-    let (own, [a, b, c]) =
-        (tls("read/x"), ["peer/a", "peer/b", "peer/c"].map(|path| party(&tls(path))));
-    let (client, balancer) = (party(&own), Relay::to(&[&a.address, &b.address, &c.address]));
+    let own = tls("read/x");
+    let [a, b, c] = ["peer/a", "peer/b", "peer/c"].map(|path| party(&tls(path)));
+    let client = party(&own);
+    let balancer = Relay::to(&[&a.address, &b.address, &c.address]);
     let _connection = client.dial(&balancer.address);
     issued_by(&[&a], Some("CN=old"));
     own.replace(new.issue("read/x").pem(&[&old, &new])).unwrap();
@@ -115,8 +120,10 @@ fn a_client_renews_its_socket_through_a_load_balancer() {
 
 #[test]
 fn revocation_distrust_and_require_end_open_connections() {
-    let (ca, other) = (Ca::new("CA"), Ca::new("other"));
-    let (own, revoked) = (ca.issue("peer/a"), ca.issue("peer/b"));
+    let ca = Ca::new("CA");
+    let other = Ca::new("other");
+    let own = ca.issue("peer/a");
+    let revoked = ca.issue("peer/b");
     let both = [&ca, &other];
     for (remote, after, reason) in [
         (revoked.pem(&both), own.pem(&[&ca]).crl(ca.crl(&[&revoked])), "is revoked"),
@@ -124,8 +131,9 @@ fn revocation_distrust_and_require_end_open_connections() {
         (ca.issue("peer/b").pem(&both).mode(Mode::Accept), own.pem(&both), "TLS is now required"),
     ] {
         let tls = Tls::from_pem(own.pem(&both).mode(Mode::Dial)).unwrap();
-        let (server, remote, bystander) =
-            (party(&tls), party(&Tls::from_pem(remote).unwrap()), party(&ca.tls("peer/c")));
+        let server = party(&tls);
+        let remote = party(&Tls::from_pem(remote).unwrap());
+        let bystander = party(&ca.tls("peer/c"));
         let connections = [&remote, &bystander].map(|node| node.dial(&server.address));
         remote.wait_up();
         bystander.wait_up();
@@ -141,9 +149,11 @@ fn revocation_distrust_and_require_end_open_connections() {
 #[test]
 fn a_plaintext_claim_does_not_survive_the_move_to_tls() {
     let ca = Ca::new("CA");
-    let (server, holder) = (ca.issue("peer/a").pem(&[&ca]).mode(Mode::Dial), ca.issue("read/x"));
+    let server = ca.issue("peer/a").pem(&[&ca]).mode(Mode::Dial);
+    let holder = ca.issue("read/x");
     let tls = Tls::from_pem(holder.pem(&[&ca]).mode(Mode::Accept)).unwrap();
-    let (server, client) = (party(&Tls::from_pem(server).unwrap()), party(&tls));
+    let server = party(&Tls::from_pem(server).unwrap());
+    let client = party(&tls);
     let connection = client.dial(&server.address);
     client.wait_up();
     connection.send(hello("orders", "b", Standing::Member)).unwrap();
@@ -194,7 +204,8 @@ fn expiry_ends_a_client_connection_but_not_a_member_connection() {
     let ca = Ca::new("CA");
     let server = party(&ca.tls("peer/a"));
     let brief = |uri| Tls::from_pem(ca.issue_with(&[uri], 5).pem(&[&ca])).unwrap();
-    let (member, tls) = (party(&brief("skiff://orders/peer/b")), brief("skiff://orders/read/x"));
+    let member = party(&brief("skiff://orders/peer/b"));
+    let tls = brief("skiff://orders/read/x");
     let client = party(&tls);
     let connections = [&member, &client].map(|node| node.dial(&server.address));
     assert!(server.wait_down().contains("skiff://orders/read/x expired at"));

@@ -189,7 +189,8 @@ fn shutdown_hello() -> Envelope {
 }
 
 fn hello_with_commit() -> Envelope {
-    let (durable, committed) = (Index(300), Index(299));
+    let durable = Index(300);
+    let committed = Index(299);
     envelope(Body::Hello(Box::new(Hello { durable, committed, ..Hello::default() })))
 }
 
@@ -238,7 +239,8 @@ fn newcomer(former: NodeId) -> Envelope {
 }
 
 fn newcomer_with_level() -> Envelope {
-    let (node, feature_level) = (NodeId(4), 2);
+    let node = NodeId(4);
+    let feature_level = 2;
     envelope(Body::Newcomer(Box::new(Newcomer { node, feature_level, ..Newcomer::default() })))
 }
 

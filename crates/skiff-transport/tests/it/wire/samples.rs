@@ -402,6 +402,7 @@ fn any_profile() -> impl Strategy<Value = Body> {
 
 pub(super) fn profile(lease_promise: u64, priority: u32) -> Body {
     let mut profile = skiff_transport::Profile::default();
-    (profile.lease_promise, profile.priority) = (lease_promise, priority);
+    profile.lease_promise = lease_promise;
+    profile.priority = priority;
     Body::Profile(profile)
 }

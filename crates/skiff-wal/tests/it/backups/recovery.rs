@@ -69,7 +69,8 @@ fn a_recovery_survives_a_power_cut_at_every_step() {
         halted.halt_after(step);
         let is_complete = recover(&halted).is_ok();
         for kept in 0..8 {
-            let (disk, mut nth) = (halted.fork(), 0);
+            let disk = halted.fork();
+            let mut nth = 0;
             disk.crash(|_| {
                 nth += 1;
                 if kept >> (nth % 3) & 1 == 1 { Fate::Keep } else { Fate::Drop }

@@ -132,7 +132,8 @@ impl Model {
     #[track_caller]
     pub fn of(opened: &Opened<SimDisk>) -> Self {
         let recovered = &opened.recovered;
-        let (base, last) = (recovered.base, recovered.last);
+        let base = recovered.base;
+        let last = recovered.last;
         let entries = if base == last {
             Vec::new()
         } else {
@@ -167,7 +168,8 @@ impl Model {
         let mut states = vec![self.clone()];
         let mut now = self.clone();
         if let Some(base) = write.begin_after {
-            (now.base, now.entries) = (base, Vec::new());
+            now.base = base;
+            now.entries = Vec::new();
             states.push(now.with_raised_term());
         }
         if let Some(base) = write.compact_to {

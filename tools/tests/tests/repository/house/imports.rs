@@ -21,7 +21,8 @@ pub(super) fn of_directory(crates: &Path, dir: &str) -> (Graph, String) {
         let is_exempt = names.iter().any(|name| ["bin", "main", "testing", "tests"].contains(name));
         (!is_exempt).then(|| (names.join("::"), text))
     });
-    let (graph, parent) = (graph(modules), format!("crate{below}/").replace('/', "::"));
+    let graph = graph(modules);
+    let parent = format!("crate{below}/").replace('/', "::");
     assert!(graph.values().flatten().any(|module| module.starts_with(&parent)), "{dir} is unused");
     (graph, parent)
 }
@@ -29,7 +30,8 @@ pub(super) fn of_directory(crates: &Path, dir: &str) -> (Graph, String) {
 /// The files that are part of a cycle.
 pub(super) fn cyclic(graph: &Graph) -> impl Iterator<Item = &String> {
     graph.keys().filter(|start| {
-        let (mut seen, mut pending) = (BTreeSet::new(), vec![*start]);
+        let mut seen = BTreeSet::new();
+        let mut pending = vec![*start];
         while let Some(module) = pending.pop() {
             pending.extend(graph[module].iter().filter(|next| seen.insert(*next)));
         }
@@ -63,7 +65,8 @@ fn graph(modules: impl Iterator<Item = (String, String)>) -> Graph {
 }
 
 fn parse(text: &str) -> File {
-    let (mut file, mut declaration) = (File::default(), String::new());
+    let mut file = File::default();
+    let mut declaration = String::new();
     for line in text.lines().take_while(|line| !line.ends_with("mod tests {")) {
         let line = line.split("//").next().unwrap().trim();
         let is_use =
