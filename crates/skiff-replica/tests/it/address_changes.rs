@@ -1,4 +1,4 @@
-//! Several members come back at other addresses at once, and are told of nobody's new one.
+//! Several members restart at new addresses at once, without knowing each other's new address.
 
 use skiff_replica::{Call, MemberChange};
 use skiff_transport::{Body, Standing};
@@ -8,7 +8,7 @@ use crate::world::{Answer, SECOND, Spec, World, stranger::Stranger};
 const THREE: [&str; 3] = ["a", "b", "c"];
 const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// A cluster in which `a` is down and has missed an entry, so that it cannot lead.
+/// Returns a cluster in which `a` is down and has missed an entry, so that `a` cannot lead.
 fn without_a(names: &[&str]) -> World {
     let mut world = World::new();
     names.iter().for_each(|name| world.add(name, Spec::peers(names)));
@@ -31,7 +31,7 @@ fn move_at_once(world: &mut World, names: &[&str]) {
     names.iter().for_each(|name| world.start(name));
 }
 
-/// The log of each of these comes to say where all of them are, and a command reaches them.
+/// Waits until each named node's log has all their addresses, and a command reaches them all.
 fn go_on(world: &mut World, names: &[&str]) {
     let knows_all = |world: &World, name| {
         let Some(core) = world.status(name).core else { return false };
@@ -44,7 +44,8 @@ fn go_on(world: &mut World, names: &[&str]) {
     world.until("all have all", |world| names.iter().all(|name| world.value(name) == 3));
 }
 
-/// Of three one led, and the other never heard of it. Of five nobody got more than two votes.
+/// Without discovery, one of three nodes would never hear from the leader, and no candidate among
+/// five would get more than two votes.
 #[test]
 fn moved_nodes_discover_each_other_through_an_unmoved_node() {
     for names in [&THREE[..], &FIVE] {

@@ -86,7 +86,7 @@ fn concurrent_snapshot_requests_are_coalesced_and_cover_applied_entries() {
     assert!(same.iter().all(|one| *one == same[0]), "they are told of one");
     assert_eq!(snapshots_begun(&world, &leader), 1);
 
-    // While one is taken, more is applied: whoever asks then gets a later one.
+    // An entry is applied during the first snapshot, so the second request gets a later snapshot.
     let first = world.call(&leader, Call::Snapshot, PATIENCE);
     command(&mut world, &leader, 2);
     let applied = applied(&world, &leader);
@@ -120,7 +120,7 @@ fn backup_contains_every_acknowledged_command() {
         command(&mut world, &leader, number);
     }
     let acknowledged = core(&world, &leader).committed;
-    // The follower may not even know yet that all of it is committed.
+    // The follower may not know yet that all these entries are committed.
     let offer = begin(&mut world, &follower);
     assert!(offer.position.index >= acknowledged, "{offer:?}");
     let mut content = Vec::new();
@@ -163,7 +163,7 @@ fn backup_respects_the_snapshot_rate_limit() {
     assert!(world.now.since(begun) < 3 * SECOND, "and is given as fast as it may");
 }
 
-/// What is sent at once, and what may be on its way to one member, by default.
+/// The default chunk size, and the default limit on bytes in flight to one member.
 const PIECE: u64 = 256 << 10;
 const WINDOW: u64 = 4 << 20;
 
@@ -197,7 +197,7 @@ fn snapshot_transfer_to_a_follower_respects_the_rate_limit() {
     world.until("it has all", |world| world.value(&lags) == 400_020);
 }
 
-/// Whoever is slow to keep what it is sent is not flooded.
+/// A member that is slow to store chunks is not flooded.
 #[test]
 fn snapshot_bytes_in_flight_are_limited_by_the_window() {
     let mut world = World::new();
@@ -250,7 +250,7 @@ fn snapshot_file_is_retained_while_a_backup_reads_it() {
         let call = world.call(&leader, piece(Some(offer.position), 0, 10), PATIENCE);
         world.wait(&call)
     };
-    // One newer one may come, since two are kept; another must wait.
+    // Two snapshots are retained, so one newer snapshot may be taken, but the next must wait.
     command(&mut world, &leader, 2);
     take(&mut world, &leader);
     command(&mut world, &leader, 3);
@@ -260,7 +260,7 @@ fn snapshot_file_is_retained_while_a_backup_reads_it() {
         assert!(matches!(ask(&mut world), Answer::Told(_)));
         assert!(world.answer(&later).is_none(), "the file would be gone");
     }
-    // Nobody asks any more: what waits goes on.
+    // The client stops requesting chunks, so the waiting snapshot proceeds.
     world.run(15 * SECOND);
     let Some(Answer::Told(taken)) = world.answer(&later) else { panic!("nothing was taken") };
     let taken = Taken::decode(&taken).expect("it says what was taken");
@@ -270,8 +270,8 @@ fn snapshot_file_is_retained_while_a_backup_reads_it() {
     assert_eq!(error.code(), "ESNAPSHOTGONE", "{error}");
 }
 
-/// A follower that was sent a snapshot while somebody copied an older one answered that it cannot read it, and
-/// whoever made the backup gave up.
+/// A follower can receive a snapshot while a client copies an older one. Reporting that as a read
+/// failure would make the client abandon its backup.
 #[test]
 fn backup_of_a_superseded_snapshot_fails_with_snapshot_gone() {
     let mut world = World::of_three();
@@ -306,8 +306,8 @@ fn chunk_requests_for_unknown_snapshots_are_rejected() {
     assert!(world.is_running(&leader));
 }
 
-/// The only file that a follower could be brought up to date with is damaged: the leader writes it anew, although
-/// nothing was committed since it was taken.
+/// The only snapshot that could bring a follower up to date is corrupt. The leader writes it again,
+/// although nothing has been committed since it was taken.
 #[test]
 fn corrupt_snapshot_is_replaced() {
     let mut world = World::new();

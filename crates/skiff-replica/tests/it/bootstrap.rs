@@ -1,10 +1,10 @@
-//! How clusters come about, and that they never come about twice.
+//! Bootstrap creates a cluster, and never creates it twice.
 
 use skiff_replica::{Event, Input, InstanceId, Refusal, ReplicaError, Standing, State, Waiting};
 
 use crate::world::{Answer, MS, SECOND, Spec, World, instances, node::Crash};
 
-/// All nodes serve one cluster: a command given to its leader reaches all of them.
+/// Asserts that the nodes form one cluster: a command sent to the leader reaches all of them.
 fn serves(world: &mut World, names: &[&str]) {
     let leader = world.elect();
     let call = world.command(&leader, 5);
@@ -87,7 +87,7 @@ fn unlisted_node_blocks_bootstrap() {
     assert!(words.iter().any(|words| words.starts_with("`d` at")), "{words:?}");
 }
 
-/// Four and five nodes with equal lists, whatever the order they come in and the cuts between them.
+/// Four or five nodes with equal peer lists form one cluster, for any start order and partition.
 #[test]
 fn one_cluster_from_one_set() {
     let names = ["a", "b", "c", "d", "e"];
@@ -155,8 +155,8 @@ fn two_nodes_of_one_name_are_refused_with_both_addresses() {
     );
 }
 
-/// The founder crashes at each of its early jobs in turn, before doing it or right after; then the
-/// first leader does. They return.
+/// The founder crashes at each of its early jobs in turn, just before or just after the job. Then
+/// the first leader crashes. Both restart.
 #[test]
 fn founder_killed_early() {
     for jobs in 0..40 {
@@ -181,7 +181,7 @@ fn founder_killed_early() {
     }
 }
 
-/// The same for one that takes the genesis, and for all at once.
+/// The same crashes hit a node that adopts the genesis, and all nodes at once.
 #[test]
 fn others_killed_early() {
     for jobs in 0..40 {
@@ -203,7 +203,7 @@ fn others_killed_early() {
     }
 }
 
-/// Nodes that each join the others one after the other, as the original's users do.
+/// Each node joins the other nodes one at a time, as users of the original Skiff do.
 #[test]
 fn staged_joins() {
     let mut world = World::new();
@@ -211,7 +211,8 @@ fn staged_joins() {
     for name in names {
         world.add(name, Spec::default());
     }
-    // First in pairs, then in a ring, then all; an address as name by one, as number by another.
+    // Join in pairs, then in a ring, then all to all. One node is addressed both by host name and
+    // by IP address.
     for (name, peer) in [("a", "b"), ("b", "a"), ("c", "d"), ("d", "c")] {
         world.join(name, &format!("{peer}:1"));
     }
@@ -231,7 +232,7 @@ fn staged_joins() {
     serves(&mut world, &names);
 }
 
-/// A list that may still grow keeps the others waiting, whatever theirs are.
+/// A peer list that is still open delays bootstrap, even if the other nodes' lists are closed.
 #[test]
 fn bootstrap_waits_for_peer_lists_to_close() {
     let mut world = World::new();
@@ -245,7 +246,7 @@ fn bootstrap_waits_for_peer_lists_to_close() {
     serves(&mut world, &["a", "b"]);
 }
 
-/// Pairs that are left alone for long are two clusters, which refuse each other.
+/// Two pairs that stay separate for long enough become two clusters, which reject each other.
 #[test]
 fn separately_bootstrapped_pairs_report_two_clusters() {
     let mut world = World::new();
@@ -271,7 +272,7 @@ fn separately_bootstrapped_pairs_report_two_clusters() {
     assert!(world.is_running("a") && world.is_running("c"));
 }
 
-/// Two of three come back empty; the third is up, comes later, or never does.
+/// Two of three nodes restart empty. The third is running, starts later, or never starts.
 #[test]
 fn two_of_three_wiped() {
     for third in ["up", "later", "never"] {
@@ -393,7 +394,7 @@ fn lone_node_bootstraps_after_a_timeout() {
     world.until("it leads", |world| world.status("a").state == State::Leader);
 }
 
-/// The order of the original's README: start first, join then.
+/// The original's README starts a node first and joins afterwards.
 #[test]
 fn join_after_start() {
     let mut world = World::new();
@@ -405,7 +406,7 @@ fn join_after_start() {
     serves(&mut world, &["a", "b"]);
 }
 
-/// A command before the join founds alone; the join that comes later cannot undo it.
+/// A command before the join bootstraps a single-node cluster, which the later join cannot undo.
 #[test]
 fn join_after_a_command_reports_an_error() {
     let mut world = World::new();
@@ -437,7 +438,7 @@ fn bootstrap_replicates_the_founders_state_and_reports_replaced_state() {
     assert!(!replaced("a") && !replaced("b") && replaced("c"));
 }
 
-/// Also by the node whose name is the founder's: what it holds itself has no part in it.
+/// A node with the founder's name also adopts the genesis, and discards its own initial state.
 #[test]
 fn rolled_back_founder_adopts_the_clusters_genesis() {
     let mut world = World::of_three();
@@ -470,7 +471,7 @@ fn oversized_initial_state_is_sent_in_chunks() {
     assert!(["b", "c"].iter().all(|name| world.history(name).starts_with(&first)));
     let formed = |event: &Event| matches!(event, Event::Formed { .. });
     assert!(["a", "b", "c"].iter().all(|name| world.events(name).iter().any(formed)));
-    // One that comes later gets it from one that got it so.
+    // A later node receives the genesis from a node that itself received it this way.
     world.crash("a");
     world.wipe("b");
     world.start("a");

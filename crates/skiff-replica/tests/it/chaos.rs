@@ -1,5 +1,5 @@
-//! Many random lives of small clusters: nodes crash at any job, come back, are cut off, lose their
-//! disk. Whatever happens, there is one cluster, and what was acknowledged stays.
+//! Random runs of small clusters, in which nodes crash at any job, restart, are partitioned and
+//! lose their disks. There is always just one cluster, and no acknowledged command is lost.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use skiff_replica::{Consistency, Standing};
 
 use crate::world::{Answer, CallId, MS, SECOND, Spec, World, node::Crash};
 
-/// Numbers that look random and are the same each time.
+/// A deterministic pseudo-random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -31,7 +31,7 @@ struct Life<'a> {
     wipes: u64,
     number: i64,
     calls: Vec<(i64, CallId)>,
-    /// Instances in which anything was ever applied.
+    /// The cluster instances that have applied any entry.
     alive: BTreeSet<u128>,
 }
 
@@ -90,7 +90,7 @@ impl<'a> Life<'a> {
         self.check();
     }
 
-    /// What must hold at any time.
+    /// Checks the invariants.
     fn check(&mut self) {
         let running = self.names.iter().filter(|name| self.world.is_running(name));
         let members: Vec<_> = running
@@ -112,7 +112,7 @@ impl<'a> Life<'a> {
         assert!(self.alive.len() <= 1, "two clusters have done something: {:?}", self.alive);
     }
 
-    /// All comes back and is well.
+    /// Heals all partitions and restarts all nodes.
     fn recover(&mut self) {
         for one in self.names {
             for other in self.names {
@@ -129,7 +129,7 @@ impl<'a> Life<'a> {
         self.check();
     }
 
-    /// Whether everything that was acknowledged is in this history, once, and nothing twice.
+    /// Asserts that `history` contains every acknowledged command, and no command twice.
     fn check_acknowledged(&self, history: &[i64]) -> usize {
         let once: BTreeSet<_> = history.iter().collect();
         assert_eq!(once.len(), history.len(), "something was done twice: {history:?}");
@@ -162,7 +162,7 @@ fn crashes_and_partitions_lose_no_acknowledged_command() {
     assert!(acknowledged > 300, "only {acknowledged} commands were acknowledged");
 }
 
-/// A minority loses its disks at any time, also while the cluster forms.
+/// A minority of the nodes lose their disks at any time, including during bootstrap.
 #[test]
 fn disk_loss_never_bootstraps_a_second_cluster() {
     let mut served = 0;

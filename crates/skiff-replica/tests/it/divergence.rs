@@ -1,4 +1,4 @@
-//! The state machines of all members are compared, and one that holds something else ends its node.
+//! The members compare their state machines, and a node whose state has diverged stops.
 
 use skiff_replica::{
     Call, Comparison, Encoded, Event, Index, Input, Outcome, Refused, ReplicaError, StartError,
@@ -25,7 +25,8 @@ fn add(world: &mut World, name: &str, by: i64) {
     assert!(matches!(world.wait(&call), Answer::Response(_)));
 }
 
-/// Why a node has stopped: the last entry after which it was equal, and the one after which it was not.
+/// For a node that stopped as diverged, returns the last index at which its state matched and the
+/// index at which it did not.
 fn differs(world: &World, name: &str) -> Option<(Option<Index>, Index)> {
     match world.stopped(name)? {
         Err(ReplicaError::Differs { agreed, index }) => Some((*agreed, *index)),
@@ -70,7 +71,7 @@ fn diverged_follower_stops_and_reports_the_index_range() {
     let told = |event: &Event| matches!(event, Event::ReplicasDiffer(found) if *found == all);
     assert!(world.events(&leader).iter().any(told));
 
-    // It is not to be trusted at the next start either, however it is started, but for one that begins anew.
+    // The diverged node also refuses to restart, unless it rejoins as a new node.
     world.start(&sick);
     let stopped = world.stopped(&sick).cloned();
     let expected = StartError::Differs { name: sick.clone() };
@@ -98,7 +99,7 @@ fn diverged_leader_stops_and_a_new_leader_is_elected() {
     add(&mut world, &next, 1);
 }
 
-/// A cluster, its leader, and a follower that has found this very moment that it differs.
+/// Returns a cluster, its leader, and a follower that has just detected its own divergence.
 fn just_found_out() -> (World, String, String) {
     let mut world = three_forwarding();
     let leader = world.elect();
@@ -128,7 +129,8 @@ fn diverged_node_warns_if_it_cannot_persist_the_divergence() {
     assert!(world.events(&sick).iter().any(warns));
 }
 
-/// It said hello with the term 0 while it ended. Who met it then took it for an old copy, and it ended for that.
+/// If the stopping node advertised term 0, a peer would report a stale data directory, and the node
+/// would stop with that error instead.
 #[test]
 fn diverged_node_advertises_its_term_and_durable_index_until_it_stops() {
     let (mut world, leader, sick) = just_found_out();
@@ -157,7 +159,7 @@ fn divergence_without_a_majority_is_reported_and_stops_no_node() {
         let told = world.events(name).iter().filter(|one| matches!(one, Event::ReplicasDiffer(_)));
         assert_eq!(told.count(), 1, "{name}");
     }
-    // The third comes back, gets to the same entry, and decides it.
+    // The third node restarts, reaches the same entry, and breaks the tie.
     world.start(&others[0]);
     world.until("the sick one ends", |world| world.stopped(&others[1]).is_some());
     assert_eq!(differs(&world, &others[1]), Some((None, all.index)));
@@ -213,7 +215,7 @@ fn state_replaced_by_a_snapshot_is_not_reported_as_diverged() {
     }
     let leader = world.elect();
     let sick = followers(&world, &leader)[0].clone();
-    // It says what it held, hears nothing from the others, and is then given what they hold.
+    // The follower diverges while it is partitioned, and then receives the other nodes' state.
     for other in ["a", "b", "c"].iter().filter(|name| **name != sick) {
         world.cut(&sick, other);
     }
@@ -243,7 +245,7 @@ fn comparison_requires_every_member_to_support_its_feature_level() {
     world.elect();
     let asked = ["a", "b"].map(|name| compare(&mut world, name));
     for call in asked {
-        // An old leader does not even know the question.
+        // A leader of an older version does not know this request.
         let answer = world.wait(&call);
         let Answer::Refused(refused) = answer else { panic!("{answer:?}") };
         let is_known = matches!(refused, Refused::Unsupported { .. } | Refused::Timeout { .. });
@@ -257,7 +259,7 @@ fn comparison_requires_every_member_to_support_its_feature_level() {
     let call = compare(&mut world, "a");
     assert_eq!(found(&mut world, &call).equal, ["a", "b", "c"]);
 
-    // There is no way back.
+    // A downgrade is no longer possible.
     world.crash("c");
     world.spec("c").level = Some(1);
     world.start("c");
@@ -266,7 +268,7 @@ fn comparison_requires_every_member_to_support_its_feature_level() {
     assert_eq!(world.stopped("c"), Some(&Err(ReplicaError::Start(expected))));
 }
 
-/// Until it has its place again, a wiped node is a member twice under one name.
+/// Until a wiped node has replaced its former ID, the membership lists its name twice.
 #[test]
 fn rejoining_node_is_listed_once_in_a_comparison() {
     let mut world = three_forwarding();

@@ -15,7 +15,7 @@ use crate::world::{
     three_forwarding,
 };
 
-/// A follower that forwards, and a leader whose words are ours to choose.
+/// A forwarding follower with a mock leader.
 struct Forwarding {
     world: World,
     leader: Stranger,
@@ -88,9 +88,9 @@ fn another_nodes_refusal_reaches_the_caller_as_it_is() {
     assert_eq!(refused(&mut forwarding.world, &call), CommandError::Busy { bytes: 77 });
 }
 
-/// A command that was passed on was taken for a new one by each node and went round for ever; under
-/// load answers went to the wrong caller. Here two nodes believe each other to lead: each sends the
-/// other's requests back.
+/// A forwarded command must not count as new at each node and loop for ever, and under load each
+/// response must reach its own caller. Here, each of two nodes takes the other for the leader and
+/// sends its requests back.
 #[test]
 fn forward_once_and_to_whom_asked() {
     let mut forwarding = Forwarding::new();
@@ -117,7 +117,7 @@ fn forward_once_and_to_whom_asked() {
     assert!(matches!(forwarding.world.answer(&call), Some(Answer::Refused(_))));
     assert_eq!(forwarding.world.status("b").waiting_calls, 0);
 
-    // Many at once, through nodes that do not lead, while leaders change: each answer is its own.
+    // Send many commands through followers while the leader changes. Each gets its own response.
     let mut world = three_forwarding();
     let mut calls = Vec::new();
     let mut number = 0;
@@ -196,7 +196,7 @@ fn a_client_is_served_like_a_local_caller() {
     assert_eq!(refusal.leader, Some((leader.clone(), format!("{leader}:1"))));
 }
 
-/// Bytes that are no command never enter the log.
+/// Bytes that do not decode as a command never enter the log.
 #[test]
 fn undecodable_command() {
     for forwarding in [false, true] {
@@ -240,7 +240,7 @@ fn request_before_the_handshake_is_rejected_and_counted() {
     assert_eq!(world.wait(&call), Answer::Response(1), "others are served");
 }
 
-/// A client cannot speak as a member, and a member not as another.
+/// A client cannot send as a member, and a member cannot send as another member.
 #[test]
 fn message_with_a_forged_sender_is_dropped() {
     let mut world = World::of_three();

@@ -1,5 +1,5 @@
-//! Disks without room: commands are refused before a write fails, by those who would have to write
-//! them; all else goes on.
+//! Full disks: the nodes that would have to write a command reject it before a write fails.
+//! Everything else keeps working.
 
 use skiff_core::NodeId;
 use skiff_replica::{
@@ -17,14 +17,14 @@ const MEBI: u64 = 1 << 20;
 const MARK: u64 = 96 * MEBI;
 const ENOUGH: u64 = 120 * MEBI;
 
-/// The node's store says how much room it has.
+/// Reports the free disk space to the node, as its store would.
 fn measure(world: &mut World, name: &str, free: u64) {
     let room = Room { path: "/data".into(), free, own: 0, total: 1 << 40, step: 16 * MEBI, log: 0 };
     world.input(name, Input::Room { room: Some(room) });
     world.run(MS);
 }
 
-/// Nobody but the leader could do better.
+/// Fills the followers' disks, so that no follower would be a better leader.
 fn fill_others(world: &mut World, leader: &str) {
     for name in followers(world, leader) {
         measure(world, &name, 0);
@@ -46,7 +46,7 @@ fn assert_full(world: &mut World, call: &CallId) {
     assert!(world.now.since(before) <= 5 * MS, "at once");
 }
 
-/// How often a node has told that it is full, that a write was refused, and that there is room again.
+/// Counts the node's `Full`, `WriteRefused` and `RoomAgain` events.
 fn told(world: &World, name: &str) -> [usize; 3] {
     let count = |is: fn(&Event) -> bool| world.events(name).iter().filter(|one| is(one)).count();
     [
@@ -72,7 +72,7 @@ fn leader_rejects_commands_below_the_free_space_watermark() {
         assert_full(&mut world, &call);
         assert_eq!(world.status(&leader).core.map(|core| core.last), last, "nothing is appended");
     }
-    // It stays in office for as long as no write fails.
+    // The leader keeps its leadership for as long as no write fails.
     world.run(5 * SECOND);
     assert_eq!((world.leader(), world.status(&leader).term), (Some(leader.clone()), term));
     free_all(&mut world, &leader);
@@ -164,7 +164,7 @@ fn reads_and_elections_continue_without_free_space() {
     assert_full(&mut world, &call);
 }
 
-/// What a follower could not write it writes later, and the leader goes on without.
+/// The follower repeats the refused write later, and the leader continues without it meanwhile.
 #[test]
 fn a_follower_with_a_full_disk_does_not_make_the_leader_refuse() {
     let mut world = World::of_three();
@@ -187,8 +187,8 @@ fn a_follower_with_a_full_disk_does_not_make_the_leader_refuse() {
     assert_eq!(told(&world, &full), [1, 1, 1]);
 }
 
-/// What was in the refused write may take effect, and does; whatever comes later is refused at once,
-/// and never does.
+/// A command in the refused write may take effect, and does. Later commands are rejected at once
+/// and never take effect.
 #[test]
 fn sole_voter_with_a_full_disk_rejects_new_commands() {
     let mut world = World::new();
@@ -216,7 +216,7 @@ fn sole_voter_with_a_full_disk_rejects_new_commands() {
     assert_eq!((told(&world, "a"), world.history("a")), ([0, 1, 1], vec![1, 2]));
 }
 
-/// The second write is refused while a command waits for the office.
+/// The second write is refused while a command waits for the node to become leader.
 #[test]
 fn sole_voter_with_a_full_disk_rejects_held_commands() {
     let mut world = World::new();

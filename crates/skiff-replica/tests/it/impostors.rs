@@ -6,7 +6,7 @@ use skiff_transport::{self as wire, Body, Digest};
 
 use crate::world::{Answer, MS, PATIENCE, SECOND, Spec, World, followers, stranger::Stranger};
 
-/// A node named `z` that claims the ID of `member`, and a later run than any that was seen.
+/// A node named `z` that claims the ID of `member`, with a higher boot counter than any seen.
 fn impostor(world: &World, member: &str) -> Stranger {
     let status = world.status(member);
     let mut stranger = Stranger::new(status.node.0, "z");

@@ -1,4 +1,4 @@
-//! Leadership that is handed over, nodes that stop, and what is told afterwards of what was under way.
+//! Leadership transfer, graceful shutdown, and the outcomes of requests that were in flight.
 
 use skiff_core::{NodeId, TransferFailure};
 use skiff_replica::{
@@ -86,10 +86,10 @@ fn each_transfer_failure_has_its_own_error() {
     assert_eq!(not_transferred(&mut world, &call), TransferError::NotTransferred { why });
 }
 
-/// Commands that come during a transfer wait for its end: then they go where they would have gone.
+/// Commands that arrive during a transfer wait until it ends, and are then routed as usual.
 #[test]
 fn commands_wait_for_the_end_of_a_transfer() {
-    // Nobody passes commands on: they are refused, and it is said who leads.
+    // Without forwarding, the command is rejected with the name of the new leader.
     let mut world = World::of_three();
     let leader = world.elect();
     let to = followers(&world, &leader)[0].clone();
@@ -102,7 +102,7 @@ fn commands_wait_for_the_end_of_a_transfer() {
     let call = world.command(&to, 2);
     assert_eq!(world.wait(&call), Answer::Response(2));
 
-    // They are passed on.
+    // With forwarding, the commands go to the new leader.
     let mut world = three_forwarding();
     let leader = world.elect();
     let done = transfer(&mut world, &leader, None);
@@ -113,7 +113,7 @@ fn commands_wait_for_the_end_of_a_transfer() {
     assert_eq!(sums.len(), 10);
     assert!(sums.contains(&Answer::Response(10)), "{sums:?}");
 
-    // It does not come about: the one that led takes them.
+    // If the transfer fails, the old leader accepts the commands.
     let mut world = World::of_three();
     let leader = world.elect();
     let to = followers(&world, &leader)[0].clone();
@@ -128,7 +128,7 @@ fn commands_wait_for_the_end_of_a_transfer() {
     assert_eq!(world.leader(), Some(leader));
 }
 
-/// How long the world took for something.
+/// Returns the virtual time that `what` takes.
 fn time(world: &mut World, what: impl FnOnce(&mut World)) -> u64 {
     let begun = world.now;
     what(world);
@@ -172,7 +172,7 @@ fn graceful_shutdown_without_a_successor_is_prompt() {
         let took = time(&mut world, |world| stop(world, &name));
         assert!(took < 50 * MS, "{took}");
     }
-    // There is nobody left to hand over to, and what waits for a quorum waits in vain.
+    // No node is left to take over leadership, and a command cannot reach a quorum.
     let call = world.command(&leader, 1);
     world.run(MS);
     let took = time(&mut world, |world| stop(world, &leader));
@@ -228,8 +228,8 @@ fn was_told_to_leave(said: &[Envelope]) -> bool {
     said.iter().any(|envelope| matches!(&envelope.body, Body::Hello(hello) if hello.leaving))
 }
 
-/// A client's request may be on its way when a node stops. So it is told first, and the node ends only
-/// when the client has said that it waits for nothing.
+/// A client's request may be in flight when a node stops. So the node notifies the client first,
+/// and exits only once the client confirms that it awaits no response.
 #[test]
 fn graceful_shutdown_waits_for_clients_to_disconnect() {
     let mut world = World::of_three();
@@ -242,7 +242,7 @@ fn graceful_shutdown_waits_for_clients_to_disconnect() {
     world.run(100 * MS);
     assert!(world.is_running(&leader), "the client has not said farewell");
     assert!(was_told_to_leave(world.said_to(&leader, link)));
-    // This one was on its way.
+    // This request was already in flight.
     world.strange(&leader, link, command(2));
     world.run(10 * MS);
     let said = world.said_to(&leader, link).to_vec();
@@ -256,7 +256,7 @@ fn graceful_shutdown_waits_for_clients_to_disconnect() {
     world.run(10 * MS);
     assert!(!world.is_running(&leader), "nothing keeps it");
 
-    // One that never says so keeps it for a while, and no longer.
+    // A client that never confirms delays the shutdown only for a limited time.
     let next = world.elect();
     let link = world.stranger(&next);
     world.strange(&next, link, hello(false));
@@ -265,7 +265,8 @@ fn graceful_shutdown_waits_for_clients_to_disconnect() {
     assert!((1000 * MS..1600 * MS).contains(&took), "{took}");
 }
 
-/// A follower that passed commands on to a leader that stops gets all its answers, and passes on no more.
+/// A follower gets a response to each command that it forwarded to a stopping leader, and forwards
+/// no more commands to that leader.
 #[test]
 fn commands_forwarded_to_a_stopping_leader_are_not_lost() {
     let mut world = three_forwarding();
@@ -301,7 +302,7 @@ fn full_leader_transfers_leadership_to_a_voter_with_free_space() {
     let mut world = World::of_three();
     let leader = world.elect();
     let others = followers(&world, &leader);
-    // One of them has no room either, and says so with its next hello.
+    // One follower is out of space too, and reports that in its next hello.
     measure(&mut world, &others[0], 0);
     world.run(SECOND);
     measure(&mut world, &leader, 0);
@@ -312,7 +313,7 @@ fn full_leader_transfers_leadership_to_a_voter_with_free_space() {
     world.run(SECOND);
     let call = world.command(&others[1], 1);
     assert_eq!(world.wait(&call), Answer::Response(1));
-    // Now nobody has any: it stays, and refuses.
+    // Now no node has free space, so the leader stays and rejects commands.
     measure(&mut world, &leader, 0);
     world.run(SECOND);
     measure(&mut world, &others[1], 0);
@@ -320,15 +321,15 @@ fn full_leader_transfers_leadership_to_a_voter_with_free_space() {
     assert_eq!(world.leader(), Some(others[1].clone()));
     let call = world.command(&others[1], 1);
     assert_eq!(refused(&mut world, &call).code(), "ENOSPC");
-    // As soon as there is room elsewhere, that one leads.
+    // As soon as another node has free space, that node becomes the leader.
     measure(&mut world, &leader, 1 << 40);
     world.run(SECOND);
     measure(&mut world, &others[1], 0);
     world.until("the first leads again", |world| world.leader() == Some(leader.clone()));
 }
 
-/// A position of one history was looked up in another: after a restore both may hold the same index and
-/// term.
+/// A position from one instance must not be looked up in another: after a restore, both logs may
+/// contain the same index and term.
 #[test]
 fn outcome_of_another_instance() {
     let mut world = World::of_three();
@@ -348,8 +349,8 @@ fn outcome_of_another_instance() {
     }
 }
 
-/// A leader is cut off with commands in its log. Each is told to be unknown, and where it stands; whoever
-/// asks afterwards, anywhere, is told what became of it.
+/// A leader is partitioned with commands in its log. Each command fails with an unknown outcome and
+/// its log position. Afterwards, any node can report its commit status.
 #[test]
 fn commit_status_resolves_an_unknown_outcome() {
     let mut world = World::of_three();

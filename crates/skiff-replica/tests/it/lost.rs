@@ -1,4 +1,4 @@
-//! Nodes that have lost more than can be mended, or whose data is an old copy.
+//! Nodes whose data is corrupt beyond repair, or whose data directory is stale.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::world::{
     Answer, SECOND, Spec, World, followers, instances, node::Crash, stranger::Stranger,
 };
 
-/// Longer than a node must be gone before it may take its own place.
+/// Longer than a node must be absent before it may replace its former ID.
 const GONE: u64 = 30 * SECOND;
 
 fn done(world: &mut World, by: i64) {
@@ -27,7 +27,7 @@ fn of(names: &[&str]) -> World {
     world
 }
 
-/// Whether these are the voters, as each of them knows, and none of them is another than it was or is.
+/// Returns whether each named node sees exactly these nodes, under their current IDs, as voters.
 fn are_voters(world: &World, names: &[&str]) -> bool {
     names.iter().all(|name| {
         let Some(core) = world.is_running(name).then(|| world.status(name).core).flatten() else {
@@ -43,7 +43,8 @@ fn words(world: &World, name: &str) -> String {
     words.join("; ")
 }
 
-/// All it has stays as it is until the others have agreed to do without; then it takes its own place.
+/// The node's data stays untouched until the other members agree to do without it. Then the node
+/// replaces its former ID.
 #[test]
 fn node_with_lost_data_rejoins_under_a_new_id() {
     for snapshots in [None, Some(5)] {
@@ -77,8 +78,8 @@ fn node_with_lost_data_rejoins_under_a_new_id() {
     }
 }
 
-/// With two of three in that state nobody agrees to anything, and each says what would help. What one of them
-/// has may be all that there is of an entry: it is still there when its folder is put back.
+/// If two of three nodes have lost data, no majority can agree, and each node reports the remedy.
+/// One of them may hold the only copy of an entry, which survives if its directory is restored.
 #[test]
 fn lost_data_is_not_quarantined_without_a_majority() {
     let names = ["a", "b", "c"];
@@ -101,14 +102,14 @@ fn lost_data_is_not_quarantined_without_a_majority() {
     assert_eq!(world.leader(), None);
     let said = words(&world, &lost);
     assert!(said.contains("no majority") && said.contains("start 1 of `"), "{said}");
-    // One folder is put back: that is a majority, and the other node can begin anew.
+    // Restoring one directory makes a majority, so the other node can rejoin as a new node.
     world.put_back(&leader);
     world.start(&leader);
     world.until("all are voters", |world| are_voters(world, &names));
     world.until("all have it", |world| names.iter().all(|name| world.history(name) == [7]));
 }
 
-/// Nodes with empty folders found nothing together with one that has lost its data.
+/// Nodes with empty directories do not bootstrap together with a node that has lost its data.
 #[test]
 fn node_with_lost_data_blocks_a_new_bootstrap() {
     let names = ["a", "b", "c"];
@@ -131,7 +132,7 @@ fn node_with_lost_data_blocks_a_new_bootstrap() {
     }
 }
 
-/// It is a voter again although it is killed at any step, or the leader is.
+/// The node becomes a voter again even if it, or the leader, crashes at any step.
 #[test]
 fn rejoin_survives_a_crash_of_the_node_or_the_leader() {
     let names = ["a", "b", "c"];
@@ -146,7 +147,7 @@ fn rejoin_survives_a_crash_of_the_node_or_the_leader() {
         world.start(&lost);
         let victim = if jobs % 3 == 0 { &leader } else { &lost };
         if jobs % 3 == 0 {
-            // It has other things to do before.
+            // The leader runs unrelated jobs before the rejoin starts.
             world.run(15 * SECOND);
         }
         world.spec(victim).crash = Some(Crash { jobs: jobs / 2, done: jobs % 2 == 0 });
@@ -167,7 +168,7 @@ fn rejoin_survives_a_crash_of_the_node_or_the_leader() {
     assert!(own > 40 && of_leader > 20, "{own} {of_leader}");
 }
 
-/// Two of five at once: both come back, one after the other.
+/// Two of five nodes lose their data at once, and rejoin one after the other.
 #[test]
 fn two_of_five_nodes_rejoin_after_data_loss() {
     let names = ["a", "b", "c", "d", "e"];
@@ -182,7 +183,7 @@ fn two_of_five_nodes_rejoin_after_data_loss() {
     world.until("all have it", |world| names.iter().all(|name| world.history(name) == [3]));
 }
 
-/// The members that it knew of are others by now, and none of its peers is left. They come to it.
+/// All the members that the node knew have been replaced, so the new members connect to it.
 #[test]
 fn node_with_lost_data_rejoins_after_all_its_peers_were_replaced() {
     let names = ["a", "b", "c"];
@@ -209,7 +210,7 @@ fn node_with_lost_data_rejoins_after_all_its_peers_were_replaced() {
     world.until("it is a voter again", |world| are_voters(world, &[&lost, "d", "e"]));
 }
 
-/// Who was removed stays out, whether it has its data or not, until it is told to rejoin.
+/// A removed node stays out, with or without its data, until it is configured to rejoin.
 #[test]
 fn removed_node_with_lost_data_does_not_rejoin_automatically() {
     let names = ["a", "b", "c"];
@@ -234,14 +235,14 @@ fn removed_node_with_lost_data_does_not_rejoin_automatically() {
     world.until("it is a voter again", |world| are_voters(world, &names));
 }
 
-/// A copy of its folder runs elsewhere under its name and answers: it waits until that is gone.
+/// While a copy of its directory runs elsewhere under its name and responds, the node waits.
 #[test]
 fn node_with_lost_data_waits_while_a_member_of_its_name_is_live() {
     let names = ["a", "b", "c"];
     let mut world = of(&names);
     let leader = world.elect();
     let lives = followers(&world, &leader)[0].clone();
-    // Another node of that name, with an empty folder and the same cluster, stands for it.
+    // Simulate this with a second node that has the same name and cluster, and an empty directory.
     world.prepare("x", Spec { name: Some(lives), ..Spec::peers(&names) });
     world.lose("x");
     world.start("x");
@@ -250,8 +251,8 @@ fn node_with_lost_data_waits_while_a_member_of_its_name_is_live() {
     assert!(are_voters(&world, &names));
 }
 
-/// A folder that is an old copy is given up as soon as another member sees it, and its node begins anew at its
-/// next start.
+/// A node abandons a stale data directory as soon as another member detects it, and rejoins as a
+/// new node at its next start.
 #[test]
 fn node_with_stale_directory_rejoins() {
     let names = ["a", "b", "c"];
@@ -265,7 +266,8 @@ fn node_with_stale_directory_rejoins() {
         world.elect();
     }
     let before = world.status(&old).node;
-    // The second time it was opened as often as before: only that it was another time tells.
+    // In the second round, the boot counter is the same as before. Only the fact that this is a
+    // different start reveals the stale directory.
     for count in [2, 1] {
         world.run(20 * SECOND);
         world.forget_openings(&old, count);
@@ -287,8 +289,9 @@ fn node_with_stale_directory_rejoins() {
     world.until("it has all", |world| world.history(&old) == [4]);
 }
 
-/// Who is told that its data is an old copy gives it up at once, also if it has a leader: now the others can do without
-/// it. Were that leader gone first, this node could not lead with what it has, and nobody could without.
+/// A node that learns that its directory is stale abandons it at once, even if there is a leader,
+/// because the other members can do without it now. If that leader failed first, this node could
+/// not lead with its data, and no other node could lead without it.
 #[test]
 fn node_with_stale_directory_stops_and_rejoins_while_a_peer_is_down() {
     let names = ["a", "b", "c"];
@@ -311,7 +314,7 @@ fn node_with_stale_directory_stops_and_rejoins_while_a_peer_is_down() {
     world.until("it is a voter again", |world| are_voters(world, &names));
 }
 
-/// A node that was alone in its cluster has nobody to ask.
+/// The only member of a cluster has no peer to recover from.
 #[test]
 fn sole_voter_with_lost_data_fails_to_start() {
     let mut world = World::new();
@@ -324,7 +327,7 @@ fn sole_voter_with_lost_data_fails_to_start() {
     assert!(matches!(&stopped, Some(Err(error)) if damaged(error)), "{stopped:?}");
 }
 
-/// A disk that lied about a sync. The leader notices what is missing and tells of it, and the node ends.
+/// The disk lied about a sync. The leader reports the missing entries, and the follower stops.
 #[test]
 fn loss_of_acknowledged_entries_is_reported_and_stops_the_follower() {
     let mut world = of(&["a", "b", "c"]);
@@ -345,11 +348,12 @@ fn loss_of_acknowledged_entries_is_reported_and_stops_the_follower() {
     assert!(matches!(stopped, Some(Err(ReplicaError::OldCopy { .. }))), "{stopped:?}");
 }
 
-/// Who became a voter later had data. If its folder is put back to what it was before, it still has its number,
-/// but not the votes that it gave: whoever remembers nothing of it does not let it in under that number.
+/// A node that was promoted to voter had data. If its directory is rolled back to the empty state,
+/// it keeps its node ID but forgets its votes. Even a member that remembers nothing about the node
+/// does not admit it under that ID.
 #[test]
 fn promoted_voter_does_not_vote_after_losing_its_data() {
-    // Also where what the cluster began with is not at hand.
+    // The second case covers a genesis that is not at hand.
     [None, Some(0)].into_iter().for_each(does_not_vote_without_what_it_had);
 }
 
@@ -380,7 +384,8 @@ fn does_not_vote_without_what_it_had(genesis_bytes: Option<usize>) {
     assert!(!said.iter().any(|envelope| lets_in(&envelope.body)), "{said:?}");
 }
 
-/// A leader hears nothing of itself, and yet is not gone: nobody takes its place by giving its address.
+/// A leader receives no messages from itself, but must not count as absent: a new node cannot
+/// replace the leader by claiming its address.
 #[test]
 fn leader_is_not_replaced_by_a_newcomer_claiming_its_address() {
     let mut world = of(&["a", "b", "c"]);
@@ -398,8 +403,8 @@ fn leader_is_not_replaced_by_a_newcomer_claiming_its_address() {
     assert!(said.iter().any(|one| matches!(one.body, Body::NotYet { .. })), "{said:?}");
 }
 
-/// Two founders without data agree with each other at once. The member that came later is not on their lists,
-/// and needs a moment to find them again.
+/// Two wiped founders agree with each other at once. The member that joined later is not on their
+/// peer lists, and needs a moment to reconnect to them.
 #[test]
 fn wiped_founders_do_not_bootstrap_while_a_later_member_exists() {
     let names = ["a", "b", "c"];
@@ -422,7 +427,7 @@ fn wiped_founders_do_not_bootstrap_while_a_later_member_exists() {
         world.heal("c", "b");
         world.run(GONE);
         assert_eq!(instances(&world), before, "after {wait} ns");
-        // It is away again: the cluster is there all the same.
+        // The later member is partitioned again, but the cluster still exists.
         world.cut("c", "a");
         world.cut("c", "b");
         world.run(GONE);

@@ -1,4 +1,4 @@
-//! Machines of all kinds, and the way entries go into them.
+//! The kinds of state machine, and how entries are applied to them.
 
 use std::io::Read;
 
@@ -253,13 +253,13 @@ impl Encoded for Byte {
     }
 }
 
-/// An engine that is durable by itself: it keeps its mark, and applies a batch in one transaction.
+/// A durable state machine that stores its checkpoint and applies a batch in one transaction.
 #[derive(Default)]
 struct Engine<S> {
     bytes: Vec<u8>,
     mark: Option<Vec<u8>>,
     stored: Vec<Bytes>,
-    /// The version of the machine that wrote the state it was given.
+    /// The version of the state machine that wrote the restored snapshot.
     given: u32,
     transactions: usize,
     forgets_to_answer: bool,
@@ -344,7 +344,7 @@ fn engine_that_omits_a_response_fails_the_apply() {
     assert!(error.expect_err("a caller waits").reason.contains("unanswered"));
 }
 
-/// A machine that is far away: each call to it carries as many commands as it may.
+/// A remote state machine: each call to it carries as many commands as allowed.
 #[derive(Default)]
 struct Far(Vec<Vec<u64>>);
 

@@ -1,4 +1,4 @@
-//! Nodes come, go and come back while their cluster serves.
+//! Nodes join, leave and rejoin while their cluster serves requests.
 
 use bytes::Bytes;
 use skiff_core::NodeId;
@@ -8,7 +8,7 @@ use skiff_replica::{
 
 use crate::world::{self, Answer, MS, PATIENCE, SECOND, Spec, World, followers};
 
-/// Longer than a change takes that has to wait for nobody.
+/// Longer than a membership change takes if it waits for no node.
 const LONG: u64 = 30 * SECOND;
 
 fn add_voter(address: &str) -> Call {
@@ -79,7 +79,7 @@ fn until_voters(world: &mut World, names: &[&str]) {
     });
 }
 
-/// A node alone, founded by itself.
+/// Bootstraps a single-node cluster.
 fn alone() -> World {
     let mut world = World::new();
     world.add("a", Spec { bootstrap: true, ..Spec::default() });
@@ -135,7 +135,7 @@ fn a_node_that_waits_is_invited_by_its_address() {
     let follower = follower.iter().find(|name| *name != "c").unwrap().clone();
     change(&mut world, &follower, add_learner("c:1"));
     assert_eq!(members(&world, &world.leader().unwrap()).1, ["c"]);
-    // Once more is harmless, and one step up is possible.
+    // Adding the learner again is harmless, and it can be promoted to voter.
     change(&mut world, &follower, add_learner("c:1"));
     change(&mut world, "a", add_voter("c:1"));
     until_voters(&mut world, &["a", "b", "c"]);
@@ -165,7 +165,7 @@ fn removed_node_learns_of_its_removal_and_does_not_rejoin_automatically() {
     until_voters(&mut world, &["a", "b", "c"]);
 }
 
-/// A leader that leaves sees to it that another takes over.
+/// A leader that leaves the cluster makes sure that another node takes over.
 #[test]
 fn a_leader_leaves() {
     let mut world = World::of_three();
@@ -206,11 +206,11 @@ fn new_node_replaces_a_dead_member() {
     let mut names = vec![leader.as_str(), lives.as_str(), "d"];
     names.sort_unstable();
     until_voters(&mut world, &names);
-    // The answer may have been lost: to ask again is harmless.
+    // The response may have been lost, so repeating the request is harmless.
     change(&mut world, &leader, replace(&dead, "d:1"));
     let error = change_error(&mut world, &leader, replace("x", "nobody:1"));
     assert_eq!(why(&error), Why::UnknownMember);
-    // Now it may come back, and learns that it is none of them any more.
+    // The replaced node restarts and learns that it is no longer a member.
     world.start(&dead);
     world.until("it knows", |world| world.status(&dead).standing == Standing::Removed);
 }
@@ -242,7 +242,7 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
     assert_eq!(why(&error), Why::LastVoter);
 }
 
-/// Whoever invites a node that has the name of one that lives is told so at once, not when its time is up.
+/// Adding a node that has a live member's name fails at once, not at the request's deadline.
 #[test]
 fn a_name_that_a_live_member_has_is_refused_at_once() {
     let mut world = World::of_three();
@@ -268,7 +268,7 @@ fn while_the_members_change_another_change_is_refused() {
     change(&mut world, &asked[1], remove(&asked[2]));
 }
 
-/// Two of three gone, one by one, and back again.
+/// Two of three voters are removed one at a time, and then the cluster grows back.
 #[test]
 fn cluster_shrinks_from_three_voters_to_one_and_grows_again() {
     let mut world = World::of_three();
@@ -319,7 +319,7 @@ fn member_restarted_at_a_new_address_reconnects() {
     }
 }
 
-/// A newcomer stays a learner while a voter is silent, and the leader says whom it waits for.
+/// A new node stays a learner while a voter is unreachable, and the leader names that voter.
 #[test]
 fn unreachable_voter_delays_promotion_of_a_new_node() {
     let mut world = World::of_three();
@@ -339,8 +339,8 @@ fn unreachable_voter_delays_promotion_of_a_new_node() {
     world.until("it is a voter", |world| voters(world, &leader).contains(&"d".to_owned()));
 }
 
-/// A node with an empty directory under the name of a voter takes that one's place once it has answered
-/// nobody for twenty election timeouts and ten seconds, and not before.
+/// A node with an empty directory and a voter's name replaces that voter once the voter has
+/// responded to no member for twenty election timeouts and ten seconds, and not before.
 #[test]
 fn wiped_node_replaces_its_former_id() {
     let mut world = World::of_three();
@@ -374,7 +374,7 @@ fn wiped_node_replaces_its_former_id() {
     };
 }
 
-/// The leader dies between the halves of a change, and nobody asks again.
+/// The leader crashes between the two phases of a change, and the request is not repeated.
 #[test]
 fn next_leader_completes_a_membership_change() {
     for after in [1, 2, 3, 5, 8, 13, 21, 34] {
@@ -390,7 +390,7 @@ fn next_leader_completes_a_membership_change() {
         world.crash(&leader);
         world.run(5 * SECOND);
         let next = world.elect_among(|name| *name != gone);
-        // Whether it began before the crash, it is whole now.
+        // Whether or not the change began before the crash, it is not half done now.
         let left = voters(&world, &next);
         assert!(left.len() == 3 || left.len() == 4, "{after}: {left:?}");
         let core = world.status(&next).core.expect("a member");
@@ -398,7 +398,7 @@ fn next_leader_completes_a_membership_change() {
     }
 }
 
-/// The leader has begun a change and is gone, and nobody leads until the caller's time is up.
+/// The leader begins a change and fails, and there is no leader until the request times out.
 #[test]
 fn interrupted_membership_change_times_out_as_begun() {
     let mut world = World::of_three();
@@ -415,7 +415,7 @@ fn interrupted_membership_change_times_out_as_begun() {
     assert_eq!(ChangeError::from(refused), ChangeError::Timeout { begun: true });
 }
 
-/// Five members, and two nodes that wait to be invited.
+/// Starts five members, and two nodes that wait to be added.
 fn of_five() -> (World, String) {
     let mut world = World::new();
     let names = ["a", "b", "c", "d", "e"];
@@ -427,8 +427,8 @@ fn of_five() -> (World, String) {
     (world, leader)
 }
 
-/// Whoever asks a follower for a change gets its answer, whatever becomes of that of the leader: it is asked
-/// again, and what was done by then is no error.
+/// A change requested through a follower succeeds even if the leader's response is lost. The
+/// follower retries, and a change that has already been made is not an error.
 #[test]
 fn membership_change_succeeds_despite_a_lost_response() {
     let mut lost = 0;
@@ -449,7 +449,7 @@ fn membership_change_succeeds_despite_a_lost_response() {
             let call = world.call(asked, wanted, LONG);
             world.run(after * 500_000);
             lost += u64::from(world.answer(&call).is_none());
-            // The connection breaks, or the leader is gone for a while.
+            // The connection breaks, or the leader is down for a while.
             if after % 2 == 0 {
                 world.cut(asked, &leader);
                 world.run(SECOND / 10);
@@ -466,7 +466,7 @@ fn membership_change_succeeds_despite_a_lost_response() {
     assert!(lost > 60, "{lost}");
 }
 
-/// That somebody has yet to be who goes is still told: nothing was asked before.
+/// Removing an unknown member still fails, because no earlier attempt can have removed it.
 #[test]
 fn removing_an_unknown_member_fails_across_a_leader_change() {
     let (mut world, leader) = of_five();
@@ -476,7 +476,7 @@ fn removing_an_unknown_member_fails_across_a_leader_change() {
     assert_eq!(why(&error), Why::UnknownMember);
 }
 
-/// A node that loses its directory again, before it is a voter again, does not stay out, nor a learner.
+/// A node that is wiped again before its promotion still rejoins, and becomes a voter.
 #[test]
 fn node_wiped_twice_rejoins_as_a_voter() {
     let mut world = World::of_three();
@@ -495,7 +495,7 @@ fn node_wiped_twice_rejoins_as_a_voter() {
     world.until("it has all", |world| world.history(&wiped) == [5]);
 }
 
-/// Nobody has the beginning of the log any more.
+/// Returns a cluster in which every node has compacted the start of its log.
 fn compacted(genesis_bytes: Option<usize>) -> World {
     let mut world = World::new();
     for name in ["a", "b", "c"] {
@@ -513,7 +513,7 @@ fn compacted(genesis_bytes: Option<usize>) -> World {
 
 #[test]
 fn a_newcomer_to_a_compacted_log_gets_the_newest_snapshot() {
-    // With what the cluster began with at hand, and without.
+    // Run once with the genesis at hand, and once without.
     for genesis_bytes in [None, Some(0)] {
         let mut world = compacted(genesis_bytes);
         world.add("d", Spec { genesis_bytes, ..Spec::peers(&["a", "b", "c"]) });
@@ -528,7 +528,7 @@ fn a_newcomer_to_a_compacted_log_gets_the_newest_snapshot() {
                 && world.status("e").standing == Standing::Member
                 && world.history("e") == all
         });
-        // What it is sent survives a restart.
+        // The received snapshot survives a restart.
         for name in ["d", "e"] {
             world.crash(name);
             world.start(name);
@@ -564,8 +564,8 @@ fn wiped_node_rejoins_from_a_snapshot() {
     }
 }
 
-/// The snapshot that a fresh node is given must be whole and durable before the node calls itself a member:
-/// after a crash at any step it is still a fresh one, or a member with all that this takes.
+/// A fresh node's snapshot must be complete and durable before the node counts itself a member.
+/// After a crash at any step, the node is either still fresh or a fully initialised member.
 #[test]
 fn a_newcomer_that_is_killed_early_is_admitted_when_it_comes_back() {
     let mut reached = 0;

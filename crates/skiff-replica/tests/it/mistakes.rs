@@ -131,7 +131,7 @@ fn wiped_founders_that_may_not_bootstrap_wait() {
         world.crash(name);
         world.wipe(name);
     }
-    // One node is enough, also if another would be the founder.
+    // One node that forbids bootstrap is enough, even if another node would be the founder.
     world.spec("c").policy.forbid_bootstrap = true;
     ["a", "b", "c"].into_iter().for_each(|name| world.start(name));
     world.run(20 * SECOND);

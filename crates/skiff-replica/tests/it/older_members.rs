@@ -5,7 +5,8 @@ use skiff_transport::Ask;
 
 use crate::world::{Answer, SECOND, Spec, World, refused};
 
-/// `a` has the current feature level and leases, and `b` and `c` do not. Returns once `leader` leads.
+/// `a` has the current feature level and leases, and `b` and `c` do not. Returns once `leader`
+/// leads.
 fn led_by(leader: &str) -> World {
     let mut world = World::new();
     for name in ["a", "b", "c"] {

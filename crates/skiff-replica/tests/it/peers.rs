@@ -1,4 +1,4 @@
-//! Who is let in, who is turned away, and what is told about it.
+//! Which peers a node accepts or rejects, and what it reports about them.
 
 use bytes::Bytes;
 use skiff_core::NodeId;
@@ -44,8 +44,8 @@ fn newcomer_is_admitted_only_if_it_requests_to_join() {
     assert_eq!((peers.len(), peers[0].connected, peers[0].voter), (1, true, false));
 }
 
-/// It was a learner for a moment, and was told by somebody that it is one no longer. Its leader has forgotten that, and
-/// took it for a fresh node that asks again: it would wait for it for ever.
+/// A node was briefly a learner, and another node told it that it had been removed. A leader that
+/// has forgotten the removal must not take it for a fresh node and wait for it for ever.
 #[test]
 fn member_that_reports_its_own_removal_is_removed() {
     let mut world = lone();
@@ -60,7 +60,7 @@ fn member_that_reports_its_own_removal_is_removed() {
     assert!(world.status("a").peers.is_empty());
 }
 
-/// Its folder was copied, and the copy was removed from a cluster of copies: that is no news of the member itself.
+/// A copy of the member was removed from a copy of the cluster. That does not affect the member.
 #[test]
 fn removal_reported_by_a_copied_node_is_ignored() {
     let mut world = lone();
@@ -104,7 +104,7 @@ fn peer_name_is_reserved_only_while_its_holder_responds() {
     assert!(world.was_closed("a", second) && !world.was_closed("a", first));
     let expected = Refusal::NameTaken { name: "x".into(), other: "x:9".into() };
     assert_eq!(refusals(&world, "a"), [expected]);
-    // The first says nothing for long; its connection breaks later, or never.
+    // The first node is silent for a long time. Its connection breaks later, or never.
     world.run(5 * SECOND);
     let third = Stranger::new(6, "x").meets(&mut world, "a");
     assert!(world.was_closed("a", first) && !world.was_closed("a", third));
@@ -116,13 +116,13 @@ fn restarted_node_supersedes_its_previous_connection() {
     let mut world = lone();
     let mut node = Stranger::new(5, "x");
     let first = node.meets(&mut world, "a");
-    // Its old connection is still there, but nothing comes from it.
+    // The node's old connection is still open, but silent.
     world.run(5 * SECOND);
     node.boot = 2;
     node.hello.nonce = 78;
     let second = node.meets(&mut world, "a");
     assert!(world.was_closed("a", first) && !world.was_closed("a", second));
-    // And the old run has lost its place for good.
+    // The earlier run of the node is rejected from now on.
     node.boot = 1;
     node.hello.nonce = 77;
     let third = node.meets(&mut world, "a");
@@ -146,7 +146,7 @@ fn data_of_an_earlier_term_is_refused() {
     assert_eq!(refusals(&world, "a").last(), Some(&expected));
 }
 
-/// So has one whose log was longer, though it was opened often since, in the same term.
+/// A copy with a shorter log is stale too, even with a high boot counter and the same term.
 #[test]
 fn peer_missing_committed_entries_is_rejected() {
     let mut world = lone();
@@ -162,7 +162,7 @@ fn peer_missing_committed_entries_is_rejected() {
     assert!(world.was_closed("a", second));
     let expected = Refusal::OldLog { theirs: Index(7), seen: Index(8) };
     assert_eq!(refusals(&world, "a").last(), Some(&expected));
-    // What was not committed may have been replaced by less.
+    // Uncommitted entries may have been replaced by fewer entries.
     node.hello.durable = Index(8);
     let third = node.meets(&mut world, "a");
     assert!(!world.was_closed("a", third));
@@ -232,7 +232,7 @@ fn silent_connections_do_not_disrupt_the_cluster() {
     assert!(links.iter().all(|link| !world.was_closed("a", *link)));
 }
 
-/// A genesis that does not fit, or is not for this node, is not taken.
+/// A node does not adopt a genesis that is inconsistent or is meant for another node.
 #[test]
 fn genesis_is_validated_before_it_is_adopted() {
     let mut world = World::new();
@@ -276,7 +276,8 @@ fn genesis_is_validated_before_it_is_adopted() {
     assert_eq!(world.status("b").instance, Some(InstanceId(9)));
 }
 
-/// A fresh node that is told of one that nobody listed does not found, whatever it claims.
+/// A fresh node that meets a member of an existing cluster does not bootstrap, even if no peer list
+/// names that member.
 #[test]
 fn member_of_an_existing_cluster_blocks_bootstrap_of_fresh_nodes() {
     let mut world = World::new();
@@ -292,7 +293,7 @@ fn member_of_an_existing_cluster_blocks_bootstrap_of_fresh_nodes() {
     assert!(words.iter().any(|w| w.starts_with("`z` at z:9 belongs to instance")), "{words:?}");
 }
 
-/// A list claimed to be equal is compared by names and ids.
+/// Peer lists are compared by node ID as well as by name.
 #[test]
 fn peer_lists_with_equal_names_but_different_ids_do_not_match() {
     let mut world = World::new();
@@ -312,7 +313,8 @@ fn peer_lists_with_equal_names_but_different_ids_do_not_match() {
     assert!(words.iter().any(|w| w.contains("`x` at x:9 has a different peer list")), "{words:?}");
 }
 
-/// Who listens where nobody has answered yet is no stranger, only early; anybody else is one.
+/// A peer at a listed address that has not responded yet is merely early. A peer at any other
+/// address is reported as a mismatch.
 #[test]
 fn listed_peer_that_connects_first_is_not_reported_as_a_list_mismatch() {
     for (address, stranger) in [("b:1", false), ("z:9", true)] {
@@ -331,8 +333,8 @@ fn listed_peer_that_connects_first_is_not_reported_as_a_list_mismatch() {
     }
 }
 
-/// It was admitted, and removed before its log had got so far: it took every word of that for old news, and waited for a
-/// leader for ever.
+/// A node is admitted, and then removed before its log has caught up that far. It must not dismiss
+/// the removal notices as outdated and wait for a leader for ever.
 #[test]
 fn node_removed_while_joining_learns_of_its_removal() {
     let mut world = World::of_three();

@@ -1,4 +1,4 @@
-//! Mistakes that other implementations made with whole nodes, each a test under its name.
+//! Node-level bugs of other implementations. Each test is named after one bug.
 
 use crate::world::{Answer, World};
 
@@ -8,7 +8,7 @@ mod messages;
 mod snapshots;
 mod versions;
 
-/// A command that must be answered with a response.
+/// Submits a command that must succeed, and returns its response.
 fn done(world: &mut World, name: &str, by: i64) -> i64 {
     let call = world.command(name, by);
     match world.wait(&call) {

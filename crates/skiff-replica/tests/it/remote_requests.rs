@@ -14,7 +14,7 @@ fn from_client(body: Body) -> Envelope {
     Envelope { group: 0, from: NodeId(0), to: NodeId(0), boot: 0, body }
 }
 
-/// A client that has said hello.
+/// Connects a client and sends its hello.
 fn client(world: &mut World, name: &str) -> LinkId {
     let link = world.stranger(name);
     let hello = Hello { cluster: "orders".into(), standing: Standing::Client, ..Hello::default() };
@@ -38,8 +38,8 @@ fn answers(world: &World, name: &str, link: LinkId) -> Vec<WireAnswer> {
     .collect()
 }
 
-/// A request that came while too much was under way got no answer, was counted as under way for ever,
-/// and those that came after it got none either.
+/// A request that arrives while too much is in flight must be answered. Otherwise it would count as
+/// in flight for ever, and later requests would get no answer either.
 #[test]
 fn busy_node_rejects_with_ebusy_and_recovers() {
     let mut world = World::new();
@@ -68,8 +68,8 @@ fn busy_node_rejects_with_ebusy_and_recovers() {
     assert_eq!(world.status("a").waiting_calls, 0);
 }
 
-/// Who had said that it is a node, and then that it is a client, left a path to the node behind that led
-/// nowhere.
+/// If a peer could identify as a node and then as a client, it would leave a dangling route to that
+/// node.
 #[test]
 fn a_node_does_not_become_a_client() {
     let mut world = World::of_three();
@@ -91,8 +91,7 @@ fn a_node_does_not_become_a_client() {
     assert!(left);
 }
 
-/// A command larger than all that may wait was refused as too much, to be tried again later, although
-/// nothing waited.
+/// A command larger than the limit on waiting bytes is not rejected as busy if nothing else waits.
 #[test]
 fn one_command_of_any_allowed_size_may_wait() {
     let mut world = World::new();
@@ -108,8 +107,8 @@ fn one_command_of_any_allowed_size_may_wait() {
     }
 }
 
-/// A message of the core that came before the hello, by a network that lost or reordered it, cost the
-/// connection, and it was a while until that was dialled again.
+/// Loss or reordering can deliver a Raft message before the hello. Closing the connection for that
+/// would cause a delay until it is redialled.
 #[test]
 fn message_before_the_handshake_is_dropped_without_disconnecting() {
     let mut world = World::of_three();
@@ -132,8 +131,8 @@ fn message_before_the_handshake_is_dropped_without_disconnecting() {
     assert_eq!(status.term, term);
 }
 
-/// Questions that a slow machine had not come to piled up behind it: those whose askers had given up
-/// counted no more, and made room for others.
+/// Queries that wait for a slow state machine count towards the limit even after their callers have
+/// given up. Otherwise they would accumulate without bound.
 #[test]
 fn pending_queries_to_a_slow_state_machine_are_bounded() {
     let mut world = World::new();
@@ -155,7 +154,7 @@ fn pending_queries_to_a_slow_state_machine_are_bounded() {
     let got = answers(&world, "a", link);
     assert_eq!(got.len(), 100);
     assert_eq!(got.iter().filter(|answer| busy(answer)).count(), 100 - asked);
-    // Once the machine has got rid of them there is room again.
+    // Once the state machine has processed the backlog, the node accepts queries again.
     world.run(60 * SECOND);
     world.spec("a").machine = MS;
     let ask = Ask::Query { query: bytes("\x01"), consistency: Consistency::Local };
@@ -166,8 +165,8 @@ fn pending_queries_to_a_slow_state_machine_are_bounded() {
     assert_eq!((last.id, last.result), (999, Ok(bytes("\x01"))));
 }
 
-/// Readers that gave up all at once, behind a slow machine or a leader that did not answer, were looked
-/// for one by one among all others: two hundred thousand of them kept the loop for minutes.
+/// Many reads are cancelled at once behind a slow state machine or an unresponsive leader. With a
+/// linear search for each, 200,000 reads would block the event loop for minutes.
 #[test]
 fn cancelling_reads_needs_no_linear_search() {
     const READERS: u64 = 200_000;
@@ -209,7 +208,7 @@ fn cancelling_reads_needs_no_linear_search() {
         }
     };
 
-    // Alone, it leads, and its machine does not apply what began its term.
+    // A sole voter leads, but its state machine does not apply the first entry of its term.
     let mut alone = raft(&[me]);
     let now = alone.deadline().expect("it will campaign");
     alone.step(now, core::Input::Timeout);
@@ -219,7 +218,7 @@ fn cancelling_reads_needs_no_linear_search() {
     alone.step(now, core::Input::Applied { index: alone.committed() });
     assert_eq!(poll(&mut alone, now), 1, "only the last is still there");
 
-    // One that follows asks its leader, which does not answer.
+    // A follower requests a read index from its leader, which does not respond.
     let mut follower = raft(&[me, other]);
     let append = Append {
         seq: 1,

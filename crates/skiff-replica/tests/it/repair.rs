@@ -1,4 +1,4 @@
-//! A node whose log has holes, and what it makes of the answers that it gets.
+//! How a node with gaps in its log handles the responses to its repair requests.
 
 use std::path::PathBuf;
 
@@ -50,7 +50,7 @@ fn mending_log() -> Recovered {
     log
 }
 
-/// All of these vote.
+/// Returns a membership in which all these nodes are voters.
 fn members(names: &[(NodeId, &str)]) -> Membership {
     let node = |name: &str| Node { name: name.into(), address: format!("{name}:1"), level: 0 };
     Membership {
@@ -60,17 +60,17 @@ fn members(names: &[(NodeId, &str)]) -> Membership {
     }
 }
 
-/// A member of a cluster of three, with a log as `change` leaves it.
+/// Returns a member of a three-node cluster, whose recovered log is modified by `change`.
 fn replica(change: impl FnOnce(&mut Recovered)) -> Replica {
     replica_with(Position::new(1, 1), change)
 }
 
-/// The same, with a snapshot that ends here.
+/// Like `replica`, with a snapshot that ends at `position`.
 fn replica_with(position: Position, change: impl FnOnce(&mut Recovered)) -> Replica {
     replica_of(members(&[(ME, "a"), (PEER, "b"), (NodeId(3), "c")]), position, change)
 }
 
-/// The same, of a cluster that had these members.
+/// Like `replica_with`, with the given membership.
 fn replica_of(
     membership: Membership,
     position: Position,
@@ -116,7 +116,7 @@ fn jobs(replica: &mut Replica) -> Vec<Job> {
     std::iter::from_fn(next).collect()
 }
 
-/// The peer connects and says who it is.
+/// Connects the peer and delivers its hello.
 fn meet(replica: &mut Replica) -> LinkId {
     let link = LinkId::Accepted(1);
     let says = |body| Envelope { group: 0, from: PEER, to: NodeId(0), boot: 1, body };
@@ -136,7 +136,7 @@ fn meet(replica: &mut Replica) -> LinkId {
     link
 }
 
-/// A node that has asked its peer.
+/// Returns a node that has sent its peer a `Fetch` for the gap.
 fn asked() -> (Replica, LinkId, Fetch) {
     let mut replica = mending();
     drop(jobs(&mut replica));
@@ -158,7 +158,7 @@ fn is_taken(jobs: &[Job]) -> bool {
     jobs.iter().any(|job| matches!(job, Job::Mend { .. } | Job::EndWith { .. }))
 }
 
-/// Nothing says that these are 5 to 8: handed to the store, which refuses them, and that stops the node.
+/// Unless the node checks that the entries are 5 to 8, the store rejects them and the node stops.
 #[test]
 fn repair_rejects_non_contiguous_entries() {
     let jobs = answer(|fetch| Fetched {
@@ -170,7 +170,7 @@ fn repair_rejects_non_contiguous_entries() {
     assert!(!is_taken(&jobs), "{jobs:?}");
 }
 
-/// A piece that begins before the log does makes the folder one that cannot be opened any more.
+/// Entries from before the start of the log would make the directory impossible to open.
 #[test]
 fn repair_rejects_entries_before_the_log_start() {
     let jobs = answer(|fetch| Fetched {
@@ -182,7 +182,7 @@ fn repair_rejects_entries_before_the_log_start() {
     assert!(!is_taken(&jobs), "{jobs:?}");
 }
 
-/// The log cannot be ended where it has not begun: the store refuses, and that stops the node.
+/// The store would reject a truncation before the start of the log, and the node would stop.
 #[test]
 fn repair_rejects_committed_entries_before_the_log_start() {
     let jobs = answer(|fetch| Fetched {
@@ -194,7 +194,7 @@ fn repair_rejects_committed_entries_before_the_log_start() {
     assert!(!is_taken(&jobs), "{jobs:?}");
 }
 
-/// No index is so large that the one behind it is none.
+/// Computing the index after the maximum index must not overflow.
 #[test]
 fn repair_rejects_the_maximum_index() {
     let jobs = answer(|fetch| Fetched {
@@ -206,7 +206,7 @@ fn repair_rejects_the_maximum_index() {
     assert!(!is_taken(&jobs), "{jobs:?}");
 }
 
-/// What the store finds damaged when it is looked at again is told as damage, not as a failed disk.
+/// Corruption that the store finds on a second scan is reported as such, not as a disk failure.
 #[test]
 fn corruption_found_after_repair_stops_the_node_as_corrupt() {
     let (mut replica, link, fetch) = asked();
@@ -234,7 +234,7 @@ fn corruption_found_after_repair_stops_the_node_as_corrupt() {
     assert_eq!(stops, Some(Err(ReplicaError::Store { reason: told, damaged: true })));
 }
 
-/// What a node tells of damage, from its start to the end of it.
+/// The node emits events from the detection of a gap until its repair.
 #[test]
 fn log_gap_and_its_repair_are_reported() {
     let events = |replica: &mut Replica| -> Vec<Event> {
@@ -271,7 +271,7 @@ fn log_gap_and_its_repair_are_reported() {
     replica.step(Instant(4_000_000), Input::Mended { prev, result: Err(full) });
     assert_eq!(events(&mut replica), [Event::MendRefused { reason }]);
 
-    // It asks again after a while, and is given the same.
+    // The node repeats the fetch after a while, and receives the same entries.
     replica.step(Instant(900_000_000), Input::Timeout);
     drop(jobs(&mut replica));
     give(&mut replica, 2);
@@ -283,7 +283,8 @@ fn log_gap_and_its_repair_are_reported() {
     assert!(events(&mut replica).contains(&Event::Mended));
 }
 
-/// The only other voter has lost the same, again and again: that is told once.
+/// The only other voter repeatedly responds that it has lost the same entries. That is reported
+/// once.
 #[test]
 fn gap_that_no_peer_can_repair_is_reported_once() {
     let mut replica = replica(|log| {
@@ -323,7 +324,7 @@ fn repair_accepts_a_valid_response() {
     assert!(is_taken(&jobs));
 }
 
-/// A member whose core runs, with entries 2 to 6 of term 1, of which none is known to be committed.
+/// Returns a running member with entries 2 to 6 of term 1, none of them known to be committed.
 fn member() -> (Replica, LinkId) {
     let mut replica = replica(|_| {});
     let restored = |job: &Job| matches!(job, Job::RestoreSnapshot { .. });
@@ -368,7 +369,7 @@ fn fetch_returns_entries_up_to_the_requested_position() {
     assert_eq!(given.entries, (2..5).map(|index| entry(1, index)).collect::<Vec<_>>());
 }
 
-/// It is durable here, and may yet be replaced: nothing is said of what the other has there.
+/// The local entry is durable but may still be replaced, so it proves nothing about the peer's.
 #[test]
 fn fetch_conflicting_with_an_uncommitted_entry_reports_a_mismatch() {
     let given = given(&ask(Position::new(2, 4)));
@@ -385,8 +386,8 @@ fn fetch_of_the_log_base_reports_compacted() {
     assert_eq!(given(&ask(Position::new(1, 1))).found, Found::Compacted);
 }
 
-/// An entry of a later term is committed in front of what is asked for, and was given up: whoever asks
-/// would wait until the next command if it did not get the snapshot.
+/// An entry of a later term is committed before the requested entry, and has been compacted.
+/// Without the snapshot, the requester would wait until the next command.
 #[test]
 fn fetch_of_an_entry_superseded_by_the_snapshot_offers_the_snapshot() {
     let jobs = ask(Position::new(0, 4));
@@ -397,9 +398,10 @@ fn fetch_of_an_entry_superseded_by_the_snapshot_offers_the_snapshot() {
     assert!(jobs.iter().any(offers), "{jobs:?}");
 }
 
-/// A member that runs does not know that its entry 3 is damaged. It still has 4 and 5, and may be the
-/// only one that has: to say that all of it is damaged makes whoever asks believe that nobody has it,
-/// and stop. It has also found out that it cannot read what it acknowledged.
+/// A running member does not know that its entry 3 is corrupt. It still has 4 and 5, perhaps the
+/// only copies. If it reported the whole range as corrupt, the requester would conclude that no
+/// node has the entries, and stop. The member also learns that it cannot read an entry that it
+/// acknowledged.
 #[test]
 fn fetch_returns_the_entries_that_are_still_readable() {
     let (mut replica, link) = member();
@@ -434,8 +436,8 @@ fn says(replica: &mut Replica, link: LinkId, body: Body) {
     replica.step(Instant(3_000_000), Input::Signal { link, signal });
 }
 
-/// What became of an offer of a snapshot that ends here: what the node did at once, and once all pieces
-/// were kept.
+/// Offers a snapshot that ends at `position`. Returns the node's jobs right after the offer, and
+/// its jobs once all chunks are stored.
 fn offered(position: Position) -> (Vec<Job>, Vec<Job>) {
     let (mut replica, link, fetch) = asked();
     let now = Instant(3_000_000);
@@ -505,7 +507,7 @@ fn snapshot_repairs_a_gap_that_peers_have_compacted() {
 
 #[test]
 fn repair_snapshot_beyond_or_conflicting_with_the_log_resets_it() {
-    // Behind an entry of term 3 none of term 2 was committed.
+    // No entry of term 2 can be committed after an entry of term 3.
     for position in [Position::new(2, 20), Position::new(3, 8), Position::new(3, 6)] {
         let (at_once, then) = offered(position);
         assert!(!refused(&at_once), "{at_once:?}");
@@ -516,7 +518,7 @@ fn repair_snapshot_beyond_or_conflicting_with_the_log_resets_it() {
     }
 }
 
-/// With part of the hole left nobody would know what the log holds.
+/// If part of the gap remained, the content of the log would be unknown.
 #[test]
 fn repair_rejects_a_snapshot_that_ends_inside_the_gap() {
     let (at_once, then) = offered(Position::new(2, 7));
@@ -524,9 +526,9 @@ fn repair_rejects_a_snapshot_that_ends_inside_the_gap() {
     assert!(then.is_empty());
 }
 
-/// What is lost may have replaced all that stands in front of it: another hole, whose last entry is of an
-/// earlier term, or entries that can be read. The snapshot's last entry was perhaps among it, and what
-/// stands behind that was acknowledged.
+/// The lost entries may have replaced everything before them: another gap whose last entry is of an
+/// earlier term, or readable entries. They may have included the snapshot's last entry, and the
+/// entries after it were acknowledged.
 #[test]
 fn entries_before_a_gap_do_not_trigger_a_snapshot_restore() {
     let snapshot = Position::new(3, 3);
@@ -549,8 +551,8 @@ fn entries_before_a_gap_do_not_trigger_a_snapshot_restore() {
     }
 }
 
-/// An entry that can be read where the snapshot ends does not make what is lost behind it belong to the
-/// log of the cluster, if that is of an earlier term.
+/// Lost entries of an earlier term than the snapshot are not part of the cluster's log, even if the
+/// entry at the snapshot's position is readable.
 #[test]
 fn gap_from_a_term_before_the_snapshot_is_discarded() {
     let snapshot = Position::new(3, 2);
@@ -567,8 +569,8 @@ fn gap_from_a_term_before_the_snapshot_is_discarded() {
     assert!(!told.iter().any(|job| matches!(job, Job::Write(_))), "the store would refuse that");
 }
 
-/// The cluster had one member when the snapshot was taken, and how others came is lost: they are asked all the
-/// same, as soon as they are met.
+/// The snapshot lists one member, and the entries that added the others are lost. The node still
+/// fetches from those peers as soon as they connect.
 #[test]
 fn repair_fetches_from_a_peer_missing_from_the_known_membership() {
     let mut replica = replica_of(members(&[(ME, "a")]), Position::new(1, 1), open_hole);
@@ -580,7 +582,8 @@ fn repair_fetches_from_a_peer_missing_from_the_known_membership() {
     assert!(told.iter().any(asks), "{told:?}");
 }
 
-/// When a slow machine comes to the first of several snapshots, that was removed: it goes on with the next.
+/// The first of several snapshots is deleted before a slow state machine reaches it, so the state
+/// machine restores the next.
 #[test]
 fn slow_state_machine_restores_the_newest_snapshot() {
     let (mut replica, link) = member();

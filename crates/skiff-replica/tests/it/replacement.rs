@@ -9,8 +9,8 @@ use skiff_transport::{Body, Joins, Standing};
 
 use crate::world::{Answer, CallId, MS, SECOND, Spec, World, followers, stranger::Stranger};
 
-/// A member stood still for a while, and somebody without any data took its name: when the member went
-/// on, the others turned it away for as long as that one stayed.
+/// While a member is stalled, a node without data takes its name. When the member resumes, its
+/// peers must accept it although that node is still there.
 #[test]
 fn partitioned_member_keeps_its_name_against_a_namesake() {
     let mut world = World::of_three();
@@ -43,8 +43,9 @@ fn partitioned_member_keeps_its_name_against_a_namesake() {
     assert_eq!(world.value(&member), 1);
 }
 
-/// A member is away for so long that another of its name is let in to take its place, which answers, but does not get
-/// there. Returns the leader, the member, and what time the other one is given.
+/// Partitions a member until a namesake is admitted to replace it. The namesake responds but never
+/// catches up. Returns the leader, the member, and a function that lets time pass while the
+/// namesake keeps responding.
 fn with_an_heir(world: &mut World) -> (String, String, impl Fn(&mut World, u64) + use<>) {
     let leader = world.elect();
     let member = followers(world, &leader).remove(0);
@@ -74,7 +75,7 @@ fn members(world: &World, name: &str) -> Arc<Membership> {
     world.status(name).core.expect("a member").membership
 }
 
-/// When it was back the others turned it away for as long as the other one answered.
+/// The peers accept the returning voter even while its namesake still responds.
 #[test]
 fn returning_voter_is_not_replaced() {
     let mut world = World::of_three();
@@ -92,7 +93,7 @@ fn returning_voter_is_not_replaced() {
     assert!(members.is_voter(node) && !members.contains(NodeId(99)), "{members:?}");
 }
 
-/// Whoever had it removed had only the other one removed.
+/// Removal by name must remove the member itself, not only its namesake.
 #[test]
 fn removing_a_member_also_removes_its_pending_replacement() {
     let mut world = World::of_three();
@@ -104,7 +105,8 @@ fn removing_a_member_also_removes_its_pending_replacement() {
     assert!(left.nodes.values().all(|node| node.name != member), "{left:?}");
 }
 
-/// A follower and the other one, after its machine has been lost and a node of its name was asked to replace it.
+/// Crashes a follower and requests its replacement by a node of the same name. Returns that
+/// follower, the other follower and the request.
 fn replaced(world: &mut World, leader: &str) -> (String, String, CallId) {
     let [old, other] = <[String; 2]>::try_from(followers(world, leader)).expect("two followers");
     world.crash(&old);
@@ -114,8 +116,8 @@ fn replaced(world: &mut World, leader: &str) -> (String, String, CallId) {
     (old, other, call)
 }
 
-/// A voter that was back after a node of its name had taken its place was turned away without a word, and waited for
-/// ever.
+/// A voter that returns after a namesake has replaced it must be told so. If it were rejected
+/// silently, it would wait for ever.
 #[test]
 fn node_replaced_under_its_own_name_learns_of_its_removal() {
     let mut world = World::of_three();
@@ -127,7 +129,7 @@ fn node_replaced_under_its_own_name_learns_of_its_removal() {
     world.until("it knows", is_out);
 }
 
-/// While a node takes the place of a voter of its name the cluster may need both, and let in only one.
+/// While a node replaces a voter of its name, the quorum may need both, so both must be accepted.
 #[test]
 fn replaced_voter_and_its_namesake_both_count_in_joint_consensus() {
     let mut world = World::of_three();
@@ -141,8 +143,8 @@ fn replaced_voter_and_its_namesake_both_count_in_joint_consensus() {
     world.until("only one counts", |world| !is_joint(world));
 }
 
-/// A leader that had just been deposed told a learner that its successor had admitted that it was removed. Who was is
-/// told so only by who knows all that was committed.
+/// A deposed leader does not know a learner that its successor admitted. Only a node that knows all
+/// committed entries may tell a node that it was removed.
 #[test]
 fn stale_leader_does_not_report_an_unknown_member_as_removed() {
     let mut world = World::of_three();

@@ -1,4 +1,4 @@
-//! What callers get: one answer each, in time, that says what is known of the effect.
+//! Each request gets one timely answer, which states what is known about its outcome.
 
 use skiff_replica::{
     Call, CommandError, Consistency, Input, Outcome, Refused, ReplicaError, State,
@@ -128,8 +128,8 @@ fn isolated_leader_reports_leadership_lost_for_a_pending_command() {
     }
 }
 
-/// Many numbered commands through all nodes, while leaders are killed: each is answered once, and
-/// what was answered with a response was done once.
+/// Sends many numbered commands through all nodes while leaders crash. Each command is answered
+/// once, and each successful command is applied once.
 #[test]
 fn each_call_answered_once() {
     let mut world = three_forwarding();
@@ -172,7 +172,7 @@ fn each_call_answered_once() {
                 assert!(times == 0 || outcome != Outcome::NotApplied, "{number}: {refused:?}");
             }
             Some(other) => panic!("{number} is a command: {other:?}"),
-            // Its node crashed, and the caller with it.
+            // The command's node crashed, and the caller with it.
             None => assert!(call.1 < world.run_of(&call.0), "{number} was not answered"),
         }
     }
@@ -197,7 +197,7 @@ fn stop_answers_all_pending_requests() {
         for call in calls.iter().chain([&read]) {
             assert!(world.answer(call).is_some(), "{call:?}");
         }
-        // The node is gone before this one is looked at.
+        // The node stops before it processes this request.
         assert!(world.answer(&late).is_none());
     }
 }
@@ -293,7 +293,7 @@ fn a_lease_read_needs_leases_and_a_bounded_staleness_read_does_not() {
     assert!(matches!(world.wait(&read), Answer::Read(0, _)));
 }
 
-/// One node's machine fails at an entry: it stops there and says so, the others go on.
+/// One node's state machine fails at an entry. That node stops with an error; the others continue.
 #[test]
 fn apply_failure_does_not_advance() {
     let mut world = World::new();
@@ -320,7 +320,7 @@ fn apply_failure_does_not_advance() {
         other => panic!("{other:?}"),
     }
     assert_eq!(world.history(&leader), [6, 7, 8]);
-    // With a machine that can, the entry is applied, once.
+    // Once the state machine is fixed, the entry is applied exactly once.
     world.spec("c").fails_at = None;
     world.start("c");
     world.until("c to catch up", |world| world.history("c") == [6, 7, 8]);

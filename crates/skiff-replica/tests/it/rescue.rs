@@ -1,4 +1,5 @@
-//! A node that learns of corrupt or displaced data saves its state, and compacts nothing until then.
+//! A node that learns of corrupt or displaced data saves its state, and compacts nothing until
+//! then.
 
 use skiff_replica::{Call, DataFault, Event, Index, Input, Policy, Replica, storage::SnapshotMeta};
 
@@ -23,7 +24,7 @@ fn alone(spec: Spec) -> World {
     world
 }
 
-/// It stores a stub, and compacts its whole log, after ten entries.
+/// A node that stores a stub, and compacts its whole log, after ten entries.
 fn with_stubs() -> Spec {
     let mut policy = Policy::default();
     policy.snapshots_on_demand = true;

@@ -1,4 +1,4 @@
-//! Sessions: a command is executed once, however often it is tried, wherever, and in whatever order.
+//! Sessions: a command is executed once, however often, wherever and in whatever order it is sent.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ fn answered(number: i64) -> Result<Bytes, Refused> {
     Ok(bytes(number))
 }
 
-/// Applies these, each with somebody who waits; what those are told.
+/// Applies the entries, each with a waiting caller, and returns the callers' results.
 fn apply<M>(applier: &mut Applier<M>, entries: Vec<Entry>) -> Vec<Result<Bytes, Refused>>
 where
     M: Snapshots,
@@ -90,8 +90,8 @@ fn commands_with_and_without_a_session_can_interleave() {
     assert!(applier.take_answers().is_empty());
 }
 
-/// Two leaders have appended what one client tried at both, late and in another order. What counts is
-/// the order of the log, on every node alike, in whatever batches they come to it.
+/// Two leaders have appended one client's attempts, late and out of order. The log order decides,
+/// in the same way on every node and for any batching.
 #[test]
 fn decide_at_apply_not_before() {
     let entries = [
@@ -128,7 +128,7 @@ fn decide_at_apply_not_before() {
     assert!(all.iter().all(|one| *one == all[0]), "{all:?}");
 }
 
-/// A machine that keeps its own data is further than the sessions that its mark has.
+/// A durable state machine whose data is ahead of the sessions in its checkpoint.
 #[derive(Clone, Debug)]
 struct Durable {
     sum: Sum,
@@ -181,18 +181,18 @@ fn sessions_with_durable_machine() {
     apply(&mut applier, vec![begin(1), in_session(2, 1, 1, 10), in_session(3, 1, 2, 100)]);
     let kept = applier.machine().clone();
     let tables = applier.sessions().encode();
-    // It is started again: its data is at 3, its mark at the beginning.
+    // After the restart, the data is at index 3 and the checkpoint is at the beginning.
     let mut applier = Applier::new(kept.clone());
     assert_eq!(applier.applied(), Index(3));
     apply(&mut applier, vec![begin(1), in_session(2, 1, 1, 10), in_session(3, 1, 2, 100)]);
     let told = apply(&mut applier, vec![in_session(4, 1, 2, 100), in_session(5, 1, 1, 10)]);
     assert_eq!(told, [answered(110), Err(Refused::Acknowledged)]);
     assert_eq!(applier.machine().sum.value, 110, "neither was executed again");
-    // Its tables are those of a node that was never started again.
+    // The session tables equal those of a node that never restarted.
     let mut again = Applier::new(kept);
     apply(&mut again, vec![begin(1), in_session(2, 1, 1, 10), in_session(3, 1, 2, 100)]);
     assert_eq!(again.sessions().encode(), tables);
-    // A checkpoint has all of it in its mark.
+    // A checkpoint contains the complete session tables.
     again.checkpoint(mark(3)).expect("it stands there");
     assert_eq!(again.machine().mark.sessions, tables);
     assert!(again.checkpoint(mark(4)).is_err(), "it does not stand there");
@@ -202,7 +202,7 @@ fn sessions_with_durable_machine() {
     assert_eq!(applier.machine().sum.value, 110);
 }
 
-/// What a node is given by another has the sessions in it, and an old try gets its old answer there.
+/// A snapshot contains the sessions, so a retry on the receiving node gets the original response.
 #[test]
 fn snapshots_include_sessions() {
     let mut applier = Applier::new(Sum::default());
@@ -237,7 +237,7 @@ fn gives(world: &mut World, name: &str, session: u64, number: u64, by: i64) -> A
     world.wait(&call)
 }
 
-/// What a node refused, since it did not lead, is no answer of the command's number.
+/// A follower's rejection is not stored as the response for the command's sequence number.
 #[test]
 fn failed_try_not_remembered() {
     let mut world = World::of_three();
@@ -251,7 +251,7 @@ fn failed_try_not_remembered() {
     assert_eq!(world.value(&leader), 5);
 }
 
-/// The leader dies before it answers; the next one has the answer too.
+/// The leader crashes before it responds, but the next leader has the response too.
 #[test]
 fn retry_across_failover_once() {
     let mut world = World::of_three();
@@ -273,8 +273,8 @@ fn retry_across_failover_once() {
     assert_eq!(world.value(&next), 6);
 }
 
-/// One that was away while the log was given up, and whose machine is slow, gets the sessions with a snapshot: when it
-/// leads, an old try gets its old answer.
+/// A node with a slow state machine is absent during compaction, and receives the sessions in a
+/// snapshot. When it leads, a retry gets the original response.
 #[test]
 fn retry_on_node_restored_from_snapshot_executes_once() {
     let mut world = World::new();
@@ -304,8 +304,8 @@ fn retry_on_node_restored_from_snapshot_executes_once() {
     assert_eq!(world.value(&away), 20);
 }
 
-/// Without a quorum for several lifetimes of a session: it is still there afterwards, and expires when
-/// time passes in which it could have been used.
+/// A session survives several session timeouts without a quorum. It expires only after time in
+/// which it could have been used.
 #[test]
 fn no_expiry_without_leader() {
     let mut world = World::of_three();
@@ -329,7 +329,8 @@ fn no_expiry_without_leader() {
     assert_eq!(world.value(&leader), 10);
 }
 
-/// All live on without a quorum. Whoever is elected then has a command before it is asked for that news.
+/// All nodes keep running without a quorum. The next leader then receives a command before it is
+/// first polled after its election.
 #[test]
 fn no_expiry_without_a_quorum() {
     let mut world = World::of_three();
@@ -348,8 +349,8 @@ fn no_expiry_without_a_quorum() {
     assert_eq!(gives(&mut world, &leader, session, 3, 5), Answer::Told(bytes(15)));
 }
 
-/// A leader appends something after a long pause, and dies as soon as another has it. That one leads before it
-/// knows that it is committed.
+/// After a long idle period, the leader appends an entry and crashes as soon as a follower has it.
+/// That follower becomes the leader before it knows that the entry is committed.
 fn after_a_pause(world: &mut World, ask: Call) -> (String, CallId) {
     let leader = world.elect();
     world.run(100 * SECOND);
@@ -363,14 +364,14 @@ fn after_a_pause(world: &mut World, ask: Call) -> (String, CallId) {
     (world.elect(), call)
 }
 
-/// Its clock goes on from there, not from the last entry that its machine was given: for all of the pause no
-/// session would expire.
+/// The new leader's clock resumes from its last log entry, not its last applied entry. Otherwise no
+/// session would expire for the length of the idle period.
 #[test]
 fn new_leaders_clock_resumes_from_its_last_log_entry() {
     let mut world = World::of_three();
     let begin = Call::Session(SessionAsk::Begin { timeout_ms: 10_000 });
     let (leader, _) = after_a_pause(&mut world, begin);
-    // Behind it stands the first entry of the new leader's term.
+    // The first entry of the new leader's term follows the entry that began the session.
     let session = world.status(&leader).core.expect("a member").last.index.prev().0;
     assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Told(bytes(5)));
     world.run(20 * SECOND);
@@ -387,8 +388,8 @@ fn single(key: u64, until: u64, by: i64) -> Call {
     Call::Session(SessionAsk::Single { key, until, command: bytes(by) })
 }
 
-/// The leader dies with it in the log of another, and the client tries it there: it finds what it answered, until
-/// its time is over.
+/// The leader crashes once a follower has the command, and the client retries at that node. The
+/// retry gets the original response until the session expires.
 #[test]
 fn single_command_session_executes_once_across_leaders() {
     let mut world = World::of_three();
@@ -400,7 +401,7 @@ fn single_command_session_executes_once_across_leaders() {
         world.wait(&call)
     };
     assert_eq!([again(5), again(5)], [Answer::Told(bytes(5)), Answer::Told(bytes(5))]);
-    // Another number is another command.
+    // A different key identifies a different command.
     let call = world.call(&next, single(8, until, 1), PATIENCE);
     assert_eq!(world.wait(&call), Answer::Told(bytes(6)));
     world.run(20 * SECOND);
@@ -412,8 +413,8 @@ fn single_command_session_executes_once_across_leaders() {
     assert_eq!(world.value(&next), 6);
 }
 
-/// A leader that has appended nothing for long tells its time, and dies. Its successor's was as long behind, so that what
-/// was to be executed within seconds was executed much later.
+/// A leader that has long been idle reports its log time, and crashes. If its successor's log time
+/// lagged by the idle period, a command with a deadline of seconds could run much later.
 #[test]
 fn log_time_from_a_crashed_leader_is_valid_at_the_next_leader() {
     let mut world = World::of_three();
@@ -441,7 +442,7 @@ fn session_is_preserved_when_a_follower_forwards_it() {
         let call = world.call(&name, Call::Session(ask), PATIENCE);
         let sum = i64::try_from(number).expect("small");
         let answer = world.wait(&call);
-        // One that comes from elsewhere is decoded by this little world.
+        // `World` decodes a response that comes from another node.
         assert!([Answer::Told(bytes(sum)), Answer::Response(sum)].contains(&answer), "{answer:?}");
     }
     assert_eq!(world.value(&leader), 3);

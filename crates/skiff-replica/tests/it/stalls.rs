@@ -93,7 +93,7 @@ fn a_voter_that_cannot_take_over_does_not_block_the_others() {
         world.spec(&leader).machine = STUCK;
         world.command(&leader, 1);
         world.run(50 * MS);
-        // It has applied the first entry and replies, but never stores the second.
+        // This follower has applied the first entry and replies, but never stores the second.
         world.spec(&others[place]).disk = 60 * SECOND;
         world.command(&leader, 2);
         world.run(2 * SECOND);

@@ -1,4 +1,4 @@
-//! What a node tells of itself and of the others, to those who look at it.
+//! The status and the events that a node reports about itself and its peers.
 
 use skiff_replica::{Event, Index, Status, TrailsBy};
 
@@ -36,7 +36,7 @@ fn leader_reports_replication_lag_and_failure_tolerance() {
     let trails = trails_by(&status, &far);
     assert_eq!(trails.entries, 10);
     assert!(trails.bytes.expect("it saw them come") > 100, "{trails:?}");
-    // As far as the node has looked at the time: at its last heartbeat, at least.
+    // The lag is as of the node's last clock reading, which is no older than its last heartbeat.
     assert!(trails.nanos.expect("it saw them come") >= 1900 * MS, "{trails:?}");
     assert_eq!(trails_by(&status, &near).entries, 0);
     let heard = |name: &str| {
@@ -51,7 +51,7 @@ fn leader_reports_replication_lag_and_failure_tolerance() {
     assert_eq!(other.peers.len(), 2);
 }
 
-/// Runs until the node has told of this.
+/// Runs until the node has emitted a matching event.
 fn hear(world: &mut World, name: &str, what: &str, is_it: impl Fn(&Event) -> bool) {
     world.until(what, |world| world.events(name).iter().any(&is_it));
 }
@@ -115,7 +115,7 @@ fn snapshot_transfer_emits_start_and_end_events() {
     assert_eq!(told.collect::<Vec<_>>(), [("begins", node, position), ("ends", node, position)]);
 }
 
-/// All were started anew, so that the leader has to read back what one of them lacks.
+/// All nodes are restarted, so the leader must read from its log the entries that a follower lacks.
 #[test]
 fn failed_log_read_is_reported_and_retried() {
     let mut world = World::of_three();

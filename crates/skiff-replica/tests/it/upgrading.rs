@@ -1,10 +1,10 @@
-//! Nodes of one cluster whose state machines have data of different versions, as while they are upgraded one by one.
+//! Clusters whose state machines have different data versions, as during a rolling upgrade.
 
 use skiff_replica::{Consistency, Event, ReplicaError, StartError};
 
 use crate::world::{Answer, SECOND, Spec, World, followers};
 
-/// Three nodes that give up their logs behind each snapshot.
+/// Starts three nodes that compact their logs up to each snapshot.
 fn three() -> World {
     let mut world = World::new();
     for name in ["a", "b", "c"] {
@@ -21,7 +21,7 @@ fn add(world: &mut World, name: &str, many: i64) {
     }
 }
 
-/// Starts nodes again, with machines of this version.
+/// Restarts the named nodes with state machines of this version.
 fn upgrade(world: &mut World, names: &[String], version: u32) {
     for name in names {
         world.crash(name);
@@ -65,7 +65,7 @@ fn old_node_reports_an_incompatible_snapshot_and_serves_local_reads() {
     assert!(world.status(&old).waiting_for.is_empty());
 }
 
-/// It is told so whether what it is to begin with comes at once or piece by piece.
+/// The error is the same whether the initial state arrives in one envelope or in chunks.
 #[test]
 fn old_newcomer_reports_an_incompatible_state_version() {
     for genesis_bytes in [None, Some(0)] {

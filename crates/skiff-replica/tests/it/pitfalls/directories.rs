@@ -1,4 +1,4 @@
-//! Directories that are empty, or copies.
+//! Empty and copied data directories.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use skiff_transport as wire;
 use super::done;
 use crate::world::{MS, SECOND, Spec, World, followers, instances, stranger::Stranger};
 
-/// Runs for so long, and notes who leads in which term; never two in one.
+/// Runs for `nanos`, records each term's leader, and asserts that no term has two leaders.
 fn run_noting(world: &mut World, nanos: u64, leaders: &mut BTreeMap<Term, String>) {
     let end = world.now.after(nanos);
     while world.now < end {
@@ -21,8 +21,9 @@ fn run_noting(world: &mut World, nanos: u64, leaders: &mut BTreeMap<Term, String
     }
 }
 
-/// A voter that came back with an empty disk voted, or counted as before. The leader dies while the
-/// third lacks the last entry that the leader and the wiped one had acknowledged: nobody may lead.
+/// Pitfall: a voter that restarted with an empty disk voted, or counted as before. Here the leader
+/// crashes while the third node lacks the last entry that the leader and the wiped node
+/// acknowledged, so no node may lead.
 #[test]
 fn wiped_voter_no_vote() {
     let mut world = World::of_three();
@@ -51,7 +52,7 @@ fn wiped_voter_no_vote() {
     world.until("the others have it all", |world| world.history(&behind) == [7, 1]);
 }
 
-/// A voter is wiped after its vote and comes back under its name; another campaigns in the same term.
+/// A voter is wiped after voting and restarts under its name. Another node campaigns in that term.
 #[test]
 fn wiped_before_met() {
     let mut world = World::of_three();
@@ -59,7 +60,7 @@ fn wiped_before_met() {
     let [voter, late] = <[String; 2]>::try_from(followers(&world, &first)).unwrap();
     let old = world.status(&voter).node;
     let before = world.status(&first).term;
-    // The next leader is elected without the late one, by the one that will be wiped.
+    // `voter`, which is wiped later, elects the next leader while `late` is partitioned.
     world.cut(&late, &first);
     world.cut(&late, &voter);
     world.crash(&first);
@@ -91,8 +92,8 @@ fn wiped_before_met() {
     assert!(!members.contains(world.status(&wiped).node));
 }
 
-/// The majority came back empty before the rest and founded a new, empty cluster; the data of the rest
-/// was refused.
+/// Pitfall: a majority restarted empty before the other nodes and bootstrapped a new, empty
+/// cluster, which then rejected the other nodes' data.
 #[test]
 fn empty_majority_does_not_refound() {
     let names = ["a", "b", "c", "d", "e"];
@@ -107,7 +108,7 @@ fn empty_majority_does_not_refound() {
             assert_eq!(done(&mut world, &leader, 5), 5);
             world.until("all have it", |world| set.iter().all(|name| world.value(name) == 5));
             let before = instances(&world);
-            // The lowest name, which would found, is among the lost or not.
+            // The node with the lowest name would be the founder. Test with and without wiping it.
             let (kept, lost) = if lowest_lost {
                 let (lost, kept) = set.split_at(empty);
                 (kept, lost)
@@ -136,8 +137,8 @@ fn empty_majority_does_not_refound() {
     }
 }
 
-/// A copy of a live node's data, started elsewhere, has opened it once more than the original. It
-/// must not take its place while the original's connections are down for a moment.
+/// A copy of a live node's directory that is started elsewhere has a higher boot counter. The copy
+/// must not replace the original while the original's connections are briefly down.
 #[test]
 fn clone_with_higher_boot() {
     let mut world = World::of_three();
@@ -186,7 +187,7 @@ fn clone_with_higher_boot() {
     }
     let value = done(&mut world, &leader, 3);
     world.until("it has its place", |world| world.value(&original) == value);
-    // Once the original is gone, its data may be elsewhere.
+    // Once the original is down, its data may run elsewhere.
     world.crash(&original);
     world.run(2 * SECOND);
     let link = clone(&world, 2).meets(&mut world, &leader);
@@ -194,7 +195,7 @@ fn clone_with_higher_boot() {
     assert!(world.status(&leader).peers.iter().all(|peer| peer.connected), "it is let in");
 }
 
-/// A node that is started again at once, where it was, waits for nothing.
+/// A node that restarts at once at the same address is accepted without delay.
 #[test]
 fn clone_with_higher_boot_is_distinguished_from_a_restart() {
     let mut world = World::of_three();

@@ -1,4 +1,4 @@
-//! Machines that keep their data, give it away, or take it.
+//! State machines that persist their data, and that produce or restore snapshots.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,9 @@ use skiff_replica::{Consistency, Input};
 use super::done;
 use crate::world::{MS, SECOND, Spec, World, node::Crash};
 
-/// A machine kept its data in one place and how far it is in another; killed in between, it did some
-/// commands twice, and the nodes drifted apart. Here each keeps both at once, and is killed at each of
-/// its jobs in turn, while there is work.
+/// Pitfall: a state machine stored its data and its applied index separately. After a crash between
+/// the two writes it applied some commands twice, and the nodes diverged. Here each state machine
+/// stores both atomically, and crashes at each of its jobs in turn under load.
 #[test]
 fn applied_index_with_data() {
     let mut restarted = 0;
@@ -50,12 +50,12 @@ fn applied_index_with_data() {
     assert!(restarted > 100, "only {restarted} were killed");
 }
 
-/// Stop waited for the work on a snapshot, which waited for an answer of what had ended. Here a node
-/// is told to stop at any time while it makes, keeps, sends or takes the first one.
+/// Pitfall: shutdown waited for snapshot work, which waited for a component that had stopped. Here
+/// a node is stopped at any point while it takes, stores, sends or receives the first snapshot.
 #[test]
 fn stop_meets_snapshot() {
     let mut standings = BTreeSet::new();
-    // Until then all wait whether somebody is on nobody's list.
+    // For the first 300 ms, all nodes wait in case an unlisted node exists.
     for after in 300..360 {
         for name in ["a", "b"] {
             let mut world = World::new();

@@ -1,4 +1,4 @@
-//! What people are told when a node does not start, stops, or turns somebody away.
+//! The messages for a node that fails to start, stops, or rejects a peer.
 
 use std::{env, fs, path::Path};
 
@@ -124,8 +124,8 @@ fn waits() -> Vec<Waiting> {
     ]
 }
 
-/// Lines that alarm, without cause or remedy. What people may read stands in one file, to be judged by
-/// reading: what happened, to what, why, and what to do about it.
+/// Pitfall: alarming messages without a cause or a remedy. All user-facing messages are in one file
+/// for review: each must say what happened, to what, why, and what to do about it.
 #[test]
 fn message_states_remedy() {
     let listen = TransportError::Listen {

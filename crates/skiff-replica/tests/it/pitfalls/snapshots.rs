@@ -1,4 +1,4 @@
-//! Snapshots that meet each other.
+//! Overlapping snapshot transfers.
 
 use bytes::Bytes;
 use skiff_core::{Membership, NodeId, Position};
@@ -7,13 +7,13 @@ use skiff_transport::{Body, Got, Offer, Progress, SnapshotPiece};
 
 use crate::world::{MS, Spec, World, stranger::Stranger};
 
-/// A member that belongs to the cluster of a stranger, who leads it.
+/// Starts a follower of a mock leader.
 fn follower() -> (World, Stranger, LinkId) {
     let b = Spec { disk: 20 * MS, ..Spec::peers(&["a", "b"]) };
     Stranger::leads(b, Term(9), 300 * MS)
 }
 
-/// A state of so many numbers.
+/// Returns snapshot content with the numbers from 1 to `count`.
 fn content(count: i64) -> Bytes {
     let numbers = (1..=count).flat_map(i64::to_le_bytes);
     [0; 8].into_iter().chain(numbers).collect()
@@ -58,8 +58,9 @@ fn ends(world: &World, link: LinkId) -> Vec<(u64, Progress)> {
     got.filter(is_end).map(|got| (got.transfer, got.progress)).collect()
 }
 
-/// A leader takes the same snapshot anew, and that is shorter. When a piece of the first was kept, that was taken
-/// for the end of the second: the log was given up for a snapshot that was not there.
+/// The leader takes the same snapshot again, and the new file is shorter. A stored chunk of the
+/// first must not count as the end of the second, or the log would be discarded for a snapshot that
+/// does not exist.
 #[test]
 fn chunk_of_one_snapshot_does_not_complete_another() {
     let (mut world, leader, link) = follower();
@@ -82,9 +83,9 @@ fn chunk_of_one_snapshot_does_not_complete_another() {
     assert_eq!(world.value("b"), (1..=20).sum::<i64>());
 }
 
-/// A second transfer took the first one's file away before it was used, or assumed that none was running, after
-/// a leader was deposed and elected again. Here the end of the first comes before the second's, after it, and
-/// never; what is installed is the second.
+/// Pitfall: after a leader was deposed and re-elected, a second transfer deleted the first one's
+/// file before it was used, or assumed that no transfer was running. Here the first transfer ends
+/// before the second, after it, or never. The second snapshot is always installed.
 #[test]
 fn two_snapshots_in_flight() {
     for order in 0..3 {
@@ -97,7 +98,7 @@ fn two_snapshots_in_flight() {
         world.run(30 * MS);
         say(&mut world, piece(1, &old, 0, 100));
         if order == 0 {
-            // It is complete, but not yet durable, when the other is offered.
+            // The first snapshot is complete, but not yet durable, when the second is offered.
             say(&mut world, piece(1, &old, 100, old.len()));
         }
         world.run(MS);
@@ -121,7 +122,7 @@ fn two_snapshots_in_flight() {
         let last = world.events("b").iter().rfind(is_it);
         let position = Position::new(9, 90);
         assert_eq!(last, Some(&Event::SnapshotInstalled { position }), "order {order}");
-        // Words of the first that are late change nothing, and it is not wanted any more.
+        // Late chunks of the first snapshot change nothing, and a new offer of it is refused.
         say(&mut world, piece(1, &old, 100, old.len()));
         let body = offer(&world, 3, 50, &old);
         say(&mut world, body);

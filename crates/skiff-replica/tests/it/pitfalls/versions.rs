@@ -7,7 +7,7 @@ use skiff_replica::{
 use super::done;
 use crate::world::{Answer, PATIENCE, SECOND, Spec, World};
 
-/// What comes of comparing, as this node is told.
+/// Requests a state comparison through the named node, and returns the result.
 fn compare(world: &mut World, name: &str) -> Result<Comparison, Refused> {
     let call = world.call(name, Call::Compare, PATIENCE);
     match world.wait(&call) {
@@ -17,8 +17,8 @@ fn compare(world: &mut World, name: &str) -> Result<Comparison, Refused> {
     }
 }
 
-/// What only new members know is not written while an old one is there, also if it leads; once it is removed,
-/// those that are away count by what the log tells of them.
+/// Entries of a new feature are not written while an old node is a member, even if it leads. Once
+/// it is removed, unreachable members count with the feature level that the log records.
 #[test]
 fn feature_waits_for_all_members() {
     let mut world = World::new();
@@ -43,7 +43,7 @@ fn feature_waits_for_all_members() {
         "{refused:?}"
     );
 
-    // What an old leader has written says nothing of the versions of the others: the next one writes it anew.
+    // An old leader's entries record no feature levels, so the next leader writes them again.
     world.until("the log tells who is new", |world| {
         let members = world.status("a").core.expect("it is a member").membership;
         members.nodes.values().filter(|node| node.level == skiff_replica::FEATURE_LEVEL).count()
@@ -53,7 +53,7 @@ fn feature_waits_for_all_members() {
     let gone = MemberChange::Remove { name: "c".to_owned() };
     let call = world.call("a", Call::Change(gone), 10 * SECOND);
     assert!(matches!(world.wait(&call), Answer::Told(_)));
-    // Whoever leads now has never heard the one that is away.
+    // After these restarts, the leader has never received a message from `b`, which is down.
     for name in ["a", "d"] {
         world.crash(name);
         world.start(name);
@@ -66,8 +66,8 @@ fn feature_waits_for_all_members() {
     world.until("it has it all", |world| world.is_running("b") && world.value("b") == 1);
 }
 
-/// Nodes of two versions replicated and did not forward, so no new node could ever become a member. Here a leader, a
-/// follower and a newcomer are each old or new in turn.
+/// Pitfall: nodes of two versions replicated but did not forward, so no new node could become a
+/// member. Here the leader, a follower and a new node are each old or new in turn.
 #[test]
 fn mixed_versions_forward() {
     for old in 1..7 {
@@ -83,7 +83,7 @@ fn mixed_versions_forward() {
         world.elect();
         lead(&mut world, "a");
         serve(&mut world, "b", 20);
-        // The log is gone: whoever comes gets a snapshot, and is admitted through one that does not lead.
+        // The log is compacted, so the new node gets a snapshot. It is admitted through a follower.
         world.add("d", spec(2, &["b"]));
         world.until("it is a voter", |world| world.status("d").voter && world.value("d") == 20);
         let is_snapshot = |event: &Event| matches!(event, Event::SnapshotInstalled { .. });
@@ -94,7 +94,7 @@ fn mixed_versions_forward() {
     }
 }
 
-/// Hands leadership to a node, unless it leads.
+/// Transfers leadership to the named node, unless it is already the leader.
 fn lead(world: &mut World, name: &str) {
     let leader = world.elect();
     if leader != name {
@@ -104,7 +104,7 @@ fn lead(world: &mut World, name: &str) {
     assert_eq!(world.elect(), name);
 }
 
-/// Commands and a read through a node that does not lead, until the value is this.
+/// Sends commands through a follower until the counter reaches `value`, and then reads it there.
 fn serve(world: &mut World, name: &str, value: i64) {
     while done(world, name, 1) < value {}
     let read = world.read(name, Consistency::Linearizable);

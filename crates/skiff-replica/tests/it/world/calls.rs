@@ -1,4 +1,4 @@
-//! Asking nodes, and what they answer.
+//! Sends requests to nodes and looks up their answers.
 
 use bytes::Bytes;
 use skiff_replica::{Call, Consistency, Encoded, Input, Token};
@@ -56,7 +56,7 @@ impl World {
         id
     }
 
-    /// What was answered to a call; at most once.
+    /// Returns the answer to a request, if any. Panics if the request was answered more than once.
     pub(crate) fn answer(&self, call: &CallId) -> Option<Answer> {
         let answers = self.answers.get(call)?;
         assert_eq!(answers.len(), 1, "{call:?} was answered more than once: {answers:?}");

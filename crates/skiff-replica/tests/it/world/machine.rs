@@ -1,5 +1,5 @@
-//! A counter that remembers all it did. It is an engine: neither `Clone` nor serde, so it gives and
-//! takes its state in its own way, and may keep it.
+//! A counter state machine that records every command it applies. Like a storage engine, it
+//! implements neither `Clone` nor serde: it has its own snapshot format, and can be durable.
 
 use std::{
     io::Read,
@@ -18,29 +18,29 @@ use skiff_replica::{
 pub(crate) struct Counter {
     pub(crate) value: i64,
     pub(crate) history: Vec<i64>,
-    /// Panics when it is to apply this.
+    /// The command on which the counter panics.
     pub(crate) fails_at: Option<i64>,
-    /// What is wrong with what it holds, although its value is right.
+    /// XORed into the digest, so that the state diverges while the value stays correct.
     pub(crate) flaw: Arc<AtomicU64>,
-    /// Where it keeps what it holds, if it does.
+    /// The counter's storage, if the counter is durable.
     pub(crate) disk: Option<Disk>,
 }
 
-/// What outlives a counter.
+/// Storage that survives a crash of the counter.
 pub(crate) type Disk = Arc<Mutex<Kept>>;
 
-/// What a counter kept, all of it at once.
+/// The durable state of a counter, which is written atomically.
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
     history: Vec<i64>,
     pub(crate) mark: Option<Mark>,
     stored: Vec<Bytes>,
-    /// How often it was given a state.
+    /// The number of snapshots restored.
     pub(crate) restores: usize,
 }
 
 impl Counter {
-    /// A counter with what was kept.
+    /// Opens a counter with the state stored on `disk`.
     pub(crate) fn open(disk: &Disk) -> Self {
         let history = disk.lock().expect("no panic").history.clone();
         let value = history.iter().sum();

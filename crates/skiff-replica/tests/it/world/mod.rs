@@ -1,5 +1,5 @@
-//! A little world for whole nodes: virtual time, connections in memory, stores in memory, crashes
-//! at any job. Everything happens in the order of a queue, so a run is the same each time.
+//! A simulation of whole nodes, with virtual time, in-memory connections and stores, and crashes at
+//! any job. One queue orders all events, so every run is deterministic.
 
 #![allow(dead_code, unused_imports, reason = "each test uses a part of it")]
 
@@ -32,24 +32,24 @@ pub(crate) use self::{
 
 pub(crate) const MS: u64 = 1_000_000;
 pub(crate) const SECOND: u64 = 1000 * MS;
-/// How long a caller waits in these tests.
+/// The request timeout in these tests.
 pub(crate) const PATIENCE: u64 = 5 * SECOND;
 
-/// What became of a call.
+/// The result of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Answer {
     Response(i64),
-    /// A read: the machine's value, and the index it was ready at.
+    /// A completed read: the state machine's value, and the index at which the read was ready.
     Read(i64, Index),
-    /// Of something of a session, or of the node itself, encoded.
+    /// The encoded response to a session or admin request.
     Told(Bytes),
     Refused(Refused),
 }
 
-/// Names a call: the node, the run of that node, the token there.
+/// Identifies a request by the node's name, the node's run number and the token.
 pub(crate) type CallId = (String, u64, Token);
 
-/// Something that will happen to a node, if it still runs then.
+/// An event that is scheduled for a node. It is dropped if the node is no longer running.
 #[derive(Clone, Debug)]
 pub(crate) enum Happening {
     Input(Input),
@@ -65,25 +65,25 @@ pub(crate) enum Happening {
         ask: skiff_transport::Ask,
         deadline: Instant,
     },
-    /// Look at the clock.
+    /// The node's timer fires.
     Wake,
-    /// Try a dialled connection.
+    /// The node makes a connection attempt.
     Dial {
         link: LinkId,
         address: String,
     },
-    /// An envelope arrives, if the connection still stands.
+    /// An envelope arrives, if the connection is still open.
     Arrive {
         connection: u64,
         link: LinkId,
         envelope: Envelope,
     },
-    /// The machine answers a local caller.
+    /// The state machine answers a local caller.
     Answer {
         token: Token,
         value: i64,
     },
-    /// A local caller is told of something of a session.
+    /// A local caller receives the result of a session request.
     Told {
         token: Token,
         result: Result<Bytes, Refused>,
@@ -98,13 +98,13 @@ pub(crate) struct World {
     nodes: BTreeMap<String, Node>,
     network: Network,
     answers: BTreeMap<CallId, Vec<Answer>>,
-    /// Calls that want something of the node itself.
+    /// The admin requests, which address the node rather than its state machine.
     orders: BTreeSet<CallId>,
-    /// What was said to strangers.
+    /// The envelopes that nodes have sent on connections opened with `stranger`.
     strangers: BTreeMap<End, Vec<Envelope>>,
-    /// All jobs of all nodes, in words, if they are wanted.
+    /// A description of every job of every node, if recording is enabled.
     pub(crate) record: Option<Vec<String>>,
-    /// Comes to whoever is elected next, before anybody asks that node what is to be done.
+    /// A request for the next elected leader, delivered before that node is polled for jobs.
     pub(crate) with_election: Option<Call>,
 }
 
@@ -113,7 +113,7 @@ impl World {
         Self { now: Instant(SECOND), ..Self::default() }
     }
 
-    /// Three nodes that know each other.
+    /// Starts three nodes that list each other as peers.
     pub(crate) fn of_three() -> Self {
         let mut world = Self::new();
         for name in ["a", "b", "c"] {
@@ -156,7 +156,7 @@ impl World {
         self.happen(name, 0, Happening::Wake);
     }
 
-    /// The node is gone, and with it everything that was not durable.
+    /// Crashes the node, which loses everything that was not durable.
     pub(crate) fn crash(&mut self, name: &str) {
         self.node_mut(name).crash();
         for (other, link) in self.network.drop_node(name) {
@@ -165,42 +165,42 @@ impl World {
         }
     }
 
-    /// The node is gone and so is its directory.
+    /// Crashes the node and empties its directory.
     pub(crate) fn wipe(&mut self, name: &str) {
         self.crash(name);
         self.node_mut(name).wipe();
     }
 
-    /// The node is gone, and more of its directory is lost than can be mended.
+    /// Crashes the node and corrupts its directory beyond repair.
     pub(crate) fn lose(&mut self, name: &str) {
         self.crash(name);
         self.node_mut(name).is_lost = true;
     }
 
-    /// Whether that is so still, and the rest of it has not been set aside.
+    /// Returns whether the directory is still beyond repair and has not been quarantined.
     pub(crate) fn is_lost(&self, name: &str) -> bool {
         self.nodes[name].is_lost
     }
 
-    /// The directory is put back from a copy, whole.
+    /// Crashes the node and restores its directory from a complete copy.
     pub(crate) fn put_back(&mut self, name: &str) {
         self.crash(name);
         self.node_mut(name).is_lost = false;
     }
 
-    /// The node is gone, and its directory knows of so many openings less.
+    /// Crashes the node and lowers the boot counter in its directory by `count`.
     pub(crate) fn forget_openings(&mut self, name: &str, count: u64) {
         self.crash(name);
         self.node_mut(name).older = count;
     }
 
-    /// The node is gone, and so are the entries of its log from this one on.
+    /// Crashes the node and removes its log entries from index `from` onwards.
     pub(crate) fn lose_entries(&mut self, name: &str, from: Index) {
         self.crash(name);
         self.node_mut(name).lose_entries(from);
     }
 
-    /// The node is gone, and its directory is put back to what it was before anything was in it.
+    /// Crashes the node and rolls its directory back to before it held any data.
     pub(crate) fn roll_back(&mut self, name: &str) {
         self.crash(name);
         self.node_mut(name).roll_back();
@@ -210,7 +210,7 @@ impl World {
         self.nodes[name].running.is_some()
     }
 
-    /// Names at which a node can be reached besides its own address.
+    /// Makes the node reachable at `address` as well as at its own address.
     pub(crate) fn alias(&mut self, address: &str, name: &str) {
         self.network.alias(address, name);
     }
@@ -251,12 +251,12 @@ impl World {
         running.expect("the node runs").replica.health()
     }
 
-    /// What the state machine of a node holds is wrong from now on, although its value is not.
+    /// Makes the node's state machine diverge without changing its value.
     pub(crate) fn corrupt(&mut self, name: &str) {
         self.node_mut(name).corrupt();
     }
 
-    /// The file of the node's newest snapshot is damaged.
+    /// Corrupts the file of the node's newest snapshot.
     pub(crate) fn damage_snapshot(&mut self, name: &str) {
         self.node_mut(name).is_snapshot_damaged = true;
     }
@@ -272,12 +272,12 @@ impl World {
         running.expect("the node runs").applier.machine().history.clone()
     }
 
-    /// How often a durable machine was given a state.
+    /// Returns the number of snapshots that the node's durable state machine has restored.
     pub(crate) fn restores(&self, name: &str) -> usize {
         self.nodes[name].kept.lock().expect("no panic").restores
     }
 
-    /// What a durable machine kept was written by a machine of this version.
+    /// Sets the state machine version in the checkpoint of the node's durable state machine.
     pub(crate) fn written_by(&self, name: &str, version: u32) {
         let mut kept = self.nodes[name].kept.lock().expect("no panic");
         kept.mark.as_mut().expect("it has a mark").version = version;
@@ -291,7 +291,7 @@ impl World {
         self.nodes[name].stopped.as_ref()
     }
 
-    /// How often the node was started or crashed.
+    /// Returns the number of times that the node has started or crashed.
     pub(crate) fn run_of(&self, name: &str) -> u64 {
         self.nodes[name].run
     }
@@ -300,14 +300,14 @@ impl World {
         self.nodes.keys().cloned().collect()
     }
 
-    /// The one that leads in the highest term.
+    /// Returns the leader with the highest term.
     pub(crate) fn leader(&self) -> Option<String> {
         let running = self.nodes.keys().filter(|name| self.is_running(name));
         let leading = running.filter(|name| self.status(name).state == State::Leader);
         leading.max_by_key(|name| self.status(name).term).cloned()
     }
 
-    /// Runs until there is a leader that all who run follow.
+    /// Runs until all running nodes follow one leader.
     pub(crate) fn elect(&mut self) -> String {
         self.until("a leader that all follow", |world| {
             let running: Vec<_> =
@@ -320,7 +320,7 @@ impl World {
         self.leader().expect("it was just there")
     }
 
-    /// Runs until one of these leads.
+    /// Runs until the leader is a node that `may` accepts.
     pub(crate) fn elect_among(&mut self, may: impl Fn(&String) -> bool) -> String {
         self.until("a leader", |world| world.leader().is_some_and(|leader| may(&leader)));
         self.leader().expect("it was just there")
@@ -332,7 +332,7 @@ impl World {
         self.answer(call).expect("it was just there")
     }
 
-    /// Runs until something holds; fails after a minute of the world's time.
+    /// Runs until `holds` returns true. Panics after a minute of virtual time.
     pub(crate) fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         let end = self.now.after(60 * SECOND);
         while !holds(self) {
@@ -341,7 +341,7 @@ impl World {
         }
     }
 
-    /// Runs for so long.
+    /// Runs for `nanos` nanoseconds of virtual time.
     pub(crate) fn run(&mut self, nanos: u64) {
         let end = self.now.after(nanos);
         while self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= end) {
@@ -445,7 +445,7 @@ impl World {
         }
     }
 
-    /// Whether the node is to crash at this job; the job may be done before.
+    /// Returns whether the node crashes at this job. The job may complete before the crash.
     fn crashes_at(&mut self, name: &str, job: &Job) -> bool {
         if matches!(job, Job::Event(_)) {
             return false;
@@ -490,7 +490,7 @@ impl World {
             }
             Job::Refuse { token, reason } => {
                 let id = (name.to_owned(), self.nodes[name].run, token);
-                // What was answered already is not affected.
+                // A request that already has an answer is not affected.
                 if !self.answers.contains_key(&id) {
                     self.answered(name, token, Answer::Refused(reason));
                 }
@@ -564,7 +564,7 @@ impl World {
         self.tell(&target, accepted, Signal::Up);
     }
 
-    /// Tells a node about one of its connections; a dialled one that is down is tried again.
+    /// Delivers a connection signal to a node. A dialled connection that is down is redialled.
     fn tell(&mut self, name: &str, link: LinkId, signal: Signal) {
         if let (LinkId::Dialled(_), Signal::Down(_)) = (link, &signal)
             && let Some(address) = self.network.address_of(name, link)
@@ -574,7 +574,7 @@ impl World {
         self.happen(name, MS / 10, Happening::Input(Input::Signal { link, signal }));
     }
 
-    /// Says hello, or anything else, to a node as somebody who is no node of this world.
+    /// Opens a connection to a node on which the test plays the remote peer or client.
     pub(crate) fn stranger(&mut self, name: &str) -> LinkId {
         let link = self.node_mut(name).accept();
         self.strangers.insert((name.to_owned(), link), Vec::new());
@@ -592,7 +592,7 @@ impl World {
         self.nodes[name].closed.contains(&link)
     }
 
-    /// What the node said to a stranger so far.
+    /// Returns the envelopes that the node has sent on a connection opened with `stranger`.
     pub(crate) fn said_to(&self, name: &str, link: LinkId) -> &[Envelope] {
         &self.strangers[&(name.to_owned(), link)]
     }

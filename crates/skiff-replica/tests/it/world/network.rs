@@ -10,7 +10,7 @@ pub(crate) type End = (String, LinkId);
 pub(crate) struct Network {
     connections: BTreeMap<u64, [End; 2]>,
     ends: BTreeMap<End, u64>,
-    /// Where each dialled link leads.
+    /// The target address of each dialled link.
     addresses: BTreeMap<End, String>,
     cuts: BTreeSet<[String; 2]>,
     aliases: BTreeMap<String, String>,
@@ -22,7 +22,7 @@ impl Network {
         self.aliases.insert(address.to_owned(), name.to_owned());
     }
 
-    /// The node at an address; its own address is its name with a port.
+    /// Returns the name of the node at `address`. A node's own address is its name plus a port.
     pub(crate) fn resolve(&self, address: &str) -> String {
         let own = address.strip_suffix(":1").unwrap_or(address).to_owned();
         self.aliases.get(address).cloned().unwrap_or(own)
@@ -50,7 +50,7 @@ impl Network {
         Some((connection, other.clone()))
     }
 
-    /// Whether a connection still stands.
+    /// Returns whether the connection is still open.
     pub(crate) fn stands(&self, connection: u64) -> bool {
         self.connections.contains_key(&connection)
     }
@@ -62,13 +62,13 @@ impl Network {
         ends.into_iter().find(|end| *end != (name.to_owned(), link))
     }
 
-    /// A node is gone: returns the other ends of all its connections.
+    /// Closes all connections of a node, and returns their remote ends.
     pub(crate) fn drop_node(&mut self, name: &str) -> Vec<End> {
         let its = |ends: &[End; 2]| ends.iter().any(|end| end.0 == name);
         self.drop_all(its).into_iter().filter(|end| end.0 != name).collect()
     }
 
-    /// Nothing passes between these any more: returns the ends of what stood.
+    /// Partitions two nodes from each other, and returns the ends of the closed connections.
     pub(crate) fn cut(&mut self, one: &str, other: &str) -> Vec<End> {
         self.cuts.insert(pair(one, other));
         let between = pair(one, other);

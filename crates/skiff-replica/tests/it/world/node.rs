@@ -1,4 +1,4 @@
-//! One node of a world: its settings, its store, and the jobs that concern nobody else.
+//! One simulated node: its settings, its store, and the jobs that involve no other node.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
@@ -28,48 +28,48 @@ pub(crate) struct Spec {
     pub(crate) forward: bool,
     pub(crate) lone: bool,
     pub(crate) cluster: Option<String>,
-    /// Whether it wants to be a learner.
+    /// Whether the node joins as a learner.
     pub(crate) learner: bool,
-    /// Whether it begins anew if it was removed.
+    /// Whether the node rejoins as a new node after it has been removed.
     pub(crate) rejoin: bool,
-    /// Where it says that it is, if that is not its own name.
+    /// The advertised address, if it is not derived from the node's name.
     pub(crate) address: Option<String>,
-    /// Another name than the one the world knows it by.
+    /// The node's own name, if it is not the name that `World` uses for the node.
     pub(crate) name: Option<String>,
     pub(crate) crash: Option<Crash>,
-    /// The machine's first state.
+    /// The initial state of the state machine.
     pub(crate) history: Vec<i64>,
     pub(crate) fails_at: Option<i64>,
-    /// Whether the machine keeps its data over crashes.
+    /// Whether the state machine's data survives crashes.
     pub(crate) durable: bool,
     /// How long a write takes.
     pub(crate) disk: u64,
-    /// Whether there is no room on the disk: writes are refused.
+    /// Whether the disk is full, so that writes are refused.
     pub(crate) full: bool,
-    /// Whether the next entries cannot be read back that are asked of the log.
+    /// Whether the next read of log entries fails.
     pub(crate) unreadable: bool,
     /// Every read of this entry fails.
     pub(crate) corrupt: Option<Index>,
-    /// How long the machine takes for a batch.
+    /// How long the state machine takes to apply a batch.
     pub(crate) machine: u64,
     pub(crate) command_bytes: Option<usize>,
     pub(crate) waiting_bytes: Option<usize>,
     pub(crate) remote_bytes: Option<usize>,
-    /// A snapshot is taken after so many entries, and nothing of the log is kept behind it.
+    /// The number of entries between snapshots. The log is compacted up to each snapshot.
     pub(crate) snapshots: Option<u64>,
     /// How much longer than a log write it takes to write a snapshot.
     pub(crate) snapshot_write: u64,
     /// Whether writing a full snapshot fails with a recoverable error.
     pub(crate) snapshots_fail: bool,
-    /// A state above so many bytes does not travel in one envelope.
+    /// The size limit, in bytes, for a state that is sent in a single envelope.
     pub(crate) genesis_bytes: Option<usize>,
-    /// The feature level that it is held back to. With 1 it neither says nor hears what came later.
+    /// Caps the feature level. At level 1, the node neither sends nor receives later features.
     pub(crate) level: Option<u32>,
-    /// The version of the machine's data.
+    /// The version of the state machine's data.
     pub(crate) version: u32,
-    /// The machines are compared after so many entries.
+    /// The number of entries between state comparisons.
     pub(crate) compare_every: Option<u64>,
-    /// So many bytes of a snapshot may leave in a second.
+    /// The rate limit for sending snapshots, in bytes per second.
     pub(crate) rate: Option<u64>,
     /// Whether commands with trailing bytes are accepted, so that a command can be large.
     pub(crate) padded: bool,
@@ -79,14 +79,14 @@ pub(crate) struct Spec {
 /// When a node is to crash.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Crash {
-    /// So many jobs are done before.
+    /// The number of jobs that complete before the crash.
     pub(crate) jobs: usize,
-    /// Whether the one after is done too.
+    /// Whether the job at which the node crashes completes too.
     pub(crate) done: bool,
 }
 
 impl Spec {
-    /// A closed list of the nodes of these names.
+    /// Returns a `Spec` with a closed peer list of the named nodes.
     pub(crate) fn peers(names: &[&str]) -> Self {
         let peers = names.iter().map(|name| format!("{name}:1")).collect();
         Self { peers, closed: true, ..Self::default() }
@@ -106,17 +106,17 @@ pub(crate) struct Node {
     name: String,
     pub(crate) spec: Spec,
     persistence: MemoryPersistence,
-    /// What a durable machine keeps.
+    /// The storage of a durable state machine.
     pub(crate) kept: Disk,
     /// How often the directory was emptied.
     wiped: u128,
-    /// Whether more of the directory is lost than can be mended.
+    /// Whether the directory is corrupt beyond repair.
     pub(crate) is_lost: bool,
-    /// Whether the file of its newest snapshot holds something else than was written.
+    /// Whether the file of the newest snapshot is corrupt.
     pub(crate) is_snapshot_damaged: bool,
-    /// So many openings of the directory are forgotten in it.
+    /// The amount by which the boot counter is lowered at the next start.
     pub(crate) older: u64,
-    /// Counts the runs, so that what was meant for an earlier one is not taken by a later.
+    /// The run number, which keeps events for an earlier run from reaching a later run.
     pub(crate) run: u64,
     pub(crate) running: Option<Running>,
     pub(crate) events: Vec<Event>,
@@ -133,18 +133,18 @@ pub(crate) struct Running {
     pub(crate) stream_jobs: usize,
     accepted: u64,
     woken_at: Option<Instant>,
-    /// Whether the log was begun, in this run.
+    /// Whether a write in this run has set the start of the log.
     begun: bool,
     incoming: Incoming,
-    /// Whether the store says that the node is a member.
+    /// Whether the store records the node as a member.
     pub(crate) is_member: bool,
 }
 
-/// What comes of a job.
+/// The result of a job.
 pub(crate) enum Done {
     Input(Input),
     Answer(Token, i64),
-    /// Of something of a session.
+    /// The result of a session request.
     Told(Token, Result<Bytes, Refused>),
 }
 
@@ -167,7 +167,7 @@ impl Node {
         }
     }
 
-    /// A number that differs between the nodes, and between the directories of one.
+    /// Returns a number that is unique to this node and changes when its directory is wiped.
     fn number(&self) -> u128 {
         let name: u128 = self.name.bytes().fold(7, |sum, byte| sum * 31 + u128::from(byte));
         name + (self.wiped << 64)
@@ -187,7 +187,7 @@ impl Node {
         }
     }
 
-    /// Its log ends before this entry, whatever was durable.
+    /// Truncates the log from index `from`, even if the entries were durable.
     pub(crate) fn lose_entries(&mut self, from: Index) {
         let mut store = self.persistence.open(&self.opening()).expect("the store opens");
         let hard_state = store.log.load().expect("the log loads").hard_state;
@@ -303,7 +303,7 @@ impl Node {
         LinkId::Accepted(running.accepted)
     }
 
-    /// When to wake it next, if that is not known already.
+    /// Returns the node's next deadline, unless a wake-up is already scheduled by then.
     pub(crate) fn wake_at(&mut self) -> Option<Instant> {
         let running = self.running.as_mut()?;
         let deadline = running.replica.deadline()?;
@@ -314,7 +314,7 @@ impl Node {
         earlier.then_some(deadline)
     }
 
-    /// Whether its time has come.
+    /// Clears a scheduled wake-up that has expired. Returns whether the node is running.
     pub(crate) fn due(&mut self, now: Instant) -> bool {
         let Some(running) = &mut self.running else { return false };
         if running.woken_at.is_some_and(|at| at <= now) {

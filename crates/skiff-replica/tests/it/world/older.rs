@@ -1,19 +1,20 @@
-//! What a version that knows only feature level 1 would say and hear: nothing that came later. And whatever is said
-//! carries fields that nobody knows, as those of a later version would be.
+//! Emulates a version that knows only feature level 1, by removing later features from the messages
+//! that it sends and receives. Every message also gets unknown fields, as if a later version had
+//! written it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use skiff_core::{Membership, Message, Payload};
 use skiff_transport::{Ask, Body, Envelope, wire};
 
-/// Fields from here on are alternatives, of which one that is not known is refused.
+/// Fields from this number onwards are alternative bodies, and an unknown body is rejected.
 const BODIES: u64 = 16;
-/// But for a hello, which has no alternatives.
+/// The field number of the hello body, which itself contains no alternatives.
 const HELLO: u64 = 16;
-/// Numbers that no field has.
+/// Field numbers that the schema does not use.
 const UNKNOWN: u64 = 15;
 const UNKNOWN_IN_HELLO: u64 = 9_999;
 
-/// An envelope on its way to or from an old node; `None` if the old one does not know such a thing.
+/// Converts an envelope to or from an old node. Returns `None` if level 1 has no such message.
 pub(crate) fn through(mut envelope: Envelope) -> Option<Envelope> {
     match &mut envelope.body {
         Body::Hello(hello) => {
@@ -58,7 +59,7 @@ fn forget(members: &mut Membership) {
     members.nodes.values_mut().for_each(|node| node.level = 0);
 }
 
-/// The same message with a field more, and another in its body.
+/// Adds one unknown field to the message and another to its body.
 fn with_unknown_fields(message: &[u8]) -> Bytes {
     let mut from = message;
     let mut out = BytesMut::new();

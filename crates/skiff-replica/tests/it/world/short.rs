@@ -1,4 +1,4 @@
-//! Short words for what many tests do.
+//! Helpers that many tests share.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use skiff_replica::CommandError;
 
 use super::{Answer, CallId, Spec, World};
 
-/// All instances that members here belong to.
+/// Returns the cluster instances that the running members belong to.
 pub(crate) fn instances(world: &World) -> BTreeSet<u128> {
     let running = world.names().into_iter().filter(|name| world.is_running(name));
     running.filter_map(|name| world.status(&name).instance).map(|instance| instance.0).collect()

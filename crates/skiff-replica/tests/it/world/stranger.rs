@@ -1,4 +1,4 @@
-//! Somebody who is no node of a world, but speaks like one.
+//! A mock peer whose messages the test writes.
 
 use skiff_core::{Append, Index, Membership, Message, NodeId, Position, Round, Term};
 use skiff_replica::LinkId;
@@ -6,7 +6,7 @@ use skiff_transport::{Body, Envelope, Genesis, Hello, Standing};
 
 use super::{MS, Spec, World, bytes};
 
-/// Somebody who is no node of the world, but speaks like one.
+/// A mock peer that speaks the node protocol but is not a node of the `World`.
 pub(crate) struct Stranger {
     pub(crate) node: u128,
     pub(crate) boot: u64,
@@ -20,15 +20,15 @@ impl Stranger {
             name: name.into(),
             address: format!("{name}:9"),
             nonce: 77,
-            // Whatever others have seen of it, it has that.
+            // The maximum index, so that no node finds this peer's log shorter than before.
             durable: Index(u64::MAX),
             ..Hello::default()
         };
         Self { node, boot: 1, hello }
     }
 
-    /// A node `b` of this kind that belongs to the stranger's cluster, the stranger, who leads it in this
-    /// term, and their connection. `patience` is the time that `b` gets to make the genesis its own.
+    /// Starts a node `b` as a follower of a mock leader in `term`. Returns the world, the leader
+    /// and their connection. `patience` is the time that `b` gets to adopt the genesis.
     pub(crate) fn leads(b: Spec, term: Term, patience: u64) -> (World, Self, LinkId) {
         let mut world = World::new();
         world.add("b", b);
@@ -68,7 +68,7 @@ impl Stranger {
         Envelope { group: 0, from, to: NodeId(0), boot, body }
     }
 
-    /// Connects to a node and says hello.
+    /// Connects to a node and sends a hello.
     pub(crate) fn meets(&self, world: &mut World, name: &str) -> LinkId {
         let link = world.stranger(name);
         self.says_hello(world, name, link);
