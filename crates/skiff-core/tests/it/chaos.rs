@@ -1,7 +1,8 @@
 //! Random schedules with lost, repeated and reordered messages, slow, stuck and full disks, slow
-//! machines, unreadable stores, crashes and broken connections, under a checker that knows all nodes.
-//! Whatever happens: one leader a term, one entry a place, no vote given twice, nothing said before
-//! it is durable, nothing acknowledged lost; and once the faults stop, progress.
+//! state machines, unreadable stores, crashes and broken connections. A checker observes all nodes
+//! and asserts: one leader per term, one entry per index, no double vote, no message sent before
+//! its state is durable, and no acknowledged entry lost. Once the faults stop, the cluster must
+//! make progress.
 //!
 //! `SKIFF_SEEDS` sets how many schedules are tried.
 
@@ -15,7 +16,7 @@ use skiff_core::{
 
 use crate::common::{Cluster, Happened, MS, checker::Checker};
 
-/// A small generator of choices.
+/// A small pseudo-random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -52,12 +53,12 @@ struct Chaos {
     cluster: Cluster,
     ids: Vec<NodeId>,
     token: u64,
-    /// How many of a hundred messages are lost.
+    /// The percentage of messages that are lost.
     loss: usize,
     crashes: bool,
-    /// Whether the members are set from outside.
+    /// Whether the membership is set externally.
     fixed: bool,
-    /// Disks that do nothing at present.
+    /// The nodes whose disks are currently stalled.
     stuck: BTreeSet<NodeId>,
 }
 
@@ -179,7 +180,7 @@ impl Chaos {
         self.cluster.step(id, Input::Propose { token: Token(self.token), payload, time });
     }
 
-    /// Somebody wants this node to lead, or anybody but who does.
+    /// Requests a leadership transfer to this node, or to any node other than the leader.
     fn transfer(&mut self, to: NodeId) {
         self.token += 1;
         let token = Token(self.token);
@@ -188,7 +189,7 @@ impl Chaos {
         self.cluster.step(leader, Input::TransferLeadership { token, to });
     }
 
-    /// Somebody comes or goes. An id that was removed is never used again.
+    /// Adds or removes a member. A removed node ID is never reused.
     fn change_members(&mut self) {
         let Some(leader) = self.cluster.leader() else { return };
         let members = self.cluster.raft(leader).membership().clone();
@@ -216,19 +217,20 @@ impl Chaos {
         self.cluster.step(leader, Input::ChangeMembership { token, change });
     }
 
-    /// The disk has no room for what it was given.
+    /// Refuses the node's pending write, as a full disk would.
     fn refuse_a_write(&mut self, id: NodeId) {
         if let Some(write) = self.cluster.member(id).pending.take() {
             self.cluster.step(id, Input::Fault(Fault::WriteRefused { write: write.id }));
         }
     }
 
-    /// The store answers, for entries to be sent sometimes with an error or with less.
+    /// Answers a load. A load for replication sometimes fails or returns fewer entries.
     fn answer_a_load(&mut self, id: NodeId) {
         let member = self.cluster.member(id);
         let Some(wanted) = member.wanted.pop_front() else { return };
         let mut result = member.store.read(wanted.from, wanted.to, wanted.bytes_max);
-        // An error is final where the machine needs the entries, so only less is given to it.
+        // An error is fatal if the state machine needs the entries, so such a load is only
+        // shortened.
         let applies = member.raft.as_ref().is_some_and(|r| wanted.from > r.status().applied);
         match self.dice.below(10) {
             0 if !applies => result = Err(LoadError::Failed),
@@ -245,7 +247,8 @@ impl Chaos {
         }
     }
 
-    /// The faults stop: within a bounded time one node leads, and a command goes through everywhere.
+    /// Stops the faults. Within a bounded time, a leader must emerge and all members must commit a
+    /// command.
     fn recover(&mut self, seed: u64) {
         self.cluster.heal();
         for id in self.ids.clone() {
@@ -266,7 +269,7 @@ impl Chaos {
         }
         let ids = self.ids.clone();
         let fixed = self.fixed;
-        // Who is no member is not asked.
+        // Only members are checked.
         let of = |c: &Cluster, leader: NodeId| {
             let members = c.raft(leader).membership().clone();
             ids.clone().into_iter().filter(move |id| members.contains(*id))
@@ -278,7 +281,7 @@ impl Chaos {
             })
         };
         for _ in 0..20 {
-            // Without pre-vote candidates with short logs get in the way of those who can win.
+            // Without pre-vote, candidates with short logs disrupt the candidates that can win.
             assert!(self.cluster.run_until(60_000, settled), "seed {seed}: no leader");
             self.propose();
             let token = self.token;
@@ -310,7 +313,7 @@ impl Chaos {
     }
 }
 
-/// The leader of term 1 had begun to change the members and given its entry to some.
+/// Sets up logs as if the leader of term 1 had sent a membership change to only some nodes.
 fn begin_a_change(dice: &mut Dice, cluster: &mut Cluster, ids: &[NodeId]) {
     let mut joint = Membership::of(ids.iter().copied());
     joint.outgoing = cluster.membership.voters.clone();
@@ -342,7 +345,7 @@ fn chaos(seed: u64, options: Options) -> [usize; 2] {
     done
 }
 
-/// Runs all these schedules, which are worth little if next to nothing happens in them.
+/// Runs the schedules, and checks that they made enough progress to be meaningful.
 fn all_of(seeds: std::ops::Range<u64>, options: Options) {
     let count = usize::try_from(seeds.end - seeds.start).unwrap();
     let mut answered = 0;
@@ -374,14 +377,14 @@ fn schedules_are_safe_without_pre_vote_and_check_quorum() {
     all_of(1_000_000..1_000_000 + seeds(), options);
 }
 
-/// Peers of the original's protocol, as long as nobody sets other members: plain Raft.
+/// With a fixed membership, the original's protocol is plain Raft.
 #[test]
 fn schedules_are_safe_with_2014_rules_and_fixed_membership() {
     all_of(2_000_000..2_000_000 + seeds() / 2, Options::foreign());
 }
 
-/// Members that are set from outside at any time can lose entries: the original's risk. No node
-/// panics or breaks its own invariants over that, but for stopping where committed entries conflict.
+/// Setting the membership externally at any time can lose entries, as in the original. Even so, no
+/// node panics or breaks its own invariants, although it stops if committed entries conflict.
 #[test]
 fn setting_members_at_any_time_breaks_no_invariant() {
     for seed in 0..seeds() / 2 {
@@ -407,7 +410,7 @@ fn setting_members_at_any_time_breaks_no_invariant() {
     }
 }
 
-/// The same inputs give the same outputs: whole lives of whole clusters, told again.
+/// Replaying the recorded inputs of a whole cluster run gives the same outputs.
 #[test]
 fn a_recorded_run_replays_exactly() {
     let mut compared = 0;

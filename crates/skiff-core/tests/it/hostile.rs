@@ -1,6 +1,6 @@
-//! Nothing that anybody says, in whatever order, makes a node panic or break its invariants: made-up
-//! messages with absurd numbers, answers nobody asked for, membership entries, entries of unknown
-//! kinds, disks that come late, under all options. A node may stop only where it must not go on.
+//! No sequence of inputs makes a node panic or break its invariants, under any options. The inputs
+//! include forged messages with absurd numbers, unsolicited replies, membership entries, entries of
+//! unknown kinds and late disk results. A node may stop only if it must not continue.
 
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
@@ -16,7 +16,7 @@ use crate::common::{
 
 const ME: NodeId = NodeId(1);
 
-/// Small numbers that fit together, and the largest there are.
+/// Generates small numbers, which often match each other, and extreme values.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![12 => 0_u64..8, 1 => Just(u64::MAX), 1 => Just(u64::MAX - 1), 1 => any::<u64>()]
 }
@@ -107,14 +107,14 @@ fn message() -> impl Strategy<Value = Message> {
 /// One thing that happens to the node.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Said in the node's own term plus this.
+    /// A message in the node's own term plus this offset.
     Said(NodeId, u64, Message),
-    /// Said in this very term.
+    /// A message in exactly this term.
     SaidIn(NodeId, u64, Message),
-    /// The deadline has come.
+    /// The node's deadline expires.
     Due,
     Pass(u64),
-    /// Disk, machine and store do what they were asked for.
+    /// This step and the next three complete a request to the disk, state machine or store.
     Persist,
     Refuse,
     Applied,
@@ -156,7 +156,7 @@ fn options() -> impl Strategy<Value = Options> {
     })
 }
 
-/// How the node begins: its log, its members, and which of its lanes are slow.
+/// The node's initial options, log and membership, and which of its lanes are slow.
 type Beginning = (Options, Vec<u64>, Membership, [bool; 4]);
 
 fn beginning() -> impl Strategy<Value = Beginning> {
@@ -169,7 +169,7 @@ fn beginning() -> impl Strategy<Value = Beginning> {
 
 fn begin((options, terms, membership, slow): Beginning) -> Cluster {
     let mut founded = membership;
-    // The node itself exists in any case, as a stranger if need be.
+    // The node must always exist, so list it as a learner.
     founded.learners.insert(ME);
     founded.nodes.entry(ME).or_default();
     let mut cluster = Cluster::founded(founded, |config| {
@@ -231,7 +231,8 @@ fn act(cluster: &mut Cluster, step: Step, token: u64) {
     }
 }
 
-/// What was asked for, one entry of it, an error if nothing depends on it, or entries of nowhere.
+/// Answers a load with the requested entries, with one of them, with an error if that is not fatal,
+/// or with unrelated entries.
 fn load(cluster: &mut Cluster, how: u8) {
     let applied = cluster.raft(ME).status().applied;
     let member = cluster.member(ME);
@@ -245,7 +246,7 @@ fn load(cluster: &mut Cluster, how: u8) {
     cluster.step(ME, Input::Loaded { load: wanted.load, result });
 }
 
-/// Runs a life to its end and tells what became of the node.
+/// Runs all steps, checks the invariants after each, and returns the cluster.
 fn live(beginning: Beginning, steps: Vec<Step>) -> Result<Cluster, TestCaseError> {
     let mut cluster = begin(beginning);
     for (token, step) in (0..).zip(steps) {
@@ -262,7 +263,7 @@ fn live(beginning: Beginning, steps: Vec<Step>) -> Result<Cluster, TestCaseError
     Ok(cluster)
 }
 
-/// `SKIFF_CASES` sets how many lives are tried.
+/// `SKIFF_CASES` sets the number of test cases.
 fn cases() -> u32 {
     std::env::var("SKIFF_CASES").ok().and_then(|text| text.parse().ok()).unwrap_or(300)
 }
@@ -279,10 +280,10 @@ proptest! {
         live(beginning, steps)?;
     }
 
-    /// Everything is answered once the node stops, whatever it was doing.
+    /// A node that stops answers every pending request.
     #[test]
     fn stopped_node_leaves_no_request_unanswered(beginning in beginning(), mut steps in vec(step(), 1..40)) {
-        // What a crash takes with it is not the core's to answer.
+        // The core cannot answer requests that are lost in a crash.
         steps.retain(|step| !matches!(step, Step::Restart));
         let asked: Vec<u64> = (0..)
             .zip(&steps)
@@ -300,14 +301,14 @@ proptest! {
         }
     }
 
-    /// A payload survives its bytes, of whatever kind it is.
+    /// Every kind of payload decodes to the value that was encoded.
     #[test]
     fn payload_encoding_round_trips(payload in payload()) {
         prop_assert_eq!(Payload::from_parts(payload.kind(), payload.body()), Ok(payload));
     }
 
-    /// Any bytes are refused, or are a payload that has the same bytes again, except that a
-    /// membership has only one order of writing.
+    /// Arbitrary bytes are rejected, or decode to a payload that encodes to the same bytes. The
+    /// exception is a membership, which is always encoded in one canonical order.
     #[test]
     fn arbitrary_bytes_are_a_payload_or_refused(kind in 0_u32..5, bytes in vec(any::<u8>(), 0..120)) {
         let bytes = Bytes::from(bytes);
@@ -322,7 +323,7 @@ proptest! {
         }
     }
 
-    /// Each byte of a membership matters, and no length that it claims is believed.
+    /// Every byte of an encoded membership is significant, and no declared length is trusted.
     #[test]
     fn corrupt_membership_is_rejected_or_decodes_consistently(one in membership(), at in any::<proptest::sample::Index>(), to in any::<u8>()) {
         let mut bytes = one.encode();

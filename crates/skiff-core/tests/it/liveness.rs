@@ -1,7 +1,6 @@
-//! The rules that keep a cluster from standing still, one test for each: every one of them is the
-//! repair of a deadlock that some implementation ran into. Their numbers are those of the protocol's
-//! description; those that belong to membership changes, transfer by a leader and snapshots come with
-//! them.
+//! The liveness rules, with tests for each. Every rule fixes a deadlock that some implementation
+//! ran into. The numbers follow the protocol description. The rules for membership changes,
+//! leader-initiated transfer and snapshots are tested with those features.
 
 use skiff_core::{
     Append, AppendOutcome, Event, Fault, Index, Input, Membership, Message, NodeId, Options,
@@ -18,7 +17,7 @@ fn empty_append(seq: u64, round: u64, prev: Position) -> Message {
     Message::Append(Append { seq, round: Round(round), prev, entries: Vec::new(), commit })
 }
 
-/// How long the node waits, in milliseconds.
+/// Returns the time until the node's deadline, in milliseconds.
 fn patience(cluster: &Cluster, id: NodeId) -> u64 {
     cluster.raft(id).deadline().unwrap().since(cluster.now) / MS
 }
@@ -43,8 +42,8 @@ fn rule_1_replies_carry_the_term() {
     }
 }
 
-/// A refusal because a leader is heard does not raise the voter's term: otherwise the voter could
-/// not hear its leader any more, whose term is lower.
+/// Refusing a vote because a leader is active does not raise the voter's term. Otherwise the voter
+/// would reject its leader, whose term is lower.
 #[test]
 fn rule_1_a_refusal_does_not_raise_the_voters_term() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -60,8 +59,8 @@ fn rule_1_a_refusal_does_not_raise_the_voters_term() {
     assert_eq!(cluster.raft(B).committed(), Index(2));
 }
 
-/// A stale Append is answered, and its sender obeys the higher term: a leader that was left behind
-/// would otherwise go on appending into the void.
+/// A stale Append is answered, and its sender adopts the higher term. Otherwise a superseded leader
+/// would keep appending entries that can never commit.
 #[test]
 fn rule_1_a_stale_append_is_answered() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options.check_quorum = false);
@@ -70,14 +69,15 @@ fn rule_1_a_stale_append_is_answered() {
     assert!(cluster.run_until(5_000, |c| c.raft(B).is_leader() || c.raft(C).is_leader()));
     assert!(cluster.raft(A).is_leader(), "without check-quorum it cannot know better");
     cluster.heal();
-    // Nothing but A's own Appends reaches anybody, and nothing but the answers comes back.
+    // Deliver only A's messages and the replies to its Appends.
     cluster.time_out(A);
     cluster.settle_if(|f| f.from == A || matches!(f.message, Message::AppendReply(_)));
     assert!(!cluster.raft(A).is_leader());
     assert!(cluster.raft(A).term() > Term(1));
 }
 
-/// Check-quorum steps down, not only refuses: and every pending call gets its answer.
+/// Check-quorum makes the leader step down, not just reject requests. Every pending request is
+/// answered.
 #[test]
 fn rule_2_check_quorum_steps_down_and_answers() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -91,11 +91,11 @@ fn rule_2_check_quorum_steps_down_and_answers() {
     assert_eq!(cluster.answer(A, 2), Some(Err(Reject::NotLeader { leader: None })));
 }
 
-/// While joint, each half must be heard.
+/// In a joint membership, the leader needs responses from a majority of each half.
 #[test]
 fn rule_2_check_quorum_needs_both_halves() {
     for lost in [[B, C], [D, E]] {
-        // Otherwise its leader would end the change at once.
+        // Otherwise the leader would complete the change at once.
         let stays = |config: &mut skiff_core::Config| config.options.fixed_membership = true;
         let mut cluster = Cluster::founded(joint(&[A, D, E], &[A, B, C]), stays);
         cluster.start_all();
@@ -107,7 +107,7 @@ fn rule_2_check_quorum_needs_both_halves() {
     }
 }
 
-/// Learners do not count as a quorum that is heard.
+/// Responses from learners do not count towards check-quorum.
 #[test]
 fn rule_2_check_quorum_does_not_count_learners() {
     let learners = [D, E, NodeId(6)];
@@ -118,8 +118,8 @@ fn rule_2_check_quorum_does_not_count_learners() {
     assert!(cluster.run_until(700, |c| !c.raft(A).is_leader()));
 }
 
-/// The requests of a transfer's target bypass pre-vote and "a leader is heard": without that, a
-/// transfer from a healthy leader could never succeed.
+/// The vote requests of a transfer's target bypass pre-vote and the active-leader check. Otherwise
+/// a transfer from a healthy leader could never succeed.
 #[test]
 fn rule_3_a_transfers_votes_bypass_the_refusals() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -128,15 +128,15 @@ fn rule_3_a_transfers_votes_bypass_the_refusals() {
     assert!(
         cluster.flights.iter().all(|f| matches!(f.message, Message::Vote { transfer: true, .. }))
     );
-    // The old leader's sign of life comes in between and must not stop it.
+    // A heartbeat from the old leader arrives in between, and must not stop the campaign.
     cluster.hear(A, B, 1, empty_append(90, 90, Position::new(1, 1)));
     assert_eq!(cluster.state(B), StateName::Candidate);
     cluster.settle();
     assert!(cluster.raft(B).is_leader());
 }
 
-/// A node outside of its newest membership answers votes: {A, B, C} became {A, B, D}, B has not heard
-/// of it, C has left and A is dead. B and D are a majority of the new set and can elect.
+/// A node outside of its newest membership answers votes: {A, B, C} became {A, B, D}, B has not
+/// heard of it, C has left and A is dead. B and D are a majority of the new set and can elect.
 #[test]
 fn rule_4_node_votes_for_candidate_it_knows_only_as_learner() {
     let mut cluster = Cluster::founded(with_learners(&[A, B, C], &[D]), |_| {});
@@ -149,8 +149,8 @@ fn rule_4_node_votes_for_candidate_it_knows_only_as_learner() {
     assert_eq!(cluster.raft(D).committed(), Index(3));
 }
 
-/// A node outside of an uncommitted membership campaigns, without counting itself: perhaps it alone
-/// has the entry that removes it, and nobody else can win.
+/// A node outside an uncommitted membership campaigns without counting itself. It may be the only
+/// node with the entry that removes it, in which case no other node can win.
 #[test]
 fn rule_4_removed_node_campaigns_until_its_removal_commits() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |_| {});
@@ -160,14 +160,14 @@ fn rule_4_removed_node_campaigns_until_its_removal_commits() {
     cluster.run(2_000);
     assert_eq!(cluster.leader(), None, "B alone is no majority of {{B, C}}, and A does not count");
     cluster.start(C);
-    // B and C do not reach each other: only A can win, and C and B make it.
+    // B and C cannot reach each other, so only A can win, with both their votes.
     cluster.cut_between(&[B], &[C]);
     assert!(cluster.run_until(3_000, |c| c.raft(A).committed() >= Index(1)));
     assert_eq!(cluster.raft(B).membership().voters, [B, C].into());
 }
 
-/// A learner answers votes: it may have been made a voter without knowing it. {A, B, C} with learner D
-/// has become {A, B, C, D}, which D has not heard; A needs D.
+/// A learner answers votes: it may have been made a voter without knowing it. {A, B, C} with
+/// learner D has become {A, B, C, D}, which D has not heard; A needs D.
 #[test]
 fn rule_4_learners_answer_votes() {
     let mut cluster = Cluster::founded(with_learners(&[A, B, C], &[D]), |_| {});
@@ -189,7 +189,7 @@ fn rule_4_learners_do_not_campaign() {
     assert!(cluster.flights.is_empty());
 }
 
-/// Granting a pre-vote postpones one's own candidacy by a heartbeat.
+/// Granting a pre-vote postpones the voter's own candidacy by a heartbeat interval.
 #[test]
 fn rule_8_granting_a_pre_vote_postpones_the_own_candidacy() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -198,16 +198,16 @@ fn rule_8_granting_a_pre_vote_postpones_the_own_candidacy() {
     let last = Position::ZERO;
     cluster.hear(A, B, 0, Message::PreVote { campaign: Term(1), last });
     assert_eq!(patience(&cluster, B), 50);
-    // A refusal postpones nothing: the one that asks in vain must not keep the better one waiting.
+    // A refusal postpones nothing: a candidate that cannot win must not delay a better one.
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.now = at;
     cluster.hear(A, B, 0, Message::PreVote { campaign: Term(0), last });
     assert_eq!(patience(&cluster, B), 0);
 }
 
-/// A closed connection to the leader is a reason to ask after a random part of a heartbeat; then a
-/// killed leader is replaced long before the timeout. Others are asked first, so a mere broken
-/// connection changes nothing.
+/// When its connection to the leader closes, a follower starts a pre-vote after a random part of a
+/// heartbeat interval, so a killed leader is replaced long before the election timeout. Because of
+/// the pre-vote, a broken connection alone changes nothing.
 #[test]
 fn rule_8_closed_leader_connection_shortens_election_timeout() {
     let mut waits = Vec::new();
@@ -239,8 +239,8 @@ fn rule_8_one_broken_connection_does_not_depose_the_leader() {
     assert_eq!((cluster.raft(A).is_leader(), cluster.raft(A).term()), (true, Term(1)));
 }
 
-/// A leader steps down when something the others committed is still not durable on its own disk two
-/// election timeouts later: only then does it hide a fault that another does not have.
+/// A leader steps down if an entry that the followers committed is still not durable on its own
+/// disk two election timeouts later. Only then does it have a fault that other nodes do not.
 #[test]
 fn rule_9_a_leader_with_a_stuck_disk_steps_down() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -279,7 +279,7 @@ fn a_deposed_leader_with_a_stuck_disk_releases_only_reads_of_committed_entries()
     assert_eq!(cluster.answer(A, 3), None);
 }
 
-/// A disk that is slow but moves, with others no faster, is no reason: nobody could do better.
+/// A leader with a slow but progressing disk stays if the other disks are no faster.
 #[test]
 fn rule_9_leader_with_slow_but_progressing_disk_keeps_leadership() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -293,8 +293,8 @@ fn rule_9_leader_with_slow_but_progressing_disk_keeps_leadership() {
     assert!(cluster.raft(A).is_leader());
 }
 
-/// A node with a write pending for longer than an election timeout does not campaign, nor one whose
-/// disk has no room: as a leader it would do no better.
+/// A node does not campaign if its disk is full, or if a write has been pending for longer than an
+/// election timeout: it would be no better as a leader.
 #[test]
 fn rule_9_a_stuck_disk_does_not_campaign() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -362,8 +362,8 @@ fn rule_10_a_refused_append_restarts_the_timer() {
     assert_eq!(cluster.state(B), StateName::Follower);
 }
 
-/// A voter's timer starts when its grant leaves: not when it was asked, for the disk may take its
-/// time, and it would campaign against the one it has just elected.
+/// A voter's timer starts when its vote is sent, not when it is requested. Otherwise a slow disk
+/// would make the voter campaign against the leader that it has just elected.
 #[test]
 fn rule_11_voter_timer_starts_when_its_vote_is_sent() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -381,15 +381,15 @@ fn rule_11_voter_timer_starts_when_its_vote_is_sent() {
     assert!(patience(&cluster, B) >= 150);
 }
 
-/// A refusal restarts nothing: a stale candidate that asks again and again must not keep the one
-/// waiting that could win.
+/// Refusing a vote does not restart the timer: a stale candidate that keeps asking must not delay a
+/// node that could win.
 #[test]
 fn rule_11_a_refused_vote_restarts_nothing() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |c| c.options = no_pre_vote());
     cluster.put(B, 1, None, log(&[1, 1]));
     cluster.start(B);
     let at = cluster.raft(B).deadline().unwrap();
-    // The first raises the term, which makes it a follower of the new term; the others ask within it.
+    // The first request makes B a follower in a new term. The later requests are in that term.
     cluster.hear(A, B, 2, Message::Vote { last: Position::ZERO, transfer: false });
     let restarted = cluster.raft(B).deadline().unwrap();
     assert!(restarted.since(at) <= 300 * MS);
@@ -400,7 +400,7 @@ fn rule_11_a_refused_vote_restarts_nothing() {
     }
 }
 
-/// A candidate's timer starts when its requests leave.
+/// A candidate's timer starts when its vote requests are sent.
 #[test]
 fn rule_11_candidate_timer_starts_when_its_vote_requests_are_sent() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
@@ -412,7 +412,8 @@ fn rule_11_candidate_timer_starts_when_its_vote_requests_are_sent() {
     assert!(patience(&cluster, A) >= 150);
 }
 
-/// After each failed round the range doubles, up to eight times, until a leader is heard.
+/// The timeout range doubles after each failed election, up to a factor of eight, until a leader
+/// makes contact.
 #[test]
 fn rule_11_the_range_doubles_after_failed_rounds() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
@@ -426,8 +427,8 @@ fn rule_11_the_range_doubles_after_failed_rounds() {
     assert!((150..=300).contains(&patience(&cluster, A)));
 }
 
-/// A sign of life waits for no write but the term's: the leader learns at once that it is followed,
-/// however long the follower's disk takes for entries.
+/// A heartbeat reply waits only for the term to be durable. The leader gets its reply at once,
+/// however long the follower's disk takes to write entries.
 #[test]
 fn rule_11_heartbeat_reply_does_not_wait_for_disk_write() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});

@@ -14,7 +14,7 @@ use crate::common::{
     craft::{A, B, C, D, E, append, change, entry, joint, log, with_learners},
 };
 
-/// A cluster whose nodes find these logs, each in the term of its last entry or in `term`.
+/// Returns a cluster whose nodes start in `term` with these logs.
 fn with_logs(term: u64, logs: &[&[u64]], options: Options) -> Cluster {
     let ids = (1..=logs.len() as u128).map(NodeId);
     let mut cluster = Cluster::founded(Membership::of(ids.clone()), |c| c.options = options);
@@ -31,7 +31,7 @@ fn no_pre_vote() -> Options {
 
 // ---- 3.3 and 3.4: terms and elections ----
 
-/// 3.4: a server starts as follower and stays one as long as a leader or candidate is heard.
+/// 3.4: a server starts as follower and stays one as long as a leader or candidate contacts it.
 #[test]
 fn section_3_4_servers_begin_as_followers() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -55,7 +55,8 @@ fn section_3_4_a_candidate_raises_its_term_and_votes_for_itself() {
     assert!(matches!(cluster.sent(A)[..], [Message::Vote { .. }, Message::Vote { .. }]));
 }
 
-/// 3.4: a candidate wins with the votes of a majority of the full cluster, not of those who answer.
+/// 3.4: a candidate wins with the votes of a majority of the full cluster, not just of the servers
+/// that answer.
 #[test]
 fn section_3_4_a_majority_of_the_full_cluster() {
     let mut cluster = Cluster::new(&[1, 2, 3, 4, 5], |c| c.options = no_pre_vote());
@@ -69,8 +70,8 @@ fn section_3_4_a_majority_of_the_full_cluster() {
     cluster.make_leader(A);
 }
 
-/// 3.4: each server votes for at most one candidate in a term, the first that asks; so a term has at
-/// most one winner (election safety).
+/// 3.4: each server votes for at most one candidate in a term, the first that asks; so a term has
+/// at most one winner (election safety).
 #[test]
 fn section_3_4_election_safety() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
@@ -84,7 +85,7 @@ fn section_3_4_election_safety() {
     ));
 }
 
-/// 3.4: a candidate that hears a leader whose term is at least its own recognizes it and follows;
+/// 3.4: a candidate contacted by a leader whose term is at least its own recognises it and follows;
 /// a lower term is rejected and it goes on as candidate.
 #[test]
 fn section_3_4_a_candidate_yields_to_the_winner_only() {
@@ -96,8 +97,8 @@ fn section_3_4_a_candidate_yields_to_the_winner_only() {
     assert_eq!((cluster.state(A), cluster.raft(A).leader()), (StateName::Follower, Some(B)));
 }
 
-/// 3.4: election timeouts are drawn at random from an interval, so that split votes are rare and are
-/// resolved quickly.
+/// 3.4: election timeouts are drawn at random from an interval, so that split votes are rare and
+/// are resolved quickly.
 #[test]
 fn section_3_4_timeouts_are_spread_over_the_interval() {
     let mut waits = Vec::new();
@@ -154,8 +155,8 @@ fn section_3_5_replicate_commit_apply_answer() {
     assert_eq!(cluster.commands(B), ["x"]);
 }
 
-/// 3.5: followers that crash, run slowly or lose messages get the entries sent again until they have
-/// them all, also after the client has been answered.
+/// 3.5: followers that crash, run slowly or lose messages get the entries sent again until they
+/// have them all, also after the client has been answered.
 #[test]
 fn section_3_5_appends_are_sent_until_all_have_them() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -196,8 +197,8 @@ fn section_3_5_a_leader_only_appends() {
     assert_eq!(cluster.terms(C), cluster.terms(A));
 }
 
-/// Figure 3.6: the leader of term 8 finds six followers whose logs lack entries, hold extra ones, or
-/// both (a to f), and brings every one of them to its own log.
+/// Figure 3.6: the leader of term 8 finds six followers whose logs lack entries, hold extra ones,
+/// or both (a to f), and brings every one of them to its own log.
 #[test]
 fn figure_3_6_the_six_logs() {
     let leader: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
@@ -223,7 +224,7 @@ fn figure_3_6_the_six_logs() {
     }
 }
 
-/// 3.5: the optimization: one refused Append for each conflicting term, not for each entry.
+/// 3.5: the optimisation: one refused Append for each conflicting term, not for each entry.
 #[test]
 fn section_3_5_one_refusal_for_each_term() {
     let long: Vec<u64> = [vec![1; 5], vec![2; 50], vec![3; 50], vec![4; 50]].concat();
@@ -244,8 +245,8 @@ fn section_3_5_one_refusal_for_each_term() {
 
 // ---- 3.6: safety ----
 
-/// 3.6.1: a voter refuses a candidate whose log is less up to date than its own: first the later
-/// last term decides, then the length.
+/// 3.6.1: a voter refuses a candidate whose log is less up to date than its own. Logs are compared
+/// by their last term first, and then by length.
 #[test]
 fn section_3_6_1_election_restriction() {
     let cases: [(&[u64], &[u64], bool); 6] = [
@@ -264,7 +265,7 @@ fn section_3_6_1_election_restriction() {
     }
 }
 
-/// 3.6.1: so whoever wins holds every committed entry: without it it cannot get a majority.
+/// 3.6.1: the winner therefore has every committed entry, or it could not get a majority.
 #[test]
 fn section_3_6_1_new_leader_has_all_committed_entries() {
     let mut cluster = Cluster::new(&[1, 2, 3, 4, 5], |_| {});
@@ -275,7 +276,7 @@ fn section_3_6_1_new_leader_has_all_committed_entries() {
     assert_eq!(cluster.answer(A, 1), Some(Ok(Index(2))));
     cluster.heal();
     cluster.crash(A);
-    // The two that lack it try as hard as they can.
+    // The two nodes that lack the entry campaign repeatedly.
     for _ in 0..10 {
         for id in [D, E] {
             cluster.time_out(id);
@@ -345,7 +346,7 @@ fn section_3_7_requests_are_idempotent() {
     assert_eq!(replies.len(), 3);
 }
 
-/// 3.7: a follower that crashes after its write and before its answer has what it wrote.
+/// 3.7: a follower that crashes between its write and its reply keeps the written entries.
 #[test]
 fn section_3_7_a_crashed_follower_comes_back() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -382,8 +383,8 @@ fn section_3_8_persisted_state() {
     }
 }
 
-/// 3.8: what is persisted is persisted before it is acted on: nothing leaves in a term, and no vote,
-/// before it is durable.
+/// 3.8: state is persisted before it is acted on: no message is sent until its term, or the vote
+/// that it carries, is durable.
 #[test]
 fn section_3_8_vote_is_persisted_before_reply_is_sent() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -428,7 +429,8 @@ fn section_3_10_timeout_now() {
 
 // ---- 6 and 9; chapter 4 has a file of its own ----
 
-/// 6.2: a leader steps down if an election timeout passes without a round of answers from a majority.
+/// 6.2: a leader steps down if an election timeout passes without a round of answers from a
+/// majority.
 #[test]
 fn section_6_2_a_leader_without_followers_steps_down() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -492,7 +494,8 @@ fn section_6_4_reads_at_followers() {
     assert_eq!(cluster.commands(C), ["x"]);
 }
 
-/// 6.4: one round of heartbeats serves all reads that have gathered, and a follower asks once for all of its own.
+/// 6.4: one round of heartbeats confirms all pending reads, and a follower sends one request for
+/// all of its reads.
 #[test]
 fn section_6_4_one_round_confirms_all_pending_reads() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -512,8 +515,8 @@ fn section_6_4_one_round_confirms_all_pending_reads() {
     }
 }
 
-/// 9.6: with pre-vote a server raises its term only if a majority would vote for it: one that cannot
-/// win, or that others do not miss a leader for, leaves all as it is.
+/// 9.6: with pre-vote, a server raises its term only if a majority would vote for it. It changes
+/// nothing if it cannot win, or if the other servers still have a leader.
 #[test]
 fn section_9_6_pre_vote() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});

@@ -1,5 +1,5 @@
-//! Schedules that broke other implementations, named after what went wrong there. Many more stand
-//! as scripts; these need a cluster that lives for a while.
+//! Schedules that broke other implementations, named after the bug. Many more exist as scripts; the
+//! ones here need a longer-running cluster.
 
 mod commit;
 mod disks;
@@ -20,15 +20,15 @@ const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 const C: NodeId = NodeId(3);
 
-/// Everybody's log is committed to the same place under one leader.
+/// Returns whether there is a leader and all these nodes have committed its whole log.
 fn agree(cluster: &Cluster, ids: &[NodeId]) -> bool {
     let Some(leader) = cluster.leader() else { return false };
     let last = cluster.raft(leader).last().index;
     ids.iter().all(|id| cluster.raft(*id).committed() == last)
 }
 
-/// Capacity was taken when a message was built and freed only by an answer; lost messages filled the
-/// window for ever, while commits went on without the follower.
+/// Capacity was taken when a message was built and freed only by an answer; lost messages filled
+/// the window for ever, while commits went on without the follower.
 #[test]
 fn window_leak_on_lost_send() {
     let mut cluster = Cluster::new(&[1, 2, 3], |config: &mut Config| config.window_messages = 4);
@@ -59,8 +59,8 @@ fn idle_mismatch_heals() {
     assert!(cluster.run_until(1_000, |c| agree(c, &[A, B, C])), "not healed without a write");
 }
 
-/// The old leader reached one node that reached the majority: it stayed in office for ever and
-/// committed nothing.
+/// The old leader could reach only one node, which could reach the majority. It stayed leader for
+/// ever and committed nothing.
 #[test]
 fn bridge_node_stays_loyal() {
     let mut cluster = Cluster::new(&[1, 2, 3, 4, 5], |_| {});
@@ -79,8 +79,8 @@ fn bridge_node_stays_loyal() {
     assert!(cluster.run_until(1_000, |c| c.answer(leader, 1).is_some_and(|a| a.is_ok())));
 }
 
-/// One camp had the longer log and the lower term, the other a candidate of a higher term with a
-/// shorter log; each refused the other, and no message raised the term.
+/// One side had the longer log and the lower term, and the other had a candidate with a higher term
+/// and a shorter log. Each refused the other, and no message raised the term.
 #[test]
 fn prevote_long_log_low_term() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -120,14 +120,14 @@ fn precandidate_forgets_leader() {
     assert!(cluster.run_until(900, |c| c.leader().is_some()), "no leader in three timeouts");
 }
 
-/// On a change of role a node discarded what it had acknowledged and the leader had counted.
+/// On a role change, a node discarded entries that it had acknowledged and the leader had counted.
 #[test]
 fn acked_tail_kept_on_role_change() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
     cluster.settle();
     cluster.propose(A, 1, "acknowledged");
-    // B has it; nobody learns that it is committed.
+    // B has the entry, but no follower learns that it is committed.
     cluster.deliver_if(|flight| flight.to == B);
     cluster.deliver_if(|flight| flight.to == A);
     assert_eq!(cluster.answer(A, 1), Some(Ok(Index(2))));
@@ -155,7 +155,7 @@ fn uncommitted_tail_bounded() {
     assert!(cluster.raft(A).last().index < Index(100));
 }
 
-/// A node with a slow machine accepted commands faster than it applied them, without limit.
+/// A node with a slow state machine accepted commands faster than it applied them, without limit.
 #[test]
 fn apply_lag_bounded() {
     let mut cluster = Cluster::new(&[1, 2, 3], |config: &mut Config| {
@@ -178,7 +178,7 @@ fn apply_lag_bounded() {
     cluster.settle();
     assert!(matches!(cluster.answer(A, 1_000), Some(Ok(_))));
 
-    // A follower's machine holds up nobody else, and is not handed more than it can hold.
+    // A follower's slow state machine delays no other node, and its backlog is bounded.
     cluster.member(C).slow_machine = true;
     for token in 2_000..3_000 {
         cluster.propose(A, token, "x");

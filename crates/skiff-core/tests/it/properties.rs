@@ -1,4 +1,4 @@
-//! What must hold for any input, computed a second, slower way.
+//! Property tests that compare the core with simpler, slower models.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ proptest! {
         prop_assert_eq!(all, !voters.is_empty());
     }
 
-    /// A joint quorum is a majority of each half, counted by hand.
+    /// A joint quorum is a majority of each half, checked by direct counting.
     #[test]
     fn joint_quorums_need_both_halves(
         voters in some_nodes(), outgoing in some_nodes(), agreeing in some_nodes(),
@@ -53,7 +53,7 @@ proptest! {
         prop_assert_eq!(membership.has_quorum(|id| agreeing.contains(&id)), expected);
     }
 
-    /// What a quorum has reached is the largest value that a quorum has.
+    /// The value that a quorum has reached is the largest value that a quorum has.
     #[test]
     fn reached_is_the_largest_value_with_a_quorum(
         voters in some_nodes(), outgoing in some_nodes(),
@@ -65,7 +65,7 @@ proptest! {
         prop_assert_eq!(membership.reached(value), slow);
     }
 
-    /// A membership survives its bytes; other bytes are refused or are a membership too.
+    /// A membership round-trips through its encoding. Other bytes are rejected or are a membership.
     #[test]
     fn membership_encoding_round_trips(
         voters in some_nodes(), outgoing in some_nodes(),
@@ -101,7 +101,7 @@ fn entry(term: u64, index: u64) -> Entry {
     Entry { term: Term(term), index: Index(index), time: LogTime(0), payload }
 }
 
-/// The log of the leader of this term: each begins with a part of the one before and goes on alone.
+/// Returns the log of this term's leader: a prefix of the previous leader's log, plus new entries.
 fn log_of(term: usize) -> Vec<Entry> {
     let mut log: Vec<Entry> = Vec::new();
     for t in 1..=term {
@@ -209,15 +209,14 @@ fn a_commit_index_that_overtook_its_entry_counts_only_in_its_term() {
 }
 
 proptest! {
-    /// A follower's log, spliced Append by Append, against a plain vector that is cut and extended
-    /// the slow way.
+    /// After each Append, a follower's log equals a plain vector that is truncated and extended.
     #[test]
     fn splicing_equals_a_plain_vector(sent in sent()) {
         splice(&sent)?;
     }
 
-    /// Nothing that anybody can say makes a node panic or break its invariants, and the same inputs
-    /// give the same outputs.
+    /// No input makes a node panic or break its invariants, and the same inputs give the same
+    /// outputs.
     #[test]
     fn core_handles_arbitrary_inputs_deterministically(inputs in proptest::collection::vec(nonsense(), 1..60)) {
         let one = run(&inputs);
@@ -295,7 +294,7 @@ fn nonsense() -> impl Strategy<Value = Input> {
     ]
 }
 
-/// Runs a node through these inputs, its disk and machine at once, and returns all it put out.
+/// Runs a node on these inputs, with an instant disk and state machine. Returns all its outputs.
 fn run(inputs: &[Input]) -> Vec<Output> {
     let membership = Membership::of((1..=3).map(NodeId));
     let hard_state = HardState { term: Term(1), vote: None };

@@ -1,5 +1,4 @@
-//! Schedules that made nodes hang, flood or stop in drafts of the core, found by review. Each once
-//! failed.
+//! Regression tests for schedules that could make a node hang, flood a peer or stop.
 
 #![allow(clippy::unwrap_used, clippy::cast_possible_truncation, reason = "tests")]
 
@@ -41,7 +40,7 @@ fn founded(ids: &[u128], f: impl Fn(&mut Config)) -> Cluster {
     Cluster::founded(Membership::of(ids.iter().map(|i| NodeId(*i))), f)
 }
 
-/// peer re-added in the same term: seq restarts at 0 at the leader, not at the follower.
+/// When a peer is re-added in the same term, `seq` restarts at 0 on the leader but not on the peer.
 #[test]
 fn replies_of_a_readded_peer_are_accepted() {
     let mut c = Cluster::new(&[1, 2], |k| {
@@ -64,7 +63,8 @@ fn replies_of_a_readded_peer_are_accepted() {
     assert!(c.answer(A, 9999).is_some(), "20 s later: not committed, B alive and answering");
 }
 
-/// verified-but-undurable entries untracked after Unreachable; follower crashes; idle cluster hangs.
+/// The leader must track entries that a follower has verified but not persisted, even after
+/// `Unreachable`. Otherwise an idle cluster hangs if the follower crashes.
 #[test]
 fn leader_resends_entry_that_follower_lost_before_persisting() {
     let mut c = Cluster::new(&[1, 2, 3], |_| {});
@@ -78,12 +78,12 @@ fn leader_resends_entry_that_follower_lost_before_persisting() {
     c.deliver_if(|f| f.to == B); // B verified it, its write is pending
     c.deliver_if(|f| f.to == A);
     c.flights.clear();
-    // the connection closes for a moment (hint of the transport) and is up again
+    // The transport reports that the connection has closed, and it reopens at once.
     c.step(A, Input::Unreachable { node: B });
-    // a heartbeat is answered: last = 'two', matched = base
+    // B answers a heartbeat: its last entry is "two", but its match index has not advanced.
     c.time_out(A);
     c.settle_if(|f| f.to == A || f.to == B);
-    // B loses power before its write is done, and is back at once
+    // B loses power before its write completes, and restarts at once.
     c.crash(B);
     c.member(B).slow_disk = false;
     c.start(B);
@@ -92,7 +92,7 @@ fn leader_resends_entry_that_follower_lost_before_persisting() {
     assert!(ok, "30 s later: B answers every heartbeat, entry 2 is never resent");
 }
 
-/// a read confirmed while its index is not committed hangs when the leader is deposed.
+/// A read that is confirmed before its index commits must not hang when the leader is deposed.
 #[test]
 fn confirmed_read_is_answered_after_a_deposition() {
     let mut c = founded(&[1, 2, 3], |_| {});
@@ -119,7 +119,7 @@ fn confirmed_read_is_answered_after_a_deposition() {
     c.read(A, 7);
     c.read(B, 8);
     c.settle_if(light);
-    // heartbeats get through, Appends with entries do not
+    // Heartbeats get through, but Appends with entries do not.
     for _ in 0..2 {
         c.time_out(A);
         c.settle_if(light);
@@ -136,11 +136,11 @@ fn confirmed_read_is_answered_after_a_deposition() {
     assert!(a && b, "a read hangs for ever on an idle, healthy cluster");
 }
 
-/// probe/mismatch ping-pong at network speed at the leader's base.
+/// Probes and mismatch replies must not loop at network speed at the base of the leader's log.
 #[test]
 fn probing_at_the_base_ends() {
     let mut c = founded(&[1, 2, 3], |_| {});
-    // A: snapshot at 10/t3. B: 1..10 of t2, nothing known committed.
+    // A has a snapshot at 10/t3. B has entries 1 to 10 of term 2, none known to be committed.
     put(&mut c, A, hs(3), vec![entry(3, 11)]);
     c.member(A).store.base = Position::new(3, 10);
     put(&mut c, B, hs(3), (1..=10).map(|i| entry(2, i)).collect());
@@ -167,7 +167,7 @@ fn probing_at_the_base_ends() {
     assert!(n < 200, "endless probing: {n} messages without any time passing");
 }
 
-/// one term goes on while the log is given up again and again.
+/// The log is compacted repeatedly within one term.
 #[test]
 fn a_term_is_remembered_once() {
     let mut c = Cluster::new(&[1], |k| k.keep_entries = 1);
@@ -184,7 +184,7 @@ fn a_term_is_remembered_once() {
     assert_eq!(terms, [(Index(1), c.raft(A).term())]);
 }
 
-/// term u64::MAX
+/// The term is `u64::MAX`.
 #[test]
 fn no_vote_twice_in_the_last_term() {
     let mut config = Config::new(B);
@@ -233,7 +233,6 @@ fn no_vote_twice_in_the_last_term() {
     assert!(who.len() <= 1, "two votes in one term: {who:?}");
     assert_eq!(stop, None, "stopped by a message");
 }
-/// promises while the disk is stuck
 #[test]
 fn deferred_replies_are_bounded_while_disk_is_stalled() {
     let rec = Recovered {
@@ -278,7 +277,6 @@ fn deferred_replies_are_bounded_while_disk_is_stalled() {
     assert!(sent < 100, "{sent} promises were queued for one peer");
 }
 
-/// flood to a silent peer
 #[test]
 fn silent_peer_is_not_flooded() {
     let mut c = Cluster::new(&[1, 2, 3], |_| {});
@@ -298,7 +296,7 @@ fn silent_peer_is_not_flooded() {
             }
         }
     }
-    // and after Unreachable, reads
+    // Reads after `Unreachable` must not flood the peer either.
     c.step(A, Input::Unreachable { node: C });
     let mut reads = 0;
     for t in 0..1000 {
@@ -316,7 +314,7 @@ fn silent_peer_is_not_flooded() {
     assert!(to_c < 200 && reads < 200);
 }
 
-/// connection flap before the first acknowledgement: whole log again
+/// A disconnect before the first acknowledgement must not make the leader resend its whole log.
 #[test]
 fn disconnect_before_first_append_reply_resends_few_entries() {
     let mut c = founded(&[1, 2, 3], |_| {});
@@ -354,7 +352,8 @@ fn disconnect_before_first_append_reply_resends_few_entries() {
     }
     assert!(entries < 10);
 }
-/// the same with a compacted leader: NeedsSnapshot for one that lacks nothing
+/// With a compacted log, the leader must not emit `NeedsSnapshot` for a follower that lacks
+/// nothing.
 #[test]
 fn disconnect_before_first_append_reply_needs_no_snapshot() {
     let mut c = founded(&[1, 2, 3], |_| {});
@@ -385,7 +384,7 @@ fn disconnect_before_first_append_reply_needs_no_snapshot() {
     );
 }
 
-/// SetMembership to fewer while a read waits
+/// `SetMembership` shrinks the membership while a read is pending.
 #[test]
 fn read_ends_when_the_membership_shrinks() {
     let mut c = Cluster::new(&[1, 2], |k| k.options = Options::foreign());
@@ -400,7 +399,7 @@ fn read_ends_when_the_membership_shrinks() {
     assert!(c.members[&A].reads.contains_key(&Token(5)), "single voter, read not answered in 10 s");
 }
 
-/// an Append whose prev lies in the committed part with a false term
+/// The `prev` of an Append names a committed index with the wrong term.
 #[test]
 fn false_term_of_a_committed_entry_stops_the_node() {
     let mut c = founded(&[1, 2, 3], |_| {});
@@ -425,7 +424,7 @@ fn false_term_of_a_committed_entry_stops_the_node() {
     assert!(again.is_ok(), "B cannot start again: {again:?}");
 }
 
-/// overflow in config
+/// The configured heartbeat interval is large enough to overflow.
 #[test]
 fn absurd_heartbeat_does_not_overflow() {
     let rec = Recovered {
@@ -454,7 +453,7 @@ fn absurd_heartbeat_does_not_overflow() {
     );
 }
 
-/// a store that gives more than was asked
+/// The store returns more entries than were requested.
 #[test]
 fn entries_loaded_beyond_requested_range_are_not_applied() {
     let rec = Recovered {
@@ -491,7 +490,7 @@ fn entries_loaded_beyond_requested_range_are_not_applied() {
     assert!(applied <= 5, "applied {applied}, committed 5");
 }
 
-/// a leader that contradicts itself in one term (a hostile or foreign one)
+/// A hostile or foreign leader contradicts itself within one term.
 #[test]
 fn leader_that_contradicts_itself_is_ignored() {
     let rec = Recovered {

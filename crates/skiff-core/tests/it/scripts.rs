@@ -1,5 +1,5 @@
-//! Runs the scripts beside this file, each a short story with its whole transcript, and checks that
-//! the transcripts are worth something. `UPDATE_GOLDENFILES=1` writes them anew: then read them.
+//! Runs the scripts beside this file, each a short scenario with its full transcript, and checks
+//! that the transcripts are meaningful. `UPDATE_GOLDENFILES=1` rewrites them; review the result.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 

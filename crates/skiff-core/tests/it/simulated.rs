@@ -1,4 +1,4 @@
-//! Faults that simulated clusters ran into, each cut down to the steps that matter. Each once failed.
+//! Regression tests for faults found in simulated clusters, each reduced to the steps that matter.
 
 use bytes::Bytes;
 use skiff_core::{
@@ -32,12 +32,13 @@ fn inherited(options: Options) -> Cluster {
     cluster
 }
 
-/// What was recovered was never counted as waiting, so the entries after it were never taken off
-/// again: after some restarts a leader was busy for ever, with nothing under way.
+/// Recovered entries do not count towards the proposal limit, but later entries must still be
+/// subtracted when they commit. Otherwise, after some restarts, a leader is busy for ever with
+/// nothing in flight.
 #[test]
 fn committed_entries_do_not_count_against_proposal_limit() {
     let mut cluster = inherited(Options::default());
-    // They learn of these entries together with the commit of what they recovered.
+    // A and C receive these entries together with the commit of their recovered entries.
     for id in [A, C] {
         let append = Append {
             seq: 1,
@@ -57,8 +58,8 @@ fn committed_entries_do_not_count_against_proposal_limit() {
     assert!(cluster.answer(A, 10).unwrap().is_ok(), "{:?}", cluster.answer(A, 10));
 }
 
-/// Without a no-op a leader commits what it inherits with its first command. It refused that command as
-/// one too many behind what it inherited: nothing was ever committed again.
+/// Without a no-op, a leader commits inherited entries with its first command. If the limit
+/// rejected that command because of the inherited entries, nothing would ever commit again.
 #[test]
 fn first_command_of_a_term_is_exempt_from_proposal_limit() {
     let mut cluster = inherited(Options { noop: false, ..Options::default() });
@@ -78,8 +79,8 @@ fn first_command_of_a_term_is_exempt_from_proposal_limit() {
     assert!(cluster.answer(A, 10).unwrap().is_ok(), "{:?}", cluster.answer(A, 10));
 }
 
-/// Without a no-op and without callers a leader left open whether the change that its predecessor had
-/// begun was committed: the node that was to be added was never let in.
+/// Even without a no-op or client requests, a leader must commit the membership change that its
+/// predecessor began. Otherwise the new node is never admitted.
 #[test]
 fn inherited_membership_change_commits_without_client_requests() {
     let added = with_learners(&[A, B, C], &[D]);
@@ -96,8 +97,8 @@ fn inherited_membership_change_commits_without_client_requests() {
     }
 }
 
-/// A node that no vote can help campaigns again and again. Each of its terms restarted the timers of
-/// those who could win, and these were long already: nobody led for seconds.
+/// A node that cannot win campaigns repeatedly. If each of its terms restarted the already long
+/// timers of the nodes that can win, there would be no leader for seconds.
 #[test]
 fn candidate_with_stale_log_does_not_delay_voter_election_timer() {
     let mut cluster =
@@ -112,15 +113,15 @@ fn candidate_with_stale_log_does_not_delay_voter_election_timer() {
     assert!(cluster.raft(A).deadline().unwrap() <= deadline);
 }
 
-/// A leader that was one before, two terms ago, took the answer to an Append of then for the answer to
-/// one of now: both are numbered from one on. It said that a follower had lost its log.
+/// Appends are numbered from 1 in every term. A leader that also led two terms ago must not take a
+/// reply from then for a current one, and report that the follower has lost its log.
 #[test]
 fn reply_to_stale_term_append_does_not_mark_follower_reverted() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.time_out(A);
     cluster.settle_if(|flight| !matches!(flight.message, Message::Append(_)));
     assert_eq!(cluster.state(A), StateName::Leader);
-    // C has voted in this term, has not heard its leader yet, and now gets what A sent in a term before.
+    // C has voted in this term but has no Append from A yet. It now gets one from an earlier term.
     let term = Term(cluster.raft(A).term().0 - 1);
     cluster.flights.clear();
     let seq = 1;
@@ -133,9 +134,9 @@ fn reply_to_stale_term_append_does_not_mark_follower_reverted() {
     assert!(!cluster.member(A).events.iter().any(lost), "{:?}", cluster.member(A).events);
 }
 
-/// A leader's disk had died under a write. One follower had everything; the other lacked old entries, and
-/// these were to be read from that disk. So nothing more was committed, and since nothing was, nobody
-/// noticed that the leader was behind: it stayed for ever.
+/// The leader's disk hangs during a write. One follower has every entry, and the other needs old
+/// entries from that disk. Nothing more commits, so the leader never appears to lag behind the
+/// commit index. It must step down all the same.
 #[test]
 fn leader_steps_down_when_its_stalled_disk_blocks_follower_catch_up() {
     let mut cluster = Cluster::new(&[1, 2, 3], |config| config.cache_bytes = 1);
@@ -152,8 +153,8 @@ fn leader_steps_down_when_its_stalled_disk_blocks_follower_catch_up() {
     assert!(cluster.run_until(10_000, |cluster| cluster.raft(B).is_leader()), "who has everything");
 }
 
-/// The rule above asks for somebody who would do better: with one of three away, or of two nodes, the other
-/// cannot lead alone, and a leader that left for its slow disk left nobody.
+/// The rule above requires a better leader to exist. With one of three nodes away, or with two
+/// nodes, the follower cannot lead alone, so stepping down would leave no leader.
 #[test]
 fn leader_with_slow_disk_stays_when_quorum_depends_on_it() {
     for (ids, away) in [(&[1, 2][..], None), (&[1, 2, 3][..], Some(C))] {

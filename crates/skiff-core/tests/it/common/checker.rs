@@ -1,5 +1,5 @@
-//! What is known of all nodes over all time, and must hold whatever happens. A checker sees each thing
-//! as it leaves its node.
+//! Checks the safety invariants across all nodes and the whole run. The checker sees each output as
+//! it leaves its node.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +12,22 @@ use super::{Cluster, Store};
 
 #[derive(Debug, Default)]
 pub struct Checker {
-    /// Who led each term.
+    /// The leader of each term.
     pub leaders: BTreeMap<Term, NodeId>,
-    /// Who voted for whom.
+    /// The candidate that each node voted for in each term.
     votes: BTreeMap<(NodeId, Term), NodeId>,
-    /// What was ever applied: it is committed.
+    /// Every entry that any node has applied, and that is therefore committed.
     pub applied: BTreeMap<Index, Entry>,
-    /// What the leader of each term said its log holds.
+    /// The entry terms that each term's leader has sent, by leader term and index.
     logs: BTreeMap<(Term, Index), Term>,
-    /// Commands that were answered, and where they stand.
+    /// The log index of each acknowledged command.
     pub acknowledged: BTreeMap<Token, Index>,
-    /// What was committed anywhere when a read was asked.
+    /// For each read, the highest commit index of any node when the read was requested.
     floors: BTreeMap<Token, Index>,
 }
 
 impl Checker {
-    /// A read is asked for: whatever is committed anywhere by now, it must see.
+    /// Records a read request, which must see every entry that is committed on any node by now.
     pub fn asked(&mut self, cluster: &Cluster, input: &Input) {
         if let Input::Read { token } = input {
             let up = cluster.members.values().filter_map(|member| member.raft.as_ref());
@@ -36,7 +36,7 @@ impl Checker {
         }
     }
 
-    /// A node has done all it wanted for now.
+    /// Checks a node that has no more outputs for now.
     pub fn settled(&mut self, cluster: &Cluster, id: NodeId) {
         let member = &cluster.members[&id];
         let Some(raft) = member.raft.as_ref().filter(|raft| raft.is_leader()) else { return };
@@ -49,7 +49,7 @@ impl Checker {
         assert_eq!(first, id, "two leaders in term {}", raft.term());
     }
 
-    /// A node wants this done, which is not done yet.
+    /// Checks an output of a node before it is performed.
     pub fn put_out(&mut self, cluster: &Cluster, node: NodeId, output: &Output) {
         match output {
             Output::Apply(apply) => {
@@ -70,7 +70,7 @@ impl Checker {
         }
     }
 
-    /// Promises and facts are judged as they leave: they must be durable by then.
+    /// Checks a message as it is sent: the state that it promises or reports must be durable.
     fn said(&mut self, cluster: &Cluster, from: NodeId, to: NodeId, term: Term, message: &Message) {
         let store = &cluster.members[&from].store;
         assert!(store.hard.term >= term, "{from} spoke in a term that is not durable");
@@ -94,7 +94,7 @@ impl Checker {
         assert!(durable, "{voter} voted before that was durable");
     }
 
-    /// A leader's log only grows: what it said once of a place holds for its whole term.
+    /// A leader's log only grows, so the entry that it sent for an index is fixed for its term.
     fn appended(&mut self, term: Term, append: &Append) {
         let said = append.entries.iter().map(Entry::position).chain([append.prev]);
         for Position { term: of, index } in said.filter(|position| *position != Position::ZERO) {
@@ -103,7 +103,7 @@ impl Checker {
         }
     }
 
-    /// What is acknowledged is durable and equals the leader's.
+    /// Asserts that the acknowledged entries are durable and equal to the leader's.
     fn matched(&self, cluster: &Cluster, store: &Store, term: Term, index: Index, leader: NodeId) {
         assert!(index <= store.last().index, "acknowledged {index} before it was durable");
         for ((_, at), of) in self.logs.range((term, Index::ZERO)..=(term, index)) {
@@ -118,7 +118,7 @@ impl Checker {
     }
 }
 
-/// Leader completeness: a new leader has all that is committed.
+/// Leader completeness: a new leader has every committed entry.
 fn has_committed(store: &Store, durable: Index, last: Position, entry: &Entry) {
     assert!(entry.index <= last.index, "a leader without the committed {}", entry.index);
     if entry.index <= durable {

@@ -1,4 +1,4 @@
-//! Making up logs and messages by hand.
+//! Builders for logs and messages.
 
 use bytes::Bytes;
 use skiff_core::{
@@ -20,7 +20,7 @@ pub fn entry(index: u64, term: u64) -> Entry {
     Entry { term: Term(term), index: Index(index), time: LogTime::ZERO, payload }
 }
 
-/// An entry that makes these the members.
+/// A membership entry.
 pub fn change(index: u64, term: u64, membership: Membership) -> Entry {
     Entry { payload: Payload::Membership(Box::new(membership)), ..entry(index, term) }
 }
@@ -37,7 +37,7 @@ pub fn with_learners(voters: &[NodeId], learners: &[NodeId]) -> Membership {
     membership
 }
 
-/// A membership between two others.
+/// A joint membership.
 pub fn joint(outgoing: &[NodeId], incoming: &[NodeId]) -> Membership {
     let mut membership = Membership::of(incoming.iter().copied());
     membership.outgoing = outgoing.iter().copied().collect();
@@ -66,24 +66,24 @@ pub fn mismatch(seq: u64, prev: u64, hint: (u64, u64), last: u64) -> Message {
 }
 
 impl Cluster {
-    /// The node finds this when it starts.
+    /// Sets the term, vote and log that the node recovers when it starts.
     pub fn put(&mut self, id: NodeId, term: u64, vote: Option<NodeId>, entries: Vec<Entry>) {
         let store = &mut self.member(id).store;
         store.hard = HardState { term: Term(term), vote };
         store.entries = entries;
     }
 
-    /// `to` hears this from `from`, whatever `from` thinks.
+    /// Delivers a message from `from` to `to`, regardless of the sender's actual state.
     pub fn hear(&mut self, from: NodeId, to: NodeId, term: u64, message: Message) {
         self.step(to, Input::Message { from, term: Term(term), message });
     }
 
-    /// What this node has sent and was not delivered, oldest first.
+    /// Returns the node's undelivered messages, oldest first.
     pub fn sent(&self, from: NodeId) -> Vec<&Message> {
         self.flights.iter().filter(|flight| flight.from == from).map(|f| &f.message).collect()
     }
 
-    /// The highest index this node has acknowledged on the way to anybody.
+    /// Returns the highest index that the node acknowledges in its undelivered messages.
     pub fn acknowledged(&self, from: NodeId) -> Option<Index> {
         let matched = |message: &&Message| match message {
             Message::AppendReply(AppendReply { outcome: AppendOutcome::Matched(i), .. }) => {

@@ -1,4 +1,4 @@
-//! One node of the virtual cluster: its core, and the disk and the machine below it.
+//! One node of the virtual cluster: its core, disk and state machine.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +18,7 @@ pub struct Wanted {
     pub bytes_max: usize,
 }
 
-/// One node: its core, what is durable, what is on its way to the disk, what was applied.
+/// One node: its core, its durable state, its pending write and its applied entries.
 #[derive(Debug, Default)]
 pub struct Member {
     pub config: Option<Config>,
@@ -29,21 +29,21 @@ pub struct Member {
     pub pending: Option<Write>,
     /// Whether batches wait for [`Cluster::finish_apply`](super::Cluster::finish_apply).
     pub slow_machine: bool,
-    /// The last index of each batch that the machine has not finished.
+    /// The last index of each batch that the state machine has not finished.
     pub applying: VecDeque<Index>,
     /// Whether loads wait in `wanted` for the test to answer them.
     pub slow_loads: bool,
     pub wanted: VecDeque<Wanted>,
-    /// Whether the machine's state survives a crash.
+    /// Whether the state machine's data survives a crash.
     pub durable_machine: bool,
     pub applied: Vec<Entry>,
     pub answered: BTreeMap<Token, Result<Index, Reject>>,
     pub reads: BTreeMap<Token, Index>,
-    /// Requests to the node itself that it has done.
+    /// The admin requests that the node has completed.
     pub done: BTreeSet<Token>,
     pub events: Vec<Event>,
     pub stopped: Option<Fatal>,
-    /// Whether snapshots wait for the test before the machine has their state.
+    /// Whether a snapshot restore waits for the test to finish it.
     pub slow_restores: bool,
     pub restoring: VecDeque<Position>,
 }
@@ -61,13 +61,13 @@ impl Member {
         self.config().id
     }
 
-    /// How far the machine is when the node starts again.
+    /// Returns the state machine's applied index at a restart.
     pub fn recovered_applied(&self) -> Index {
         let kept = self.store.snapshot.as_ref().map_or(self.store.base, |(at, ..)| *at).index;
         self.applied.last().map_or(kept, |entry| entry.index.max(kept))
     }
 
-    /// The machine gets the state of a snapshot.
+    /// Restores the state machine from a snapshot.
     pub fn restore(&mut self, position: Position) {
         let (at, _, applied) = self.store.snapshot.clone().expect("there is a snapshot");
         assert_eq!(at, position, "the newest snapshot is the one to restore");

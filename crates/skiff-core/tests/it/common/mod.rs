@@ -1,5 +1,5 @@
-//! A cluster of cores on a virtual clock, with a store and a machine in memory for each, for tests
-//! that want to see many nodes at once.
+//! A cluster of cores on a virtual clock, each with an in-memory store and state machine, for tests
+//! that involve several nodes.
 
 #![allow(dead_code, unreachable_pub, reason = "shared by several tests, each of which uses a part")]
 
@@ -28,12 +28,12 @@ pub use self::{
 
 pub const MS: u64 = 1_000_000;
 
-/// So many milliseconds after the beginning of time.
+/// Returns the instant `ms` milliseconds after time zero.
 pub const fn at(ms: u64) -> Instant {
     Instant(ms * MS)
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub struct Flight {
     pub from: NodeId,
@@ -47,22 +47,22 @@ pub struct Cluster {
     pub now: Instant,
     pub members: BTreeMap<NodeId, Member>,
     pub flights: Vec<Flight>,
-    /// What nodes are founded with.
+    /// The membership that nodes are bootstrapped with.
     pub membership: Membership,
-    /// Snapshots that are to be sent: from, to, which.
+    /// The pending snapshot transfers: sender, recipient and position.
     pub supplies: Vec<(NodeId, NodeId, Position)>,
-    /// What is sent along these ways is lost.
+    /// The pairs of sender and recipient whose messages are dropped.
     pub cut: BTreeSet<(NodeId, NodeId)>,
-    /// Whether a node may stop for good; otherwise that fails the test.
+    /// Whether a node may stop with a fatal error. Otherwise such a stop fails the test.
     pub may_stop: bool,
-    /// What happened, if wanted.
+    /// The recorded inputs and outputs, if tracing is enabled.
     pub trace: Option<Vec<Trace>>,
-    /// Who watches over it, if anybody.
+    /// The invariant checker, if it is enabled.
     pub checker: Option<Checker>,
 }
 
 impl Cluster {
-    /// Voters of these ids, started.
+    /// Starts a cluster of voters with these IDs.
     pub fn new(ids: &[u128], configure: impl Fn(&mut Config)) -> Self {
         Self::of_ids(ids, &configure)
     }
@@ -100,7 +100,7 @@ impl Cluster {
         }
     }
 
-    /// A node more, which knows of no membership but the first, and starts.
+    /// Adds and starts a node that knows only the initial membership.
     pub fn join(&mut self, id: NodeId) {
         let first = self.members.values().next().unwrap().config().clone();
         let seed = u64::try_from(id.0).unwrap();
@@ -117,12 +117,12 @@ impl Cluster {
         self.ids().into_iter().for_each(|id| self.start(id));
     }
 
-    /// Starts a node from what its store holds.
+    /// Starts a node from its store.
     pub fn start(&mut self, id: NodeId) {
         self.try_start(id).unwrap();
     }
 
-    /// The machine is empty again and replays, unless it is durable.
+    /// Starts a node. Unless its state machine is durable, that is reset and replays the log.
     pub fn try_start(&mut self, id: NodeId) -> Result<(), StartError> {
         let membership = self.membership.clone();
         let now = self.now;
@@ -142,7 +142,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The node is gone with all that was not durable.
+    /// Crashes the node, which loses everything that was not durable.
     pub fn crash(&mut self, id: NodeId) {
         let member = self.member(id);
         member.raft = None;
@@ -161,7 +161,7 @@ impl Cluster {
         self.drain(id);
     }
 
-    /// Tells a node something, and does not ask yet what is to be done.
+    /// Passes an input to a node without polling its outputs.
     pub fn give(&mut self, id: NodeId, input: Input) {
         self.log(id, || Happened::Given(input.clone()));
         self.with_checker(|checker, cluster| checker.asked(cluster, &input));
@@ -171,7 +171,7 @@ impl Cluster {
         }
     }
 
-    /// What disk, machine and store say by themselves.
+    /// Passes the node an immediate result from its disk, state machine or store.
     fn follow(&mut self, id: NodeId, input: Input) {
         self.log(id, || Happened::Followed(input.clone()));
         let now = self.now;
@@ -180,7 +180,7 @@ impl Cluster {
         }
     }
 
-    /// Does all that the node asks for.
+    /// Polls and performs all outputs of the node.
     pub fn drain(&mut self, id: NodeId) {
         loop {
             let Some(raft) = &mut self.member(id).raft else { return };
@@ -196,7 +196,7 @@ impl Cluster {
         }
     }
 
-    /// Does one thing that the node asks for. What comes of it at once.
+    /// Performs one output. Returns the resulting input, if it is available at once.
     fn perform(&mut self, id: NodeId, output: Output) -> Option<Input> {
         let cut = self.cut.clone();
         let may_stop = self.may_stop;
@@ -268,7 +268,7 @@ impl Cluster {
         None
     }
 
-    /// The disk of the node finishes what it was given.
+    /// Completes the node's pending write.
     pub fn persist(&mut self, id: NodeId) {
         if let Some(write) = self.member(id).pending.take() {
             let write_id = write.id;
@@ -277,14 +277,14 @@ impl Cluster {
         }
     }
 
-    /// The machine of the node finishes the oldest batch it was given.
+    /// Completes the oldest pending batch of the node's state machine.
     pub fn finish_apply(&mut self, id: NodeId) {
         if let Some(index) = self.member(id).applying.pop_front() {
             self.step(id, Input::Applied { index });
         }
     }
 
-    /// The machine of the node has the state of the oldest snapshot it was given.
+    /// Completes the oldest pending snapshot restore of the node's state machine.
     pub fn finish_restore(&mut self, id: NodeId) {
         if let Some(position) = self.member(id).restoring.pop_front() {
             self.member(id).restore(position);
@@ -292,7 +292,7 @@ impl Cluster {
         }
     }
 
-    /// The node takes a snapshot of its machine, which is durable at once.
+    /// Takes a snapshot of the node's state machine, which is durable at once.
     pub fn snapshot(&mut self, id: NodeId) {
         let point = self.raft(id).snapshot_point().expect("there is something to take");
         let member = self.member(id);
@@ -301,7 +301,7 @@ impl Cluster {
         self.step(id, Input::SnapshotTaken { position: point.position });
     }
 
-    /// The oldest snapshot that was to be sent arrives, or does not.
+    /// Ends the oldest pending snapshot transfer, which succeeds if `arrived` is true.
     pub fn supply(&mut self, arrived: bool) {
         let (node, to, position) = self.supplies.remove(0);
         if arrived {
@@ -331,7 +331,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers the messages that are on their way now and that `passes` picks; drops the others.
+    /// Delivers the messages now in flight that `passes` selects, and drops the others.
     pub fn deliver_if(&mut self, passes: impl Fn(&Flight) -> bool) {
         for flight in std::mem::take(&mut self.flights) {
             if passes(&flight) {
@@ -354,7 +354,7 @@ impl Cluster {
         self.settle_if(|_| true);
     }
 
-    /// Nothing passes between these two groups any more, either way.
+    /// Drops all further messages between the two groups, in both directions.
     pub fn cut_between(&mut self, some: &[NodeId], others: &[NodeId]) {
         for one in some {
             for other in others.iter().filter(|other| *other != one) {
@@ -363,7 +363,7 @@ impl Cluster {
         }
     }
 
-    /// Nothing reaches these nodes from outside, and nothing leaves them.
+    /// Partitions these nodes from all other nodes.
     pub fn isolate(&mut self, some: &[NodeId]) {
         let others: Vec<NodeId> = self.ids().into_iter().filter(|id| !some.contains(id)).collect();
         self.cut_between(some, &others);
@@ -373,7 +373,7 @@ impl Cluster {
         self.cut.clear();
     }
 
-    /// The clock reaches the deadline of the node, which is told so.
+    /// Advances the clock to the node's deadline, and gives the node a `Timeout`.
     pub fn time_out(&mut self, id: NodeId) {
         if let Some(at) = self.members[&id].raft.as_ref().and_then(Raft::deadline) {
             self.now = self.now.max(at);
@@ -417,7 +417,7 @@ impl Cluster {
         }
     }
 
-    /// Runs for this long.
+    /// Runs for `ms` milliseconds of virtual time.
     pub fn run(&mut self, ms: u64) {
         self.run_until(ms, |_| false);
     }
@@ -435,7 +435,7 @@ impl Cluster {
         self.leader().unwrap()
     }
 
-    /// Makes this node the leader: nobody else is asked to campaign.
+    /// Makes this node the leader by timing out only this node.
     pub fn make_leader(&mut self, id: NodeId) {
         for _ in 0..20 {
             if self.raft(id).is_leader() {
@@ -464,7 +464,7 @@ impl Cluster {
         self.raft(id).state()
     }
 
-    /// What became of a request at this node.
+    /// Returns the result of a request at this node, if it has been answered.
     pub fn answer(&self, id: NodeId, token: u64) -> Option<Result<Index, skiff_core::Reject>> {
         self.members[&id].answered.get(&Token(token)).copied()
     }

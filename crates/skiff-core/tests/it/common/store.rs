@@ -1,4 +1,4 @@
-//! A log store in memory: what is durable of one node.
+//! An in-memory log store, which holds the durable state of one node.
 
 use skiff_core::{
     Entry, HardState, Index, LoadError, LogTime, Membership, Payload, Position, Recovered, Term,
@@ -8,11 +8,11 @@ use skiff_core::{
 /// What a node's log store holds.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
-    /// The log begins after this; a snapshot stands in for what is before.
+    /// The log begins after this position. A snapshot covers the earlier entries.
     pub base: Position,
     pub hard: HardState,
     pub entries: Vec<Entry>,
-    /// The newest snapshot that is durable, with the members in it and what the machine had applied.
+    /// The newest durable snapshot: its position, its membership and the applied entries.
     pub snapshot: Option<(Position, Membership, Vec<Entry>)>,
 }
 
@@ -46,7 +46,7 @@ impl Store {
         self.entries.get(usize::try_from(at).unwrap())
     }
 
-    /// What a node starts from that finds this and whose machine has applied `applied`.
+    /// Returns the recovered state of a node with this store that has applied up to `applied`.
     pub fn recovered(&self, membership: Membership, applied: Index) -> Recovered {
         let mut terms: Vec<(Index, Term)> = Vec::new();
         let mut memberships = Vec::new();
@@ -78,7 +78,7 @@ impl Store {
         }
     }
 
-    /// What a node starts from that has a snapshot, whose machine is brought to that or further.
+    /// Like `recovered`, for a node whose state machine is restored to its snapshot or further.
     pub fn recovered_after_snapshot(&self, founded: Membership, applied: Index) -> Recovered {
         let mut recovered = self.recovered(founded, applied);
         let Some((position, members, _)) = &self.snapshot else { return recovered };

@@ -1,5 +1,5 @@
-//! Everything that went into and came out of the cores of a cluster, in order: what a script prints
-//! and what a replay compares.
+//! The inputs and outputs of all cores of a cluster, in order. Scripts print this trace, and
+//! replays compare it.
 
 use skiff_core::{Config, Input, Instant, NodeId, Output, Recovered};
 
@@ -13,10 +13,10 @@ pub struct Trace {
 #[derive(Clone, Debug)]
 pub enum Happened {
     Started(Box<(Config, Recovered)>),
-    /// The test did it.
+    /// An input from the test.
     Given(Input),
-    /// Disk, machine or store answered at once.
+    /// An immediate result from the disk, state machine or store.
     Followed(Input),
-    /// What a poll gave.
+    /// The result of a poll.
     Polled(Option<Output>),
 }

@@ -1,4 +1,4 @@
-//! Chapter 4: changes of the members.
+//! Chapter 4: membership changes.
 
 use super::*;
 
@@ -22,7 +22,7 @@ fn section_4_1_truncation_restores_the_previous_membership() {
     assert_eq!(**cluster.raft(B).membership(), Membership::of([A, B, C]));
 }
 
-/// 4.1: servers answer requests also of those that are not in their configuration: vote and Append.
+/// 4.1: servers also answer vote requests and Appends from servers outside their configuration.
 #[test]
 fn section_4_1_requests_from_non_members_are_processed() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -33,8 +33,8 @@ fn section_4_1_requests_from_non_members_are_processed() {
     assert_eq!(cluster.terms(A), [1]);
 }
 
-/// 4.2.1: a server that only catches up (a learner) gets entries and counts neither for elections nor
-/// for commits.
+/// 4.2.1: a server that only catches up (a learner) gets entries and counts neither for elections
+/// nor for commits.
 #[test]
 fn section_4_2_1_non_voting_members() {
     let mut cluster = Cluster::founded(with_learners(&[A, B, C], &[D, E]), |_| {});
@@ -68,8 +68,8 @@ fn section_4_2_2_removed_leader_does_not_count_towards_quorum() {
     assert_eq!(cluster.answer(A, 1), None, "A and B hold it, B alone counts");
 }
 
-/// 4.2.3: a server that hears a leader does not grant its vote and does not adopt the term: a removed
-/// or partitioned server cannot disrupt the cluster.
+/// 4.2.3: a server that is in contact with a leader does not grant its vote and does not adopt the
+/// term: a removed or partitioned server cannot disrupt the cluster.
 #[test]
 fn section_4_2_3_disruptive_servers() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
@@ -78,7 +78,7 @@ fn section_4_2_3_disruptive_servers() {
     cluster.run(3_000);
     assert!(cluster.raft(C).term() > Term(3), "it campaigned alone, again and again");
     cluster.heal();
-    // Its requests reach both others while A's signs of life do not yet reach it.
+    // C's vote requests reach both other nodes before A's heartbeats reach C.
     cluster.cut.insert((A, C));
     cluster.run(1_000);
     assert!(cluster.raft(A).is_leader() && cluster.raft(A).term() == Term(1));

@@ -11,7 +11,7 @@ fn no_pre_vote() -> Options {
     Options { pre_vote: false, ..Options::default() }
 }
 
-/// An empty Append that matched at 9 and told commit 11 made the follower commit its own stale 10.
+/// An empty Append that matched at 9, with commit index 11, made the follower commit its stale 10.
 #[test]
 fn commit_not_past_verified() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |_| {});
@@ -24,8 +24,8 @@ fn commit_not_past_verified() {
     assert_eq!(cluster.terms(A)[9], 2);
 }
 
-/// An entry of an earlier term was committed because a majority held it; then it was replaced. Five
-/// nodes, with the crash after the first has spread its entry of term 2 to three in term 4.
+/// An entry of an earlier term was committed because a majority held it, and was then replaced. Of
+/// five nodes, the first crashes in term 4, once three nodes have its entry of term 2.
 #[test]
 fn old_term_not_by_count() {
     let options = Options { noop: false, ..no_pre_vote() };
@@ -50,8 +50,8 @@ fn old_term_not_by_count() {
     assert_eq!(cluster.answer(E, 1), Some(Ok(Index(3))));
 }
 
-/// Quorums were counted from "the peers and me", so that a leader outside of the membership counted,
-/// and learners did.
+/// Quorums were counted from "the peers and me", so that a leader outside of the membership
+/// counted, and learners did.
 #[test]
 fn self_counts_only_as_voter() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |c| c.options = no_pre_vote());
@@ -95,9 +95,9 @@ fn fast_path_with_config_entry() {
     assert_eq!(cluster.raft(A).committed(), Index(4));
 }
 
-/// All followers held the leader's first entry, but the commit index stayed behind for ever, since it
-/// was computed anew only by a later event. The answers come in every order, twice, one of them before
-/// the leader's own write is done; then nothing happens any more.
+/// All followers held the leader's first entry, but the commit index stayed behind for ever,
+/// because only a later event recomputed it. Here the replies arrive in every order, twice, one of
+/// them before the leader's own write completes. No further traffic follows.
 #[test]
 fn commit_noop_without_traffic() {
     for order in 0..6 {
@@ -119,8 +119,8 @@ fn commit_noop_without_traffic() {
     }
 }
 
-/// The machine had applied 6 while the log did not say that anything was committed: panic at the
-/// start. And a machine beyond the log's end is refused with a reason.
+/// A node panicked at start when its state machine had applied 6 but no entry was known to be
+/// committed. The test also checks the error for a state machine beyond the end of the log.
 #[test]
 fn applied_ahead_of_known_commit() {
     let mut cluster = Cluster::founded(Membership::of([A]), |_| {});
@@ -158,7 +158,7 @@ fn lone_node_replays() {
     assert!(cluster.members[&A].reads.contains_key(&skiff_core::Token(100)));
 }
 
-/// A node skipped an entry of a kind it did not know, and went on with another state than the others.
+/// A node skipped an entry of an unknown kind, and its state diverged from the other nodes'.
 #[test]
 fn unknown_entry_stops_not_skips() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -174,7 +174,7 @@ fn unknown_entry_stops_not_skips() {
     let expected = skiff_core::Fatal::UnknownEntry { index: Index(2), kind: 9 };
     assert_eq!(cluster.members[&B].stopped, Some(expected));
     assert_eq!(cluster.members[&B].applied.len(), 1);
-    // Started again without being replaced, it stops at the same place.
+    // If the node restarts without an upgrade, it stops at the same entry.
     cluster.crash(B);
     cluster.member(B).stopped = None;
     cluster.start(B);

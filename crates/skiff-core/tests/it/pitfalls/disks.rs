@@ -1,4 +1,4 @@
-//! Disks that are slow, full or forgetful.
+//! Disks that are slow or full, or that lose data.
 
 use skiff_core::{Fatal, Fault, Index, Input, Message, Position, StateName, Term};
 
@@ -7,8 +7,8 @@ use crate::common::{
     craft::{A, B, C, D, E, append, log, vote},
 };
 
-/// The disk hung without an error; heartbeats need no disk, so the leader stayed in office and the
-/// cluster stood still.
+/// The disk hung without an error. Heartbeats need no disk, so the leader kept its leadership and
+/// the cluster stalled.
 #[test]
 fn stalled_disk_deposes_leader() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -20,13 +20,13 @@ fn stalled_disk_deposes_leader() {
     cluster.propose(leader, 2, "y");
     cluster.settle();
     assert!(matches!(cluster.answer(leader, 2), Some(Ok(_))), "the cluster goes on");
-    // It does not come back into office before its disk answers.
+    // The old leader does not lead again while its disk is stalled.
     cluster.run(5_000);
     assert!(cluster.leader().is_some_and(|id| id != A));
 }
 
-/// Every write failed and the leader kept its office. With no room it steps down, does not campaign,
-/// and goes on when there is room again.
+/// Every write failed, but the leader kept its leadership. A leader with a full disk must step
+/// down, must not campaign, and must resume when space is free again.
 #[test]
 fn write_error_deposes_leader() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -56,8 +56,8 @@ fn write_error_deposes_leader() {
     assert_eq!(cluster.members[&A].stopped, Some(Fatal::StoreFailed));
 }
 
-/// The leader's disk was slow, the followers committed 7, the leader applied 7 to a durable machine
-/// and crashed with its log ending at 5: it could not start again.
+/// The leader's disk was slow, the followers committed 7, and the leader applied 7 to a durable
+/// state machine. It crashed with its log ending at 5, and could not restart.
 #[test]
 fn machine_ahead_of_log() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -93,9 +93,9 @@ fn slow_vote_sync_elects() {
     assert!(cluster.raft(leader).term() < Term(12));
 }
 
-/// One node lost what it had acknowledged, and with nodes that had been away it was a majority that
-/// knew nothing of it. A, B and C have acknowledged an entry; D and E have not seen it; A and B are
-/// away while C, D and E elect.
+/// One node lost an acknowledged entry, and formed a majority with nodes that had never received
+/// it. Here A, B and C have acknowledged an entry that D and E have not seen. A and B are away
+/// while C, D and E hold an election.
 fn away_while_others_elect(lost: bool) -> Cluster {
     let mut cluster = Cluster::new(&[1, 2, 3, 4, 5], |_| {});
     cluster.make_leader(A);
@@ -122,8 +122,8 @@ fn away_while_others_elect(lost: bool) -> Cluster {
     cluster
 }
 
-/// An honest disk: nothing is lost. A disk that lied: those who know better never give up what they
-/// know to be committed, but stop and say so.
+/// With an honest disk, nothing is lost. If a disk lied, the nodes that know the entry to be
+/// committed never truncate it, but stop with an error.
 #[test]
 fn lost_tail_plus_laggard() {
     let mut cluster = away_while_others_elect(false);
@@ -143,8 +143,8 @@ fn lost_tail_plus_laggard() {
     }
 }
 
-/// Old entries had to be read back for a follower far behind, and a vote waited for it. The same
-/// where a voter that started anew reads its own log back.
+/// A vote waited while old entries were loaded for a lagging follower. The test also covers a
+/// restarted voter that loads its own log.
 #[test]
 fn lagging_load_never_delays_votes() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.cache_bytes = 40);
@@ -164,7 +164,7 @@ fn lagging_load_never_delays_votes() {
     cluster.hear(B, A, 2, Message::Vote { last, transfer: true });
     assert_eq!(cluster.sent(A), [&Message::VoteReply { granted: true }]);
     assert_eq!(cluster.members[&A].store.hard.vote, Some(B), "and it is durable");
-    // What comes later than the office is nothing.
+    // A load that completes after leadership has ended is ignored.
     cluster.flights.clear();
     let result = cluster.members[&A].store.read(wanted.from, wanted.to, usize::MAX);
     cluster.step(A, Input::Loaded { load: wanted.load, result });
@@ -183,7 +183,7 @@ fn lagging_load_never_delays_votes() {
     assert_eq!(cluster.sent(B), [&Message::VoteReply { granted: true }]);
 }
 
-/// What would have made room was written together with what there was no room for.
+/// A compaction that would have freed space was in the same write as entries that did not fit.
 #[test]
 fn compaction_precedes_appends_on_a_full_disk() {
     let mut cluster = Cluster::new(&[1], |c| c.keep_entries = 0);

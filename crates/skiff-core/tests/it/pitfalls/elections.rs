@@ -62,8 +62,8 @@ fn term_never_goes_back() {
     }
 }
 
-/// A deposed leader read the current term as it built its message or entry: old content left under
-/// the new leader's term.
+/// A deposed leader read the current term as it built a message or entry, so old content was sent
+/// under the new leader's term.
 #[test]
 fn stale_leader_restamped() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -85,11 +85,11 @@ fn stale_leader_restamped() {
     assert!(matches!(cluster.answer(A, 1), Some(Err(Reject::LeadershipLost { .. }))));
 }
 
-/// The write behind an answer finished after the node had changed term or role: the answer went to
-/// the wrong leader.
+/// The write that a reply waited for finished after the node had changed its term or role, and the
+/// reply went to the wrong leader.
 #[test]
 fn held_reply_after_role_change() {
-    // From follower to follower of another.
+    // The follower switches to another leader.
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
     cluster.hear(A, C, 1, append(1, (0, 0), Vec::new(), 0));
     cluster.flights.clear();
@@ -104,7 +104,7 @@ fn held_reply_after_role_change() {
     assert_eq!(cluster.sent(C), [&Message::VoteReply { granted: true }]);
     assert!(cluster.flights.iter().all(|flight| flight.to == B && flight.term == Term(2)));
 
-    // From follower to candidate, to leader, and only then the write.
+    // The follower becomes a candidate and then the leader before the write completes.
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
     cluster.hear(A, C, 1, append(1, (0, 0), Vec::new(), 0));
     cluster.flights.clear();
@@ -139,8 +139,9 @@ fn last_term_from_snapshot() {
     assert!(cluster.sent(B).contains(&&Message::Vote { last, transfer: false }));
 }
 
-/// A voter whose timer was about to fire granted its vote and campaigned at once against the winner.
-/// The reverse: refusing a stale candidate pushed the good node's election back again and again.
+/// A voter whose timer was about to fire granted its vote and campaigned at once against the
+/// winner. The reverse: refusing a stale candidate pushed the good node's election back again and
+/// again.
 #[test]
 fn timer_reset_only_when_earned() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
@@ -161,9 +162,9 @@ fn timer_reset_only_when_earned() {
     assert_eq!(cluster.state(B), StateName::Candidate);
 }
 
-/// In our ancestor's line past votes blocked later ones, and a node that had joined kept campaigning
-/// for ever. Six nodes; the leader dies twice and comes back; the sixth comes late and has heard
-/// nothing yet.
+/// In this project's ancestors, past votes blocked later ones, and a node that had joined kept
+/// campaigning for ever. Here there are six nodes, and the leader crashes and restarts twice. The
+/// sixth node starts late and has received nothing yet.
 #[test]
 fn refused_candidate_yields() {
     let mut cluster = Cluster::new(&[1, 2, 3, 4, 5, 6], |c| c.options = Options::foreign());
@@ -243,8 +244,8 @@ fn transfer_beats_heartbeat() {
     assert!(cluster.raft(B).is_leader());
 }
 
-/// The voter restarted its timer, then spent longer than that writing the vote, and campaigned right
-/// after the new leader's election.
+/// The voter restarted its timer, then spent longer than that writing the vote, and campaigned
+/// right after the new leader's election.
 #[test]
 fn timer_starts_after_the_sync() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
@@ -257,8 +258,8 @@ fn timer_starts_after_the_sync() {
     assert!(cluster.raft(B).deadline().unwrap().since(cluster.now) >= 150 * MS);
 }
 
-/// Vote granted in term 5 waits for the disk; term 6 arrives; the disk is done. What leaves must not
-/// be counted by the candidate of term 6.
+/// A vote granted in term 5 waits for the disk, term 6 arrives, and then the write completes. The
+/// candidate of term 6 must not count the reply.
 #[test]
 fn late_built_vote() {
     let mut cluster = Cluster::new(&[1, 2, 3, 4, 5], |c| c.options = no_pre_vote());
@@ -267,7 +268,7 @@ fn late_built_vote() {
     cluster.hear(B, C, 6, vote((0, 0)));
     cluster.persist(C);
     assert!(cluster.flights.is_empty());
-    // Term 6 brings a leader before its write is done: the vote for B is dropped or still true.
+    // Term 6 gets a leader before its write completes. The vote for B is dropped or still valid.
     cluster.hear(B, C, 6, append(1, (0, 0), Vec::new(), 0));
     cluster.hear(D, C, 6, vote((9, 9)));
     cluster.persist(C);
@@ -280,7 +281,7 @@ fn late_built_vote() {
     assert_eq!(cluster.raft(C).committed(), Index::ZERO);
 }
 
-/// Answers of an election that is over are no votes in the next.
+/// Replies from a finished election do not count as votes in the next.
 #[test]
 fn candidate_does_not_count_append_reply_or_stale_vote() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());

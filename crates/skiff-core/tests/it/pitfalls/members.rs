@@ -1,4 +1,4 @@
-//! Memberships as they are found in logs, and as they change.
+//! Recovered memberships and membership changes.
 
 use skiff_core::{Change, Index, Input, Membership, Message, NodeId, Options, Token};
 
@@ -7,8 +7,8 @@ use crate::common::{
     craft::{A, B, C, D, E, append, change, entry, joint, log, with_learners},
 };
 
-/// A node judged requests for votes by its own, older membership, and a lawful majority could not
-/// elect. {A, B, C} became {A, B, D}; B was cut off throughout; C has left and A is dead.
+/// A node checked vote requests against its own, older membership, so a valid majority could not
+/// elect a leader. {A, B, C} became {A, B, D} while B was partitioned. C has left and A is down.
 #[test]
 fn vote_by_candidates_config() {
     let mut cluster = Cluster::founded(with_learners(&[A, B, C], &[D]), |_| {});
@@ -19,7 +19,8 @@ fn vote_by_candidates_config() {
     assert!(cluster.run_until(3_000, |c| c.leader() == Some(D)));
 }
 
-/// {A, B, C} has become {D, E} by way of both; D lags and knows only A, B, C; those are gone.
+/// {A, B, C} has become {D, E} by joint consensus. D lags and knows only A, B and C, which are
+/// gone.
 #[test]
 fn unknown_member_may_campaign() {
     let mut cluster = Cluster::founded(with_learners(&[A, B, C], &[D, E]), |_| {});
@@ -57,8 +58,8 @@ fn config_rollback_exact() {
     assert_eq!(**cluster.raft(B).membership(), Membership::of([A, B, C]));
 }
 
-/// A membership was kept when committed only: a restart forgot an appended one, and waited for a
-/// quorum that does not exist any more. {A, B} to {B}: B has it appended only, and starts again.
+/// Only committed memberships were stored, so a restarted node forgot an appended one and waited
+/// for a quorum that no longer existed. Here {A, B} becomes {B}, and B restarts before the commit.
 #[test]
 fn uncommitted_config_survives_restart() {
     let options = Options { pre_vote: false, ..Options::default() };
@@ -118,8 +119,8 @@ fn remove(cluster: &mut Cluster, at: NodeId, token: u64, id: NodeId) {
     cluster.step(at, Input::ChangeMembership { token, change });
 }
 
-/// Two leaders each removed another node from four, and both changes were committed: the second had not
-/// committed anything of its own term when it began (the erratum of 2015).
+/// Two leaders each removed another node from four, and both changes were committed: the second had
+/// not committed anything of its own term when it began (the erratum of 2015).
 #[test]
 fn no_change_before_noop_commits() {
     let mut cluster = Cluster::new(&[1, 2, 3, 4], |_| {});
@@ -143,8 +144,8 @@ fn no_change_before_noop_commits() {
     assert!(!cluster.raft(A).membership().is_joint());
 }
 
-/// A removed leader stayed; or left before the others knew of the commit; or a removal that was asked for
-/// through a follower never returned.
+/// A removed leader kept leading, or left before the other nodes knew of the commit, or a removal
+/// requested through a follower never returned.
 #[test]
 fn leader_removes_itself() {
     for down in [false, true] {
@@ -166,8 +167,8 @@ fn leader_removes_itself() {
     }
 }
 
-/// The stream to a removed node ended when its removal was appended, which it was needed for; or went on
-/// for ever.
+/// Replication to a removed node either ended when its removal was appended, although the commit
+/// needed that node, or continued for ever.
 #[test]
 fn replicate_until_removal_commits() {
     let mut cluster = Cluster::new(&[1, 2], |_| {});
@@ -196,9 +197,9 @@ fn replicate_until_removal_commits() {
     );
 }
 
-/// A node that was admitted and removed before it received its own admission campaigned for ever, since the
-/// newest membership in its log was without it and not committed: it took itself for one that is on its way
-/// out.
+/// A node that was admitted and removed before it received its own admission campaigned for ever.
+/// The newest membership in its log excluded it and was uncommitted, so it assumed that its own
+/// removal was in progress.
 #[test]
 fn node_that_was_never_a_member_does_not_campaign() {
     let options = Options { pre_vote: false, ..Options::default() };
@@ -212,8 +213,8 @@ fn node_that_was_never_a_member_does_not_campaign() {
     assert_eq!(cluster.raft(D).term(), term);
 }
 
-/// Without a no-op, and without callers, a new leader knows of nothing that it is committed: a change of the
-/// members waited for ever.
+/// Without a no-op or client requests, a new leader knows of no committed entry, so a membership
+/// change waited for ever.
 #[test]
 fn membership_change_commits_when_election_noop_is_disabled() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options.noop = false);
@@ -226,7 +227,7 @@ fn membership_change_commits_when_election_noop_is_disabled() {
     assert!(cluster.raft(A).membership().contains(D));
 }
 
-/// Who was removed is told so also once the log, and with it who the members were, is compacted.
+/// A removed node is told of its removal even after the log and its memberships are compacted.
 #[test]
 fn member_removal_is_remembered_after_compaction() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.keep_entries = 1);
@@ -250,19 +251,19 @@ fn add_voter(cluster: &mut Cluster, at: NodeId, token: u64, id: NodeId) {
     cluster.step(at, Input::ChangeMembership { token: Token(token), change });
 }
 
-/// Whether this change was answered, and made.
+/// Returns whether the membership change has succeeded.
 fn made(cluster: &Cluster, at: NodeId, token: u64) -> bool {
     cluster.answer(at, token).is_some_and(|answer| answer.is_ok())
 }
 
-/// A node that was removed, wiped and added again was credited with what its earlier life had acknowledged,
-/// and voted a second time in an old term. C comes back as E.
+/// A node that was removed, wiped and added again was credited with its earlier acknowledgements,
+/// and voted a second time in an old term. Here C comes back as E.
 #[test]
 fn re_added_id_resets_progress() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
     cluster.propose(A, 1, "x");
-    // C acknowledges; its words are late.
+    // C acknowledges the entry, but its reply is delayed.
     cluster.settle_if(|flight| flight.from != C);
     cluster.flights.clear();
     let term = cluster.raft(A).term();
@@ -280,7 +281,7 @@ fn re_added_id_resets_progress() {
     assert_eq!(peers[&E].matched, Index::ZERO, "who has come has acknowledged nothing");
     cluster.join(E);
     assert!(cluster.run_until(3_000, |c| made(c, A, 3)));
-    // C has voted for A in this term; B asks its next life for another vote in it.
+    // C has voted for A in this term. B asks the same node, now E, for another vote in the term.
     cluster.flights.clear();
     let last = cluster.raft(E).last();
     let vote = crate::common::craft::vote((last.index.0, last.term.0));
@@ -291,8 +292,8 @@ fn re_added_id_resets_progress() {
     assert!(!cluster.flights.iter().any(grants), "{:?}", cluster.flights);
 }
 
-/// A learner became a voter, then the log was given up past what it and a slow voter needed: the quorum had just
-/// grown, so nothing could be committed, and no other change was allowed.
+/// A learner was promoted, and then the log was compacted past the entries that it and a slow voter
+/// needed. The quorum had just grown, so nothing could commit, and no other change was allowed.
 #[test]
 fn promotion_meets_compaction() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.keep_entries = 0);
@@ -342,8 +343,9 @@ fn promotion_meets_compaction() {
     assert!((1..10).contains(&snapshots), "{snapshots} snapshots were sent");
 }
 
-/// The log was kept for a learner whose disk hung, and still when that was gone: on a full disk no command came any more,
-/// so no snapshot either, which alone would have given it up.
+/// The log was retained for a learner whose disk hung, even after the learner was gone. On a full
+/// disk no command was accepted, so no snapshot was taken, and only a snapshot would have compacted
+/// the log.
 #[test]
 fn log_is_kept_only_for_a_responsive_learner() {
     let mut cluster = Cluster::founded(with_learners(&[A], &[B]), |c| c.keep_entries = 0);
@@ -360,7 +362,7 @@ fn log_is_kept_only_for_a_responsive_learner() {
     assert_eq!(cluster.raft(A).base(), cluster.raft(A).snapshot());
 }
 
-/// Nor is it kept without end: one that lacks too much gets a snapshot.
+/// The retention is bounded: a learner that lags too far gets a snapshot.
 #[test]
 fn log_is_kept_for_a_learner_up_to_a_limit() {
     let mut cluster = Cluster::founded(with_learners(&[A], &[B]), |c| c.keep_entries = 0);
@@ -380,8 +382,8 @@ fn log_is_kept_for_a_learner_up_to_a_limit() {
     assert!(base > Index(20) && base < Index(last.0 - 50), "{base} of {last}");
 }
 
-/// While a snapshot travelled the leader took another, and gave up what had come between: the member needed just that next,
-/// and got snapshot after snapshot.
+/// During a snapshot transfer, the leader took another snapshot and compacted the entries in
+/// between. The member needed exactly those entries next, and received snapshot after snapshot.
 #[test]
 fn leader_retains_entries_appended_during_snapshot_transfer() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.keep_entries = 0);
@@ -407,14 +409,15 @@ fn leader_retains_entries_appended_during_snapshot_transfer() {
     let newest = std::mem::replace(&mut cluster.member(A).store.snapshot, sent);
     cluster.supply(true);
     cluster.member(A).store.snapshot = newest;
-    // It goes on while the member catches up.
+    // Writes continue while the member catches up.
     (0..20).for_each(|_| write(&mut cluster, 2));
     cluster.run(5_000);
     assert!(cluster.supplies.is_empty(), "it needs another");
     assert_eq!(cluster.raft(B).committed(), cluster.raft(A).committed());
 }
 
-/// Nor is it given up as soon as the snapshot is there: what came meanwhile is more than fits on its way at once.
+/// The log is not compacted as soon as the snapshot arrives, because the entries appended meanwhile
+/// do not all fit in flight at once.
 #[test]
 fn log_is_kept_until_the_member_has_caught_up() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.keep_entries = 0);

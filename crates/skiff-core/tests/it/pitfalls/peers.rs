@@ -1,4 +1,4 @@
-//! Peers that are silent, slow or not there, and what is sent to them.
+//! Replication to peers that are silent, slow or absent.
 
 use skiff_core::{Append, Event, Fault, Index, Input, Membership, Message, Position, Term};
 
@@ -11,7 +11,7 @@ fn carries_entries(flight: &Flight) -> bool {
     matches!(&flight.message, Message::Append(Append { entries, .. }) if !entries.is_empty())
 }
 
-/// Runs for this long, and loses what `lost` picks.
+/// Runs for `ms` milliseconds, and drops the messages that `lost` selects.
 fn run_losing(cluster: &mut Cluster, ms: u64, lost: impl Fn(&Flight) -> bool) {
     let end = cluster.now.after(ms * MS);
     while cluster.now < end {
@@ -20,11 +20,11 @@ fn run_losing(cluster: &mut Cluster, ms: u64, lost: impl Fn(&Flight) -> bool) {
     }
 }
 
-/// Both ends of a pipeline waited for each other after one Append had failed; heartbeats went another
-/// way and hid it. The follower got no entry until the leader was started again.
+/// Both ends of a pipeline waited for each other after one Append had failed; heartbeats went
+/// another way and hid it. The follower got no entry until the leader was started again.
 #[test]
 fn pipeline_dead_heartbeat_alive() {
-    // What carries entries is lost until the window is full, and heartbeats are answered.
+    // Appends with entries are lost until the window is full, while heartbeats are answered.
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.window_messages = 2);
     cluster.make_leader(A);
     for token in 0..10 {
@@ -68,8 +68,8 @@ fn pipeline_dead_heartbeat_alive() {
     assert_eq!(cluster.leader(), Some(A));
 }
 
-/// A node that was not there was sent Appends in a tight loop, and a dead one that needed a snapshot
-/// was tried ten times a second, each time with a line in the log.
+/// An absent node was sent Appends in a tight loop, and a dead node that needed a snapshot was
+/// retried ten times a second, with a log message each time.
 #[test]
 fn no_flood_to_a_new_or_dead_peer() {
     let mut cluster = Cluster::founded(with_learners(&[A, B, C], &[D]), |_| {});

@@ -13,7 +13,7 @@ fn is_read_reply(flight: &Flight) -> bool {
     matches!(flight.message, Message::ReadIndexReply { .. })
 }
 
-/// A fresh leader served reads at its old commit index; a deposed one without asking anybody.
+/// A new leader served reads at its old commit index, and a deposed leader without confirmation.
 #[test]
 fn read_waits_for_noop() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -52,8 +52,8 @@ fn read_waits_for_noop_and_a_deposed_leader_serves_none() {
     assert!(matches!(cluster.answer(A, 2), Some(Err(Reject::NotLeader { .. }))));
 }
 
-/// A follower asked again under the same id; the leader, elected again meanwhile, counted answers to
-/// the first try for a newer read.
+/// A follower retried a read under the same ID; the leader, elected again meanwhile, counted
+/// answers to the first try for a newer read.
 #[test]
 fn read_id_never_reused() {
     let mut batches = std::collections::BTreeSet::new();
@@ -66,7 +66,7 @@ fn read_id_never_reused() {
                 assert!(batches.insert(batch), "the name {batch} twice");
             }
         }
-        // Every third is lost and asked again, and once the node starts anew.
+        // Every third request is lost and retried, and the node restarts once.
         if token % 3 == 0 {
             cluster.flights.clear();
             for _ in 0..3 {
@@ -91,7 +91,7 @@ fn read_id_never_reused() {
     assert!(batches.len() >= 20);
 }
 
-/// Late answers to an earlier question, of an earlier term of the same leader, serve no newer read.
+/// Late replies to a request from an earlier term of the same leader confirm no newer read.
 #[test]
 fn read_id_never_reused_over_terms() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -163,8 +163,8 @@ fn read_not_dropped_silently() {
     assert!(cluster.answer(A, 4).is_some(), "a candidate says so at once");
 }
 
-/// A leader that could confirm nothing kept every batch that a follower asked again, each under a new name,
-/// and answered them all at once when it could: a storm, though only the newest found anybody.
+/// A leader that could confirm no reads queued every batch that a follower retried, each under a
+/// new ID. It later answered them all in a burst, although only the newest still had callers.
 #[test]
 fn retried_read_index_requests_do_not_accumulate() {
     const ASKED: u64 = 2_000;

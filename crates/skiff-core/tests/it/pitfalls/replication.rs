@@ -10,8 +10,8 @@ use crate::common::{
     craft::{A, B, C, D, append, entry, log, matched, mismatch},
 };
 
-/// An Append that overlapped what was there already cut the tail first, and a crash lost acknowledged
-/// entries; elsewhere a conflicting entry was replaced, but its tail kept.
+/// An Append that overlapped existing entries truncated the tail first, and a crash lost
+/// acknowledged entries. Elsewhere, a conflicting entry was replaced but its tail was kept.
 #[test]
 fn truncate_only_on_conflict() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -39,7 +39,7 @@ fn ack_only_what_matched() {
     assert_eq!(cluster.acknowledged(B), Some(Index(4)));
 }
 
-/// A late refusal moved the match back, and the commit index was computed anew from it.
+/// A late refusal moved the match index back, and the commit index was recomputed from it.
 #[test]
 fn match_never_decreases() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -57,8 +57,8 @@ fn match_never_decreases() {
     assert!(cluster.flights.is_empty(), "nothing is sent again");
 }
 
-/// "Durable up to 9" of the old leader's entries survived a truncation at 7, so that new entries were
-/// acknowledged that were not on disk.
+/// "Durable up to 9" of the old leader's entries survived a truncation at 7, so that new entries
+/// were acknowledged that were not on disk.
 #[test]
 fn written_mark_after_truncation() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |_| {});
@@ -75,8 +75,8 @@ fn written_mark_after_truncation() {
     assert_eq!(cluster.acknowledged(B), Some(Index(8)));
 }
 
-/// The leader's write of an entry it had sent already failed; it put another in the same place of the
-/// same term, and a follower that held the first acknowledged the second.
+/// The leader failed to write an entry that it had already sent. It put another entry at the same
+/// index in the same term, and a follower that held the first acknowledged the second.
 #[test]
 fn same_term_index_reused() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -98,8 +98,8 @@ fn same_term_index_reused() {
     assert!([B, C].iter().all(|id| cluster.commands(*id) == commands));
 }
 
-/// An error while reading old entries was taken for the end of the log: the next request left with a
-/// gap before its entries.
+/// An error while reading old entries was taken for the end of the log: the next request was sent
+/// with a gap before its entries.
 #[test]
 fn read_failure_is_not_empty() {
     for answer in 0..3 {
@@ -146,7 +146,8 @@ fn late_refusal_is_not_amnesia() {
     assert!(cluster.raft(A).is_leader());
 }
 
-/// Follower durable to 9 with 6 to 9 of an old term; the new leader's heartbeat has verified 5.
+/// The follower is durable up to 9, with 6 to 9 from an old term. The new leader's heartbeat has
+/// verified only up to 5.
 #[test]
 fn late_built_match() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |_| {});
@@ -156,8 +157,9 @@ fn late_built_match() {
     assert_eq!(cluster.acknowledged(B), Some(Index(5)));
 }
 
-/// Entries 6 and 7 are in a slow write; another leader cuts them; the first returns with the very
-/// same entries. The first write's end says nothing about them, though term and index are equal.
+/// Entries 6 and 7 are in a slow write, another leader truncates them, and the first leader returns
+/// with the same entries. Completion of the first write does not make the new entries durable,
+/// although their terms and indices are equal.
 #[test]
 fn persisted_aba() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C, D]), |_| {});
@@ -180,8 +182,8 @@ fn persisted_aba() {
     assert_eq!(cluster.terms(B), [1; 7]);
 }
 
-/// A node whose data was put back to an earlier copy refuses what it once acknowledged. That is told
-/// when the refusal answers a later Append; a delayed refusal proves nothing.
+/// A node whose directory was rolled back rejects entries that it once acknowledged. The leader
+/// reports this if the refusal answers a later Append; a delayed refusal proves nothing.
 #[test]
 fn rolled_back_directory() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -198,7 +200,7 @@ fn rolled_back_directory() {
     assert_eq!(cluster.terms(B), [1, 1], "and it gets back what it lost");
 }
 
-/// A follower that refuses for want of an entry tells where it may agree, never beyond what it has.
+/// A follower that lacks the previous entry returns a hint, which never lies beyond its own log.
 #[test]
 fn hint_is_inside_the_log() {
     for terms in [&[][..], &[1], &[1, 1, 2], &[1, 2, 3, 4, 5, 6]] {
@@ -212,8 +214,8 @@ fn hint_is_inside_the_log() {
     }
 }
 
-/// What was proposed and appended, and then lost with the office, is unknown to its caller, not
-/// failed: the next leader may commit it.
+/// If leadership is lost after a command is appended, the outcome is unknown rather than a failure,
+/// because the next leader may commit the command.
 #[test]
 fn step_down_means_unknown() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -232,7 +234,7 @@ fn step_down_means_unknown() {
     assert_eq!(cluster.answer(A, 2).unwrap().unwrap_err().position(), None);
 }
 
-/// A caller is gone: nothing is answered to it, and what was appended stays in the log.
+/// A cancelled request gets no answer, and its appended entry stays in the log.
 #[test]
 fn dropped_caller() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
@@ -252,8 +254,8 @@ fn dropped_caller() {
     assert!(cluster.members[&A].reads.is_empty() && cluster.members[&B].reads.is_empty());
 }
 
-/// Two writes finish in the order in which they were given out, one at a time; what the machine gets
-/// is in order and without a gap, whatever the lanes do meanwhile.
+/// Writes complete one at a time, in the order of issue. The state machine receives entries in
+/// order and without gaps, whatever the lanes do meanwhile.
 #[test]
 fn lanes_keep_order() {
     let mut cluster = Cluster::new(&[1, 2], |c| c.cache_bytes = 40);
@@ -282,7 +284,8 @@ fn lanes_keep_order() {
     }
 }
 
-/// Entries are read for a member when the log is given up; and one whose machine has much to do yet is sent a snapshot.
+/// The log is compacted while entries are loaded for a member, and a member whose state machine has
+/// a backlog receives a snapshot.
 #[test]
 fn lanes_keep_order_over_snapshots() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| (c.keep_entries, c.cache_bytes) = (0, 40));
@@ -315,8 +318,8 @@ fn lanes_keep_order_over_snapshots() {
     assert_eq!(cluster.commands(B).len(), 20);
 }
 
-/// A refusal that a later answer had overtaken told of a shorter log than the member had by then. The leader had given up
-/// what would follow there, and sent a snapshot.
+/// A refusal that a later reply had overtaken reported a shorter log than the member had by then.
+/// The leader had compacted the entries after that point, and sent a snapshot.
 #[test]
 fn stale_mismatch_hint_does_not_trigger_snapshot() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.keep_entries = 0);

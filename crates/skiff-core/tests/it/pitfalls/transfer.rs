@@ -1,4 +1,4 @@
-//! Leadership that is handed over, or is not.
+//! Successful and failed leadership transfers.
 
 use skiff_core::{
     Append, Change, Event, Fate, Input, Message, NodeId, Position, Reject, Term, Token,
@@ -12,7 +12,7 @@ use crate::common::{
 
 const TRANSFER: u64 = 900;
 
-/// What befalls the target, and why it does not come to lead then.
+/// A fault of the target, and the resulting reason for the failed transfer.
 type Case = (&'static str, fn(&mut Cluster), TransferFailure);
 
 fn three() -> Cluster {
@@ -26,7 +26,7 @@ fn transfer(cluster: &mut Cluster, from: NodeId, to: NodeId) {
     cluster.step(from, Input::TransferLeadership { token: Token(TRANSFER), to: Some(to) });
 }
 
-/// Why the transfer did not come about, as its caller was told.
+/// Returns the reason that the caller was given for the failed transfer.
 fn failure(cluster: &Cluster, from: NodeId) -> Option<TransferFailure> {
     match cluster.answer(from, TRANSFER)? {
         Err(Reject::NotTransferred { why, .. }) => Some(why),
@@ -39,8 +39,8 @@ fn is_taken(cluster: &mut Cluster, node: NodeId, token: u64) -> bool {
     cluster.answer(node, token).is_none_or(|answer| answer.is_ok())
 }
 
-/// A leader stepped down in mid-transfer. When it was elected again it still refused commands as "in
-/// transfer".
+/// A leader stepped down in mid-transfer. When it was elected again it still refused commands as
+/// "in transfer".
 #[test]
 fn transfer_ends_with_the_role() {
     let mut cluster = three();
@@ -66,8 +66,8 @@ fn transfer_ends_with_the_role() {
     assert!(is_taken(&mut cluster, A, 3), "it leads anew, and takes what comes");
 }
 
-/// The order to campaign left while writes went on, or while its target lacked the tail: that raised the
-/// term and lost.
+/// `TimeoutNow` was sent while writes continued, or while the target lacked the last entries. The
+/// target raised the term and lost the election.
 #[test]
 fn timeout_now_only_when_equal() {
     let mut cluster = three();
@@ -81,7 +81,7 @@ fn timeout_now_only_when_equal() {
             token += 1;
             cluster.propose(from, 1_000 + token, "x");
         }
-        // What carries the last entries may be on its way, lost, or not even written.
+        // The last entries may be in flight, lost, or not yet written.
         match round % 3 {
             0 => {}
             1 => cluster.deliver_if(|flight| flight.to != to),
@@ -110,12 +110,12 @@ fn timeout_now_only_when_equal() {
     }
 }
 
-/// What told the target was lost, or the target was not able or not willing: writes stayed blocked until
-/// somebody else campaigned.
+/// `TimeoutNow` was lost, or the target was unable or unwilling to lead. Writes stayed blocked
+/// until another node campaigned.
 #[test]
 fn failed_transfer_is_short() {
     let lost = |flight: &Flight| matches!(flight.message, Message::TimeoutNow);
-    // Lost once, or twice: it is told again.
+    // If `TimeoutNow` is lost once or twice, the leader sends it again.
     for losses in [1, 2] {
         let mut cluster = three();
         transfer(&mut cluster, A, B);
@@ -170,7 +170,7 @@ fn fails_shortly(mut cluster: Cluster, what: &str, why: TransferFailure) {
     assert!(cluster.member(A).events.contains(&aborted), "{what}");
 }
 
-/// An entry was cut, and its caller learnt so only at the next write.
+/// An entry was truncated, and its caller learnt of that only at the next write.
 #[test]
 fn outcome_on_an_idle_cluster() {
     let mut cluster = three();
@@ -196,8 +196,8 @@ fn outcome_on_an_idle_cluster() {
     assert!(!cluster.flights.iter().any(carries));
 }
 
-/// An entry of the library's own, a change of the members, was appended in mid-transfer: the target was never
-/// up to date. It waits until the transfer is over, and is made then.
+/// An internal entry, a membership change, was appended during a transfer, so the target never
+/// caught up. The change must wait until the transfer is over.
 #[test]
 fn internal_entries_during_transfer() {
     let mut cluster = three();

@@ -1,4 +1,4 @@
-//! Commands that do something.
+//! Script commands that change the cluster.
 
 use bytes::Bytes;
 use skiff_core::{Change, Fault, Input, LoadError, LogTime, Message, Node, NodeId, Payload, Token};
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::common::{Cluster, Flight, MS};
 
-/// More rounds of messages than this are taken for a loop.
+/// Exceeding this number of message rounds counts as an endless loop.
 const ROUNDS_MAX: usize = 200;
 
 impl Runner {
@@ -131,7 +131,7 @@ impl Runner {
         Err("no end of messages".into())
     }
 
-    /// What is on its way now and fits arrives, or is lost.
+    /// Delivers the matching messages now in flight, or drops them if `lost` is true.
     fn deliver(&mut self, args: &mut Args, lost: bool) -> Res<()> {
         let from = args.word().or_else(|| args.key("from"));
         let from = from.map(|text| words::node(&text)).transpose()?;
@@ -184,7 +184,7 @@ impl Runner {
         Ok(())
     }
 
-    /// A snapshot of this position is said to be durable, whatever there is.
+    /// Reports a snapshot at this position as durable, regardless of what the store holds.
     fn snapshot(&mut self, name: &str, args: &mut Args) -> Res<()> {
         let id = args.node()?;
         let position = words::position(&args.must_word()?)?;
@@ -206,7 +206,7 @@ impl Runner {
     fn change(&mut self, args: &mut Args) -> Res<()> {
         let id = args.node()?;
         let word = args.must_word()?;
-        // Nobody waits for what is called `nobody`.
+        // The request name `nobody` means that no caller waits for the result.
         let token = if word == "nobody" { Token::ZERO } else { self.names.token(&word) };
         let kind = args.must_word()?;
         let one = args.node()?;
@@ -230,7 +230,7 @@ impl Runner {
         self.step(id, Input::ChangeMembership { token, change })
     }
 
-    /// What is below the core of a node: its disk, its machine, its old entries.
+    /// Controls a node's disk, state machine and entry loads.
     fn lane(&mut self, name: &str, args: &mut Args) -> Res<()> {
         let id = args.node()?;
         match name {
@@ -265,8 +265,8 @@ impl Runner {
         Ok(())
     }
 
-    /// Answers the oldest load: with an error, or with what was asked for from the `skip`th entry
-    /// on, at most `take`.
+    /// Answers the oldest load, either with an error or with at most `take` of the requested
+    /// entries, after skipping `skip`.
     fn loaded(&mut self, id: NodeId, args: &mut Args) -> Res<()> {
         let member = self.cluster()?.member(id);
         let wanted = member.wanted.pop_front().ok_or("nothing was asked for")?;

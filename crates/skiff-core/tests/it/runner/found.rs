@@ -1,4 +1,4 @@
-//! Founding a cluster, and what its nodes find when they start.
+//! Script commands that bootstrap a cluster and set the stored state of its nodes.
 
 use skiff_core::{Config, HardState, Membership, NodeId, Term};
 
@@ -54,7 +54,7 @@ impl Runner {
         Ok(())
     }
 
-    /// What a node finds when it starts.
+    /// Sets the state that a node recovers when it starts.
     pub(super) fn store(&mut self, args: &mut Args) -> Res<()> {
         let id = args.node()?;
         let vote = args.key("vote").map(|text| words::node(&text)).transpose()?;

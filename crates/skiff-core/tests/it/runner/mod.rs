@@ -1,30 +1,30 @@
-//! Runs scripts over a virtual cluster. What a command does to a node is a line of the transcript,
-//! and under it stand all things the node asked for.
+//! Runs scripts on a virtual cluster. Each input to a node is a line of the transcript, and the
+//! node's outputs are listed below it.
 //!
 //! | command | what it does |
 //! |---|---|
-//! | `cluster nodes=3 [start=no] [learners=".."] [prevote=no] [window=2] ..` | founds a cluster |
-//! | `store 1 term=3 [vote=2] [base=5/t2] 6/t2=a ..` | what node 1 finds when it starts |
-//! | `start 1 ..`, `crash 1 ..` | begins from the store, is gone with all that was not durable |
-//! | `join 4 ..` | a node more, with an empty store |
-//! | `wait 40`, `timeout 1 ..`, `tick 1 ..` | time passes (ms); the deadline of 1 comes; 1 is asked too early |
-//! | `run 500` | so long all timers fire when due and all messages arrive |
+//! | `cluster nodes=3 [start=no] [learners=".."] [prevote=no] [window=2] ..` | creates a cluster |
+//! | `store 1 term=3 [vote=2] [base=5/t2] 6/t2=a ..` | sets the state that node 1 recovers |
+//! | `start 1 ..`, `crash 1 ..` | starts 1 from its store; crashes 1, losing its volatile state |
+//! | `join 4 ..` | adds a node with an empty store |
+//! | `wait 40`, `timeout 1 ..`, `tick 1 ..` | advances time (ms); times 1 out; wakes 1 too early |
+//! | `run 500` | runs for 500 ms, firing all due timers and delivering all messages |
 //! | `elect 1` | 1 times out until it leads, and all messages arrive |
-//! | `deliver [1 2] [from=1] [to=2] [only=Append] [pick=2] [keep=yes]` | what is on its way now arrives |
-//! | `settle`, `drop ..`, `flights` | all arrives until silence; is lost instead; is listed |
-//! | `isolate 1 ..`, `cut 1 2`, `heal` | nothing passes between these and the others; from 1 to 2 |
-//! | `propose 1 a ..`, `read 1 r`, `cancel 1 a` | a caller at node 1 |
-//! | `transfer 1 t [to=2]` | a caller at node 1 wants 2 to lead, or anybody |
-//! | `change 1 c add-voter 4`, `remove 2`, `replace 2 4`, .. | a caller at node 1 |
+//! | `deliver [1 2] [from=1] [to=2] [only=Append] [pick=2] [keep=yes]` | delivers sent messages |
+//! | `settle`, `drop ..`, `flights` | delivers messages until none is left; drops; lists them |
+//! | `isolate 1 ..`, `cut 1 2`, `heal` | partitions these nodes; blocks 1 to 2; heals all links |
+//! | `propose 1 a ..`, `read 1 r`, `cancel 1 a` | makes or cancels a request at node 1 |
+//! | `transfer 1 t [to=2]` | asks node 1 to transfer leadership to 2, or to any node |
+//! | `change 1 c add-voter 4`, `remove 2`, `replace 2 4`, .. | requests a membership change at 1 |
 //! | `disk 1 slow`, `persist 1`, `refuse 1`, `store-fails 1` | the disk of node 1 |
 //! | `machine 1 slow`, `applied 1`, `machine-fails 1 7` | its state machine |
 //! | `loads 1 slow`, `loaded 1 [error=..] [skip=1] [take=1]` | reading its old entries back |
-//! | `snapshot 1`, `supply [lost=yes]` | 1 takes a snapshot; the next one that is to be sent arrives |
-//! | `taken 1 5/t1`, `receive 1 5/t1 voters=".."` | this snapshot is said to be durable at 1 |
-//! | `restores 1 slow`, `restored 1` | bringing its machine to the state of a snapshot |
-//! | `say 2 1 append term=2 prev=1/t1 2/t2=x ..` | 2 says this to 1, whatever 2 thinks |
-//! | `set-membership 1 voters=".."`, `unreachable 1 2` | from outside |
-//! | `status 1 ..`, `log 1 ..`, `members 1`, `patience 1` | looks |
+//! | `snapshot 1`, `supply [lost=yes]` | 1 takes a snapshot; the oldest snapshot transfer ends |
+//! | `taken 1 5/t1`, `receive 1 5/t1 voters=".."` | reports this snapshot as durable at 1 |
+//! | `restores 1 slow`, `restored 1` | controls the snapshot restores of node 1 |
+//! | `say 2 1 append term=2 prev=1/t1 2/t2=x ..` | injects a message from 2 to 1 |
+//! | `set-membership 1 voters=".."`, `unreachable 1 2` | gives node 1 an external input |
+//! | `status 1 ..`, `log 1 ..`, `members 1`, `patience 1` | prints the state of node 1 |
 
 #![allow(dead_code, unreachable_pub, reason = "the words of scripts, some used by few")]
 
@@ -100,7 +100,7 @@ impl Runner {
         Ok(Some(if lines.is_empty() { "nothing".into() } else { lines.join("\n") }))
     }
 
-    /// What was recorded since the last command.
+    /// Takes and formats the trace recorded since the last command.
     fn transcript(&mut self) -> String {
         let Some(trace) = self.cluster.as_mut().and_then(|c| c.trace.as_mut()) else {
             return String::new();
@@ -121,7 +121,7 @@ impl Runner {
         text
     }
 
-    /// What must hold at any time.
+    /// Checks the invariants of every running node.
     fn check(&self) -> Res<()> {
         let Some(cluster) = &self.cluster else { return Ok(()) };
         for raft in cluster.members.values().filter_map(|member| member.raft.as_ref()) {

@@ -1,5 +1,4 @@
-//! How a transcript writes things: a line for what was done to a node, and under it a line for each
-//! thing the node asked for.
+//! The transcript format: one line for each input to a node, followed by one line for each output.
 
 use skiff_core::{
     Append, AppendOutcome, AppendReply, Entry, Event, Fault, Input, LoadError, Membership, Message,
@@ -14,7 +13,7 @@ pub struct Names {
 }
 
 impl Names {
-    /// The token of this name, made if it is new.
+    /// Returns the token for this name, and allocates one if the name is new.
     pub fn token(&mut self, name: &str) -> Token {
         let at = self.tokens.iter().position(|one| one == name).unwrap_or_else(|| {
             self.tokens.push(name.to_owned());
@@ -273,7 +272,7 @@ fn event(event: &Event) -> String {
     }
 }
 
-/// How a node stands, on one line, and one for each peer of a leader.
+/// Formats a node's status on one line. A leader gets one more line for each peer.
 pub fn status(status: &Status) -> String {
     let name = |id: Option<NodeId>| id.map_or_else(|| "nobody".into(), |id| id.to_string());
     let mut text = format!(

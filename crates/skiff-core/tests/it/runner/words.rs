@@ -1,4 +1,4 @@
-//! How a script writes things: `3/t2=x` is the entry at index 3 of term 2 with command `x`.
+//! The script syntax: `3/t2=x` is the entry at index 3 of term 2 with command `x`.
 
 use std::{collections::BTreeSet, error::Error, str::FromStr};
 
@@ -8,7 +8,7 @@ use skiff_core::{Entry, Index, LogTime, Membership, NodeId, Payload, Position, T
 
 pub type Res<T> = Result<T, Box<dyn Error>>;
 
-/// The arguments of a command, taken one by one; what is left over is an error.
+/// The arguments of a command, taken one by one. An unused argument is an error.
 pub struct Args {
     positional: std::collections::VecDeque<String>,
     keyed: Vec<(String, String)>,
@@ -99,7 +99,8 @@ impl Args {
         self.key(name).map_or(Ok(Position::ZERO), |text| position(&text))
     }
 
-    /// All that is left of the form `3/t2=x`. `noop`, `unknown` and `voters:1:2` are special.
+    /// Takes all remaining entries, written `3/t2=x`. `noop`, `unknown` and `voters:1:2` are
+    /// special payloads.
     pub fn entries(&mut self) -> Res<Vec<Entry>> {
         let mut entries = Vec::new();
         for (key, value) in std::mem::take(&mut self.keyed) {

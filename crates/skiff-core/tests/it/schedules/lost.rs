@@ -1,8 +1,8 @@
-//! Peers that have lost what they had acknowledged.
+//! Peers that have lost acknowledged entries.
 
 use super::*;
 
-/// reverted peer, old entries must be loaded, slow load, idle cluster.
+/// A peer of an idle cluster loses entries, which the leader must load, slowly if `slow_loads`.
 fn reverted(slow_loads: bool) -> bool {
     let mut c = Cluster::new(&[1, 2, 3], |k| {
         k.cache_bytes = 0;
@@ -20,7 +20,7 @@ fn reverted(slow_loads: bool) -> bool {
     c.start(C);
     c.drain(C);
     c.member(A).slow_loads = slow_loads;
-    // loads take 60 ms each: answered after the next heartbeat
+    // Each load takes 60 ms, so it completes after the next heartbeat.
     let end = c.now.after(30_000 * MS);
     let mut due: Vec<(Instant, crate::common::member::Wanted)> = vec![];
     while c.now < end {
@@ -49,7 +49,7 @@ fn reverted_follower_catches_up_with_slow_log_reads() {
     assert!(reverted(true), "30 s idle: not healed");
 }
 
-/// reverted, then the connection flaps once.
+/// A follower loses entries, and then its connection drops once.
 #[test]
 fn reverted_follower_catches_up_after_connection_loss() {
     let mut c = Cluster::new(&[1, 2, 3], |_| {});
@@ -65,7 +65,8 @@ fn reverted_follower_catches_up_after_connection_loss() {
     c.member(C).applied.clear();
     c.start(C);
     c.drain(C);
-    // heartbeat -> refusal -> Reverted, the resend is lost with the connection
+    // C rejects a heartbeat, so A emits `Reverted`. The resent entries are lost with the
+    // connection.
     c.time_out(A);
     c.deliver_if(|f| f.to == C);
     c.deliver_if(|f| f.to == A);
@@ -76,7 +77,7 @@ fn reverted_follower_catches_up_after_connection_loss() {
     assert_eq!(c.raft(C).last(), c.raft(A).last(), "30 s idle: not healed");
 }
 
-/// What a member has lost counts for nothing, until it has it again.
+/// Entries that a member has lost do not count towards a commit until it has them again.
 #[test]
 fn entries_lost_by_follower_do_not_count_towards_commit() {
     const D: NodeId = NodeId(4);
@@ -92,7 +93,7 @@ fn entries_lost_by_follower_do_not_count_towards_commit() {
     c.member(C).store.entries.pop();
     c.start(C);
     c.drain(C);
-    // C says what it has lost, and gets nothing yet.
+    // C reports its loss, and receives no entries yet.
     let said =
         |c: &Cluster| c.members[&A].events.iter().any(|e| matches!(e, Event::Reverted { .. }));
     c.time_out(A);
@@ -100,7 +101,7 @@ fn entries_lost_by_follower_do_not_count_towards_commit() {
     c.deliver_if(|f| f.from == C);
     assert!(said(&c));
     c.flights.retain(|f| f.to != C);
-    // D has it now: that makes two of five.
+    // D receives the entry, so two of five nodes have it.
     for _ in 0..4 {
         c.time_out(A);
         c.settle_if(|f| [f.from, f.to] == [A, D] || [f.from, f.to] == [D, A]);
@@ -112,7 +113,7 @@ fn entries_lost_by_follower_do_not_count_towards_commit() {
     assert!(c.raft(E).committed() > before);
 }
 
-/// stale Matched after Reverted: invariant broken -> the healthy leader stops.
+/// A stale `Matched` after `Reverted` must not break an invariant and stop the healthy leader.
 #[test]
 fn stale_match_from_reverted_follower_does_not_stop_leader() {
     let mut c = Cluster::new(&[1, 2, 3], |_| {});
@@ -122,7 +123,7 @@ fn stale_match_from_reverted_follower_does_not_stop_leader() {
         c.propose(A, t, "x");
         c.settle();
     }
-    // an answer of C to a heartbeat is delayed
+    // One of C's heartbeat replies is delayed.
     c.time_out(A);
     c.deliver_if(|f| f.to == C);
     let late: Vec<Flight> =
@@ -147,7 +148,7 @@ fn stale_match_from_reverted_follower_does_not_stop_leader() {
     assert_eq!(c.members[&A].stopped, None);
 }
 
-/// rolled back directory that is not shorter than what had matched.
+/// The rolled-back log is not shorter than the follower's earlier match index.
 #[test]
 fn rolled_back_follower_with_longer_conflicting_log_catches_up() {
     let mut c = founded(&[1, 2, 3], |_| {});
@@ -165,7 +166,7 @@ fn rolled_back_follower_with_longer_conflicting_log_catches_up() {
         c.settle();
     }
     c.crash(C);
-    // the copy: 12 entries, 4.. of term 1 never committed
+    // The stale copy has 12 entries of term 1. Those from index 4 onwards were never committed.
     put(&mut c, C, hs(1), (1..=12).map(|i| entry(1, i)).collect());
     c.member(C).applied.clear();
     c.start(C);
