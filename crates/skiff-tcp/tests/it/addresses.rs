@@ -1,4 +1,4 @@
-//! What may be listened at and dialled, and what is said if not.
+//! Valid listen and dial addresses, and the errors for invalid ones.
 
 use skiff_tcp::{TcpBuilder, TcpTransport};
 use skiff_transport::{Accepted, Local, Transport, TransportError};

@@ -1,4 +1,4 @@
-//! What every transport must do, over real sockets.
+//! The transport conformance suite over real sockets.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! What a broken or hostile peer may send. Each costs that peer its connection and nobody else
-//! anything.
+//! Input from a broken or hostile peer. It closes that peer's connection and affects no other peer.
 
 use std::{
     io::{Read, Write},
@@ -16,7 +15,7 @@ use crate::support::{
     read_to_end, welcome,
 };
 
-/// So long that nothing in these tests happens because of it.
+/// A timeout that never expires in these tests.
 const NEVER: Duration = Duration::from_secs(600);
 
 fn node() -> Node {
@@ -91,9 +90,9 @@ fn peers_negotiate_a_common_protocol_version() {
     }
 }
 
-/// Others kept what they had agreed on with a newer build; the node that was rolled back misread it.
-/// Here a peer is upgraded, upgraded too far, and rolled back: each connection is agreed on anew, by
-/// whichever side dials.
+/// Other implementations kept the version negotiated with a newer build, and a node that was rolled
+/// back misread the data. Here a peer is upgraded, upgraded too far, and rolled back. Each
+/// connection negotiates again, whichever side dials.
 #[test]
 fn rolled_back_node_reads() {
     let node = node();
@@ -218,12 +217,12 @@ fn undecodable_envelope_closes_the_connection() {
     node.check_goes_on();
 }
 
-/// A later version may say more than this one knows; that is no reason to part.
+/// A later version may send envelope kinds that this version does not know.
 #[test]
 fn unknown_envelope_kind_is_dropped_without_closing_the_connection() {
     let node = node();
     let mut peer = RawPeer::dial(&node.address, 1);
-    // Body number 99, of no bytes.
+    // An empty body with field number 99.
     peer.control.write_all(&frame(&[0x9a, 0x06, 0])).unwrap();
     peer.control.write_all(&framed(&heartbeat(1))).unwrap();
     node.wait_received(&heartbeat(1));
@@ -264,7 +263,7 @@ fn duplicate_lane_closes_both_sockets_and_frees_the_connection_id() {
     });
     both.iter_mut().for_each(|stream| assert_eq!(read_to_end(stream), b""));
     assert_eq!(node.told(), []);
-    // The id is free again.
+    // The connection ID is free again.
     RawPeer::dial(&node.address, 1);
     node.wait_up();
 }
@@ -335,6 +334,6 @@ fn an_ordinary_frame_does_not_queue_behind_huge_ones() {
     let mut peer = RawPeer::dial(&node.address, u128::from(HUGE) + 1);
     peer.control.write_all(&framed(&ordinary)).unwrap();
     eventually("the ordinary frame", || node.told().contains(&Signal::Received(ordinary.clone())));
-    // In one queue, its turn would have come only after nearly all of them were closed.
+    // With a single queue, this frame would wait until nearly all slow senders were closed.
     assert!(node.transport.counters().stalled < HUGE / 2);
 }

@@ -1,4 +1,4 @@
-//! How connections live and die: signs of life, limits, slow and dead peers.
+//! The connection lifecycle: heartbeats, limits, and slow and dead peers.
 
 use std::{
     io::{Read, Write},
@@ -11,7 +11,7 @@ use skiff_transport::{Body, Envelope, Hello, NotSent, Signal, Standing};
 
 use crate::support::{DEADLINE, Node, RawPeer, bulk, frame, framed, heartbeat, number};
 
-/// So long that nothing in these tests happens because of it.
+/// A timeout that never expires in these tests.
 const NEVER: Duration = Duration::from_secs(600);
 
 const SHORT: Duration = Duration::from_millis(80);
@@ -26,7 +26,7 @@ fn silent_connection_is_closed_after_the_idle_timeout() {
     node.check_goes_on();
 }
 
-/// Both lanes must live: the one that is silent takes the other with it.
+/// Every lane must be active: one silent lane closes the others too.
 #[test]
 fn one_silent_lane_closes_the_connection() {
     let node = Node::start(TcpTransport::builder().idle_timeout(SHORT));
@@ -43,7 +43,7 @@ fn dead_link_is_dialled_again() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Node::start(TcpTransport::builder().idle_timeout(SHORT));
     let connection = node.dial(&listener.local_addr().unwrap().to_string());
-    // Neither closed nor heard again, as if the network swallowed everything.
+    // This connection stays open but silent, as if the network dropped every packet.
     let _first = RawPeer::accept(&listener);
     assert_eq!(node.wait_down(), "no data received within the idle timeout");
     let mut second = RawPeer::accept(&listener);
@@ -56,7 +56,7 @@ fn dead_link_is_dialled_again() {
 fn keepalives_keep_an_idle_connection_open() {
     let node = Node::start(TcpTransport::builder().idle_timeout(SHORT * 5));
     let mut peer = RawPeer::dial(&node.address, 1);
-    // Three times the idle timeout, by the other side's own clock.
+    // Wait for three idle timeouts, measured by the node's own pings.
     for _ in 0..12 {
         for stream in [&mut peer.control, &mut peer.bulk, &mut peer.snapshots] {
             let mut ping = [0; 12];
@@ -74,7 +74,7 @@ fn slow_reader_fills_a_bounded_queue_and_is_dropped() {
     let node = Node::start(TcpTransport::builder().queue(queue).idle_timeout(SHORT * 4));
     let mut peer = RawPeer::dial(&node.address, 1);
     node.wait_up();
-    // It shows that it lives, but reads nothing.
+    // The peer sends pings, but reads nothing.
     let pinging = [&peer.control, &peer.bulk, &peer.snapshots].map(|stream| {
         let mut stream = stream.try_clone().unwrap();
         std::thread::spawn(move || while stream.write_all(&frame(b"")).is_ok() {})
@@ -90,7 +90,7 @@ fn slow_reader_fills_a_bounded_queue_and_is_dropped() {
         assert!(began.elapsed() < DEADLINE && taken < 100 << 20, "{taken} bytes were taken");
     };
     assert_eq!(refused, NotSent::Full);
-    // The other lane has room.
+    // The control lane still has capacity.
     assert_eq!(connection.send(heartbeat(1)), Ok(()));
     assert_eq!(node.wait_down(), "the peer read no data within the idle timeout");
     assert_eq!(node.transport.counters().stalled, 1);
@@ -134,7 +134,7 @@ fn client_quota_reserves_connection_slots_for_members() {
     };
     let clients: Vec<_> = (1..=3).map(&dial).collect();
     for client in &clients {
-        // Also one that says it again is one.
+        // A client that repeats its hello still counts once.
         (0..2).for_each(|_| assert_eq!(client.send(hello.clone()), Ok(())));
         assert_eq!(client.send(heartbeat(7)), Ok(()));
     }
@@ -148,7 +148,7 @@ fn client_quota_reserves_connection_slots_for_members() {
     let member = dial(5);
     assert_eq!(member.send(heartbeat(1)), Ok(()));
     node.wait_received(&heartbeat(1));
-    // The place of one that has gone is free.
+    // Closing a client frees its slot.
     clients[0].close();
     let ends = |told: &[Signal]| told.iter().filter(|one| matches!(one, Signal::Down(_))).count();
     node.wait("its end", |told| (ends(told) == 2).then_some(()));
@@ -157,7 +157,7 @@ fn client_quota_reserves_connection_slots_for_members() {
     node.wait_received(&heartbeat(8));
 }
 
-/// Nobody accepts, and the backlog is full: the system would try for minutes.
+/// The listener does not accept and its backlog is full, so the kernel would retry for minutes.
 #[test]
 fn hung_connect_has_a_deadline() {
     let backlog = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
@@ -173,7 +173,7 @@ fn hung_connect_has_a_deadline() {
     let node = Node::start(TcpTransport::builder().connect_timeout(limit).idle_timeout(NEVER));
     let connection = node.dial(&address.to_string());
     node.wait_counted(|counted| counted.connect_timeouts >= 2);
-    // It is still being tried once there is room, for all its sockets at once.
+    // The node keeps dialling, and connects once the backlog can hold all its sockets at once.
     backlog.listen(16).unwrap();
     let listener = TcpListener::from(backlog);
     drop(filling);
@@ -184,11 +184,11 @@ fn hung_connect_has_a_deadline() {
     connection.close();
 }
 
-/// What is sent in the same breath as the close is heard, if the sockets take it.
+/// Messages sent just before the close are delivered, if the sockets accept them.
 #[test]
 fn messages_sent_before_close_are_delivered() {
     let a = Node::start(TcpTransport::builder());
-    // Which of the sockets is seen to end first is left to chance: often enough.
+    // Repeat, because chance decides which socket is seen to close first.
     for dialled in 1..=20 {
         let b = Node::start(TcpTransport::builder());
         let connection = a.dial(&b.address);

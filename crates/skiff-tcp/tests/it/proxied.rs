@@ -1,4 +1,4 @@
-//! Two nodes with a proxy between them that the tests stop and let go, lane by lane.
+//! Two nodes connected through a proxy that the tests pause and resume for each lane.
 
 use std::{
     io::{Read, Write},
@@ -21,7 +21,7 @@ use crate::support::{BULK, CONTROL, LANES, Node, SNAPSHOTS, bulk, heartbeat, loc
 
 const NEVER: Duration = Duration::from_secs(600);
 
-/// Stops what flows through it while it is shut.
+/// Blocks traffic while it is shut.
 #[derive(Default)]
 struct Gate {
     shut: Mutex<bool>,
@@ -42,7 +42,7 @@ impl Gate {
     }
 }
 
-/// Passes everything on, through a gate for each lane and direction.
+/// Forwards all traffic, through a gate for each lane and direction.
 struct Proxy {
     address: String,
     there: [Arc<Gate>; 3],
@@ -122,7 +122,7 @@ fn node() -> Node {
     Node::start(builder.backoff(backoff.0, backoff.1))
 }
 
-/// A snapshot that does not move holds up neither heartbeats nor entries.
+/// A stalled snapshot delays neither heartbeats nor entries.
 #[test]
 fn snapshot_never_delays_heartbeat_or_entries() {
     let a = node();
@@ -151,7 +151,7 @@ fn snapshot_never_delays_heartbeat_or_entries() {
     });
 }
 
-/// Megabytes that do not move hold no heartbeat up; within the bulk lane order holds.
+/// Megabytes of stalled data delay no heartbeat, and the bulk lane preserves its order.
 #[test]
 fn bulk_never_delays_heartbeat() {
     let a = node();
@@ -181,7 +181,7 @@ fn bulk_never_delays_heartbeat() {
     assert!(heard.iter().copied().eq(1000..1040), "{heard:?}");
 }
 
-/// Commands on their way to another node, and its responses, went ahead of heartbeats.
+/// Forwarded commands and their responses must not queue ahead of heartbeats.
 #[test]
 fn large_requests_and_responses_never_delay_heartbeats() {
     let a = node();
@@ -217,7 +217,7 @@ fn large_requests_and_responses_never_delay_heartbeats() {
     a.wait("all", |told| (told.len() == 44).then_some(()));
 }
 
-/// Entries arrived before the words that said who sends them: whoever sends them was turned away.
+/// If entries arrived before the hello that identifies their sender, the sender would be rejected.
 #[test]
 fn first_control_message_is_delivered_before_later_bulk_messages() {
     let a = node();
@@ -243,7 +243,7 @@ fn first_control_message_is_delivered_before_later_bulk_messages() {
     }
 }
 
-/// Who says nothing by the control lane is heard by the other all the same.
+/// The bulk lane delivers even if the sender never uses the control lane.
 #[test]
 fn bulk_message_is_delivered_without_a_prior_control_message() {
     let limit = Duration::from_secs(1);
@@ -256,8 +256,9 @@ fn bulk_message_is_delivered_without_a_prior_control_message() {
     assert!(!b.told().iter().any(|signal| matches!(signal, Signal::Down(_))));
 }
 
-/// The network swallowed everything and closed nothing; long after it was well again the old
-/// connection was waited for. Here an established link goes dead, and those dialled in its place hang.
+/// If the network drops all packets but closes nothing, a node must not wait for the old connection
+/// long after the network recovers. Here an established link goes silent, and the redialled
+/// connections hang.
 #[test]
 fn dead_link_noticed_fast() {
     let limit = Duration::from_millis(100);
@@ -277,7 +278,7 @@ fn dead_link_noticed_fast() {
     assert_eq!(a.wait_down(), "no data received within the idle timeout");
     b.wait_down();
     assert_eq!(connection.send(heartbeat(1)), Err(NotSent::Down), "it is not kept for later");
-    // The calls that hang are given up, one after the other.
+    // The hanging connection attempts time out one after the other.
     a.wait_counted(|counted| counted.connect_timeouts + counted.handshake_timeouts >= 2);
     shut(false);
     let ups = |told: &[Signal]| told.iter().filter(|signal| **signal == Signal::Up).count();
@@ -286,7 +287,7 @@ fn dead_link_noticed_fast() {
     b.wait_received(&heartbeat(2));
 }
 
-/// What was on its way when a connection died does not arrive on the next.
+/// A message that was in flight when a connection closed does not arrive on the next connection.
 #[test]
 fn old_connection_late_reply() {
     let a = node();
@@ -316,7 +317,7 @@ fn old_connection_late_reply() {
     assert!(matches!(&told[..], [Signal::Up, Signal::Down(_), Signal::Up, _]), "{told:?}");
 }
 
-/// Cut again and again, from both sides at once: Up and Down take turns all the while.
+/// The connection is cut repeatedly, from both sides at once. `Up` and `Down` always alternate.
 #[test]
 fn up_and_down_signals_alternate_across_repeated_disconnects() {
     let a = node();

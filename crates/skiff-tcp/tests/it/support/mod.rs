@@ -1,5 +1,5 @@
-//! What the tests over sockets share: a node that notes what it is told, and a peer whose every byte
-//! is the test's own.
+//! Shared fixtures for the socket tests: a node that records its signals, and a raw peer whose
+//! bytes the test writes.
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
@@ -24,7 +24,7 @@ use skiff_transport::{
 };
 use tokio::runtime::Runtime;
 
-/// What is expected happens within this time, or the test fails.
+/// A test fails if an expected event does not happen within this time.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
 pub(crate) fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -36,7 +36,7 @@ pub(crate) fn runtime() -> Runtime {
     builder.worker_threads(2).enable_all().build().expect("a runtime can be had")
 }
 
-/// A node that listens on loopback and notes all that it is told.
+/// A node that listens on loopback and records every signal that it receives.
 pub(crate) struct Node {
     pub(crate) transport: TcpTransport,
     pub(crate) address: String,
@@ -99,7 +99,7 @@ impl Node {
         connection
     }
 
-    /// Waits until `found` finds something in all that was told.
+    /// Waits until `found` returns a value for the signals received so far.
     pub(crate) fn wait<T>(&self, what: &str, mut found: impl FnMut(&[Signal]) -> Option<T>) -> T {
         let began = Instant::now();
         let mut told = lock(&self.notes.told);
@@ -117,7 +117,7 @@ impl Node {
         self.wait("a connection to come up", |told| told.contains(&Signal::Up).then_some(()));
     }
 
-    /// Waits for the first reason of a Down.
+    /// Waits for the first `Down` signal, and returns its reason.
     pub(crate) fn wait_down(&self) -> String {
         self.wait("a connection to go down", |told| {
             told.iter().find_map(|signal| match signal {
@@ -148,7 +148,7 @@ impl Node {
         });
     }
 
-    /// Another node dials this one and is heard: whatever was done to this one, it goes on.
+    /// Asserts that this node still works: a second node dials it and delivers a heartbeat.
     pub(crate) fn check_goes_on(&self) {
         let other = Self::start(TcpTransport::builder());
         let connection = other.dial(&self.address);
@@ -181,25 +181,25 @@ fn raft(number: u64, entries: Vec<Entry>) -> Envelope {
     Envelope { group: 0, from: NodeId(1), to: NodeId(2), boot: 1, body }
 }
 
-/// An append without entries: goes by the control lane.
+/// An append without entries, which travels on the control lane.
 pub(crate) fn heartbeat(number: u64) -> Envelope {
     raft(number, Vec::new())
 }
 
-/// An append with one entry of `length` bytes: goes by the bulk lane.
+/// An append with one entry of `length` bytes, which travels on the bulk lane.
 pub(crate) fn bulk(number: u64, length: usize) -> Envelope {
     let payload = Payload::Command(Bytes::from(vec![7; length]));
     raft(number, vec![Entry { term: Term(1), index: Index(1), time: LogTime(0), payload }])
 }
 
-/// A piece of a snapshot.
+/// A snapshot chunk.
 pub(crate) fn piece(number: u64, length: usize) -> Envelope {
     let bytes = Bytes::from(vec![7; length]);
     let body = Body::Piece(Box::new(SnapshotPiece { transfer: number, offset: 0, bytes }));
     Envelope { group: 0, from: NodeId(1), to: NodeId(2), boot: 1, body }
 }
 
-/// The number of a heartbeat, bulk or a piece.
+/// Returns the number of a received `heartbeat`, `bulk` or `piece` envelope.
 pub(crate) fn number(signal: &Signal) -> Option<u64> {
     let Signal::Received(envelope) = signal else { return None };
     match &envelope.body {
@@ -263,12 +263,12 @@ pub(crate) fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
     let mut bytes = Vec::new();
     match stream.read_to_end(&mut bytes) {
         Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => panic!("it stays open"),
-        // Closed with a reset, as unread bytes were left.
+        // The connection is reset if unread bytes were left.
         Ok(_) | Err(_) => bytes,
     }
 }
 
-/// A connection whose every byte is the test's own.
+/// A raw connection whose bytes the test writes.
 pub(crate) struct RawPeer {
     pub(crate) control: TcpStream,
     pub(crate) bulk: TcpStream,
@@ -291,7 +291,7 @@ impl RawPeer {
         Self { control, bulk, snapshots }
     }
 
-    /// Of all that arrives, the first sockets that belong together.
+    /// Accepts sockets until all lanes of one connection have arrived.
     pub(crate) fn accept(listener: &TcpListener) -> Self {
         let mut connections: HashMap<Vec<u8>, [Option<TcpStream>; 3]> = HashMap::new();
         loop {
@@ -299,7 +299,7 @@ impl RawPeer {
             stream.set_read_timeout(Some(DEADLINE)).expect("a timeout can be set");
             let mut preamble = [0; 36];
             if stream.read_exact(&mut preamble).is_err() {
-                // One that was given up before it was accepted.
+                // The dialler abandoned this socket before it was accepted.
                 continue;
             }
             let lanes = connections.entry(preamble[16..32].to_vec()).or_default();
@@ -315,7 +315,7 @@ impl RawPeer {
         }
     }
 
-    /// Whether all sockets get closed.
+    /// Asserts that the remote side closes all sockets.
     pub(crate) fn is_closed(&mut self) {
         read_to_end(&mut self.control);
         read_to_end(&mut self.bulk);

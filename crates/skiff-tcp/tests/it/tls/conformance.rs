@@ -20,7 +20,7 @@ struct Secured {
     is_narrow: bool,
 }
 
-/// Gets its certificate when it learns the node's name.
+/// A transport that gets its certificate when it learns the node's name.
 struct Late(Secured, OnceLock<TcpTransport>);
 
 impl Secured {
