@@ -216,7 +216,7 @@ impl Run {
     }
 }
 
-/// As many cases as PROPTEST_CASES says, or few enough for every day.
+/// Runs `PROPTEST_CASES` cases if that is set, and otherwise few enough for everyday use.
 fn config() -> ProptestConfig {
     let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
     match env::var_os("PROPTEST_CASES") {
