@@ -1,4 +1,5 @@
-//! What an operator is told. A process of its own, since logs and metrics go to one place in each.
+//! The logs and metrics that alert an operator. This is a separate test binary, because the log
+//! subscriber and the metrics recorder are global to a process.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -9,7 +10,7 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use serde::{Deserialize, Serialize};
 use skiff::{At, Event, Node, StateMachine, transport::MemoryNetwork};
 
-/// Draws its own random numbers, so that each replica holds something else.
+/// Generates its own random numbers, so that the replicas diverge.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Gambler(u64);
 
@@ -26,7 +27,8 @@ impl StateMachine for Gambler {
     }
 }
 
-/// Without a majority nobody stops, and it was told only to those who listened to events.
+/// No node stops when no digest has a majority, so an event alone would leave the divergence
+/// unnoticed unless the application subscribes to events.
 #[tokio::test]
 async fn divergence_of_all_state_machines_is_logged_as_error_and_counted() {
     let log = tempfile::NamedTempFile::new().unwrap();

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use skiff::{At, Builder, Node, Snapshots, StateMachine, Status, transport::MemoryNetwork};
 use skiff_test_support::{Attempt, Wait};
 
-/// Adds up.
+/// Sums its commands.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Counter {
     pub value: i64,
@@ -24,10 +24,10 @@ impl StateMachine for Counter {
     }
 }
 
-/// What takes longer than this hangs.
+/// An operation that takes longer than this is considered hung.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Waits for something that must come.
+/// Awaits `future`, and panics after [`PATIENCE`].
 pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(PATIENCE, future).await {
         Ok(value) => value,
@@ -44,7 +44,7 @@ pub fn eventually<A: Attempt>(
     Wait::within(PATIENCE).max_pause_ms(1).eventually_async(what, attempt)
 }
 
-/// Nodes of these names on one network, each told of all others.
+/// Starts a node for each name on one network, with all the names as its peers.
 pub async fn start(
     network: &MemoryNetwork,
     names: &[&str],
@@ -62,7 +62,7 @@ pub async fn start(
     nodes
 }
 
-/// Three nodes, members of one cluster with a leader.
+/// Starts a cluster of three nodes, and waits until it has a leader.
 pub async fn three(network: &MemoryNetwork) -> Vec<Node<Counter>> {
     let nodes = start(network, &["a", "b", "c"], |builder| builder).await;
     for node in &nodes {
@@ -71,7 +71,7 @@ pub async fn three(network: &MemoryNetwork) -> Vec<Node<Counter>> {
     nodes
 }
 
-/// The node that leads.
+/// Waits for a leader, and returns it.
 pub async fn leader<M: Snapshots>(nodes: &[Node<M>]) -> Node<M> {
     let leader = async || {
         for node in nodes {
@@ -84,7 +84,7 @@ pub async fn leader<M: Snapshots>(nodes: &[Node<M>]) -> Node<M> {
     eventually("a leader", leader).await
 }
 
-/// Waits until the node's status is as wanted.
+/// Waits until the node's status satisfies `wanted`.
 pub async fn until<M: Snapshots>(node: &Node<M>, wanted: impl FnMut(&Status) -> bool) -> Status {
     let mut watch = node.watch();
     soon("a status", watch.wait_for(wanted)).await.unwrap()

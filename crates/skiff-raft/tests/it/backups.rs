@@ -1,4 +1,4 @@
-//! Backups of whole nodes, and what is restored from them.
+//! Backups of complete nodes, and restores from them.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -30,7 +30,7 @@ async fn serve(network: &MemoryNetwork, dir: &Path, name: &str) -> Node<Counter>
     node
 }
 
-/// Elsewhere, since it blocks: whoever shares a worker with it would miss heartbeats.
+/// Restores on a blocking thread, because a node that shared the worker would miss heartbeats.
 async fn restored<M: Snapshots>(file: &Path, dir: &Path) -> Result<Restored, RestoreError> {
     let file = file.to_owned();
     let dir = dir.to_owned();
@@ -38,7 +38,7 @@ async fn restored<M: Snapshots>(file: &Path, dir: &Path) -> Result<Restored, Res
     restored.await.unwrap()
 }
 
-/// Three nodes that pass commands on: leadership may move on a machine that has much to do.
+/// Three nodes that forward commands, because leadership may move on a busy host.
 async fn forwarding(network: &MemoryNetwork) -> Vec<Node<Counter>> {
     let nodes = start(network, &["a", "b", "c"], |builder| builder.forward_commands(true)).await;
     for node in &nodes {
@@ -62,8 +62,8 @@ async fn session_resumes_after_restore_from_backup() {
     let first = soon("a leader", leader(&nodes)).await;
     let mut session = first.session().await.unwrap();
     assert_eq!(session.command(2).await.unwrap(), 2);
-    // The answer to this one never comes, although it takes effect once the two are together again: only who
-    // has it can lead.
+    // This command gets no response, but takes effect after the partition heals, because only the
+    // node that has the entry can be elected.
     network.cut("a", "b");
     let error = soon("an answer", session.command(40)).await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
@@ -87,13 +87,13 @@ async fn session_resumes_after_restore_from_backup() {
     assert_eq!(soon("an answer", session.retry()).await.unwrap(), 42, "it is not executed again");
     assert_eq!(soon("an answer", session.command(1)).await.unwrap(), 43);
     node.stop().await.unwrap();
-    // What it became it stays.
+    // The restored state survives a restart.
     let node = serve(&MemoryNetwork::new(), &dir, "r").await;
     assert_eq!(node.read(Consistency::Linearizable, |m| m.value).await.unwrap(), 43);
 }
 
-/// A position of the old instance is never taken for one of the restored, although both have an entry of
-/// that index and term.
+/// A position from the old instance is never mistaken for one from the restored instance, although
+/// both have an entry with that index and term.
 #[tokio::test]
 async fn outcome_of_another_instance() {
     let nodes = forwarding(&MemoryNetwork::new()).await;
@@ -135,7 +135,7 @@ async fn cancelled_backup_leaves_no_partial_file() {
         if tokio::time::timeout(patience, nodes[0].backup(&file)).await.is_ok() {
             fs::remove_file(&file).unwrap();
         }
-        // What was being done on the disk is brought to its end first.
+        // The next backup first waits for the disk operations of the cancelled one.
         soon("the next", nodes[0].backup(&folder.path().join("next"))).await.unwrap();
         fs::remove_file(folder.path().join("next")).unwrap();
         if file.exists() {
@@ -146,11 +146,11 @@ async fn cancelled_backup_leaves_no_partial_file() {
     drop(nodes);
 }
 
-/// Each piece comes in time, but there are too many.
+/// Each chunk arrives in time, but the whole backup does not.
 #[tokio::test]
 async fn slow_backup_times_out_and_leaves_no_file() {
     let network = MemoryNetwork::new();
-    // A byte a second, after the first moment.
+    // One byte per second, after the initial burst.
     let slow = |builder: Builder<Counter>| {
         builder.bootstrap().snapshot_rate(1).backup_timeout(Duration::from_millis(300))
     };
@@ -188,7 +188,7 @@ async fn client_backs_up_from_any_reachable_node() {
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "nothing else is there");
 }
 
-/// Another machine, with another encoding.
+/// A state machine with a different encoding.
 #[derive(Default)]
 struct Other;
 
@@ -259,7 +259,7 @@ async fn restore_rejects_backup_of_incompatible_state_machine() {
     assert!(error.to_string().contains("has version 7"), "{error}");
     assert_eq!(error.outcome(), Outcome::NotApplied);
     assert!(!dir.exists());
-    // A newer machine reads what an older one wrote.
+    // A newer state machine can restore the backup of an older one.
     restored::<Newer>(&old, &dir).await.unwrap();
     let error = restored::<Newer>(&old, &dir).await.unwrap_err();
     assert!(matches!(error, RestoreError::NotEmpty { .. }), "{error}");

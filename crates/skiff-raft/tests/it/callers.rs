@@ -1,4 +1,4 @@
-//! Callers and clients at the edges of a node's life.
+//! Edge cases for callers and clients in a node's life cycle.
 
 use std::{
     pin::pin,
@@ -10,7 +10,7 @@ use skiff::{Client, CommandError, Consistency, Node, Outcome, transport::MemoryN
 
 use crate::common::{Counter, soon};
 
-/// Calls to a node that had stopped were refused as too many, to be tried again later.
+/// A stopped node must not reject requests as busy, because callers would retry them.
 #[tokio::test]
 async fn a_stopped_node_is_not_busy() {
     let node = Node::builder().state_machine(Counter::default()).bootstrap();
@@ -24,7 +24,7 @@ async fn a_stopped_node_is_not_busy() {
     }
 }
 
-/// A command whose caller had gone before the loop saw it was appended all the same.
+/// A command is not appended if its caller is dropped before the driver receives it.
 #[tokio::test]
 async fn command_of_dropped_caller_is_not_applied() {
     let node = Node::builder().state_machine(Counter::default()).bootstrap();
@@ -38,8 +38,8 @@ async fn command_of_dropped_caller_is_not_applied() {
     assert_eq!(soon("a response", node.command(10)).await.unwrap(), 10);
 }
 
-/// Two clusters of one name that were founded apart were one to a client: it wrote to the one and read
-/// from the other.
+/// Two separately bootstrapped clusters have the same name. A client that treated them as one could
+/// write to one cluster and read from the other.
 #[tokio::test]
 async fn client_is_pinned_to_the_first_cluster_instance() {
     let network = MemoryNetwork::new();
@@ -52,7 +52,8 @@ async fn client_is_pinned_to_the_first_cluster_instance() {
         soon("ready", node.ready()).await.unwrap();
     }
     let client = Client::<Counter>::over(network.transport(), "skiff", ["a", "b"]).unwrap();
-    // A command dials both, and either may be the first to say who it is.
+    // A command dials both nodes, and either may finish its handshake first, so this request pins
+    // the client to `a`.
     soon("a status", client.status("a")).await.unwrap();
     let error = soon("a refusal", client.command(1)).await.unwrap_err();
     assert_eq!((error.code(), error.outcome()), ("EOTHERINSTANCE", Outcome::NotApplied));
@@ -65,7 +66,7 @@ async fn client_is_pinned_to_the_first_cluster_instance() {
     assert_eq!(status.id, "b", "it tells how it is");
 }
 
-/// A client that was to wait for as long as it takes panicked.
+/// A timeout of `Duration::MAX` must not cause a panic.
 #[tokio::test]
 async fn a_client_may_wait_for_ever() {
     let network = MemoryNetwork::new();

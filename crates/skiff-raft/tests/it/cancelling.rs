@@ -1,4 +1,4 @@
-//! Callers that go away before they have their answer.
+//! Callers that are dropped before their response arrives.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use skiff::{Builder, Consistency, transport::MemoryNetwork};
 
 use crate::common::{leader, soon, start, until};
 
-/// What nobody waits for any more is not done once there is a leader again.
+/// A request without a caller is not executed once a leader is available again.
 #[tokio::test]
 async fn request_waiting_for_leader_is_cancelled_with_its_caller() {
     let network = MemoryNetwork::new();
     let names = ["a", "b", "c"];
-    // Nothing here ends because its time is up.
+    // No request in this test may time out.
     let long = Duration::from_secs(600);
     let forwarding = |builder: Builder<_>| builder.forward_commands(true).command_timeout(long);
     let nodes = start(&network, &names, forwarding).await;

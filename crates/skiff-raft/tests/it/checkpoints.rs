@@ -1,5 +1,5 @@
-//! A machine that is durable by itself beside its log: neither may be further than the other allows, and a
-//! mark that cannot be made ends the node, loudly and without a loss.
+//! A durable state machine and its log must stay consistent with each other. A failed checkpoint
+//! stops the node with an error, and loses no data.
 
 use std::{
     io::Read,
@@ -25,7 +25,7 @@ use crate::common::{soon, until};
 const SEGMENT: u64 = 64 << 10;
 const NEVER: Duration = Duration::from_secs(3600);
 
-/// What a counter keeps on its medium: the value as of its mark, and what came of each batch since.
+/// A counter's durable data: the value at its checkpoint, and the result of each later batch.
 #[derive(Clone, Default)]
 struct Kept {
     mark: Option<(Mark, i64)>,
@@ -38,21 +38,21 @@ impl Kept {
         self.batches.last().map_or(marked, |(_, value)| *value)
     }
 
-    /// A crash has taken away all but so many batches.
+    /// Simulates a crash that loses all but the first `batches` batches.
     fn but(mut self, batches: usize) -> Self {
         self.batches.truncate(batches);
         self
     }
 }
 
-/// Where counters keep it, and what goes wrong there.
+/// A counter's storage, with injectable faults.
 #[derive(Clone, Default)]
 struct Medium {
     kept: Arc<Mutex<Kept>>,
     fails: Arc<Mutex<bool>>,
-    /// Shut by whoever holds it: marks wait.
+    /// Checkpoints block while this is locked.
     gate: Arc<Mutex<()>>,
-    /// So many marks were asked for.
+    /// The number of requested checkpoints.
     asked: watch::Sender<usize>,
 }
 
@@ -126,11 +126,11 @@ impl Snapshots for Counter {
     }
 }
 
-/// The only member of a cluster, with its log here, its machine's data there, and a mark every so many
-/// entries.
+/// Starts a single node with its log on `disk`, its state machine's data on `medium`, and a
+/// checkpoint every `every` entries.
 async fn start(disk: &SimDisk, medium: &Medium, every: u64) -> Result<Node<Counter>, StartError> {
     let builder = Node::builder().state_machine(Counter { medium: medium.clone() });
-    // One that was copied while it runs has its name.
+    // Each node has its own network, because a copy of a running node has the same name.
     let builder = builder.transport(MemoryNetwork::new().transport());
     let builder = builder.id("a").bootstrap().checkpoint_after(every, u64::MAX, NEVER);
     let builder = builder.persistence(DiskPersistence::on(disk.clone()).segment_size(SEGMENT));
@@ -150,15 +150,15 @@ async fn value(node: &Node<Counter>) -> i64 {
     soon("a read", read).await.unwrap()
 }
 
-/// The folder as it would be found after a process that was killed now.
+/// The disk's contents as they would be if the process were killed now.
 fn copy(disk: &SimDisk) -> SimDisk {
     let copy = disk.fork();
     copy.kill();
     copy
 }
 
-/// The power fails at any moment: what the machine has stored by then is in the log that is left, however
-/// little of the log's last writes landed, and however much of the machine's.
+/// After a power cut at any time, the surviving log has every entry that the state machine stored,
+/// however few of the log's last writes and however many of the state machine's survived.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_loss_never_leaves_state_machine_ahead_of_log() {
     let disk = SimDisk::new();
@@ -198,8 +198,8 @@ async fn power_loss_never_leaves_state_machine_ahead_of_log() {
     }
 }
 
-/// Somebody has put back an old copy of the log, and left the engine's file as it was: the log lacks what
-/// was acknowledged, and whoever went on would come to another state under the same index.
+/// The log is replaced by a stale copy, while the engine's file is kept. The log lacks acknowledged
+/// entries, so a node that continued would reach a different state at the same index.
 #[tokio::test]
 async fn state_machine_ahead_of_its_log_is_rejected() {
     for every in [4, u64::MAX] {
@@ -210,7 +210,7 @@ async fn state_machine_ahead_of_its_log_is_rejected() {
         let old_log = copy(&disk);
         let old = medium.kept().clone();
         add(&node, 10).await;
-        // By its mark, or by what it has stored since.
+        // The state machine is ahead either by its checkpoint or by the batches stored after it.
         let newer = medium.kept().clone();
         node.stop().await.unwrap();
         let error = start(&copy(&old_log), &Medium::of(newer), every).await.unwrap_err();
@@ -223,7 +223,7 @@ async fn state_machine_ahead_of_its_log_is_rejected() {
     }
 }
 
-/// Two copies of one directory went different ways, and the engine's file of one came to the other.
+/// Two copies of one directory diverge, and the engine's file of one is copied to the other.
 #[tokio::test]
 async fn state_machine_from_another_log_is_rejected() {
     let disk = SimDisk::new();
@@ -233,7 +233,7 @@ async fn state_machine_from_another_log_is_rejected() {
     let begun = medium.kept().clone();
     add(&node, 10).await;
     node.stop().await.unwrap();
-    // The mark that was made at the stop is in the term of the first.
+    // The checkpoint from this shutdown has the term of the first copy.
     let first = medium.kept().clone();
     let node = start(&other_log, &Medium::of(begun), u64::MAX).await.unwrap();
     add(&node, 10).await;
@@ -247,14 +247,14 @@ async fn state_machine_from_another_log_is_rejected() {
         "{told}"
     );
     assert!(error.is_of_another_machine());
-    // Without it the node comes to what its own log says.
+    // Without the foreign data, the node rebuilds its state from its own log.
     let node = start(&copy(&other_log), &Medium::default(), 4).await.unwrap();
     assert_eq!(value(&node).await, 10);
     node.stop().await.unwrap();
 }
 
-/// A mark that cannot be made ends the node and says why; all that was acknowledged is there again at the
-/// next start, whatever the medium has kept of the batches since the last mark.
+/// A failed checkpoint stops the node and reports the cause. The next start recovers every
+/// acknowledged command, however many batches after the last checkpoint survived.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failing_checkpoint_stops_the_node_and_loses_nothing() {
     let disk = SimDisk::new();
@@ -287,7 +287,7 @@ async fn a_failing_checkpoint_stops_the_node_and_loses_nothing() {
         let medium = Medium::of(kept.clone().but(batches));
         let node = start(&copy(&disk), &medium, 4).await.unwrap();
         let found = value(&node).await;
-        // The last one was not acknowledged, and perhaps applied.
+        // The last command was not acknowledged, but may have been applied.
         assert!(found == acknowledged || found == acknowledged + 1, "{found} of {acknowledged}");
         add(&node, 5).await;
         assert_eq!(value(&node).await, found + 5);
@@ -295,7 +295,7 @@ async fn a_failing_checkpoint_stops_the_node_and_loses_nothing() {
     }
 }
 
-/// `stop` waits until the last mark is made, so that the next start finds all of it in the machine.
+/// `stop` waits for the final checkpoint, so that the state machine is complete at the next start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::await_holding_lock, reason = "the machine waits for it, not this task")]
 async fn stop_waits_for_the_final_checkpoint() {
@@ -316,7 +316,7 @@ async fn stop_waits_for_the_final_checkpoint() {
     assert_eq!((kept.mark.unwrap().0.position.index, kept.batches.len()), (Index(last), 0));
 }
 
-/// The last mark fails: whoever stops the node is told so, and the log has all of it.
+/// If the final checkpoint fails, `stop` returns the error, and the log still has every command.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_final_checkpoint_is_reported_and_loses_no_data() {
     let disk = SimDisk::new();

@@ -1,4 +1,4 @@
-//! Whole nodes compare what their state machines hold.
+//! Complete nodes compare the digests of their state machines.
 
 use std::sync::{
     Arc,
@@ -13,7 +13,7 @@ use skiff::{
 
 use crate::common::{leader, soon, three};
 
-/// Adds up. What it holds can be made wrong from outside.
+/// Sums its commands. A test can corrupt its digest through `flaw`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Sum {
     value: u64,
@@ -58,7 +58,7 @@ async fn diverged_node_is_detected_and_stops_serving() {
     let spoil = |machine: &Sum| machine.flaw.store(1, Ordering::Relaxed);
     sick.read(Consistency::Local, spoil).await.unwrap();
     let found = soon("a comparison", one.compare()).await;
-    // Where it led, it may be gone before it has answered.
+    // If the diverged node is the leader, it may stop before it responds.
     if let Ok(found) = &found {
         assert_eq!(found.different, ["c"]);
     }

@@ -1,5 +1,5 @@
-//! The example of a durable machine, as processes that are killed again and again under load: no command
-//! is applied twice, none is missing, and sessions stand.
+//! Runs the example of a durable state machine as processes that are killed repeatedly under load.
+//! No command is lost or applied twice, and sessions survive.
 
 use std::{
     env, fs,
@@ -16,14 +16,14 @@ use skiff::{At, Client, Consistency, Queries, StateMachine};
 use skiff_test_support::{Cluster, rng};
 use tokio::sync::watch;
 
-/// So many nodes are killed by the short form, and by the long one unless this says otherwise.
+/// The variable that overrides `LONG`. `SHORT` and `LONG` count the rounds of kills.
 const ROUNDS: &str = "SKIFF_DURABLE_ROUNDS";
 const SHORT: u64 = 12;
 const LONG: u64 = 400;
-/// So many clients add at the same time.
+/// The number of concurrent clients.
 const CLIENTS: usize = 4;
 
-/// What the client knows of the machine.
+/// The client's view of the state machine.
 struct Counter;
 
 impl StateMachine for Counter {
@@ -50,7 +50,7 @@ fn start(cluster: &mut Cluster, node: usize) {
     cluster.start_as(node, command);
 }
 
-/// Adds one again and again until told to stop; what it was answered.
+/// Repeatedly adds one until `ends` is set, and records each response in `told`.
 async fn add(client: Client<Counter>, ends: Arc<AtomicBool>, told: watch::Sender<Vec<i64>>) {
     while !ends.load(Ordering::Relaxed) {
         let value = client.command(1).await.unwrap();
@@ -72,10 +72,10 @@ async fn killed_again_and_again(rounds: u64) {
         .map(|_| tokio::spawn(add(client.clone(), Arc::clone(&ends), told.clone())))
         .collect::<Vec<_>>();
     for round in 0..rounds {
-        // Each time so much must have been done before, so that there is something to lose.
+        // Waits for new commands before each kill, so that there is data to lose.
         let wanted = grows.borrow().len() + rng.usize(..300);
         grows.wait_for(|told| told.len() >= wanted).await.unwrap();
-        // Now and then all of them at once.
+        // Every fourth round kills all nodes at once.
         let killed: Vec<usize> = if round % 4 == 3 { vec![0, 1, 2] } else { vec![rng.usize(..3)] };
         killed.iter().for_each(|node| cluster.server(*node).assert_runs());
         cluster.kill_at_once(&killed);
@@ -85,7 +85,7 @@ async fn killed_again_and_again(rounds: u64) {
     for one in adding {
         one.await.unwrap();
     }
-    // Each command was answered with another number, and there is none beyond.
+    // Each command got a distinct value, and the counter does not exceed the number of commands.
     let mut told = grows.borrow().clone();
     told.sort_unstable();
     let count = i64::try_from(told.len()).unwrap();
@@ -109,7 +109,7 @@ async fn durable_soak() {
     killed_again_and_again(rounds.unwrap_or(LONG)).await;
 }
 
-/// What the page shows of the example is in it.
+/// The excerpt in `docs/state-machines.md` matches the example.
 #[test]
 fn the_page_shows_the_example() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

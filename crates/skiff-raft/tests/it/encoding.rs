@@ -17,7 +17,7 @@ use skiff::{
 
 use crate::common::{eventually, soon};
 
-/// A number that can be decoded but not encoded if it is odd.
+/// A number that always decodes, but fails to encode if it is odd.
 #[derive(Debug, PartialEq, Eq)]
 struct Even(u64);
 
@@ -31,7 +31,7 @@ impl Encoded for Even {
     }
 }
 
-/// Answers with what it was told.
+/// Responds with its command.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Echo {
     applied: u64,
@@ -47,7 +47,7 @@ impl StateMachine for Echo {
     }
 }
 
-/// A response that cannot be encoded was answered as if its command had had no effect.
+/// An unencodable response must not be reported as a command that had no effect.
 #[tokio::test]
 async fn command_is_applied_even_if_its_response_cannot_be_serialized() {
     let network = MemoryNetwork::new();
@@ -62,7 +62,7 @@ async fn command_is_applied_even_if_its_response_cannot_be_serialized() {
     assert_eq!(error.outcome(), Outcome::AppliedResponseLost, "{error}");
 }
 
-/// A command that panics where it is decoded.
+/// A command whose decoder panics unless it gets four bytes.
 #[derive(Debug)]
 struct Four;
 
@@ -77,7 +77,7 @@ impl Encoded for Four {
     }
 }
 
-/// Counts fours.
+/// Counts its commands.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Fours(u64);
 
@@ -91,7 +91,8 @@ impl StateMachine for Fours {
     }
 }
 
-/// Bytes from anybody at which the user's own decoding panics ended the node.
+/// Any client can send bytes on which the user's decoder panics, so such a panic must not stop the
+/// node.
 #[tokio::test]
 async fn bytes_that_make_decoding_panic_are_refused() {
     let network = MemoryNetwork::new();
@@ -104,7 +105,7 @@ async fn bytes_that_make_decoding_panic_are_refused() {
     assert_eq!(soon("a response", node.command(Four)).await.unwrap(), 1);
 }
 
-/// A response that panics where it is decoded if it is three.
+/// A response whose decoder panics on the value three.
 #[derive(Debug, PartialEq, Eq)]
 struct Spiked(u64);
 
@@ -120,7 +121,7 @@ impl Encoded for Spiked {
     }
 }
 
-/// Answers with what it was told.
+/// Responds with its command.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Spikes;
 
@@ -133,7 +134,8 @@ impl StateMachine for Spikes {
     }
 }
 
-/// A response from elsewhere at which the user's own decoding panics ended the node that had asked.
+/// If the user's decoder panics on a forwarded command's response, the forwarding node keeps
+/// running.
 #[tokio::test]
 async fn responses_that_make_decoding_panic_are_lost() {
     let network = MemoryNetwork::new();
@@ -154,7 +156,7 @@ async fn responses_that_make_decoding_panic_are_lost() {
         ("EUNDECODABLE", Outcome::AppliedResponseLost),
         "{error}"
     );
-    // A panic can take so long to be told that another leads afterwards.
+    // Reporting a panic can take long enough for the leader to change.
     eventually("a response", async || follower.command(4_u64).await == Ok(Spiked(4))).await;
 }
 

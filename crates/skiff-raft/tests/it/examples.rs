@@ -17,7 +17,7 @@ fn the_readme_names_its_two_commands() {
     assert!(README.contains("\ncargo run --release -- demo\ncargo test --workspace\n"));
 }
 
-/// Runs an example to its end; what it printed.
+/// Runs an example to completion, and returns its stdout.
 fn run(name: &str) -> String {
     let program = skiff_test_support::example(name);
     let output = Command::new(program).output().unwrap();

@@ -1,4 +1,4 @@
-//! What is too large to travel: commands and responses above the longest frame.
+//! Commands and responses that exceed the maximum frame size.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +11,7 @@ use skiff_test_support::free_address;
 
 use crate::common::soon;
 
-/// Answers with so many bytes.
+/// Responds with the requested number of bytes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Talkative;
 
@@ -24,8 +24,7 @@ impl StateMachine for Talkative {
     }
 }
 
-/// A response too large for the transport was dropped, and who waited for it elsewhere waited until its
-/// deadline.
+/// If an oversized response were silently dropped, the remote caller would wait until its deadline.
 #[tokio::test]
 async fn oversized_response_is_reported_as_applied_response_lost() {
     let (_node, client) = with_short_frames(Talkative).await;
@@ -38,7 +37,7 @@ async fn oversized_response_is_reported_as_applied_response_lost() {
     );
 }
 
-/// Takes so many bytes.
+/// Responds with the length of its command.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Attentive;
 
@@ -51,7 +50,8 @@ impl StateMachine for Attentive {
     }
 }
 
-/// A command too large for the transport was taken for one that nobody was there for, and tried until its deadline.
+/// An oversized command must not be treated like an unreachable node, and retried until its
+/// deadline.
 #[tokio::test]
 async fn command_above_frame_limit_is_rejected_immediately() {
     let (_node, client) = with_short_frames(Attentive).await;
@@ -62,7 +62,7 @@ async fn command_above_frame_limit_is_rejected_immediately() {
     }
 }
 
-/// A node and a patient client of it, between whom no frame is longer than 64 KiB.
+/// A node and a client with a long timeout, both with a maximum frame size of 64 KiB.
 async fn with_short_frames<M: Snapshots>(machine: M) -> (Node<M>, Client<M>) {
     let tcp = || skiff::tcp::TcpTransport::builder().max_frame(64 << 10).build().unwrap();
     let address = free_address();
@@ -73,7 +73,7 @@ async fn with_short_frames<M: Snapshots>(machine: M) -> (Node<M>, Client<M>) {
     (node, client.with_timeout(Duration::from_secs(600)))
 }
 
-/// Listens at an address of its own.
+/// A TCP transport that listens at the given address.
 struct Listening(skiff::tcp::TcpTransport, String);
 
 impl Transport for Listening {

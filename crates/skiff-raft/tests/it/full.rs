@@ -1,4 +1,5 @@
-//! Disks without room, as the loop of a node sees them: it looks by itself, and never waits for it.
+//! Full disks as the driver sees them. The driver checks the free space itself, and never blocks on
+//! that check.
 
 use std::sync::{
     Arc,
@@ -16,14 +17,14 @@ use skiff::{
 
 use crate::common::{Counter, eventually, soon};
 
-/// A store in memory on a disk that is as full as it is told to be.
+/// An in-memory store whose free space the test controls.
 #[derive(Clone, Default)]
 struct Gauged(Arc<Gauge>);
 
 #[derive(Default)]
 struct Gauge {
     free: AtomicU64,
-    /// Nobody knows how much that is.
+    /// Makes the free-space check panic, so that the free space is unknown.
     panics: AtomicBool,
     refuses: AtomicBool,
     refused: AtomicUsize,
@@ -78,7 +79,7 @@ impl LogReader for Reader {
 }
 
 async fn start(store: &Gauged) -> (Node<Counter>, Events) {
-    // With the two steps, less than 1,000 bytes are too little.
+    // The reserve plus two allocation steps of 100 bytes makes a minimum of 1,000 free bytes.
     let builder = Node::builder().state_machine(Counter::default()).bootstrap();
     let node = builder.persistence(store.clone()).disk_reserve_bytes(800).build().unwrap();
     let events = node.events();
@@ -107,7 +108,7 @@ async fn node_detects_full_disk_and_resumes_when_the_condition_clears() {
         let read = node.read(consistency, |machine| machine.value);
         assert_eq!(soon("an answer", read).await, Ok(1));
     }
-    // What is not known is no reason to refuse anything.
+    // If the free space is unknown, the node rejects nothing.
     store.0.panics.store(true, Ordering::SeqCst);
     told(&mut events, |event| matches!(event, Event::RoomAgain)).await;
     assert_eq!(soon("a response", node.command(1)).await, Ok(2));
@@ -156,6 +157,6 @@ async fn rejected_write_triggers_free_space_check_and_one_event() {
     })
     .await;
     soon("ready", node.ready()).await.unwrap();
-    // What was in the refused write has taken effect.
+    // The command in the failed write has taken effect.
     assert_eq!(eventually("a response", async || node.command(1).await).await, 2);
 }

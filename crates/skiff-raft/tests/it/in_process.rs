@@ -1,4 +1,4 @@
-//! Whole nodes in one process, in memory.
+//! Complete in-memory nodes in one process.
 
 use std::sync::Arc;
 
@@ -63,7 +63,8 @@ async fn new_leader_is_elected_after_leader_stops() {
     assert!(matches!(error, CommandError::Stopped { .. }), "{error}");
 }
 
-/// Nodes behind a gateway: from outside each is at another address, and those that they tell lead nowhere.
+/// Nodes behind a gateway. Each has a different external address, and the advertised addresses are
+/// unreachable.
 struct Outside(MemoryTransport);
 
 impl Transport for Outside {
@@ -76,7 +77,8 @@ impl Transport for Outside {
     }
 }
 
-/// It was told where the leader is, could not get there, and asked the same follower again until its time was up.
+/// The client cannot reach the leader's advertised address, so it must try its other addresses
+/// instead of asking the same follower until it times out.
 #[tokio::test]
 async fn client_finds_leader_through_its_configured_addresses() {
     let network = MemoryNetwork::new();

@@ -13,7 +13,7 @@ use skiff::{
 
 use crate::common::{soon, until};
 
-/// Does not return from a command while the gate of its number is shut.
+/// Blocks in `apply` while the gate that the command's number selects is locked.
 struct Gates(Arc<[Mutex<()>; 2]>);
 
 impl StateMachine for Gates {
@@ -41,8 +41,8 @@ impl Snapshots for Gates {
     }
 }
 
-/// A machine that had one batch after another woke the loop, and then kept the very thread that was to
-/// run it: no heartbeat left for as long as the second batch took.
+/// A state machine that wakes the driver between two batches must not keep the thread on which the
+/// driver is to run. Otherwise no heartbeat is sent during the second batch.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[allow(clippy::await_holding_lock, reason = "the machine waits for them, not this task")]
 async fn consecutive_slow_applies_do_not_block_the_driver() {
@@ -68,7 +68,8 @@ async fn consecutive_slow_applies_do_not_block_the_driver() {
     assert_eq!(soon("a response", slow).await.unwrap().unwrap(), 1);
 }
 
-/// A reader waited for a slow machine beyond its deadline, and kept a thread of the runtime meanwhile.
+/// A read of a slow state machine ends at its deadline, and blocks no runtime thread while it
+/// waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::await_holding_lock, reason = "the machine waits for it, not this task")]
 async fn reads_of_slow_state_machine_time_out() {
@@ -95,10 +96,10 @@ async fn reads_of_slow_state_machine_time_out() {
     assert_eq!((status.term, status.state.as_str()), (term, "leader"));
 }
 
-/// What happened to the machine and its callers, in order.
+/// The order in which commands were applied and callers got their responses.
 static NOTED: Mutex<Vec<&str>> = Mutex::new(Vec::new());
 
-/// Notes that it applies something.
+/// Records each applied command in [`NOTED`].
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Noted;
 
@@ -111,12 +112,12 @@ impl StateMachine for Noted {
     }
 }
 
-/// Whoever was answered, and the loop, waited until the machine had nothing left to do.
+/// Neither the callers nor the driver may have to wait until the state machine is idle.
 #[tokio::test]
 async fn responses_are_delivered_before_the_next_batch_is_applied() {
     let node = Node::builder().state_machine(Noted).bootstrap().start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
-    // No two of them go into one batch.
+    // The commands are so large that each needs its own batch.
     let calls: Vec<_> = (0..3)
         .map(|_| {
             let node = node.clone();
@@ -133,7 +134,7 @@ async fn responses_are_delivered_before_the_next_batch_is_applied() {
     assert_eq!(said, ["applied", "answered"].repeat(3));
 }
 
-/// Counts twice, and fails between the two.
+/// Increments two counters, and panics between the two on the command 3.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Torn {
     begun: u64,
@@ -152,7 +153,7 @@ impl StateMachine for Torn {
     }
 }
 
-/// What a failed machine had done of the command that it failed at could be read.
+/// The partial effect of the command on which a state machine panicked must not be readable.
 #[tokio::test]
 async fn partially_applied_command_is_never_read() {
     let node = Node::builder().state_machine(Torn::default()).bootstrap().start().await.unwrap();
@@ -164,7 +165,7 @@ async fn partially_applied_command_is_never_read() {
     assert_eq!(read, Err(ReadError::Stopped));
 }
 
-/// A command that a machine failed at was told to a client as one that took effect.
+/// A client must not be told that a command took effect if the state machine panicked on it.
 #[tokio::test]
 async fn command_that_fails_in_state_machine_has_unknown_outcome() {
     let network = MemoryNetwork::new();

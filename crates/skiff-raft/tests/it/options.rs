@@ -1,4 +1,4 @@
-//! What cannot be set, and what the error says.
+//! Invalid options and their error messages.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Leaders are cut off, or asked to hand over, in the middle of calls, again and again. Whatever became of a
-//! call is found out afterwards, from any node, and is true.
+//! Leaders are repeatedly partitioned, or transfer leadership, with requests in flight. Afterwards
+//! any node must report the correct commit status of each request.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,12 +13,12 @@ use tokio::task::JoinSet;
 use crate::common::soon;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// So many calls are under way when the leader is deposed.
+/// The number of requests in flight when the leader is deposed.
 const CALLS: u64 = 16;
-/// How many leaders are deposed in the long form.
+/// The variable that sets the number of deposed leaders for a long run.
 const ROUNDS: &str = "SKIFF_OUTCOME_ROUNDS";
 
-/// How often each number came.
+/// Counts how often each number was applied.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Seen(BTreeMap<u64, u64>);
 
@@ -31,13 +31,13 @@ impl StateMachine for Seen {
     }
 }
 
-/// What is known of the calls that were made.
+/// The requests, grouped by outcome.
 #[derive(Default)]
 struct Ledger {
     answered: Vec<u64>,
     refused: Vec<u64>,
     unknown: Vec<(u64, EntryPosition)>,
-    /// Unknown, and nobody said where it stands.
+    /// Requests with an unknown outcome and no log position.
     nowhere: Vec<u64>,
 }
 
@@ -63,7 +63,8 @@ async fn three(network: &MemoryNetwork) -> Vec<Node<Seen>> {
             .heartbeat_interval(Duration::from_millis(10))
             .min_election_timeout(Duration::from_millis(50))
             .max_election_timeout(Duration::from_millis(100))
-            // What is asked about is in snapshots by then, and not in the log.
+            // By the time that their status is requested, the entries are in snapshots and not in
+            // the log.
             .snapshot_after(Some(40), None)
             .log_keep(10, 0)
             .peers(NAMES);
@@ -75,7 +76,7 @@ async fn three(network: &MemoryNetwork) -> Vec<Node<Seen>> {
     nodes
 }
 
-/// The node that leads, and that the others follow.
+/// Waits for a leader that all nodes follow.
 async fn leader(nodes: &[Node<Seen>]) -> Node<Seen> {
     let mut watched: Vec<_> = nodes.iter().map(Node::watch).collect();
     let led = async {
@@ -97,7 +98,7 @@ async fn leader(nodes: &[Node<Seen>]) -> Node<Seen> {
     soon("a leader that all follow", led).await
 }
 
-/// What a node says of an entry, once it knows.
+/// Waits until the node knows the entry's commit status, and returns it.
 async fn fate(node: &Node<Seen>, position: EntryPosition) -> Fate {
     let mut watched = node.watch();
     let known = async {
@@ -128,7 +129,8 @@ async fn every_unknown_outcome_is_eventually_resolved() {
             number += 1;
             calls.spawn(async move { (mine, node.command(mine).await) });
         }
-        // Sooner or later, so that some are committed, some are on their way, and some are nowhere.
+        // The delay varies, so that some commands are committed, some are in flight, and some are
+        // in no log.
         for _ in 0..round % 7 * 3 {
             tokio::task::yield_now().await;
         }
@@ -169,7 +171,7 @@ async fn judge(nodes: &[Node<Seen>], ledger: Ledger) {
     );
 }
 
-/// What a node has said is not forgotten when the time is up before the next answer.
+/// The client keeps a node's last response if it times out before the next one.
 #[tokio::test]
 async fn outcome_query_returns_undecided_even_if_nodes_stop_meanwhile() {
     let network = MemoryNetwork::new();
@@ -179,12 +181,12 @@ async fn outcome_query_returns_undecided_even_if_nodes_stop_meanwhile() {
     let status = leading.status().await;
     let client = Client::<Seen>::over(network.transport(), "skiff", NAMES).unwrap();
     let instance = u128::from_str_radix(&status.instance.unwrap(), 16).unwrap();
-    // Of a term that no leader of this test gets to.
+    // No leader in this test reaches this term.
     let position =
         EntryPosition { instance: InstanceId(instance), term: Term(900), index: Index(9_000) };
     let long = client.clone().with_timeout(Duration::from_secs(3));
     let asked = tokio::spawn(async move { long.outcome(position).await });
-    // Meanwhile it was told the same as this one, which ends first.
+    // By the time this shorter query ends, the longer one has received the same response.
     let brief = client.with_timeout(Duration::from_millis(300));
     assert_eq!(brief.outcome(position).await.unwrap(), Fate::Undecided);
     for node in &nodes {

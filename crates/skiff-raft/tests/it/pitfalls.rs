@@ -1,5 +1,4 @@
-//! Mistakes that other implementations made around the loop, the callers and the events, each told
-//! as a test.
+//! Tests for bugs that other implementations had in their event loop, request handling and events.
 
 mod calls;
 mod loops;
@@ -15,8 +14,8 @@ use skiff::{
 
 use crate::common::{Counter, eventually, leader, soon, start, three, until};
 
-/// Answers were given twice or never, or shifted to the next caller, once operations were aborted. Here a hundred
-/// leaders follow each other, most since the last one was asked to hand over, some since they were cut off.
+/// The bug: after aborted operations, responses were sent twice, never, or to the next caller. Here
+/// leadership changes a hundred times, mostly by transfer and sometimes by a partition.
 #[tokio::test]
 async fn each_call_answered_once() {
     let network = MemoryNetwork::new();
@@ -55,7 +54,7 @@ async fn each_call_answered_once() {
     assert!(total >= least && total <= least + unknown, "{total} of {answered} and {unknown}");
 }
 
-/// Cuts the leader off until another leads.
+/// Partitions the leader until another is elected.
 async fn depose(network: &MemoryNetwork, nodes: &[Node<Counter>]) {
     let old = soon("a leader", leader(nodes)).await;
     let others: Vec<_> = nodes.iter().filter(|node| node.id() != old.id()).collect();
@@ -65,12 +64,12 @@ async fn depose(network: &MemoryNetwork, nodes: &[Node<Counter>]) {
     others.iter().for_each(|node| network.heal(old.id(), node.id()));
 }
 
-/// Has the leader hand over to another.
+/// Transfers leadership to another node.
 async fn hand_over(nodes: &[Node<Counter>]) {
     eventually("a transfer", async || leader(nodes).await.transfer_leadership(None).await).await;
 }
 
-/// A linearizable read that is tried again until a leader serves it.
+/// A linearizable read that is retried until a leader serves it.
 async fn read(nodes: &[Node<Counter>]) -> i64 {
     let read = async || match nodes[0].read(Consistency::Linearizable, |it| it.value).await {
         outcome @ (Ok(_) | Err(ReadError::NotLeader { .. } | ReadError::Timeout)) => outcome,
@@ -79,8 +78,8 @@ async fn read(nodes: &[Node<Counter>]) -> i64 {
     eventually("a read", read).await
 }
 
-/// The loop waited for a listener that waited for the loop. Here one never reads, and one gives a command for each
-/// leader that it hears of.
+/// The bug: the event loop and a listener waited for each other. Here one listener never reads, and
+/// another submits a command at each change of leader.
 #[tokio::test]
 async fn slow_listener_harmless() {
     let network = MemoryNetwork::new();
@@ -112,7 +111,6 @@ async fn slow_listener_harmless() {
     assert!(soon("an event", never_read.next()).await.is_some());
 }
 
-/// A listener that never reads is told that it has missed something.
 #[tokio::test]
 async fn lagging_listener_receives_lagged_event() {
     let idle = Node::builder().state_machine(Counter::default()).build().unwrap();
@@ -125,7 +123,7 @@ async fn lagging_listener_receives_lagged_event() {
     assert!(matches!(never_read.next().await, Some(Event::Lagged(missed)) if missed > 0));
 }
 
-/// Two readers of one channel stole each other's events.
+/// The bug: two readers of one channel consumed each other's events.
 #[tokio::test]
 async fn two_watchers_see_all() {
     let idle = Node::builder().state_machine(Counter::default()).build().unwrap();
@@ -153,7 +151,7 @@ async fn two_watchers_see_all() {
     assert_eq!(first, second);
 }
 
-/// Leadership came before the subscription, and the waiter hung.
+/// The bug: the node became leader before the subscription, and the subscriber waited for ever.
 #[tokio::test]
 async fn early_event_not_lost() {
     let node = Node::builder().bootstrap().start().await.unwrap();
@@ -161,12 +159,13 @@ async fn early_event_not_lost() {
     let mut watch = node.watch();
     let status = soon("the present state", watch.wait_for(|status| status.state == "leader")).await;
     let status = status.unwrap();
-    // It can be kept: that of a channel is a lock, for which the node's task would wait for ever.
+    // The status is safe to keep. A borrow from a watch channel would be a lock that blocks the
+    // node's task for ever.
     soon("a command", node.command("x")).await.unwrap();
     assert_eq!(status.id, node.id());
 }
 
-/// Requests whose callers had given up stayed in the table as long as the leader was in office.
+/// The bug: abandoned requests stayed in the pending table until the leader stepped down.
 #[tokio::test]
 async fn abandoned_call_freed() {
     let network = MemoryNetwork::new();
@@ -187,7 +186,7 @@ async fn abandoned_call_freed() {
     assert_eq!(old.status().await.waiting_calls, 0);
 }
 
-/// A command whose deadline has passed before it was looked at must never enter the log.
+/// A command whose deadline passes before the node handles it must never enter the log.
 #[tokio::test]
 async fn dropped_caller_after_deadline_is_not_applied() {
     let node = Node::builder().state_machine(Counter::default()).start().await.unwrap();
@@ -197,7 +196,7 @@ async fn dropped_caller_after_deadline_is_not_applied() {
     assert_eq!(node.read(Consistency::Linearizable, |machine| machine.value).await.unwrap(), 0);
 }
 
-/// A machine that does not return while its gate is shut.
+/// A state machine that blocks in `apply` while its gate is locked.
 struct Gated(Arc<std::sync::Mutex<()>>);
 
 impl StateMachine for Gated {
@@ -225,8 +224,8 @@ impl skiff::Snapshots for Gated {
     }
 }
 
-/// A call whose command was with a slow machine did not end by its deadline, and a slow machine held
-/// up heartbeats.
+/// The bug: a request whose command was in a slow state machine outlived its deadline, and a slow
+/// state machine delayed heartbeats.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::await_holding_lock, reason = "the machine waits for it, not this task")]
 async fn full_machine_keeps_deadlines_and_heartbeats() {
@@ -246,7 +245,7 @@ async fn full_machine_keeps_deadlines_and_heartbeats() {
     assert_eq!((status.term, status.state.as_str()), (term, "leader"));
 }
 
-/// A machine that panics at the third command.
+/// A state machine that panics on the command 3.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Fragile(u64);
 
@@ -261,7 +260,7 @@ impl StateMachine for Fragile {
     }
 }
 
-/// A failing apply was logged and the index moved on.
+/// The bug: a failure in `apply` was only logged, and the applied index advanced.
 #[tokio::test]
 async fn apply_failure_does_not_advance() {
     let idle = Node::builder().state_machine(Fragile::default()).build().unwrap();
@@ -285,7 +284,7 @@ async fn apply_failure_does_not_advance() {
     assert!(told);
 }
 
-/// A restarted single node stayed a candidate, or led without having replayed its log.
+/// The bug: a restarted single node stayed a candidate, or led without having replayed its log.
 #[tokio::test]
 async fn lone_node_replays() {
     let store = Arc::new(MemoryPersistence::new());
@@ -321,7 +320,7 @@ impl skiff::storage::Persistence for Shared {
     }
 }
 
-/// A response that goes off when nobody takes it.
+/// A response that panics if it is dropped undelivered.
 #[derive(Serialize, Deserialize)]
 struct Fused(bool);
 
@@ -331,7 +330,7 @@ impl Drop for Fused {
     }
 }
 
-/// Answers with a response that must be taken, once its gate is open.
+/// Returns a [`Fused`] response once its gate is unlocked.
 struct Touchy(Arc<std::sync::Mutex<()>>);
 
 impl StateMachine for Touchy {
@@ -359,8 +358,8 @@ impl skiff::Snapshots for Touchy {
     }
 }
 
-/// A user's code failed beside `apply`, where nobody looked: the node lived on and applied nothing
-/// any more.
+/// The bug: user code panicked unnoticed outside `apply`, and the node kept running but applied no
+/// more entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::await_holding_lock, reason = "the machine waits for it, not this task")]
 async fn panic_outside_apply_stops_the_node() {

@@ -1,4 +1,4 @@
-//! Sessions through whole nodes, and through clients.
+//! Sessions on complete nodes and through clients.
 
 use std::{
     future::poll_fn,
@@ -11,7 +11,7 @@ use skiff::{Client, CommandError, Node, Outcome, transport::MemoryNetwork};
 
 use crate::common::{self, Counter, leader, soon, start, three};
 
-/// Does the first part of something that has to wait.
+/// Polls a future once, and asserts that it is still pending.
 async fn begin<T>(mut it: Pin<&mut impl Future<Output = T>>) {
     let is_done = poll_fn(|context| Poll::Ready(it.as_mut().poll(context).is_ready())).await;
     assert!(!is_done);
@@ -75,7 +75,7 @@ async fn idle_session_expires_and_max_sessions_is_enforced() {
     let node = builder.session_timeout(brief).max_sessions(1).start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
     let mut session = node.session().await.unwrap();
-    // The log's time goes on by what is appended.
+    // The log time advances only when entries are appended.
     let error = loop {
         match session.command(1).await {
             Ok(_) => tokio::time::sleep(2 * brief).await,
@@ -97,7 +97,8 @@ async fn idle_session_expires_and_max_sessions_is_enforced() {
     node.session().await.unwrap();
 }
 
-/// Whoever stops waiting does not know what became of a command, and is not told that it had no effect.
+/// A caller that cancels a command does not know its outcome, so a retry must not report that the
+/// command had no effect.
 #[tokio::test]
 async fn cancelled_session_command_keeps_unknown_outcome() {
     let node = Node::builder().state_machine(Counter::default()).start().await.unwrap();
@@ -135,7 +136,8 @@ async fn client_sends_each_command_in_a_pooled_session() {
     assert_eq!(soon("an answer", client.command(1)).await.unwrap(), 22);
 }
 
-/// Whoever stops waiting gives the session back: else it would be there, unused, until it expires.
+/// A cancelled command returns its session to the pool. Otherwise the session would stay unused
+/// until it expired.
 #[tokio::test]
 async fn cancelled_commands_do_not_leak_sessions() {
     let network = MemoryNetwork::new();
@@ -164,7 +166,8 @@ async fn command_once_appends_one_entry() {
     assert_eq!(first.status().await.last, before + 3);
 }
 
-/// The leader has it in its log and can agree on it with nobody; then it stops. Another leads, and does it.
+/// The partitioned leader appends the command, cannot commit it, and stops. The next leader applies
+/// the retry.
 #[tokio::test]
 async fn command_once_retries_across_failover_and_applies_once() {
     let network = MemoryNetwork::new();

@@ -1,4 +1,4 @@
-//! Clients that ask for more than they take at once.
+//! Clients that send requests faster than they read responses.
 
 use std::sync::Arc;
 
@@ -14,13 +14,13 @@ use tokio::sync::mpsc;
 
 use crate::common::{self, Counter, soon};
 
-/// So many envelopes may be on their way to a client.
+/// The maximum number of envelopes in flight to a client.
 const ROOM: usize = 16;
 
-/// A client that listens to nothing yet, so that all that is sent to it stays on its way.
+/// A client that is not reading yet, so all messages to it stay in flight.
 struct Client {
     connection: Arc<dyn Connection>,
-    /// With it the connection ends.
+    /// Dropping the transport closes the connection.
     _transport: MemoryTransport,
 }
 
@@ -53,8 +53,7 @@ async fn alone<M: Snapshots>(machine: M, network: &MemoryNetwork) -> Node<M> {
     node
 }
 
-/// Answers that found no room on their way were dropped, and whoever waited for them heard nothing until its
-/// own time was up.
+/// If responses were dropped on a full connection, their callers would wait until they timed out.
 #[tokio::test]
 async fn responses_are_queued_while_client_connection_is_full() {
     let network = MemoryNetwork::with_limit(ROOM);
@@ -83,7 +82,7 @@ async fn responses_are_queued_while_client_connection_is_full() {
     node.stop().await.unwrap();
 }
 
-/// Answers with as many bytes as it is told.
+/// Responds with the requested number of bytes.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 struct Talker;
 
@@ -96,7 +95,8 @@ impl StateMachine for Talker {
     }
 }
 
-/// But not without end: one that asks on and on and takes nothing loses its connection, and learns so.
+/// The response queue is bounded. A client that keeps sending but never reads loses its connection,
+/// and its next request fails.
 #[tokio::test]
 async fn client_that_reads_no_responses_is_disconnected() {
     let network = MemoryNetwork::with_limit(ROOM);

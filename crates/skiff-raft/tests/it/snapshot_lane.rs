@@ -1,4 +1,5 @@
-//! Snapshots over real sockets: by a lane of their own, to several members at once, resumed after a cut.
+//! Snapshots over real sockets. They use their own lane, go to several members at once, and resume
+//! after a broken connection.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +20,7 @@ use tokio::{
 
 use crate::common::{leader, soon, until};
 
-/// Keeps blocks of bytes by number, so that it is large soon.
+/// Stores numbered blocks of bytes, so that its state grows quickly.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Blocks {
     blocks: BTreeMap<u64, String>,
@@ -37,20 +38,20 @@ impl StateMachine for Blocks {
     }
 }
 
-/// The lane that snapshots have.
+/// The number of the snapshot lane.
 const SNAPSHOTS: u8 = 2;
 
-/// What goes through all proxies by the lane of snapshots.
+/// The traffic on the snapshot lane, summed over all proxies.
 #[derive(Default)]
 struct Counted {
     bytes: AtomicU64,
-    /// The connection that is to be cut once so many bytes went by.
+    /// The byte count at which a connection is to be cut.
     cut_at: Mutex<Option<u64>>,
     cuts: AtomicU64,
 }
 
 impl Counted {
-    /// Whether this is where the connection is cut.
+    /// Counts `bytes`, and returns whether the connection must be cut now.
     fn is_cut(&self, bytes: u64) -> bool {
         let all = self.bytes.fetch_add(bytes, Ordering::SeqCst) + bytes;
         let cut = self.cut_at.lock().unwrap().take_if(|at| all >= *at).is_some();
@@ -59,7 +60,7 @@ impl Counted {
     }
 }
 
-/// Stands before a node. Whoever dials it is passed on.
+/// Forwards each incoming connection to the node at `to`.
 async fn proxy(listener: TcpListener, to: String, counted: Arc<Counted>) {
     loop {
         let (from, _) = listener.accept().await.unwrap();
@@ -124,7 +125,7 @@ async fn start(folder: &std::path::Path, all: &Addresses, place: usize) -> (Node
         .snapshot_after(Some(100), None)
         .log_keep(10, usize::MAX)
         .snapshot_rate(8 << 20)
-        // So long that nobody campaigns only since this machine has much to do.
+        // Long timeouts, so that a busy host causes no election.
         .heartbeat_interval(Duration::from_millis(100))
         .min_election_timeout(Duration::from_millis(800))
         .max_election_timeout(Duration::from_millis(1600))
@@ -161,7 +162,7 @@ async fn concurrent_snapshot_transfers_resume_after_disconnect() {
     for node in &nodes {
         soon("ready", node.ready()).await.unwrap();
     }
-    // The leader must not be one of the two that go away.
+    // The leader must not be one of the two nodes that stop.
     for node in nodes.split_off(3) {
         node.stop().await.unwrap();
     }
@@ -173,7 +174,7 @@ async fn concurrent_snapshot_transfers_resume_after_disconnect() {
     assert!(counted.bytes.load(Ordering::SeqCst) < size / 100, "nothing was sent yet");
     let term = leader.status().await.term;
 
-    // Both have half of it by then.
+    // By then, each of the two followers has half of the snapshot.
     *counted.cut_at.lock().unwrap() = Some(size);
     let (d, mut told_d) = start(folder.path(), &all, 3).await;
     let (e, mut told_e) = start(folder.path(), &all, 4).await;
@@ -183,7 +184,7 @@ async fn concurrent_snapshot_transfers_resume_after_disconnect() {
         tokio::join!(installed(&mut told_d), installed(&mut told_e));
     };
     tokio::pin!(arrive);
-    // Commands go on meanwhile, and nobody campaigns.
+    // Commands succeed during the transfer, and no election starts.
     loop {
         tokio::select! {
             biased;
@@ -192,7 +193,7 @@ async fn concurrent_snapshot_transfers_resume_after_disconnect() {
         }
         let sent = counted.bytes.load(Ordering::SeqCst);
         meanwhile += u64::from((size / 10..size * 3 / 2).contains(&sent));
-        // So few that the log holds what comes after the snapshot.
+        // A low command rate ensures that the log keeps the entries after the snapshot.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert!(meanwhile > 1, "{meanwhile} commands were answered while it travelled");
@@ -201,7 +202,8 @@ async fn concurrent_snapshot_transfers_resume_after_disconnect() {
     let sent = counted.bytes.load(Ordering::SeqCst);
     let again = sent.saturating_sub(2 * size);
     println!("{again} bytes of {size} were sent again");
-    // What was on its way, which is 4 MiB at most however large the snapshot is. Whoever began again would be sent half.
+    // Only the bytes in flight are resent, at most 4 MiB for a snapshot of any size. A restarted
+    // transfer would resend half of the snapshot.
     assert!(again < size / 10 * 4, "{again} bytes of {size} were sent again");
     for node in [&d, &e] {
         let read = soon("a read", node.read(Consistency::Linearizable, |m| m.blocks.len()));

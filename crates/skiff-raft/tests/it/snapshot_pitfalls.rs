@@ -1,4 +1,5 @@
-//! Mistakes that other implementations made with snapshots in whole nodes, each a test under its name.
+//! Snapshot bugs of other implementations, tested on complete nodes. Each test is named after its
+//! pitfall.
 
 use std::{
     collections::BTreeMap,
@@ -21,16 +22,16 @@ use tempfile::TempDir;
 
 use crate::common::{self, soon, until};
 
-/// What a test does while a snapshot is taken.
+/// The phase in which a test blocks a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
-    /// While the machine gives a view of itself.
+    /// While the state machine captures a view of its state.
     View,
-    /// While that is written.
+    /// While that view is written.
     Written,
 }
 
-/// Adds up. Its snapshots take as long as a test wants.
+/// Sums its commands. A test can block its snapshots for any length of time.
 struct Slow {
     value: i64,
     gate: Arc<Gate>,
@@ -41,11 +42,12 @@ struct Gate {
     shut: Mutex<Option<Shut>>,
 }
 
-/// Where a gate is shut, who is told that somebody stands there, and what opens it.
+/// The phase to block, the channel that reports a blocked snapshot, and the flag that releases it.
 type Shut = (Place, mpsc::Sender<()>, Arc<AtomicBool>);
 
 impl Gate {
-    /// From now on snapshots stop there. Tells when one does; and what lets it go on.
+    /// Blocks the next snapshot at `place`. Returns a channel that reports when the snapshot gets
+    /// there, and the flag that releases it.
     fn shut(&self, place: Place) -> (mpsc::Receiver<()>, Arc<AtomicBool>) {
         let (tell, told) = mpsc::channel();
         let opened = Arc::<AtomicBool>::default();
@@ -86,7 +88,7 @@ impl Snapshots for Slow {
         let gate = Arc::clone(&self.gate);
         Ok(Box::new(move |to: &mut dyn Write| {
             to.write_all(&value.to_le_bytes())?;
-            // As long as it lasts there is more of it.
+            // The writer keeps producing output until it is released.
             gate.pass(Place::Written, || to.write_all(&[0; 64 << 10]))
         }))
     }
@@ -99,7 +101,7 @@ impl Snapshots for Slow {
     }
 }
 
-/// With an election timeout of so many milliseconds at least.
+/// Three nodes with a minimum election timeout of `timeout` milliseconds.
 async fn three(network: &MemoryNetwork, timeout: u64) -> Vec<(Node<Slow>, Arc<Gate>)> {
     let mut nodes = Vec::new();
     for name in ["a", "b", "c"] {
@@ -129,9 +131,9 @@ async fn heard(told: mpsc::Receiver<()>) {
     soon("a snapshot", tokio::task::spawn_blocking(move || told.recv())).await.unwrap().unwrap();
 }
 
-/// Work on a snapshot ran in the loop that sends heartbeats: they stopped, and elections went on and on. Here
-/// a leader's machine takes as long as the test wants for its view, or for its content; meanwhile rounds of
-/// heartbeats are answered, which linearizable reads need, and nobody campaigns.
+/// The bug: snapshot work ran in the loop that sends heartbeats, which caused endless elections.
+/// Here the leader's state machine blocks while it captures or writes its view. Meanwhile
+/// linearizable reads, which need heartbeat rounds, succeed, and no election starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn loop_free_of_snapshot_work() {
     let nodes = three(&MemoryNetwork::new(), 800).await;
@@ -146,7 +148,7 @@ async fn loop_free_of_snapshot_work() {
         heard(told).await;
         let term = leader.status().await.term;
         let since = Instant::now();
-        // For longer than anybody waits who hears no heartbeat.
+        // Runs for longer than `max_election_timeout`.
         for round in 0.. {
             if since.elapsed() > Duration::from_millis(2 * 800) {
                 break;
@@ -164,9 +166,9 @@ async fn loop_free_of_snapshot_work() {
     }
 }
 
-/// Stopping waited for the task of the snapshot, which waited for an answer of the loop that had ended. Here a
-/// node is stopped while its machine is asked for a view, and while that is written; who waits for the
-/// snapshot is told.
+/// The bug: shutdown waited for the snapshot task, which waited for the stopped event loop. Here a
+/// node stops while its view is captured, and while the view is written. Callers that wait for the
+/// snapshot get an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stop_meets_snapshot() {
     for place in [Place::View, Place::Written] {
@@ -195,7 +197,7 @@ async fn stop_meets_snapshot() {
     }
 }
 
-/// Keeps blocks of bytes by number, so that it is large soon.
+/// Stores numbered blocks of bytes, so that its state grows quickly.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Blocks {
     blocks: BTreeMap<u64, String>,
@@ -227,7 +229,8 @@ async fn blocks(network: &MemoryNetwork, folder: &TempDir, name: &str) -> (Node<
     (idle.start().await.unwrap(), events)
 }
 
-/// Two of three; what the third needs next stands only in a snapshot.
+/// Returns two of three nodes. The third is stopped, and the next entries that it needs are only in
+/// a snapshot.
 async fn one_away(network: &MemoryNetwork, folder: &TempDir) -> (Node<Blocks>, Node<Blocks>) {
     let (a, _) = blocks(network, folder, "a").await;
     let (b, _) = blocks(network, folder, "b").await;
@@ -245,7 +248,7 @@ async fn one_away(network: &MemoryNetwork, folder: &TempDir) -> (Node<Blocks>, N
     (a, b)
 }
 
-/// Stopping, again, while a snapshot is on its way: both ends do.
+/// Both the sender and the receiver can stop while a snapshot is in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stop_during_snapshot_transfer() {
     let network = MemoryNetwork::new();
@@ -269,7 +272,8 @@ async fn stop_during_snapshot_transfer() {
     }
 }
 
-/// And while leadership is handed over to somebody who never hears of it, or a node is invited that is not there.
+/// A node can stop during a transfer whose target never receives `TimeoutNow`, and while it invites
+/// an unreachable node.
 #[tokio::test]
 async fn stop_during_leadership_transfer_and_membership_change() {
     for changes in [false, true] {
@@ -297,8 +301,8 @@ async fn stop_during_leadership_transfer_and_membership_change() {
     }
 }
 
-/// A piece that came late or not at all began the whole transfer anew, and on a slow link it never ended. Here
-/// every tenth piece is lost: what is kept only grows, and it ends.
+/// The bug: a late or lost chunk restarted the whole transfer, which on a slow link never finished.
+/// Here every tenth chunk is lost. The received offset never decreases, and the transfer finishes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chunk_timeout_resumes() {
     let network = MemoryNetwork::new();

@@ -1,4 +1,4 @@
-//! Snapshots of whole nodes: taken by policy, sent to a follower that needs one, installed.
+//! Snapshots on complete nodes: taken by policy, sent to a lagging follower, and installed.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,13 @@ use skiff::{At, Consistency, Event, Events, Node, StateMachine, transport::Memor
 
 use crate::common::{soon, until};
 
-/// Keeps blocks of bytes by number, so that it is large soon.
+/// Stores numbered blocks of bytes, so that its state grows quickly.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Blocks {
     blocks: BTreeMap<u64, Vec<u8>>,
 }
 
-/// The bytes of a block.
+/// The size of a block, in bytes.
 const BLOCK: usize = 4 << 10;
 
 impl StateMachine for Blocks {
@@ -55,7 +55,7 @@ async fn fill(node: &Node<Blocks>, numbers: std::ops::Range<u64>) {
     }
 }
 
-/// The next event for which `wanted` has an answer.
+/// Returns the first `Some` that `wanted` gives for an event.
 async fn event<T>(events: &mut Events, what: &str, wanted: impl Fn(&Event) -> Option<T>) -> T {
     loop {
         let told = soon(what, events.next()).await.expect("the node tells more");
@@ -77,7 +77,7 @@ async fn follower_behind_compacted_log_receives_snapshot() {
     }
     fill(&a, 0..10).await;
     c.stop().await.unwrap();
-    // Far more than is kept.
+    // Far more entries than the log retains.
     fill(&a, 10..400).await;
     let leader = if a.status().await.state == "leader" { &a } else { &b };
     let compacted = until(leader, |status| status.first > 200).await;
@@ -97,7 +97,7 @@ async fn follower_behind_compacted_log_receives_snapshot() {
     assert_eq!(here.blocks.len(), 420);
     assert_eq!(here, there);
 
-    // What it was given survives a restart, and nothing is sent again.
+    // The installed snapshot survives a restart, and is not sent again.
     c.stop().await.unwrap();
     let (c, mut events) = start(&network, folder.path(), "c").await;
     fill(&a, 420..430).await;
@@ -111,7 +111,7 @@ async fn follower_behind_compacted_log_receives_snapshot() {
     }
 }
 
-/// Adds up how long its commands are: its log gets large, and its state does not.
+/// Sums the lengths of its commands, so its log grows while its state stays small.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Length(usize);
 
@@ -127,7 +127,7 @@ impl StateMachine for Length {
     }
 }
 
-/// A node alone, which takes snapshots after so many bytes.
+/// A single node that takes a snapshot after `bytes` bytes of log.
 async fn alone(bytes: Option<u64>) -> (Node<Length>, Events) {
     let machine = Length::default();
     let builder = Node::builder().state_machine(machine).snapshot_after(None, bytes);
@@ -142,7 +142,7 @@ async fn write(node: &Node<Length>, mebibytes: usize) {
     }
 }
 
-/// The next snapshot that is taken.
+/// Waits for the next snapshot to start, and returns its index.
 async fn begun(events: &mut Events) -> u64 {
     let begun = event(events, "a snapshot", |told| match told {
         Event::SnapshotStarted { position } => Some(position.index.0),
@@ -156,7 +156,7 @@ async fn snapshots_are_taken_at_the_byte_threshold() {
     let (node, mut events) = alone(Some(10 * MIB as u64)).await;
     write(&node, 12).await;
     let first = begun(&mut events).await;
-    // None is begun while the one before is written.
+    // No snapshot starts while the previous one is being written.
     until(&node, |status| status.snapshot == first).await;
     write(&node, 13).await;
     let second = begun(&mut events).await;
@@ -164,7 +164,7 @@ async fn snapshots_are_taken_at_the_byte_threshold() {
     assert!((first + 10..first + 13).contains(&second), "{first}, then {second}");
 }
 
-/// Far more is written than is enough for one by default.
+/// Writes far more than the default snapshot threshold.
 #[tokio::test]
 async fn snapshots_are_taken_on_request_alone() {
     let (node, mut events) = alone(None).await;

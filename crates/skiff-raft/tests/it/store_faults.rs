@@ -42,7 +42,7 @@ impl LogReader for Panics {
     }
 }
 
-/// A store that outlives its node, readable or not.
+/// A store that outlives its node, and whose reads can be made to panic.
 struct Kept {
     store: Arc<MemoryPersistence>,
     readable: bool,
@@ -58,7 +58,7 @@ impl Persistence for Kept {
     }
 }
 
-/// A store that panicked while it read was waited for without end.
+/// The node must not wait for ever for a read that panicked.
 #[tokio::test]
 async fn a_store_that_panics_at_reading_stops_the_node() {
     let store = Arc::new(MemoryPersistence::new());
@@ -75,7 +75,7 @@ async fn a_store_that_panics_at_reading_stops_the_node() {
     assert!(error.to_string().contains("store"), "{error}");
 }
 
-/// A log in memory that takes its time to be closed.
+/// An in-memory log that is slow to close.
 struct SlowToClose {
     log: Box<dyn LogStore>,
     closing: tokio::sync::mpsc::UnboundedSender<()>,
@@ -122,7 +122,7 @@ impl Persistence for SlowStore {
     }
 }
 
-/// A disk that hangs held up the stop, and with it all else that ran on the thread.
+/// A hung disk delays the shutdown, but must not block other tasks on the same thread.
 #[tokio::test]
 async fn slow_log_close_does_not_block_the_runtime() {
     let (closing, mut is_closing) = tokio::sync::mpsc::unbounded_channel();

@@ -1,4 +1,4 @@
-//! What callers are told.
+//! The errors and outcomes that callers receive.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -9,7 +9,8 @@ use skiff::{
 
 use crate::common::{Counter, eventually, leader, soon, start, three, until};
 
-/// One error stood for "nobody leads", "too much" and all the rest, and callers did the wrong thing.
+/// The bug: one error covered a missing leader, overload and every other cause, so callers reacted
+/// wrongly.
 #[tokio::test]
 async fn reason_with_the_refusal() {
     let network = MemoryNetwork::new();
@@ -54,7 +55,7 @@ async fn reason_with_the_refusal() {
     assert!(errors[1].position().is_some(), "it says where it would be");
     told(&errors[99], "EBUSY", Outcome::NotApplied);
 
-    // Nobody leads, as far as the old leader knows: it names nobody, least of all itself.
+    // The old leader knows of no leader, so its error names none, and in particular not itself.
     let error = old.command(1).await.unwrap_err();
     told(&error, "ENOTLEADER", Outcome::NotApplied);
     assert_eq!(error.leader(), None);
@@ -63,7 +64,7 @@ async fn reason_with_the_refusal() {
     assert_eq!(codes.len(), 6);
 }
 
-/// Reads during an election vanished, and their callers waited for the deadline.
+/// The bug: reads during an election were dropped, and their callers waited until the deadline.
 #[tokio::test]
 async fn read_not_dropped_silently() {
     let value = |machine: &Counter| machine.value;
@@ -97,8 +98,8 @@ async fn read_not_dropped_silently() {
     assert!(soon("a read", new.read(Consistency::Linearizable, value)).await.is_ok());
 }
 
-/// "The leader changed" was told of entries that were appended already; callers took it for "failed",
-/// tried again, and both took effect.
+/// The bug: entries that were already appended got the error "leader changed". Callers took that
+/// for a failure and retried, and both attempts took effect.
 #[tokio::test]
 async fn step_down_means_unknown() {
     let network = MemoryNetwork::new();
@@ -106,7 +107,7 @@ async fn step_down_means_unknown() {
     let old = soon("a leader", leader(&nodes)).await;
     let others: Vec<_> = nodes.iter().filter(|node| node.id() != old.id()).collect();
     let [reached, cut_off] = others[..] else { panic!("there are two") };
-    // The entry gets to one of the others, and its answer does not come back.
+    // The entry reaches one follower, whose acknowledgement is lost.
     network.cut(old.id(), cut_off.id());
     network.lose(reached.id(), old.id(), |envelope| matches!(envelope.body, Body::Raft { .. }));
     let error = soon("an answer", old.command(7)).await.unwrap_err();

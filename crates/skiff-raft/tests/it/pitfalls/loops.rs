@@ -1,4 +1,4 @@
-//! Loops that are held up, by others or by callers.
+//! Event loops that are delayed by peers, other tasks or callers.
 
 use std::{
     net::TcpListener,
@@ -24,7 +24,7 @@ fn is_heartbeat(envelope: &Envelope) -> bool {
     matches!(envelope.body, Body::Raft { message: Message::Append(_), .. })
 }
 
-/// Counts what passes from one to the other.
+/// Counts the heartbeats from `from` to `to`.
 fn count(network: &MemoryNetwork, from: &str, to: &str) -> watch::Receiver<u64> {
     let (counted, count) = watch::channel(0);
     network.lose(from, to, move |envelope| {
@@ -36,15 +36,15 @@ fn count(network: &MemoryNetwork, from: &str, to: &str) -> watch::Receiver<u64> 
     count
 }
 
-/// Waits until so many more have passed.
+/// Waits for `more` further heartbeats.
 async fn so_many_more(count: &mut watch::Receiver<u64>, more: u64) {
     let wanted = *count.borrow() + more;
     soon("heartbeats", count.wait_for(|count| *count >= wanted)).await.unwrap();
 }
 
-/// A loop that got no time looked at its timer before it looked at what had come meanwhile: elections
-/// without end on a busy machine. Here a follower's loop is held up for longer than the longest
-/// election timeout while heartbeats come.
+/// The bug: a starved event loop checked its timer before its queued messages, which caused endless
+/// elections on a busy host. Here a follower's driver is blocked for longer than
+/// `max_election_timeout` while heartbeats arrive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queue_before_timer() {
     let network = MemoryNetwork::new();
@@ -63,7 +63,7 @@ async fn queue_before_timer() {
             if old.id() != held.id() {
                 return old;
             }
-            // It leads itself: it gets the others' terms, and another its place.
+            // `b` must be a follower, so it is partitioned until it steps down.
             network.cut("b", "a");
             network.cut("b", "c");
             until(&held, |status| status.state != "leader").await;
@@ -93,7 +93,7 @@ async fn queue_before_timer() {
     soon("the loop to stand still", is_held).await.unwrap();
     while saying.try_recv().is_ok() {}
     let mut events = held.events();
-    // Eight are 350 ms and more.
+    // Eight heartbeats take at least 350 ms.
     so_many_more(&mut count(&network, leading.id(), "b"), 8).await;
     release.send(()).unwrap();
     loop {
@@ -103,7 +103,7 @@ async fn queue_before_timer() {
             _ => {}
         }
     }
-    // What it told, it told before that word.
+    // Any election timeout event was emitted before that reply.
     let mut told = std::pin::pin!(async {
         while let Some(event) = events.next().await {
             assert!(!matches!(event, Event::ElectionTimeout), "it thought of campaigning");
@@ -114,8 +114,9 @@ async fn queue_before_timer() {
     own.shutdown_background();
 }
 
-/// Callers' own code filled the threads there were, and what kept the leader in office got none. Here
-/// twenty thousand callers have called and do not look for their answers, on a runtime of one thread.
+/// The bug: callers' code occupied all threads, and starved the leader's heartbeats. Here twenty
+/// thousand callers submit commands and do not poll for the responses, on a single-threaded
+/// runtime.
 #[tokio::test]
 async fn full_executor_keeps_heartbeats() {
     let network = MemoryNetwork::new();
@@ -149,9 +150,9 @@ async fn full_executor_keeps_heartbeats() {
     assert_eq!(leading.status().await.term, term);
 }
 
-/// The loop waited for a call to a peer that never returned; elsewhere a peer that refused connections
-/// was waited for in a way that never ended. Here in place of one of three somebody accepts and never
-/// reads; then nobody does; then it is back.
+/// The bugs: one event loop waited for a peer request that never returned, and another waited for
+/// ever for a peer that refused connections. Here one of three nodes is replaced by a listener that
+/// accepts but never reads, then by nothing, and then the node returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hung_call_isolated() {
     let addresses: Vec<String> = (0..3).map(|_| free_address()).collect();

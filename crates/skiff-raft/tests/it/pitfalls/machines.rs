@@ -1,4 +1,4 @@
-//! Machines that are slow, that fail, or that belong elsewhere.
+//! State machines that are slow, fail, or belong to another cluster instance.
 
 use std::{
     io::Read,
@@ -15,7 +15,7 @@ use skiff::{
 use super::Shared;
 use crate::common::{eventually, soon, until};
 
-/// Notes the index of each command, and does not return while its gate is shut.
+/// Records the index of each command, and blocks while its gate is locked.
 #[derive(Clone, Default)]
 struct Recorder {
     gate: Arc<Mutex<()>>,
@@ -59,7 +59,7 @@ impl Snapshots for Recorder {
     }
 }
 
-/// Three nodes and their machines, the leader's first.
+/// Three nodes with their state machines. The leader comes first.
 async fn three(network: &MemoryNetwork) -> Vec<(Node<Recorder>, Recorder)> {
     let mut nodes = Vec::new();
     for name in ["a", "b", "c"] {
@@ -76,7 +76,7 @@ async fn three(network: &MemoryNetwork) -> Vec<(Node<Recorder>, Recorder)> {
     nodes
 }
 
-/// A command that is tried until a leader takes it.
+/// Retries a command until a leader accepts it.
 async fn command(nodes: &[(Node<Recorder>, Recorder)], command: u64) {
     let is_taken = async || {
         for (node, _) in nodes {
@@ -89,9 +89,9 @@ async fn command(nodes: &[(Node<Recorder>, Recorder)], command: u64) {
     eventually("a leader to take the command", is_taken).await;
 }
 
-/// What answered callers failed and left the mark of what was applied behind, and the batch was applied
-/// again; it also waited for the step-down that waited for it. Here a caller is gone, a consumer of
-/// events panics, and the leader steps down, all while a batch is with the machine.
+/// The bug: the code that responded to callers failed before the applied index advanced, so the
+/// batch was applied again. That code also deadlocked with a step-down. Here a caller is dropped,
+/// an event consumer panics, and the leader steps down, all while a batch is being applied.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 #[allow(clippy::await_holding_lock, reason = "the machine waits for it, not this task")]
 async fn answer_code_cannot_reapply() {
@@ -134,8 +134,8 @@ async fn answer_code_cannot_reapply() {
     }
 }
 
-/// A follower with a slow machine accepted what it could not hold. Here it has the log, applies later,
-/// and holds up nobody.
+/// The bug: a follower with a slow state machine accepted more entries than it could hold. Here the
+/// follower stores the entries in its log, applies them later, and delays no other node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 #[allow(clippy::await_holding_lock, reason = "the machine waits for it, not this task")]
 async fn apply_lag_bounded() {
@@ -156,8 +156,8 @@ async fn apply_lag_bounded() {
     assert_eq!(machine.seen().len(), 2_000);
 }
 
-/// A machine that keeps its data belongs to one instance of the cluster; beside a new directory, or
-/// that of another instance, it would mix two histories.
+/// A durable state machine belongs to one cluster instance. With a new directory, or that of
+/// another instance, it would mix two histories.
 #[tokio::test]
 async fn old_engine_new_directory() {
     let instance = InstanceId(0xabcd_ef01 << 96);
