@@ -1,4 +1,4 @@
-//! Real processes: snapshots on request, a backup of a cluster that serves, a new instance restored from it.
+//! Manual snapshots, online backups and restores into a new instance, with real processes.
 
 use std::{
     fs,
@@ -50,7 +50,7 @@ fn snapshot_is_taken_on_request_and_inspected() {
     let taken: Vec<Value> = taken.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(taken.iter().all(|one| one["was_there"] == true), "nothing is new: {taken:?}");
 
-    // Who does not answer keeps nobody else from it.
+    // An unreachable node does not keep the other nodes from taking a snapshot.
     let nodes = format!("127.0.0.1:1,{}", cluster.addresses[0]);
     let output = skiff(&["snapshot", "take", "--nodes", &nodes, "--timeout", "2s"]);
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
@@ -73,7 +73,7 @@ fn snapshot_is_taken_on_request_and_inspected() {
     let named_after: Vec<&String> = after.iter().map(|(name, _)| name).collect();
     assert_eq!(named, named_after, "it changes nothing");
 
-    // A flipped bit in the content is found, and said where.
+    // A flipped bit in the content is detected, and its location is reported.
     let file = newest["path"].as_str().unwrap();
     let copy = cluster.folder.path().join("copy");
     let mut bytes = fs::read(file).unwrap();
@@ -85,7 +85,8 @@ fn snapshot_is_taken_on_request_and_inspected() {
     assert_eq!(fs::read(&copy).unwrap(), bytes);
 }
 
-/// The files of a folder with their sizes, but for the log's, which a node that runs makes ahead.
+/// The names and sizes of a directory's files, except the log segments, which a running node
+/// preallocates.
 fn listing(dir: &Path) -> Vec<(String, u64)> {
     let entries = fs::read_dir(dir).unwrap().map(Result::unwrap);
     let mut all: Vec<(String, u64)> = entries
@@ -106,7 +107,7 @@ fn backup_taken_under_load_is_restored() {
     let stop = AtomicBool::new(false);
     let written = AtomicU64::new(300);
     let done: Value = thread::scope(|scope| {
-        // It goes on serving meanwhile.
+        // The cluster keeps serving writes during the backup.
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
                 put(&runtime, &old, written.load(Ordering::Relaxed));
@@ -123,7 +124,7 @@ fn backup_taken_under_load_is_restored() {
     assert_eq!((&inspected["backup"], &inspected["cluster"]), (&true.into(), &"skiff".into()));
     assert_eq!(inspected["index"], done["index"]);
 
-    // It replaces nothing unless it is told to.
+    // Without `--force`, a backup does not overwrite a file.
     let before = fs::read(&file).unwrap();
     let refused = cluster.run(&["backup", path(&file)]);
     assert_eq!(refused.status.code(), Some(2), "{}", said(&refused));
@@ -156,7 +157,7 @@ fn backup_taken_under_load_is_restored() {
     assert!(keys >= 300 && keys <= written.load(Ordering::Relaxed), "{keys} keys");
     put(&runtime, &restored, 99_999);
 
-    // Another instance: nodes and positions of the old one are not taken for this one's.
+    // The restored cluster is a new instance, so it rejects the old instance's nodes and positions.
     let status: Value = json(&["status", "--nodes", &address, "--json"]);
     let instance = status["status"]["instance"].as_str().unwrap().to_owned();
     let old_instance = done["instance"].as_str().unwrap();
@@ -167,7 +168,7 @@ fn backup_taken_under_load_is_restored() {
     assert!(told.starts_with("other-instance\n"), "{told}");
 }
 
-/// The program gives up its log by its own policy: who comes later begins with a snapshot.
+/// The program compacts its log automatically, so a node that joins later starts from a snapshot.
 #[test]
 fn a_node_is_admitted_to_a_log_that_was_compacted_by_policy() {
     let runtime = Runtime::new().unwrap();
@@ -199,7 +200,7 @@ fn a_node_is_admitted_to_a_log_that_was_compacted_by_policy() {
     assert_eq!(said(&output), "0\n");
 }
 
-/// It travels as slowly as snapshots may, and is interrupted on the way.
+/// `--snapshot-rate` slows the backup, so that the test can interrupt it.
 #[cfg(unix)]
 #[test]
 fn an_interrupted_backup_leaves_nothing_behind() {

@@ -1,9 +1,8 @@
-//! A snapshot that is larger than what its nodes may use of memory, sent to two followers at once, real
-//! processes on a database each: nobody holds it.
+//! A snapshot larger than the nodes' memory limit is sent to two followers at once. Each node is a
+//! real process with a database, and none may hold the whole snapshot in memory.
 //!
-//! What a process uses is what the kernel says that it had of memory at most (`VmHWM`). Where this test may
-//! make a control group, each process is in one of its own besides, with a hard limit that counts the pages of
-//! its files too.
+//! Memory use is the peak that the kernel reports (`VmHWM`). If the test may create control groups,
+//! each process also runs in its own group, with a hard limit that includes its page cache.
 
 mod cell;
 
@@ -20,27 +19,28 @@ use tokio::{runtime::Runtime, task::JoinSet};
 use crate::common::{SKIFF, Server, Wait, free_address, path, say, such_that};
 
 const VALUE: usize = 64 << 10;
-/// So many are written at a time.
+/// The number of concurrent writes.
 const AT_ONCE: usize = 16;
 const MIB: u64 = 1 << 20;
 /// The usual size of the executable's mapped pages. The actual size varies with the page cache.
 const PROGRAM: u64 = 29 * MIB;
 
-/// How much there is, and how much of memory each process may have.
+/// The size of the state, and the memory limit of each process.
 struct Size {
     state: u64,
     limit: u64,
-    /// Whether the limit holds for filling the store too: the log keeps what was written last in memory, up to
-    /// some amount that does not depend on how much there is.
+    /// Whether the limit also applies while the store is filled. The log caches recent entries in
+    /// memory, up to a bound that is independent of the state's size.
     filled_within: bool,
     cache: &'static str,
-    /// How long to wait for what must come.
+    /// The timeout for events that must occur.
     patience: Duration,
 }
 
-/// One node, in a cell.
+/// One node in its own control group.
 struct Node {
-    // In the order of their dropping: the cell goes when its process is gone.
+    // Fields are dropped in this order: the control group can be removed only after its process
+    // ends.
     server: Option<Server>,
     cell: Cell,
     name: String,
@@ -53,7 +53,7 @@ impl Node {
         let address = free_address();
         let dir = folder.path().join(name);
         let own = ["--log", "info", "serve", "--listen", &address, "--id", name];
-        // The log is given up as soon as there is a snapshot, so that whoever comes needs that.
+        // The log is compacted as soon as there is a snapshot, so a new node needs that snapshot.
         let log = ["--snapshot-after", "never", "--log-keep", "1,1KiB", "--data-dir", path(&dir)];
         let engine = ["--engine", "redb", "--engine-cache", size.cache];
         let all = [&own[..], &log, &engine, more].concat();
@@ -71,7 +71,7 @@ impl Node {
         self.start_as(self.cell.command(SKIFF));
     }
 
-    /// Starts it without a limit.
+    /// Starts the node without a memory limit.
     fn start_free(&mut self) {
         self.start_as(Command::new(SKIFF));
     }
@@ -85,7 +85,7 @@ impl Node {
         self.server.as_mut().unwrap()
     }
 
-    /// The most memory that its process had so far, in bytes.
+    /// The peak memory use of the node's process, in bytes.
     fn peak(&self) -> u64 {
         let pid = self.server.as_ref().unwrap().pid();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"));
@@ -141,7 +141,8 @@ fn transfer(size: &Size) {
     let taken = runtime.block_on(asked.snapshot(&leader.address)).unwrap();
     assert!(taken.size > size.state);
     let took = began.elapsed().saturating_sub(filled);
-    // Whoever comes could do with the log until that is given up; the next write tells the disk too.
+    // Until it is compacted, a new node could catch up from the log. The next write makes the
+    // compaction durable.
     leader.server().hear("compacted the log");
     runtime.block_on(fill(&asked, VALUE as u64));
     if !size.filled_within {
@@ -163,7 +164,7 @@ fn transfer(size: &Size) {
         });
     }
     let sent = began.elapsed();
-    // Both at once: the second began before the first was done.
+    // The transfers overlap: the second started before the first finished.
     leader.server().hear("sent a snapshot");
     let said = leader.server().all_said();
     let first = said.iter().position(|line| line.contains("sent a snapshot")).unwrap();

@@ -1,4 +1,4 @@
-//! Three real processes: what survives what.
+//! Node failures in a cluster of three real processes.
 
 use crate::common::{Cluster, Server, free_address, path, said, skiff};
 
@@ -17,7 +17,7 @@ fn three_node_cluster_keeps_acknowledged_writes_through_kills() {
     let alone = skiff(&args);
     assert!(matches!(alone.status.code(), Some(1 | 4)), "{}", said(&alone));
     assert!(said(&alone).contains("skiff status --nodes"), "{}", said(&alone));
-    // Nobody may answer for all, but each for itself.
+    // Without a quorum, a linearizable read fails, but a node still serves local reads.
     let survivor = &cluster.addresses[2];
     let read = ["get", "with-two", "--nodes", survivor, "--timeout", "1s"];
     let refused = skiff(&read);
@@ -38,7 +38,7 @@ fn three_node_cluster_keeps_acknowledged_writes_through_kills() {
     assert_eq!(status.matches("\"voters\":3").count(), 3, "{status}");
 }
 
-/// While the leader is killed again and again: each is tried until it is done, and done once.
+/// The leader is killed repeatedly. Each put is retried until it succeeds, and is applied once.
 #[test]
 fn puts_are_retried_and_applied_once_while_leaders_are_killed() {
     let mut cluster = Cluster::formed();

@@ -1,4 +1,4 @@
-//! `skiff serve --engine`: nodes that keep their store in memory and in a database, in one cluster.
+//! `skiff serve --engine`: clusters that mix in-memory nodes and nodes with a database.
 
 mod corruption;
 mod on_demand;
@@ -13,7 +13,7 @@ use crate::common::{
 
 /// The database's file in a data directory.
 const FILE: &str = "machine-kv.redb";
-/// Almost nothing of the log is kept, so that whoever was away needs a snapshot.
+/// Keeps almost none of the log, so that a node that was down needs a snapshot.
 const LITTLE_LOG: [&str; 4] = ["--log-keep", "1", "--snapshot-after", "never"];
 
 fn options(engine: &str) -> Vec<&str> {
@@ -45,7 +45,7 @@ fn holds(nodes: &Cluster, node: usize) -> String {
     ask(&["list", "--local"], at)
 }
 
-/// Has each of these nodes take a snapshot and compact its log.
+/// Makes each of these nodes take a snapshot and compact its log.
 fn snapshots(nodes: &Cluster, which: &[usize]) {
     for node in which {
         ask(&["snapshot", "take"], nodes.address(*node));
@@ -57,7 +57,8 @@ fn ask(args: &[&str], nodes: &str) -> String {
     Cluster::ok_at(nodes, args)
 }
 
-/// Each gets the other's snapshot, and all hold the same; a backup of it begins a cluster of either kind.
+/// Each engine installs the other's snapshot, and all nodes reach the same state. A backup can then
+/// be restored with either engine.
 #[test]
 fn both_engines_install_each_others_snapshots() {
     let mut nodes = formed(["memory", "redb", "redb"]);
@@ -98,7 +99,8 @@ fn both_engines_install_each_others_snapshots() {
     }
 }
 
-/// A directory is not bound to an engine: what an engine left there is behind, never wrong.
+/// A directory is not bound to an engine: a file that an engine left there may be stale, but is
+/// never wrong.
 #[test]
 fn a_node_changes_its_engine_and_changes_back() {
     let mut nodes = formed(["redb", "redb", "redb"]);
@@ -113,7 +115,7 @@ fn a_node_changes_its_engine_and_changes_back() {
         put(&nodes, keys.end - 1..keys.end);
         assert_eq!(holds(&nodes, 0).lines().count(), keys.end as usize, "{engine}");
     }
-    // What the other nodes hold a restart finds in the file, not in the log.
+    // A node that kept its engine recovers its state from the database file, not from the log.
     let all = holds(&nodes, 1);
     nodes.kill(1);
     nodes.start_with(1, &options("redb"));
@@ -138,12 +140,12 @@ fn removed_node_quarantines_its_engine_file_and_rejoins() {
     assert!(dir.join(format!("aside-1-{FILE}")).exists(), "its old file is set aside");
 }
 
-/// Somebody has put an engine's file where it does not belong. What is printed helps.
+/// An engine's file is copied into the wrong directory. The error must give a remedy that works.
 #[test]
 fn engine_file_from_another_directory_is_rejected() {
     let mut nodes = formed(["redb", "memory", "memory"]);
     put(&nodes, 0..3);
-    // A cluster of its own.
+    // A separate cluster provides the foreign file.
     let dir = nodes.folder.path().join("other");
     let at = free_address();
     let serve = ["--data-dir", path(&dir), "--listen", &at, "--engine", "redb"];
@@ -168,7 +170,7 @@ fn engine_file_from_another_directory_is_rejected() {
     fs::rename(from, to).unwrap();
     nodes.start_with(0, &options("redb"));
     assert_eq!(holds(&nodes, 0), holds(&nodes, 1));
-    // Likewise beside a directory that was emptied but for it.
+    // The file is also rejected in an otherwise empty directory.
     let lone = nodes.folder.path().join("lone");
     fs::create_dir(&lone).unwrap();
     fs::copy(dir.join(FILE), lone.join(FILE)).unwrap();

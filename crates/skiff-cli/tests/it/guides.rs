@@ -13,19 +13,20 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::common::{SKIFF, Wait, said};
 
-/// A whole page takes no longer.
+/// The timeout for all commands of one page.
 const PATIENCE: Duration = Duration::from_secs(50);
 
 fn read(page: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page)).unwrap()
 }
 
-/// The blocks of shell commands of a page.
+/// The shell blocks of a page.
 fn blocks_of(text: &str) -> impl Iterator<Item = &str> {
     text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap())
 }
 
-/// Those that use the program as it is installed, in their order, as one script.
+/// Joins the page's shell blocks, in order, into one script. Omits the blocks that use `cargo`
+/// instead of the installed program.
 fn script_of(page: &str) -> String {
     let text = read(page);
     let blocks = blocks_of(&text).filter(|block| !block.contains("cargo "));
@@ -34,8 +35,8 @@ fn script_of(page: &str) -> String {
     script
 }
 
-/// A loopback host for one page alone: the pages name the same ports, and may run side by side in one process or in
-/// several. Numbers of processes stay below 2^22.
+/// A unique loopback address for one page. The pages use the same ports, and may run concurrently
+/// in one process or in several. Process IDs are below 2^22.
 fn own_host() -> String {
     static NEXT: AtomicU8 = AtomicU8::new(0);
     let [_, high, middle, low] = process::id().to_be_bytes();
@@ -44,7 +45,7 @@ fn own_host() -> String {
     format!("127.{}.{middle}.{low}", (high + 64 * page).max(1))
 }
 
-/// Runs it in an empty folder.
+/// Runs the page's script in an empty directory.
 fn run(page: &str) {
     let folder = tempfile::tempdir().unwrap();
     let host = own_host();
@@ -74,7 +75,8 @@ fn run(page: &str) {
     assert!(is_well, "{page} ended with {status:?}:\n{said}");
 }
 
-/// The process groups of the shell and of all that runs in its folder: each job has one of its own.
+/// The process groups of the shell and of every process that runs in its directory. Each job has
+/// its own group.
 fn groups_in(folder: &Path, shell: u32) -> Vec<i32> {
     let mut groups = vec![i32::try_from(shell).unwrap()];
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -110,7 +112,8 @@ fn configuring_a_node() {
     run("docs/configuration.md");
 }
 
-/// What the program says if it is asked for help after these words: it has looked at them by then.
+/// The program's output for `words` followed by `--help`. The program parses `words` first, so
+/// invalid arguments give an error.
 fn help_after(words: &[&str]) -> Result<String, String> {
     let output = Command::new(SKIFF).args(words).arg("--help").output().unwrap();
     if output.status.success() { Ok(said(&output)) } else { Err(said(&output)) }
@@ -125,7 +128,7 @@ fn every_page_is_in_the_table_of_contents() {
     }
 }
 
-/// All pages for people who use the program or build it.
+/// All pages for users and contributors.
 fn pages() -> Vec<(String, String)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let files = fs::read_dir(folder)
@@ -137,13 +140,13 @@ fn pages() -> Vec<(String, String)> {
     names.map(|name| (name.clone(), read(&name))).collect()
 }
 
-/// The pieces of code within the lines of a page.
+/// The inline code spans of a page.
 fn code_in(text: &str) -> Vec<String> {
     let prose: String = text.split("```").step_by(2).collect();
     prose.split('`').skip(1).step_by(2).map(|code| code.replace('\n', " ")).collect()
 }
 
-/// Commands that take long, or are only mentioned, are not run; but the program knows them.
+/// Slow commands, and those that are only mentioned, are not run, but the program must accept them.
 #[test]
 fn every_command_that_a_page_names_is_known() {
     let mut count = 0;
@@ -159,7 +162,7 @@ fn every_command_that_a_page_names_is_known() {
                 (!other_programs.iter().any(|other| build.contains(other))).then_some(words)
             });
             let Some(words) = words.or_else(|| command.strip_prefix("skiff ")) else { continue };
-            // `skiff COMMAND --help` stands for any.
+            // `COMMAND` in `skiff COMMAND --help` is a placeholder.
             if words.starts_with("COMMAND") || words.starts_with("help") {
                 continue;
             }
@@ -176,7 +179,7 @@ fn every_command_that_a_page_names_is_known() {
     assert!(count > 60, "only {count} commands were found");
 }
 
-/// The options that the guides name are those of `skiff serve`, with values that it takes.
+/// Every option in the guides exists, and `skiff serve` accepts the values given for it.
 #[test]
 fn every_option_that_a_guide_names_is_known() {
     let guides = ["docs/options.md", "docs/operating.md", "docs/configuration.md"];

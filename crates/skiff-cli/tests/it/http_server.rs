@@ -1,4 +1,4 @@
-//! What a node that serves shows over HTTP.
+//! The HTTP endpoints of a running node.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use skiff::{METRICS, Metric, MetricKind};
 
 use crate::common::{Cluster, PATIENCE, Server, eventually, free_address, said, skiff, such_that};
 
-/// What comes back for these bytes, until the other side closes or says nothing more.
+/// Sends a raw request, and reads the response until the server closes the connection.
 pub(crate) fn say(endpoint: &str, request: &str) -> String {
     let mut stream = TcpStream::connect(endpoint).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -29,7 +29,7 @@ pub(crate) fn ask(endpoint: &str, method: &str, path: &str) -> (u16, String) {
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
-/// Three nodes, of which the first has a endpoint.
+/// Three nodes, and the address of the first node's HTTP endpoint.
 fn cluster() -> (Cluster, String) {
     let endpoint = free_address();
     let options = |node| if node == 0 { vec!["--metrics", endpoint.as_str()] } else { Vec::new() };
@@ -43,8 +43,8 @@ pub(crate) fn values(text: &str, name: &str) -> BTreeMap<String, f64> {
     lines.map(|(labels, value)| (labels.to_owned(), value.parse().unwrap())).collect()
 }
 
-/// All metrics, once this one is at least as large: a node may hear a little later than its client what is
-/// committed.
+/// Returns all metrics once `name` has reached `least`. A node may learn of a commit slightly later
+/// than the client does.
 #[track_caller]
 fn metrics_with(endpoint: &str, name: &str, least: f64) -> String {
     eventually(&format!("{name} to reach {least}"), || {
@@ -154,7 +154,7 @@ fn http_server_answers_unsupported_requests_without_side_effects() {
     assert!(say(&endpoint, "nonsense\r\n\r\n").starts_with("HTTP/1.1 400"));
     let long = format!("GET /{} HTTP/1.1\r\n\r\n", "x".repeat(100_000));
     let mut stream = TcpStream::connect(&endpoint).unwrap();
-    // It may hang up before all of it is written.
+    // The server may close the connection before the whole request is written.
     let _refused = stream.write_all(long.as_bytes());
     let mut answer = Vec::new();
     let _refused = stream.read_to_end(&mut answer);
@@ -162,14 +162,14 @@ fn http_server_answers_unsupported_requests_without_side_effects() {
     assert_eq!(ask(&endpoint, "GET", "/livez"), (200, "ok\n".to_owned()));
 }
 
-/// Each line of the log says of which node it is, and where that stood.
+/// Each log line names its node, and that node's term and index.
 #[test]
 fn the_log_names_node_term_and_index() {
     let listen = free_address();
     let mut server =
         Server::start(&["--dev", "--listen", &listen, "--id", "solo", "--log", "info"]);
     let line = server.hear("state=leader");
-    // In spans, so that whoever collects them can ask for all that happened in a term.
+    // These are span fields, so that a log collector can select all events of a term.
     assert!(line.contains("node{name=\"solo\" term=2 index=2}: "), "{line}");
 }
 
@@ -214,7 +214,7 @@ fn a_malformed_metrics_address_is_explained() {
     assert!(said(&refused).contains("remove the scheme"), "{}", said(&refused));
 }
 
-/// The page for operators lists what there is, and nothing else.
+/// `docs/monitoring.md` lists exactly the metrics that exist.
 #[test]
 fn each_metric_is_documented() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/monitoring.md");

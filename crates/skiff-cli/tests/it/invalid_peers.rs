@@ -1,4 +1,4 @@
-//! What arrives at the port of a node and is none of ours, while the cluster goes on serving.
+//! Invalid traffic on a node's port, during which the cluster must keep serving.
 
 use std::{
     io::{ErrorKind, Read, Write},
@@ -8,7 +8,7 @@ use std::{
 
 use crate::common::{Cluster, PATIENCE, Server, said};
 
-/// The checksum that the protocol uses, bit by bit.
+/// A bitwise implementation of the protocol's checksum.
 fn crc32c(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(u32::MAX, |sum, byte| {
         (0..8).fold(sum ^ u32::from(*byte), |sum, _| (sum >> 1) ^ (0x82f6_3b78 * (sum & 1)))
@@ -21,7 +21,7 @@ fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// The first bytes of a socket of version 1, on this lane of this connection.
+/// The version 1 preamble of a socket for `lane` of `connection`.
 fn preamble(lane: u8, connection: u128) -> Vec<u8> {
     let mut bytes = b"\x89SKIFF\r\n\x01\0\x01\0".to_vec();
     bytes.extend([lane, 0, 0, 0]);
@@ -35,10 +35,10 @@ fn connect(address: &str) -> TcpStream {
     stream
 }
 
-/// Waits until the other side closes: by an end or by a reset. What it said until then.
+/// Waits until the node closes or resets the connection, and returns the bytes that it sent.
 fn until_closed(stream: TcpStream) -> Vec<u8> {
     let mut answer = Vec::new();
-    // No answer may be without end.
+    // The limit guards against an endless response.
     match stream.take(1 << 20).read_to_end(&mut answer) {
         Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
             panic!("it stays open, after {} bytes", answer.len())
@@ -47,7 +47,7 @@ fn until_closed(stream: TcpStream) -> Vec<u8> {
     }
 }
 
-/// Puts one key after another while this is done; how many were put.
+/// Puts keys while `work` runs, and returns how many were put.
 fn put_meanwhile(cluster: &Cluster, work: impl FnOnce() + Send) -> usize {
     thread::scope(|scope| {
         let work = scope.spawn(work);
@@ -61,7 +61,7 @@ fn put_meanwhile(cluster: &Cluster, work: impl FnOnce() + Send) -> usize {
     })
 }
 
-/// All that was put is there, and no node has ended.
+/// Asserts that all `put` keys exist, and that every node is still running.
 fn goes_on(mut cluster: Cluster, put: usize) {
     assert_eq!(said(&cluster.run(&["list"])).lines().count(), put);
     assert!(cluster.servers.iter_mut().flatten().all(Server::runs));
@@ -94,13 +94,14 @@ fn frame_declaring_four_gigabytes_is_rejected_at_its_header() {
                 stream.write_all(&preamble(lane, connection)).unwrap();
                 stream
             });
-            // Only what is welcome gets as far as a frame.
+            // The node reads frames only after it has accepted the preamble.
             for stream in &mut lanes {
                 let mut welcome = [0; 20];
                 stream.read_exact(&mut welcome).unwrap();
                 assert_eq!(&welcome[12..14], [1, 0], "the version that is spoken");
             }
-            // A length, a checksum of what never comes, and a sound checksum of these two.
+            // A frame header: a length, the checksum of a payload that is never sent, and a valid
+            // checksum of those two fields.
             let header = sealed([u32::MAX.to_le_bytes(), [0; 4]].concat());
             lanes[1].write_all(&header).unwrap();
             lanes.into_iter().for_each(|lane| drop(until_closed(lane)));

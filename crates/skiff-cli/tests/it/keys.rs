@@ -1,4 +1,4 @@
-//! `put`, `get`, `delete`, `list` and `status`, against a node that runs.
+//! `put`, `get`, `delete`, `list` and `status` against a running node.
 
 use std::{
     io::Write,
@@ -7,7 +7,7 @@ use std::{
 
 use crate::common::{SKIFF, Server, free_address, said, skiff};
 
-/// A node by itself, in memory.
+/// A single in-memory node.
 struct Node {
     address: String,
     _server: Server,
@@ -25,7 +25,7 @@ impl Node {
         skiff(&[args, &["--nodes", &self.address]].concat())
     }
 
-    /// What a command prints that does as it is told.
+    /// Runs a command that must succeed, and returns its stdout.
     fn print(&self, args: &[&str]) -> String {
         let output = self.run(args);
         assert!(output.status.success(), "{args:?}: {}", said(&output));
@@ -142,7 +142,8 @@ fn status_shows_the_leader_and_unresponsive_nodes() {
     assert_eq!(none.status.code(), Some(1), "{}", said(&none));
 }
 
-/// What did not fit onto a disk was taken for all there is by whoever looked at the exit code.
+/// Otherwise a script that checks the exit code would take output truncated by a full disk as
+/// complete.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_result_that_cannot_be_written_is_a_failure() {

@@ -1,4 +1,4 @@
-//! `skiff log`: what it shows and what it finds, on the directory of a node that is gone.
+//! The output and findings of `skiff log` on the directory of a killed node.
 
 use std::{fs, path::PathBuf};
 
@@ -8,7 +8,7 @@ use crate::common::{Server, free_address, path, said, segments, skiff};
 struct Written {
     folder: tempfile::TempDir,
     listen: String,
-    /// The file SYNCED before the last write.
+    /// The contents of `SYNCED` before the last write.
     synced_before: Vec<u8>,
 }
 
@@ -75,11 +75,11 @@ fn torn_last_record_is_dropped_and_reported() {
     let file = segments(&written.dir()).remove(0);
     let mut bytes = fs::read(&file).unwrap();
     let last = bytes.windows(10).position(|window| window == b"two-of-two").unwrap();
-    // No power cut makes a file shorter that had its length from the beginning.
+    // A power cut cannot shorten a preallocated file, so a short file means lost data.
     fs::write(&file, &bytes[..last + 3]).unwrap();
     let (code, text) = written.verify();
     assert!(code == Some(5) && text.contains("has lost data"), "{text}");
-    // A write that is torn was never recorded as synced.
+    // A torn write was never recorded as synced.
     fs::write(written.dir().join("SYNCED"), &written.synced_before).unwrap();
     bytes[last + 3..].fill(0);
     fs::write(&file, &bytes).unwrap();
@@ -87,7 +87,7 @@ fn torn_last_record_is_dropped_and_reported() {
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains("looks torn"), "{text}");
 
-    // The node starts without it, says so, and goes on.
+    // The node discards the torn write, reports that, and keeps running.
     let mut server = written.serve();
     server.hear("looks torn");
     let get = |key| said(&skiff(&["get", key, "--nodes", &written.listen]));

@@ -1,5 +1,5 @@
-//! `skiff log` on directories that are damaged in every way: what it says, that it ends with the exit
-//! code that it promises, and that it changes nothing.
+//! `skiff log` on directories with each kind of corruption. The tests check its output, its exit
+//! code, and that it modifies nothing.
 
 mod hostile;
 mod other_files;
@@ -30,7 +30,7 @@ const SOUND: i32 = 0;
 const CANNOT: i32 = 1;
 const DAMAGED: i32 = 5;
 
-/// Every way to look at a directory.
+/// Every subcommand and output format that inspects a directory.
 const LOOKS: [&[&str]; 7] = [
     &["dump"],
     &["dump", "--json"],
@@ -41,8 +41,8 @@ const LOOKS: [&[&str]; 7] = [
     &["export", "--json"],
 ];
 
-/// The directory of a node `a` in a cluster of so many voters, with entries 2 to 9 of term 1 and 10 to
-/// 13 of term 2, each entry in a batch of its own, in several files.
+/// The directory of node `a` in a cluster with a given number of voters. Its log has entries 2 to 9
+/// of term 1 and 10 to 13 of term 2, each in its own batch, across several segments.
 struct Kept {
     folder: tempfile::TempDir,
 }
@@ -99,7 +99,7 @@ impl Kept {
         self.file("snapshot-00000000000000000001-00000000000000000001")
     }
 
-    /// Flips a bit in what the entries with these indexes hold; the file of the last one.
+    /// Flips a bit in the payload of each of these entries. Returns the segment of the last one.
     fn flip(&self, indexes: &[u64]) -> PathBuf {
         let holding = |value: &[u8]| {
             segments(&self.dir()).into_iter().find_map(|file| {
@@ -122,7 +122,7 @@ impl Kept {
         look(&self.dir(), how)
     }
 
-    /// What is said on stdout, and the exit code that it must be.
+    /// Asserts the command's exit code, and returns its stdout.
     fn out(&self, how: &[&str], exit: i32) -> String {
         let output = self.look(how);
         assert_eq!(output.status.code(), Some(exit), "{how:?}: {}", said(&output));
@@ -154,13 +154,14 @@ fn open(dir: &Path) -> Result<(Store, Recovered), StoreError> {
     Ok((store, recovered))
 }
 
-/// Starts on the directory, as far as that takes no other node: what a plan should have said.
+/// Performs the part of a start that needs no peers. Returns the result that a repair plan should
+/// have predicted.
 fn start(dir: &Path) -> &'static str {
     let Ok((store, recovered)) = open(dir) else { return "refuses" };
     let is_member = store.identity.standing == Standing::Member;
     let snapshot = store.snapshots.newest().ok().flatten().map(|(meta, _)| meta.position);
     match is_member {
-        // A snapshot tells who the others are.
+        // A snapshot names the other members.
         _ if store.identity.standing == Standing::Lost && snapshot.is_some() => "begins_anew",
         _ if store.identity.standing == Standing::Lost => "refuses",
         false => "new",
@@ -200,7 +201,8 @@ fn says(text: &str, all: &[&str]) {
     }
 }
 
-/// Everything that would tell of a change: names, kinds, rights, times, lengths, and what is in them.
+/// Everything that would reveal a modification: paths, types, permissions, times, sizes and
+/// contents.
 fn state(dir: &Path) -> Vec<(PathBuf, u32, i64, i64, u64, Vec<u8>)> {
     let mut found = Vec::new();
     let mut paths = vec![dir.to_owned()];
@@ -218,8 +220,9 @@ fn state(dir: &Path) -> Vec<(PathBuf, u32, i64, i64, u64, Vec<u8>)> {
     found
 }
 
-/// Looks in every way there is: none of them changes anything, none panics, and all end with a code that
-/// is promised, and with words if it is not 0.
+/// Runs every command in [`LOOKS`], and returns the exit codes. Asserts that no command modifies
+/// the directory or panics, that each code is a documented one, and that each failure prints a
+/// message.
 fn look_in_every_way(dir: &Path) -> Vec<i32> {
     let before = state(dir);
     let codes = LOOKS.iter().map(|how| {
@@ -258,7 +261,7 @@ fn every_log_command_accepts_an_intact_directory() {
     assert!(words.starts_with("2/t1  time 1002  kind 1  put \"key-2\", 12 bytes\n"), "{words}");
 }
 
-/// A node keeps some of its log behind its newest snapshot: each such directory was called damaged.
+/// A node retains some entries that its newest snapshot covers, so such a directory is valid.
 #[test]
 fn snapshot_in_the_middle_of_the_log_is_not_corruption() {
     let kept = Kept::of_cluster(1);
@@ -331,7 +334,7 @@ fn each_of_several_log_gaps_is_reported() {
     assert_eq!(kept.export(DAMAGED).len(), 9);
 }
 
-/// The cluster gives back what is damaged; how much of the log that is, is told from then on.
+/// Peers supply the corrupt entries, and the tools then report how much of the log was repaired.
 #[test]
 fn log_tools_count_repair_chunks() {
     let kept = Kept::of_cluster(3);
@@ -355,18 +358,18 @@ fn repair_plan_advises_a_restore_for_a_corrupt_sole_voter() {
     assert_eq!(kept.export(DAMAGED).len(), 11);
 }
 
-/// The last write before a crash, of which a part is not there.
+/// Part of the last write before a crash is missing.
 #[test]
 fn torn_write_is_reported_but_is_not_corruption() {
     let kept = Kept::of_cluster(3);
     let store = kept.open();
-    // As after `kill -9`: no mark of the end.
+    // As after `kill -9`, the copy has no marker of a clean shutdown.
     let copy = tempfile::tempdir().unwrap();
     for file in fs::read_dir(kept.dir()).unwrap().map(|file| file.unwrap().path()) {
         fs::copy(&file, copy.path().join(file.file_name().unwrap())).unwrap();
     }
     drop(store);
-    // Files that are made ahead hold none.
+    // Preallocated segments contain no batch.
     let last_batch = |file: &PathBuf| {
         fs::read(file).unwrap().windows(8).rposition(|window| window == b"SKIFFBAT")
     };
@@ -398,7 +401,7 @@ fn repair_plan_gives_the_reason_and_remedy_for_each_refusal() {
     let refusal = |spoil: &dyn Fn(&Kept), exit, why: &[&str], advice: &[&str]| {
         told("refuses", spoil, exit, why, advice);
     };
-    // The others are known: they can do without what is here.
+    // The node knows its peers, which do not need its data, so it can rejoin.
     let return_of = |spoil: &dyn Fn(&Kept), why: &[&str]| {
         told(
             "begins_anew",
@@ -478,7 +481,7 @@ fn newer(file: &Path) {
     fs::write(file, bytes).unwrap();
 }
 
-/// All that stands in other files is shown, although the log could not be opened.
+/// The entries in the other segments are exported, although the log cannot be opened.
 #[test]
 fn a_file_that_cannot_be_opened_hides_no_other() {
     let kept = Kept::of_cluster(3);
@@ -531,12 +534,12 @@ fn symlinked_segments_are_followed_or_reported() {
     symlink(&file, &file).unwrap();
     assert_eq!(look_in_every_way(&kept.dir())[2..], [CANNOT; 5]);
     fs::remove_file(&file).unwrap();
-    // It reaches from entry 1 on, and nothing that is left says so but the next one.
+    // The lost segment starts at entry 1, and only the next segment shows that it existed.
     symlink("/dev/zero", &file).unwrap();
     assert_eq!(look_in_every_way(&kept.dir()), [DAMAGED; 7]);
 }
 
-/// What could be read is not read at all if it says that it is short and is longer than memory.
+/// A file whose header declares a short length is not read in full, because it may exceed memory.
 #[test]
 fn oversized_snapshot_file_is_reported_as_corrupt() {
     let kept = Kept::of_cluster(3);
@@ -547,7 +550,7 @@ fn oversized_snapshot_file_is_reported_as_corrupt() {
     says(&said(&output), &["is corrupt at byte", "the checksum of its content is wrong"]);
 }
 
-/// Flips a bit of what holds this value in each file of the log.
+/// Flips a bit of `value` in each segment that contains it.
 fn flip_value(dir: &Path, value: &str) {
     for file in segments(dir) {
         let mut bytes = fs::read(&file).unwrap();

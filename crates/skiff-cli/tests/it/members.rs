@@ -1,4 +1,4 @@
-//! Members come, go and come back, as real processes with real files.
+//! Members join, leave and rejoin, as real processes with real files.
 
 #[cfg(target_os = "linux")]
 mod host_names;
@@ -81,7 +81,7 @@ fn cluster_grows_to_three_nodes_and_each_is_replaced() {
     nodes.ok(&["put", "k", "v"]);
     let (_, address) = waiting(&mut nodes);
     nodes.ok(&["member", "add", &address]);
-    // Another asks by itself, of one that is not the founder.
+    // The third node asks to join by itself, through a member that did not bootstrap the cluster.
     let third = nodes.add();
     nodes.serve(third, &["--peers", &address]);
     until_members(&nodes, &["n0 voter", "n1 voter", "n2 voter"]);
@@ -120,7 +120,7 @@ fn cluster_shrinks_to_one_node_and_grows_again() {
     let address = nodes.addresses[leader].clone();
     for other in others {
         nodes.kill(other);
-        // It stays out, until it is told to begin anew.
+        // The removed node stays out of the cluster until it is started with `--rejoin`.
         nodes.serve(other, &["--peers", &address]);
         nodes.server(other).hear("--rejoin");
         assert!(!nodes.server(other).ended().success());
@@ -157,13 +157,14 @@ fn wiped_node_rejoins_with_its_original_flags() {
     let wiped = kill_follower(&mut nodes);
     fs::remove_dir_all(nodes.dir(wiped)).unwrap();
     nodes.start(wiped);
-    // The others wait a while, in case it is only another of its name.
+    // The peers wait before they replace the member, in case this is a second node with the same
+    // name.
     nodes.server(wiped).hear("the node replaces that member");
     nodes.server(wiped).hear("follows");
     assert_all_vote(&mut nodes);
 }
 
-/// Nobody is told: what it is started with is all that changes.
+/// No admin request is needed: only the node's own options change.
 #[test]
 fn node_restarted_at_a_new_address_stays_a_member() {
     let mut nodes = formed();
@@ -177,7 +178,7 @@ fn node_restarted_at_a_new_address_stays_a_member() {
     assert_all_vote(&mut nodes);
 }
 
-/// Its log is gone, which nobody can mend. All else stays in the directory.
+/// The whole log is deleted, which cannot be repaired. All other files stay in the directory.
 #[test]
 fn node_that_lost_its_log_rejoins() {
     let mut nodes = formed();
@@ -194,7 +195,8 @@ fn node_that_lost_its_log_rejoins() {
     assert!(files(&dir).iter().any(is_aside), "{:?}", files(&dir));
 }
 
-/// A copy of its directory was put back, from before it was opened last. The same process goes on as a new node.
+/// The directory is replaced by a copy from before the node's last start. The same process then
+/// continues as a new node.
 #[test]
 fn node_with_a_stale_data_directory_rejoins() {
     let mut nodes = formed();
@@ -226,7 +228,7 @@ fn membership_change_ends_without_a_retry_after_the_leader_is_killed() {
     let leader = leader(&nodes);
     let gone = (leader + 1) % 4;
     let (_, address) = waiting(&mut nodes);
-    // The caller gives up at once: the node is on its way to be a voter.
+    // The client times out almost at once, while the new node is still becoming a voter.
     let name = name(gone);
     let at = nodes.addresses[leader].clone();
     let args = ["member", "replace", &name, &address, "--nodes", &at, "--timeout", "30ms"];

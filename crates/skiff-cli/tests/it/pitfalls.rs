@@ -1,5 +1,5 @@
-//! Mistakes that other implementations made with the directories of real processes, each a test
-//! under its name.
+//! Bugs of other implementations that involve data directories, tested with real processes. Each
+//! test is named after its pitfall.
 
 use std::{fs, path::Path};
 
@@ -18,20 +18,21 @@ fn put(cluster: &Cluster, key: &str) {
     assert!(output.status.success(), "{}", said(&output));
 }
 
-/// Whether the cluster does this within a second.
+/// Whether the client command succeeds within a second.
 fn in_a_second(cluster: &Cluster, args: &[&str]) -> bool {
     skiff(&[args, &["--nodes", &cluster.nodes(), "--timeout", "1s"]].concat()).status.success()
 }
 
-/// How many voters the nodes count, each for itself.
+/// The number of voters that each node reports.
 fn voters(cluster: &Cluster) -> Vec<String> {
     let status = said(&cluster.run(&["status", "--json"]));
     let counts = status.split("\"voters\":").skip(1);
     counts.map(|text| text.chars().take_while(char::is_ascii_digit).collect()).collect()
 }
 
-/// A copied directory gave two live nodes of one id. The copy is refused, both addresses are named, and
-/// the original keeps its place; two processes on one directory cannot be.
+/// The bug: a copied directory gave two live nodes with one ID. Here the copy is rejected, the
+/// error names both addresses, and the original stays a member. Two processes cannot share a
+/// directory.
 #[test]
 fn cloned_directory() {
     let mut cluster = Cluster::formed();
@@ -59,7 +60,7 @@ fn cloned_directory() {
     clone.hear("stop the one that runs on a copy");
     put(&cluster, "beside-the-copy");
     clone.kill();
-    // The original is needed from now on, and is there.
+    // From here on, the quorum needs the original node.
     cluster.kill(0);
     put(&cluster, "with-the-original");
 
@@ -68,8 +69,8 @@ fn cloned_directory() {
     assert!(!twice.status.success() && said(&twice).contains(&holder), "{}", said(&twice));
 }
 
-/// The directory of a node was emptied, and it was started again with the same `--bootstrap`: it is the
-/// founder of nothing, and ends when it meets the others.
+/// A node restarts with an empty directory and the same `--bootstrap`. Its new cluster must not
+/// replace the existing one, so the node exits when it meets its former peers.
 #[test]
 fn bootstrap_on_lost_disk() {
     let mut cluster = Cluster::formed();
@@ -87,7 +88,7 @@ fn bootstrap_on_lost_disk() {
     assert!(said(&cluster.run(&["get", "key"])).contains("value"), "the others serve");
 }
 
-/// Two of three came back empty and founded a cluster beside the data.
+/// The bug: two of three nodes restarted empty, and bootstrapped a second cluster without the data.
 #[test]
 fn two_of_three_wiped() {
     let mut cluster = Cluster::formed();
@@ -112,8 +113,8 @@ fn two_of_three_wiped() {
     assert_eq!(voters(&cluster), ["3", "0", "0"]);
 }
 
-/// A node that was given no name lost its directory, and became a fourth voter under a new name. It
-/// takes its own place, known by its address; three voters there were, and three there are.
+/// The bug: an unnamed node lost its directory, and became a fourth voter under a new name. Here
+/// the node is recognised by its address and replaces its old member, so three voters remain.
 #[test]
 fn wiped_without_a_name() {
     let mut cluster = Cluster::new();

@@ -1,10 +1,10 @@
-//! What `skiff serve` refuses, and whether it says why and what to do.
+//! Starts that `skiff serve` refuses. Each error must give the cause and the remedy.
 
 use std::fs;
 
 use crate::common::{Cluster, Server, free_address, path, said, segments, skiff};
 
-/// A directory that one node has written to and left.
+/// The directory of a single node that was killed after a write.
 fn written(listen: &str) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("data");
@@ -22,7 +22,7 @@ const USAGE: i32 = 2;
 const DAMAGED: i32 = 5;
 const LISTEN: i32 = 6;
 
-/// Serves the directory again, which must be refused with this exit code; what was said.
+/// Starts a node on the directory, asserts that it exits with code `exit`, and returns its output.
 fn refused(exit: i32, folder: &tempfile::TempDir, listen: &str, more: &[&str]) -> String {
     let dir = folder.path().join("data");
     let args = ["serve", "--listen", listen, "--data-dir", path(&dir)];
@@ -192,7 +192,7 @@ fn duplicate_node_name_is_rejected() {
         })
         .collect();
     let line = servers[0].hear("is already named `same`");
-    // Both are named: the one that was turned away, and the one that has the name.
+    // The message has the addresses of both the rejected node and the node that owns the name.
     let named = cluster.addresses.iter().filter(|address| line.contains(*address)).count();
     assert_eq!(named, 2, "{line}");
     assert!(servers.iter_mut().all(Server::runs), "they wait, to be corrected one at a time");

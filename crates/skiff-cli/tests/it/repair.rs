@@ -1,4 +1,4 @@
-//! Damaged directories of real processes: the nodes get back from each other what damage took.
+//! Real processes with corrupt directories, which repair the lost entries from each other.
 
 mod missing_tail;
 
@@ -31,7 +31,7 @@ fn damage(cluster: &Cluster, node: usize, numbers: std::ops::Range<usize>) {
     }
 }
 
-/// Whose directory it is, and how its log is.
+/// The identity of the node that owns the directory, from `skiff log dump`.
 fn identity(cluster: &Cluster, node: usize) -> serde_json::Value {
     let dump = skiff(&["log", "dump", path(&cluster.dir(node)), "--json"]);
     let text = String::from_utf8(dump.stdout).unwrap();
@@ -77,7 +77,7 @@ fn assert_repairs(mut cluster: Cluster, damaged: &[usize]) {
         let verify = skiff(&["log", "verify", path(&cluster.dir(node))]);
         assert_eq!(verify.status.code(), Some(0), "{}", said(&verify));
     }
-    // Two that were damaged serve without the third.
+    // Two repaired nodes serve without the third.
     (0..2).for_each(|node| cluster.start(node));
     assert_all_is_there(&cluster);
 }
@@ -99,7 +99,8 @@ fn three_logs_corrupt_at_different_entries_are_all_repaired() {
     assert_repairs(cluster, &[0, 1, 2]);
 }
 
-/// What nobody has any more is not made up: all wait and say what is lost, until one file is put back.
+/// An entry that every voter has lost cannot be repaired. All nodes report the loss, and wait until
+/// one node's log is restored.
 #[test]
 fn entries_lost_on_every_voter_are_reported_until_a_copy_is_restored() {
     let mut cluster = written();
@@ -119,8 +120,8 @@ fn entries_lost_on_every_voter_are_reported_until_a_copy_is_restored() {
     assert_all_is_there(&cluster);
 }
 
-/// A node that is to refuse does so, with an exit code of its own, and leaves everything as it is; told
-/// otherwise, it is mended from then on.
+/// With `--on-lost-data refuse`, the node exits with a dedicated code and modifies nothing. With
+/// `repair`, it then repairs its log.
 #[test]
 fn on_lost_data_refuse_leaves_the_corrupt_directory_unchanged() {
     let mut cluster = written();

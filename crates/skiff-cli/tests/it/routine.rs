@@ -1,4 +1,5 @@
-//! Routine operations: certificates of another CA, wrong clocks, `sudo`, rejoining and memory limits.
+//! Routine operations: certificates of another CA, wrong clocks, `sudo`, rejoining and memory
+//! limits.
 
 use std::{fs, ops::Range};
 

@@ -1,4 +1,4 @@
-//! How the program ends when it is told to: with nothing left behind.
+//! Shutdown on a signal, which must leave nothing behind.
 
 use std::{
     fs,
@@ -13,7 +13,7 @@ use crate::common::{
     SKIFF, Server, end_of, eventually, free_address, path, said, skiff, such_that,
 };
 
-/// What a pipe holds.
+/// The capacity of a pipe.
 const PIPE: u64 = 64 << 10;
 
 fn send(pid: u32, signal: Signal) {
@@ -21,7 +21,7 @@ fn send(pid: u32, signal: Signal) {
     kill_process(pid, signal).unwrap();
 }
 
-/// The processes that were started with this folder in their arguments.
+/// The `serve` processes that have this directory in their arguments.
 fn processes_of(folder: &Path) -> Vec<String> {
     let all = fs::read_dir("/proc").unwrap().flatten();
     let lines = all.filter_map(|entry| fs::read(entry.path().join("cmdline")).ok());
@@ -29,7 +29,7 @@ fn processes_of(folder: &Path) -> Vec<String> {
     lines.filter(|line| line.contains(" serve ") && line.contains(path(folder))).collect()
 }
 
-/// A demonstration in the middle of its writing.
+/// Starts `skiff demo`, and returns once it has a leader and is writing.
 fn demonstration(folder: &Path) -> Child {
     let args = ["demo", "--commands", "100000000", "--kill", "0", "--dir", path(folder)];
     let mut demo = Command::new(SKIFF)
@@ -75,8 +75,8 @@ fn demo_nodes_exit_when_the_demo_is_killed() {
     eventually("the nodes to exit", || such_that(processes_of(folder.path()), Vec::is_empty));
 }
 
-/// The log is kept by somebody who has stopped reading it: a pipe that is full, a terminal that stands still. The node
-/// stood still with it.
+/// The reader of the node's log output may stop, as with a full pipe or a stalled terminal. That
+/// must not block the node.
 #[test]
 fn node_does_not_block_on_a_full_stderr_pipe() {
     let address = free_address();
@@ -90,7 +90,7 @@ fn node_does_not_block_on_a_full_stderr_pipe() {
     assert!(lines.map_while(Result::ok).any(|line| line.contains("leads in term")));
     let unread = node.stderr.take().unwrap();
     let mut put = 0;
-    // Until it is full but for less than a page.
+    // Writes until the pipe has at most a page free.
     while rustix::io::ioctl_fionread(&unread).unwrap() + 4096 < PIPE {
         put += 1;
         let done = skiff(&["put", "key", "value", "--nodes", &address]);

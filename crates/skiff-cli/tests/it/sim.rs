@@ -1,4 +1,4 @@
-//! `skiff sim`: what it prints, and how it ends.
+//! The output and exit codes of `skiff sim`.
 
 use std::fs;
 
@@ -9,14 +9,14 @@ use crate::common::{path, skiff};
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../skiff-sim/corpus");
 
-/// The exit code and what was printed: the result, and what stands beside it.
+/// Runs `skiff sim`, and returns its exit code, stdout and stderr.
 fn sim(args: &[&str]) -> (Option<i32>, String, String) {
     let output = skiff(&[&["sim"], args].concat());
     let words = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code(), words(&output.stdout), words(&output.stderr))
 }
 
-/// The object in the last line.
+/// The JSON object on the last line.
 fn last(text: &str) -> Value {
     serde_json::from_str(text.lines().last().unwrap()).unwrap()
 }

@@ -1,4 +1,4 @@
-//! The demonstration, the measurement, and the help.
+//! `skiff demo`, `skiff bench` and the help.
 
 use crate::common::{said, skiff};
 
@@ -33,7 +33,7 @@ fn demo_with_too_few_commands_is_a_usage_error() {
 fn benchmark_prints_one_json_object_per_line() {
     prints_one_object_a_line(&["--memory", "--clients", "1,8"]);
     prints_one_object_a_line(&["--reads", "--clients", "1,8"]);
-    // With it and without it.
+    // This mode measures both with and without a snapshot.
     prints_one_object_a_line(&["--snapshot", "4MiB", "--clients", "8"]);
 }
 

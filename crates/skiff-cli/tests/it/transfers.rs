@@ -1,8 +1,8 @@
-//! What is asked of the nodes themselves: that another leads, that they compare what they hold, what became of a position.
+//! Admin requests: leadership transfer, state comparison, and the commit status of a position.
 
 use crate::common::{Cluster, Server, free_address, said, skiff};
 
-/// What the node says of itself that leads.
+/// The status that the leader reports.
 fn leaders_status(cluster: &Cluster) -> serde_json::Value {
     let status = said(&cluster.run(&["status", "--json"]));
     let mut lines = status.lines().filter_map(|line| serde_json::from_str(line).ok());
@@ -10,7 +10,7 @@ fn leaders_status(cluster: &Cluster) -> serde_json::Value {
     leads.unwrap_or_else(|| panic!("nobody leads: {status}"))["status"].clone()
 }
 
-/// The node that leads.
+/// The index of the leader.
 fn leader(cluster: &Cluster) -> usize {
     let id = leaders_status(cluster)["id"].clone();
     (0..3).find(|node| id == format!("n{node}")).unwrap()

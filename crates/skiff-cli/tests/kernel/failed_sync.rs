@@ -1,5 +1,5 @@
-//! A sync that fails: from then on nobody knows what is on the medium, and a sync that is tried again
-//! would say that all is well.
+//! Failed syncs. After a failed sync, the contents of the disk are unknown, and a retried sync
+//! would wrongly report success.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::{
     traced::{Call, Trace, real},
 };
 
-/// One node by itself that was killed after a write.
+/// Returns a single node that was killed after a write.
 fn killed_after_a_write(history: &History) -> Nodes {
     let mut nodes = Nodes::formed(1);
     nodes.put(history, "before").unwrap();
@@ -21,7 +21,7 @@ fn killed_after_a_write(history: &History) -> Nodes {
     nodes
 }
 
-/// The node must end by itself, and have said this.
+/// Asserts that the node prints each text in `said` and exits with code 1.
 fn stops_with(nodes: &mut Nodes, said: &[&str]) {
     let server = nodes.server(0);
     let status = server.ended();
@@ -34,12 +34,12 @@ fn failed_sync_stops_the_node_and_restart_rewrites_the_last_write() {
     if !can_trace() {
         return;
     }
-    // The thread that writes syncs a vote and the leader's first entry before any command.
+    // The writer thread syncs a vote and the leader's first entry before any command.
     for at in [3, 4, 9] {
         let history = History::new();
         let mut nodes = killed_after_a_write(&history);
         let log = [real(&nodes.segment(0))];
-        // It fails late, so that an answer that does not wait for it comes first.
+        // The failure is delayed, so that a response that does not wait for the sync arrives first.
         let change = format!("fdatasync:error=EIO:delay_enter=100000:when={at}");
         let trace = Trace::start(&mut nodes, 0, &log, &[&change]);
         let pid = nodes.server(0).pid();
@@ -57,7 +57,7 @@ fn failed_sync_stops_the_node_and_restart_rewrites_the_last_write() {
         assert!(after.is_empty(), "nothing must be tried after a failed sync: {after:?}");
         let unsure = before.last().unwrap();
 
-        // All that was written is still shown by the kernel, whether it is on the medium or not.
+        // The page cache still has all written data, whether or not the data reached the disk.
         let trace = Trace::start(&mut nodes, 0, &log, &[]);
         nodes.check(&history);
         let pid = nodes.server(0).pid();
@@ -75,9 +75,9 @@ fn failed_sync_stops_the_node_and_restart_rewrites_the_last_write() {
     }
 }
 
-/// Of a directory that holds something, and of one that is new. The places: the end of the log that is
-/// written again, its name, IDENTITY and its name, and the mark of the opening; or, of a new directory,
-/// IDENTITY and its name, and the segment in its pieces and its name.
+/// In a used directory, the failing syncs are those of the rewritten log tail and its directory
+/// entry, `IDENTITY` and its directory entry, and the marker that opening the log writes. In a new
+/// directory, they are those of `IDENTITY`, the segment's chunks, and both directory entries.
 #[test]
 fn a_sync_that_fails_while_a_node_starts_refuses_the_start_and_loses_nothing() {
     if !can_trace() {

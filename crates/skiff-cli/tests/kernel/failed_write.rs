@@ -1,4 +1,4 @@
-//! A write that fails, or of which only a part goes in.
+//! Failed and partial writes.
 
 use std::{fs, process::Command, sync::Arc};
 
@@ -14,7 +14,8 @@ use crate::{
     traced::{Trace, real},
 };
 
-/// One node by itself that was killed after a write, with the calls of its log changed from then on.
+/// Kills a single node after a write, and restarts it with the fault `change` injected into the
+/// system calls on its log.
 fn changed(history: &History, change: &str) -> (Nodes, Trace) {
     let mut nodes = Nodes::formed(1);
     nodes.put(history, "before").unwrap();
@@ -52,10 +53,11 @@ fn write_is_not_acknowledged_on_enospc_and_the_node_resumes() {
         return;
     }
     let history = History::new();
-    // The third write is refused, and so are the next tries of it.
+    // The third write fails, and so do the next two attempts.
     let (mut nodes, _trace) = changed(&history, "pwrite64:error=ENOSPC:when=3..5");
     nodes.leader();
-    // A sole voter retries, and acknowledges only then: the check after the kill finds the key.
+    // A sole voter acknowledges only after a retry succeeds, so the check after the kill finds the
+    // key.
     if let Err(refused) = nodes.put(&history, "refused") {
         assert_eq!(refused.outcome(), Outcome::Unknown, "{refused}");
     }
@@ -74,18 +76,19 @@ fn write_is_not_acknowledged_on_enospc_and_the_node_resumes() {
     nodes.check(&history);
 }
 
-/// A new segment is filled with zeros. What the kernel says it did not write, and did not, is read as
-/// zeros as well: so this is a short write as it would really be.
+/// The fault hits the writes that fill a new segment with zeros. `strace` skips the whole write,
+/// but unwritten bytes also read as zeros, so the result equals that of a real short write.
 #[test]
 fn the_rest_of_a_short_write_is_written() {
     if !can_trace() {
         return;
     }
-    // Of the 64 pieces; later than the thread that writes the log gets to.
+    // `at` selects one of the segment's 64 chunks. The writer thread makes fewer calls than `at`,
+    // so the fault does not affect that thread.
     for (at, written) in [(20, 1), (40, 4096), (64, 262_143)] {
         let history = History::new();
         let mut nodes = Nodes::new(1);
-        // The file is not there yet, so that its folder stands for it.
+        // The segment does not exist yet, so `real` needs the directory to resolve its path.
         fs::create_dir(nodes.dir(0)).unwrap();
         let log = [real(&nodes.segment(0))];
         let change = format!("pwrite64:retval={written}:when={at}");
@@ -109,8 +112,8 @@ fn the_rest_of_a_short_write_is_written() {
     }
 }
 
-/// One node by itself whose kernel said that it had written the first 100 bytes of a batch, and had
-/// not; and where that batch begins.
+/// Returns a single node for which the kernel reported the first 100 bytes of a batch as written
+/// without writing them, and the offset of that batch.
 fn lied_to(history: &History) -> (Nodes, u64) {
     let (mut nodes, trace) = changed(history, "pwrite64:retval=100:when=4");
     let pid = nodes.server(0).pid();
@@ -121,7 +124,7 @@ fn lied_to(history: &History) -> (Nodes, u64) {
     (nodes, lost.place().0)
 }
 
-/// That it was lied to a node can only notice later, and it does.
+/// A node cannot detect a falsely reported write until later.
 #[test]
 fn silently_lost_write_is_detected_at_the_next_start() {
     if !can_trace() {
@@ -169,13 +172,13 @@ fn silently_lost_write_is_repaired_from_other_members() {
     nodes.check_that_all_agree(&history);
 }
 
-/// A limit on the size of files cuts a write off at any byte, and refuses the rest of it.
+/// A file size limit truncates a write at any chosen byte, and fails the rest of the write.
 #[test]
 fn partial_write_stops_the_node_and_is_never_applied() {
     for piece in [1, 160, 511, 512, 2900] {
         let history = History::of_values(3000);
         let mut nodes = Nodes::new(1);
-        // Without this, a process that goes beyond its limit is killed.
+        // Unless it ignores `SIGXFSZ`, a process that exceeds the limit is killed.
         let mut shell = Command::new("sh");
         shell.args(["-c", r#"trap "" XFSZ; exec "$@""#, "sh"]).args(nodes.program(0));
         nodes.start_as(0, shell);

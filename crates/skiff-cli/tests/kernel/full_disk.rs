@@ -1,4 +1,4 @@
-//! A disk that is full: nothing is acknowledged, the node stays, and goes on as soon as there is room.
+//! Full disks. The node acknowledges no writes, keeps running, and resumes once space is free.
 
 use std::{fs, time::Duration};
 
@@ -14,22 +14,22 @@ use crate::{
     requirements::works,
 };
 
-/// How long a segment of the log is made.
+/// The preallocated size of a log segment.
 const SEGMENT: u64 = 16 << 20;
-/// So large values fill a segment with few writes.
+/// Values of this size fill a segment in a few writes.
 const VALUE: usize = 900_000;
 
-/// Nodes of which one has a small disk.
+/// A cluster in which one node has a small disk.
 struct Small {
     nodes: Nodes,
     history: History,
     disk: Mounted,
-    /// Outlives what is mounted in it.
+    /// Outlives the mount inside it.
     _folder: tempfile::TempDir,
 }
 
 impl Small {
-    /// The first of so many nodes has a disk with room for so many segments.
+    /// Starts `count` nodes. The first node's disk has space for `segments` segments.
     fn new(count: usize, segments: u64) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         let disk = Mounted::tmpfs(&folder.path().join("disk"), segments * SEGMENT + (3 << 20))?;
@@ -40,7 +40,7 @@ impl Small {
         Some(Self { nodes, history: History::of_values(VALUE), disk, _folder: folder })
     }
 
-    /// Leaves so much room and writes until that is too little.
+    /// Leaves `room` bytes free, and writes until a write fails.
     fn write_until_full(&mut self, room: u64) -> (Ballast, CommandError) {
         let ballast = self.disk.fill_but(room);
         let most = SEGMENT / u64::try_from(VALUE).unwrap() + 1;
@@ -59,7 +59,7 @@ impl Small {
     }
 }
 
-/// The next segment lacks all of its bytes, some, or the last page.
+/// The next segment lacks space for all of its bytes, for some of them, or for its last page.
 #[test]
 fn node_rejects_writes_on_a_full_disk_and_resumes_when_space_is_freed() {
     for room in [0, 5 << 20, SEGMENT - PAGE] {
@@ -92,7 +92,7 @@ fn node_killed_and_restarted_on_a_full_disk_loses_nothing() {
         let kept = fs::metadata(small.nodes.dir(0).join("START-SPACE")).unwrap();
         assert_eq!(kept.len(), SEGMENT / 8);
     }
-    // Without its kept space, the node cannot start.
+    // Without the space reserved in `START-SPACE`, the node cannot start.
     small.nodes.kill(0);
     fs::remove_file(small.nodes.dir(0).join("START-SPACE")).unwrap();
     small.disk.fill_but(0);
@@ -152,14 +152,15 @@ fn a_full_copy_on_write_disk_refuses_writes_and_keeps_its_node() {
     nodes.check(&history);
 }
 
-/// The next segment does not fit, whether the node leads or follows: then it steps down.
+/// The node's next segment does not fit. The node may be a follower or the leader, which then steps
+/// down.
 #[test]
 fn cluster_keeps_serving_while_one_nodes_disk_is_full() {
     let Some(small) = Small::new(3, 4) else { return };
     goes_on(small, 5 << 20);
 }
 
-/// It has less than is kept in reserve, but it is not the one that takes commands.
+/// The follower has less free space than the reserve, but only the leader accepts commands.
 #[test]
 fn cluster_keeps_serving_while_a_follower_has_no_free_space() {
     let Some(mut small) = Small::new(3, 4) else { return };
@@ -174,7 +175,7 @@ fn cluster_keeps_serving_while_a_follower_has_no_free_space() {
 
 fn goes_on(mut small: Small, room: u64) {
     let ballast = small.disk.fill_but(room);
-    // Two segments of the others, and more.
+    // These writes fill more than two segments on the other nodes.
     for number in 0..40 {
         let _as_noted = small.nodes.put(&small.history, &format!("key-{number}"));
     }
@@ -186,7 +187,7 @@ fn goes_on(mut small: Small, room: u64) {
     assert!(fs::exists(small.nodes.dir(0)).unwrap());
 }
 
-/// An engine with a file of its own can find no space although the log still has some.
+/// An engine with its own file can run out of space while the log still has space.
 #[test]
 fn node_whose_engine_ran_out_of_space_continues_when_space_is_freed() {
     let folder = tempfile::tempdir().unwrap();
@@ -202,7 +203,7 @@ fn node_whose_engine_ran_out_of_space_continues_when_space_is_freed() {
         let put = ask(&["put", &format!("key-{number}"), &value]);
         assert!(put.status.success(), "{}", said(&put));
     }
-    // Within the time after which what was put is made durable in the engine.
+    // The disk fills up before the engine's idle checkpoint makes the writes durable.
     let ballast = disk.fill_but(0);
     server.hear("the disk is full, so the database waits");
     ballast.remove();
@@ -221,7 +222,8 @@ fn node_whose_engine_ran_out_of_space_continues_when_space_is_freed() {
     }
 }
 
-/// What the engine was to make durable last has no room: the program ends and says so, and does not wait for any.
+/// The engine's final checkpoint does not fit. The program reports the error and exits, without
+/// waiting for free space.
 #[test]
 fn node_whose_engine_is_out_of_space_exits_on_a_signal() {
     let folder = tempfile::tempdir().unwrap();

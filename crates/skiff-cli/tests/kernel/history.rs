@@ -1,4 +1,4 @@
-//! What was asked for and what was acknowledged: what every node must hold, and what it may.
+//! Attempted and acknowledged writes, which determine the values that a node must and may store.
 
 use std::{
     collections::BTreeMap,
@@ -11,16 +11,16 @@ use skiff_kv::{Command, Kv};
 
 use crate::common::PATIENCE;
 
-/// The numbers that were written to each key, in their order.
+/// The sequence numbers that were written to each key.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// A value is its number, and so many bytes more.
+    /// The number of padding bytes that follow the sequence number in a value.
     filler: usize,
     state: Mutex<State>,
     grown: Condvar,
 }
 
-/// What was written, as it stood at some time.
+/// The history at one point in time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     keys: BTreeMap<String, Key>,
@@ -32,8 +32,8 @@ pub(crate) struct State {
 struct Key {
     /// The last number that was acknowledged; zero if none was.
     acknowledged: u64,
-    /// The last number that may have taken effect. Nothing is written to the key any more if it is
-    /// another: what comes late would otherwise replace what came after it, and rightly.
+    /// The last number that may have taken effect. If it differs from `acknowledged`, the key is
+    /// not written again, because the delayed write could legitimately overwrite a later one.
     tried: u64,
 }
 
@@ -42,12 +42,12 @@ impl History {
         Self::default()
     }
 
-    /// With values of about this size.
+    /// Returns a history whose values have about `bytes` bytes.
     pub(crate) fn of_values(bytes: usize) -> Self {
         Self { filler: bytes, ..Self::default() }
     }
 
-    /// Writes to a key once, and takes note of how that ended.
+    /// Writes to a key once, and records the outcome.
     pub(crate) async fn put(&self, client: &Client<Kv>, key: &str) -> Result<(), CommandError> {
         let number = {
             let mut state = self.lock();
@@ -66,7 +66,7 @@ impl History {
                 state.acknowledged += 1;
                 self.grown.notify_all();
             }
-            // A promise: nobody may ever read this number.
+            // `NotApplied` guarantees that no read ever returns this number.
             Err(error) if error.outcome() == Outcome::NotApplied => entry.tried -= 1,
             Err(_) => state.unknown += 1,
         }
@@ -77,7 +77,7 @@ impl History {
         format!("{number}:{}", "x".repeat(self.filler))
     }
 
-    /// Waits until so many writes more are acknowledged.
+    /// Waits until `count` more writes are acknowledged.
     pub(crate) fn wait_for_more(&self, count: u64) {
         let mut state = self.lock();
         let wanted = state.acknowledged + count;
@@ -93,8 +93,8 @@ impl History {
         self.lock().clone()
     }
 
-    /// What is wrong with what a node holds, if it was read after it had applied all that was
-    /// acknowledged `before`.
+    /// Describes each lost or invalid value in `held`. The node must have applied every write that
+    /// was acknowledged in `before` by the time that `held` was read.
     pub(crate) fn wrong_with(
         &self,
         held: &BTreeMap<String, String>,
@@ -126,12 +126,12 @@ impl History {
 }
 
 impl State {
-    /// How many writes were acknowledged.
+    /// The number of acknowledged writes.
     pub(crate) const fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
-    /// Of how many writes nobody knows whether they took effect.
+    /// The number of writes with an unknown outcome.
     pub(crate) const fn unknown(&self) -> u64 {
         self.unknown
     }

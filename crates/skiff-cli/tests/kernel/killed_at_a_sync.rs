@@ -1,4 +1,4 @@
-//! `kill -9` at the very call that would make something durable.
+//! `kill -9` at the system call that would make data durable.
 
 use std::{os::unix::process::ExitStatusExt as _, sync::Arc};
 
@@ -17,7 +17,7 @@ fn must_have_been_killed(nodes: &mut Nodes, node: usize) {
     assert_eq!(status.signal(), Some(Signal::KILL.as_raw()), "node {node} ended so: {status}");
 }
 
-/// Kills one node by itself at a call, which may be of its opening or of its writing.
+/// Kills a single node at its `at`th `call`, which may occur while it opens or writes the log.
 fn kill_at(nodes: &mut Nodes, history: &History, call: &str, at: u32) {
     let _trace = Trace::start(nodes, 0, &[], &[&format!("{call}:signal=SIGKILL:when={at}")]);
     nodes.put_until_the_end(0, history, &format!("{call}-{at}-{}", history.now().acknowledged()));
@@ -33,7 +33,7 @@ fn single_node_killed_at_a_sync_keeps_acknowledged_writes() {
     let mut nodes = Nodes::formed(1);
     nodes.put(&history, "before").unwrap();
     nodes.kill(0);
-    // The first three, and both syncs of names, are of the opening.
+    // Opening the log makes the first three `fdatasync` calls and both directory syncs.
     for at in 1..=8 {
         kill_at(&mut nodes, &history, "fdatasync", at);
     }
@@ -50,7 +50,8 @@ fn node_killed_at_a_sync_of_its_first_start_bootstraps_on_restart() {
     }
     let history = History::new();
     let mut nodes = Nodes::new(1);
-    // IDENTITY, the pieces of the segment, the mark of the opening, IDENTITY again, the genesis.
+    // The syncs are those of `IDENTITY`, the segment's chunks, the marker that opening the log
+    // writes, `IDENTITY` again, and the genesis entry.
     for at in [1, 2, 30, 65, 66, 67, 68] {
         kill_at(&mut nodes, &history, "fdatasync", at);
     }
@@ -99,7 +100,7 @@ fn cluster_keeps_acknowledged_writes_when_a_majority_is_killed_at_a_sync() {
         };
         let _traces: Vec<Trace> = (0..3).map(start).collect();
         let load = Load::start(&nodes, &history, &format!("all-{at}"), 4);
-        // With two gone, nothing is written any more that the third could be killed at.
+        // Once two nodes are dead, the third makes no more syncs at which it could be killed.
         let killed = nodes.wait_until_ended(2);
         killed.into_iter().for_each(|node| must_have_been_killed(&mut nodes, node));
         for node in 0..3 {

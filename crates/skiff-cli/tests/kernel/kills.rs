@@ -1,4 +1,4 @@
-//! `kill -9` at any moment, again and again, while clients write.
+//! Repeated `kill -9` at random times while clients write.
 
 use std::{sync::Arc, thread, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::{
 };
 
 const WRITERS: usize = 6;
-/// Between two groups of writes lie about so many microseconds.
+/// The approximate interval between two group commits, in microseconds.
 const ROUND: u64 = 5000;
 
 #[test]
@@ -26,8 +26,8 @@ fn kill_9_at_two_hundred_moments_loses_nothing() {
     survive(200);
 }
 
-/// All writes to the logs are held up for a while before they are made: whoever acknowledged what it had
-/// only accepted would lose it.
+/// Every log write is delayed, so a node that acknowledged an entry before writing it would lose
+/// the entry.
 #[test]
 fn kill_9_before_late_writes_loses_nothing() {
     if !can_trace() {
@@ -63,9 +63,10 @@ fn survive(moments: u64) {
     let mut kills = 0;
     for _ in 0..moments {
         history.wait_for_more(rng.u64(1..301));
-        // What is acknowledged is acknowledged right after a sync. This is any moment.
+        // Acknowledgements directly follow a sync, so a random delay spreads the kills between
+        // syncs.
         thread::park_timeout(Duration::from_micros(rng.u64(..ROUND)));
-        // One of them, or all at once.
+        // Kills either one node or all nodes at once.
         let killed: Vec<usize> = match rng.usize(..5) {
             node @ 0..3 => vec![node],
             _ => vec![0, 1, 2],

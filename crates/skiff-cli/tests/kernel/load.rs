@@ -1,4 +1,4 @@
-//! Clients that write without a pause while nodes come and go.
+//! Clients that write continuously while nodes stop and restart.
 
 use std::sync::{
     Arc,
@@ -14,7 +14,7 @@ use crate::{
     nodes::{ATTEMPT, Nodes},
 };
 
-/// Each client writes to so many keys in turn.
+/// The number of keys that each client writes in rotation.
 const KEYS: usize = 4;
 
 pub(crate) struct Load {
@@ -36,7 +36,7 @@ impl Load {
         Self { writers: tasks, stop }
     }
 
-    /// Lets each finish the write it is at.
+    /// Stops the clients after their current writes.
     pub(crate) fn stop(mut self, nodes: &Nodes) {
         self.stop.store(true, Ordering::Relaxed);
         nodes.runtime().block_on(async {
@@ -48,7 +48,7 @@ impl Load {
 }
 
 async fn write(client: Client<Kv>, history: Arc<History>, name: String, stop: Arc<AtomicBool>) {
-    // A key is left alone after a write of which the effect is not known.
+    // A key is not used again after a write with an unknown outcome.
     let mut generations = [0; KEYS];
     let mut turn = 0;
     while !stop.load(Ordering::Relaxed) {

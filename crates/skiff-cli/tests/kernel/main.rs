@@ -1,6 +1,6 @@
-//! Real processes on the real kernel, whose disk fails: calls that fail or are late, by `strace`;
-//! full disks, by a small `tmpfs`; errors of write-back, by a file system on a loop device; and
-//! `kill -9`.
+//! Real processes with disk faults in the real kernel. `strace` fails or delays system calls, a
+//! small `tmpfs` provides a full disk, and a file system on a loop device causes write-back errors.
+//! Other tests use `kill -9`.
 //!
 //! A test that lacks a tool or root prints `skipped:` and the reason. With `CI` set it fails.
 
@@ -10,7 +10,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
-/// What a test needs of the machine, and what it says if that is not there.
+/// Checks for the tools and privileges that a test needs.
 mod requirements;
 
 mod history;

@@ -1,4 +1,4 @@
-//! File systems of the tests' own, small enough to be filled up.
+//! Private file systems that are small enough for a test to fill.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -18,10 +18,10 @@ use crate::{
     requirements::{privileged, works},
 };
 
-/// What both kinds of file system give out room by.
+/// The allocation unit of both kinds of file system.
 pub(crate) const PAGE: u64 = 4096;
 
-/// A file system, taken away when dropped.
+/// A file system that is unmounted when dropped.
 #[derive(Debug)]
 pub(crate) struct Mounted {
     at: PathBuf,
@@ -29,7 +29,7 @@ pub(crate) struct Mounted {
 }
 
 impl Mounted {
-    /// A file system in memory, with so many bytes. `None` where that is not allowed.
+    /// Mounts a `tmpfs` of `bytes` bytes. Returns `None` if mounting is not permitted.
     pub(crate) fn tmpfs(at: &Path, bytes: u64) -> Option<Self> {
         let user = geteuid().as_raw();
         let group = getegid().as_raw();
@@ -37,7 +37,7 @@ impl Mounted {
         Self::mount(at, &["-t", "tmpfs", "-o", &options, "tmpfs"])
     }
 
-    /// The file system in this file.
+    /// Mounts the file system in the file `image`.
     pub(crate) fn image(image: &Path, at: &Path) -> Option<Self> {
         Self::mount(at, &["-o", "loop", path(image)])
     }
@@ -52,13 +52,13 @@ impl Mounted {
         &self.at
     }
 
-    /// How many bytes can still be written.
+    /// The free space, in bytes.
     pub(crate) fn room(&self) -> u64 {
         let found = fstatvfs(File::open(&self.at).unwrap()).unwrap();
         found.f_bfree * found.f_frsize
     }
 
-    /// Writes or extends a file that leaves room for so many bytes.
+    /// Creates or extends a ballast file until only `bytes` bytes are free.
     pub(crate) fn fill_but(&self, bytes: u64) -> Ballast {
         let path = self.at.join("ballast");
         let mut file = File::options().create(true).append(true).open(&path).unwrap();
@@ -71,12 +71,12 @@ impl Mounted {
         Ballast { path }
     }
 
-    /// Writes all that waits to be written.
+    /// Flushes all pending writes.
     pub(crate) fn sync(&self) {
         syncfs(File::open(&self.at).unwrap()).unwrap();
     }
 
-    /// Takes it away now. If somebody still uses it that fails.
+    /// Unmounts the file system immediately. Panics if it is still in use.
     pub(crate) fn unmount(mut self) {
         assert!(works(privileged("umount").arg(&self.at)), "{} is in use", self.at.display());
         self.is_there = false;
@@ -86,13 +86,14 @@ impl Mounted {
 impl Drop for Mounted {
     fn drop(&mut self) {
         if self.is_there {
-            // Also if a test failed in the middle: when the last user is gone, at the latest.
+            // After a failed test the file system may be in use. A lazy unmount takes effect once
+            // the last user has gone.
             let _gone = privileged("umount").arg("--lazy").arg(&self.at).status();
         }
     }
 }
 
-/// A file that takes up room.
+/// A file that only occupies disk space.
 #[derive(Debug)]
 pub(crate) struct Ballast {
     path: PathBuf,
@@ -104,8 +105,8 @@ impl Ballast {
     }
 }
 
-/// Makes a file with an ext4 of so many bytes in it. It takes up no more room than what was written.
-/// Without a journal, which would turn the whole file system read-only when it cannot be written.
+/// Creates a sparse ext4 image of `bytes` bytes, and returns whether that succeeded. The image has
+/// no journal, because a failed journal write would make the whole file system read-only.
 pub(crate) fn make_ext4(image: &Path, bytes: u64) -> bool {
     File::create(image).unwrap().set_len(bytes).unwrap();
     let owner = format!("root_owner={}:{}", geteuid().as_raw(), getegid().as_raw());
@@ -123,8 +124,8 @@ pub(crate) fn make_ext4(image: &Path, bytes: u64) -> bool {
     works(make.arg(image))
 }
 
-/// Gives back the room that the zeros in a file take up. They are still read as zeros, but to write
-/// there needs room again.
+/// Deallocates the pages of a file that contain only zeros. They still read as zeros, but a write
+/// to them needs free space again.
 pub(crate) fn dig_holes(image: &Path) {
     let file = OpenOptions::new().read(true).write(true).open(image).unwrap();
     let zeros = vec![0; usize::try_from(PAGE).unwrap()];

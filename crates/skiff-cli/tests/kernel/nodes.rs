@@ -17,10 +17,10 @@ use crate::{
     history::History,
 };
 
-/// How long one write may take where it may fail.
+/// The timeout of a write that is allowed to fail.
 pub(crate) const ATTEMPT: Duration = Duration::from_secs(2);
 
-/// One node by itself, or several that form a cluster.
+/// A single node, or a cluster of several.
 pub(crate) struct Nodes {
     cluster: Cluster,
     client: Client<Kv>,
@@ -28,7 +28,7 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Not started yet.
+    /// Prepares `count` nodes without starting them.
     pub(crate) fn new(count: usize) -> Self {
         let cluster = Cluster::of(count);
         let runtime = runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
@@ -38,7 +38,7 @@ impl Nodes {
         Self { cluster, client, runtime }
     }
 
-    /// Started, and one of them leads.
+    /// Starts `count` nodes, and waits for a leader.
     pub(crate) fn formed(count: usize) -> Self {
         let mut nodes = Self::new(count);
         (0..count).for_each(|node| nodes.start(node));
@@ -46,7 +46,7 @@ impl Nodes {
         nodes
     }
 
-    /// The first file of a node's log, by the name that the system has for it.
+    /// The path of the first segment of a node's log.
     pub(crate) fn segment(&self, node: usize) -> PathBuf {
         self.dir(node).join("log-00000000000000000001")
     }
@@ -72,12 +72,12 @@ impl Nodes {
         &self.runtime
     }
 
-    /// Writes to a key that nothing was written to, once.
+    /// Writes once to a new key.
     pub(crate) fn put(&self, history: &History, key: &str) -> Result<(), CommandError> {
         self.runtime.block_on(history.put(&self.client(ATTEMPT), key))
     }
 
-    /// The page behind the last one of a node's first segment that was written.
+    /// The offset of the page after the last written page of a node's first segment.
     pub(crate) fn end_of_log(&self, node: usize) -> u64 {
         const PAGE: u64 = 4_096;
         let log = fs::read(self.segment(node)).unwrap();
@@ -85,7 +85,7 @@ impl Nodes {
         (u64::try_from(last).unwrap() / PAGE + 1) * PAGE
     }
 
-    /// Writes to one new key after the other until the node ends by itself.
+    /// Writes to new keys until the node exits.
     pub(crate) fn put_until_the_end(&mut self, node: usize, history: &History, name: &str) {
         let end = Instant::now() + PATIENCE;
         let client = self.client(ATTEMPT / 4);
@@ -99,7 +99,7 @@ impl Nodes {
         }
     }
 
-    /// Waits until so many of them have ended by themselves; which.
+    /// Waits until at least `count` nodes have exited, and returns their indexes.
     #[track_caller]
     pub(crate) fn wait_until_ended(&mut self, count: usize) -> Vec<usize> {
         eventually(&format!("{count} nodes to exit"), || {
@@ -109,31 +109,31 @@ impl Nodes {
         })
     }
 
-    /// Waits until one of them leads, with a majority; which.
+    /// Waits for a leader that a majority follows, and returns its index.
     pub(crate) fn leader(&self) -> usize {
         self.read_what_is_agreed();
         let leads = |node: &usize| self.status(*node).is_some_and(|it| it.state == "leader");
         eventually("a leader", || self.running().find(leads))
     }
 
-    /// A read that the leader answers once a majority has confirmed it.
+    /// Performs a linearizable read, which succeeds once a majority has confirmed the leader.
     fn read_what_is_agreed(&self) {
         let query = Query::Get { key: String::new() };
         let read = self.client(PATIENCE);
         self.runtime.block_on(read.query(Consistency::Linearizable, query)).unwrap();
     }
 
-    /// How a node stands, if it answers at once.
+    /// The node's status, or `None` if the node does not respond within [`ATTEMPT`].
     fn status(&self, node: usize) -> Option<Status> {
         let client = self.client(ATTEMPT);
         self.runtime.block_on(client.status(&self.addresses[node])).ok()
     }
 
-    /// Reads everything from every node that was started, each by itself, and compares it with what
-    /// was acknowledged.
+    /// Reads all keys locally from each running node, and compares them with the acknowledged
+    /// writes.
     pub(crate) fn check(&mut self, history: &History) {
         let before = history.now();
-        // Whoever leads now has committed all that was acknowledged until here.
+        // After this read, the current leader has committed every write acknowledged so far.
         self.read_what_is_agreed();
         let started: Vec<usize> = self.running().collect();
         let committed = started.iter().filter_map(|node| self.status(*node));
@@ -152,7 +152,7 @@ impl Nodes {
         held.into_keys().collect()
     }
 
-    /// Waits until all nodes hold the same, once nobody writes any more.
+    /// Waits until all nodes have the same state. All writers must have stopped.
     pub(crate) fn check_that_all_agree(&mut self, history: &History) {
         self.check(history);
         let digest = |address: &String| {
@@ -186,7 +186,7 @@ impl DerefMut for Nodes {
     }
 }
 
-/// All that a node has applied.
+/// Reads every key and value from a node's local state.
 async fn read_all(client: &Client<Kv>, address: &str) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     loop {

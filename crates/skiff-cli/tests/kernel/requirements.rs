@@ -1,4 +1,4 @@
-//! What a test needs of the machine, and what it says if that is not there.
+//! Checks for the tools and privileges that a test needs, and reports those that are missing.
 
 use std::{env, process::Command};
 
@@ -6,7 +6,7 @@ use rustix::process::geteuid;
 
 use crate::common::{said, skip};
 
-/// Whether `strace` is there and may change the calls of a process that it starts.
+/// Whether `strace` is installed and may inject faults into a process that it starts.
 pub(crate) fn can_trace() -> bool {
     let folder = tempfile::tempdir().unwrap();
     let mut strace = Command::new("strace");
@@ -25,7 +25,7 @@ pub(crate) fn privileged(program: &str) -> Command {
     sudo
 }
 
-/// Whether the command succeeds; if not, says so.
+/// Returns whether the command succeeds. If it fails, reports the test as skipped.
 pub(crate) fn works(command: &mut Command) -> bool {
     let failed = match command.output() {
         Ok(output) if output.status.success() => return true,

@@ -1,4 +1,4 @@
-//! A disk that takes its time: two seconds for each sync.
+//! A slow disk, on which each sync takes two seconds.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,10 @@ use crate::{
 };
 
 const SLOW: &str = "fdatasync:delay_exit=2000000";
-/// More than could be written in the time there is, if each waited for that disk.
+/// More writes than could finish before the test's timeout if each waited for the slow disk.
 const WRITES: usize = 40;
 
-/// Writes while the disk of one node is slow: of the one that leads, or of another.
+/// Writes while the disk of the leader, or of one follower, is slow.
 fn serves_while_one_is_slow(of_leader: bool) {
     if !can_trace() {
         return;

@@ -1,4 +1,4 @@
-//! Nodes whose calls to the kernel are watched, and changed, by `strace`.
+//! Runs nodes under `strace`, which records their system calls and injects faults.
 
 use std::{
     ffi::OsStr,
@@ -16,19 +16,19 @@ use crate::{
     nodes::Nodes,
 };
 
-/// What is told of the calls of one node. Where it is told goes away with this.
+/// The `strace` output of one node. The files are deleted when this is dropped.
 #[must_use]
 pub(crate) struct Trace {
     folder: tempfile::TempDir,
 }
 
-/// A call as it was told.
+/// A system call as `strace` reported it.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) name: String,
-    /// All but the file.
+    /// The arguments after the file descriptor.
     pub(crate) arguments: String,
-    /// What it returned; for a call that was changed, with a word of that.
+    /// The return value, followed by `(INJECTED)` if a fault was injected.
     pub(crate) result: String,
 }
 
@@ -37,7 +37,7 @@ impl Call {
         self.result.contains("(INJECTED)")
     }
 
-    /// Where a `pwrite64` begins, and how many bytes it is to write.
+    /// The offset and length of a `pwrite64`.
     pub(crate) fn place(&self) -> (u64, u64) {
         let mut words = self.arguments.rsplit(", ").map(|word| word.parse().unwrap());
         (words.next().unwrap(), words.next().unwrap())
@@ -54,16 +54,16 @@ impl Call {
 }
 
 impl Trace {
-    /// Starts a node. Of the calls that write and sync, those to the files `only` are watched, or all
-    /// if there is none; and what is said in `change` is done to them, in words of `strace`. It counts
-    /// calls by thread: a thread that opens the log and one that writes it count for themselves.
+    /// Starts a node, and traces its writes and syncs to the files in `only`, or to all files if
+    /// `only` is empty. `change` lists the faults in the `inject` syntax of `strace`. Calls are
+    /// counted per thread, so the threads that open and write the log have separate counts.
     pub(crate) fn start(nodes: &mut Nodes, node: usize, only: &[PathBuf], change: &[&str]) -> Self {
         let trace = Self { folder: tempfile::tempdir().unwrap() };
         let mut strace = Command::new("strace");
-        // As a grandchild, so that the child is the node itself.
+        // `-D` runs `strace` as a grandchild, so that the child process is the node itself.
         strace.args(["-D", "-ff", "-q", "-s", "100000", "-o"]);
         strace.arg(trace.folder.path().join("thread"));
-        // Spares the calls that are not watched, but then no signal is ever sent.
+        // `--seccomp-bpf` avoids stopping at untraced calls, but prevents signal injection.
         if !change.iter().any(|change| change.contains(":signal=")) {
             strace.arg("--seccomp-bpf");
         }
@@ -78,7 +78,7 @@ impl Trace {
     /// The calls of each thread, once the process `pid` has ended.
     pub(crate) fn threads(&self, pid: u32) -> Vec<Vec<Call>> {
         let main = self.folder.path().join(format!("thread.{pid}"));
-        // The first thread is the last to be told of.
+        // `strace` reports the exit of the main thread last.
         eventually(&format!("strace to report the exit of process {pid}"), || {
             fs::read_to_string(&main).is_ok_and(|text| text.contains("+++ "))
         });
@@ -90,7 +90,8 @@ impl Trace {
         texts.map(calls).collect()
     }
 
-    /// The calls of the thread in which one was changed: up to it, itself, and after it.
+    /// Splits the calls of the thread with an injected fault into the earlier calls, the faulty
+    /// call and the later calls.
     pub(crate) fn around_the_change(&self, pid: u32) -> (Vec<Call>, Call, Vec<Call>) {
         let threads = self.threads(pid);
         let thread = threads.iter().find(|calls| calls.iter().any(Call::is_changed));
@@ -100,7 +101,7 @@ impl Trace {
     }
 }
 
-/// A `strace` that was put upon a process that runs, and leaves it at the latest when dropped.
+/// An `strace` attached to a running process. It detaches when dropped, if it has not already.
 pub(crate) struct Attached {
     strace: Child,
     told: NamedTempFile,
@@ -108,7 +109,7 @@ pub(crate) struct Attached {
 }
 
 impl Attached {
-    /// `None` if that may not be done here.
+    /// Returns `None` if attaching is not permitted.
     pub(crate) fn to(pid: u32, change: &str) -> Option<Self> {
         let told = NamedTempFile::new().unwrap();
         let mut strace = Command::new("strace")
@@ -128,7 +129,7 @@ impl Attached {
         None
     }
 
-    /// Leaves the process; what was told of its calls.
+    /// Detaches from the process, and returns the trace.
     pub(crate) fn leave(mut self) -> String {
         self.end();
         fs::read_to_string(self.told.path()).unwrap()
@@ -138,7 +139,7 @@ impl Attached {
         if !matches!(self.strace.try_wait(), Ok(None)) {
             return; // It has ended already.
         }
-        // Killed, it would take no leave of the process.
+        // After `SIGKILL`, `strace` would not detach cleanly.
         let pid = i32::try_from(self.strace.id()).ok().and_then(Pid::from_raw);
         let _gone = pid.map(|pid| kill_process(pid, Signal::TERM));
         let _gone = self.strace.wait();
@@ -151,7 +152,7 @@ impl Drop for Attached {
     }
 }
 
-/// The path as `strace` knows it, which compares it with that of open files.
+/// The canonical path, which `strace` compares with the paths of open files.
 pub(crate) fn real(file: &Path) -> PathBuf {
     let folder = file.parent().unwrap().canonicalize().unwrap();
     folder.join(path(Path::new(file.file_name().unwrap())))

@@ -1,5 +1,5 @@
-//! Errors of write-back: the kernel takes the bytes, shows them to everyone, and cannot bring them onto
-//! the medium. A file system on a loop device whose file lies on a disk that is full.
+//! Write-back errors: the kernel accepts a write and serves it from the page cache, but cannot
+//! store it. The tests use a file system on a loop device whose backing file is on a full disk.
 
 use skiff::{Consistency, Host};
 use skiff_kv::{Command, Kv};
@@ -12,7 +12,7 @@ use crate::{
     nodes::Nodes,
 };
 
-/// Many pages, so that what is written next cannot bring them onto the medium by accident.
+/// A value spans many pages, so that a later write cannot flush them all to disk by accident.
 const VALUE: usize = 100_000;
 
 #[test]
@@ -33,10 +33,11 @@ fn data_lost_in_write_back_is_unacknowledged_or_rewritten() {
     for number in 0..3 {
         nodes.put(&history, &format!("before-{number}")).unwrap();
     }
-    // A loop device reports success for a write of which only the beginning has room, so the next
-    // one must begin where there is none.
+    // A loop device reports success for a write of which only the start fits, so the next write
+    // must start on an unallocated page.
     assert!(nodes.end_of_log(0).is_multiple_of(PAGE));
-    // The zeros of the segment, which was all written and synced, need room again.
+    // The segment's zeros were all written and synced. Deallocating them makes later writes need
+    // free space.
     disk.sync();
     dig_holes(&image);
     let ballast = below.fill_but(0);
@@ -47,8 +48,8 @@ fn data_lost_in_write_back_is_unacknowledged_or_rewritten() {
     server.hear("cannot sync");
     assert_eq!(server.ended().code(), Some(1));
 
-    // As long as what is there only seems to be there, the node does not start: it cannot save
-    // the copy that it needs to write the batch again.
+    // While the batch is only in the page cache, the node cannot start: it has no space for the
+    // copy that it needs to rewrite the batch.
     nodes.start(0);
     let server = nodes.server(0);
     server.hear("TAIL");
@@ -60,7 +61,7 @@ fn data_lost_in_write_back_is_unacknowledged_or_rewritten() {
     let shown = nodes.keys(0);
     assert!(shown.contains(&"lost".to_owned()), "the kernel showed it: {shown:?}");
     nodes.kill(0);
-    // What is read from now on is what the medium has.
+    // Remounting drops the page cache, so later reads return the data on the disk.
     disk.unmount();
     let Some(disk) = Mounted::image(&image, &at("disk")) else { return };
     nodes.start(0);
@@ -98,7 +99,7 @@ async fn a_failed_sync_stops_all_groups_of_a_host_and_keeps_their_writes() {
     for node in nodes {
         node.command(Command::put("before", "v")).await.unwrap();
     }
-    // Digging holes must not race with a write.
+    // `dig_holes` must not race with a write.
     host.stop().await.unwrap();
     disk.sync();
     dig_holes(&image);

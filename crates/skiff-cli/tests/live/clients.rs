@@ -1,5 +1,5 @@
-//! Clients that put, compare and read without a pause, each call through any of the nodes. Half of them give each
-//! command once and take what comes; the others have it tried until it is answered.
+//! Clients that continuously put, compare-and-set and read, each time through any node. Half of
+//! them send each command once and accept any outcome. The others retry until they get a response.
 
 use std::{
     sync::{
@@ -20,25 +20,25 @@ use crate::{
     store::{Act, Op, Told},
 };
 
-/// How long one call may take. A client that asks a node cut off does nothing else meanwhile, so it is
-/// short.
+/// The request timeout. It is short, because a client is idle while it waits for a partitioned
+/// node.
 pub(crate) const ATTEMPT: Duration = Duration::from_secs(1);
-/// How long it may take where none is to fail: as long as by default.
+/// The request timeout in tests where no request may fail. It equals the default.
 pub(crate) const UNHURRIED: Duration = Duration::from_secs(3);
-/// Longer than any of these tests: what is known of a session's commands is never forgotten.
+/// The session timeout. It exceeds the duration of every test, so no session expires.
 const SESSION: Duration = Duration::from_secs(24 * 3600);
-/// So many keys are in use at a time, each for so many calls: the longer the history of a key, the
-/// harder it is to judge.
+/// `KEYS` keys are in use at a time, each for `CALLS_A_KEY` requests, because a longer history of
+/// one key is more expensive to check.
 const KEYS: u64 = 5;
 const CALLS_A_KEY: u64 = 150;
 
-/// How a client gives its commands.
+/// How a client submits its commands.
 #[derive(Clone, Copy)]
 enum Way {
     Plain,
-    /// In sessions, so that each is executed once however often it is tried.
+    /// In sessions, so that each command is applied once however often it is retried.
     Sessions,
-    /// Likewise, each a session by itself.
+    /// Like `Sessions`, but with a separate session for each command.
     Singles,
 }
 
@@ -52,12 +52,12 @@ pub(crate) struct Clients {
     runtime: Handle,
 }
 
-/// What the clients have in common.
+/// The state that all clients share.
 struct Shared {
     history: Arc<History>,
-    /// Where they ask: the addresses of the nodes there are.
+    /// The addresses of the current nodes, to which clients send requests.
     addresses: Arc<Mutex<Vec<String>>>,
-    /// How long a call may take that any of them can answer.
+    /// The timeout of a request that any node may serve.
     patience: Duration,
     tls: Option<Tls>,
     calls: AtomicU64,
@@ -91,7 +91,7 @@ impl Clients {
         Self { tasks, stop, runtime: runtime.clone() }
     }
 
-    /// Lets each finish the call it is at.
+    /// Stops the clients after their current requests.
     pub(crate) fn stop(mut self) {
         self.stop.store(true, Ordering::Relaxed);
         self.runtime.block_on(async {
@@ -135,7 +135,7 @@ async fn call_on_and_on(shared: Arc<Shared>, mut rng: Rng, way: Way) {
                 (Act::CompareAndSet { expected, new: number + 1 }, change(any, way, command).await)
             }
             7 => (Act::Get, get(any, None, &key).await),
-            // A read through one node only, be it a follower, or one that was away.
+            // Reads through one specific node, which may be a follower or may have been down.
             _ => {
                 let at = rng.usize(..known.len());
                 (Act::Get, get(one, Some(&known[at]), &key).await)
@@ -176,7 +176,7 @@ fn failed(error: &CommandError) -> End {
     }
 }
 
-/// A read through this node, or through any. If it is not answered it has no effect.
+/// Reads through the node at `address`, or through any node. A failed read has no effect.
 pub(crate) async fn get(client: &Client<Kv>, address: Option<&str>, key: &str) -> End {
     let query = Query::Get { key: key.to_owned() };
     match client.query_at(address, Consistency::Linearizable, query).await {

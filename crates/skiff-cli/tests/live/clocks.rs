@@ -1,4 +1,4 @@
-//! Wall clocks that are set, ahead and back, while nodes run by them.
+//! Wall clocks that jump forwards and backwards while the nodes run.
 
 use std::{
     fs,
@@ -18,14 +18,14 @@ use crate::{
     store::{Act, Op},
 };
 
-/// A wall clock for each node, set apart from that of the machine by `libfaketime`.
+/// A wall clock for each node, offset from the host's clock by `libfaketime`.
 pub(crate) struct WallClocks {
     library: PathBuf,
     folder: tempfile::TempDir,
 }
 
 impl WallClocks {
-    /// `None` if that cannot be done here: then it says so.
+    /// Returns `None`, and reports the test as skipped, if `libfaketime` is not installed.
     pub(crate) fn new() -> Option<Self> {
         let places = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64"];
         let library = places.map(|place| Path::new(place).join("faketime/libfaketime.so.1"));
@@ -49,14 +49,14 @@ impl WallClocks {
         self.folder.path().join(node.to_string())
     }
 
-    /// From now on the node's wall clock is off by so many seconds.
+    /// Sets the offset of the node's wall clock, in seconds.
     fn set(&self, node: usize, seconds: i64) {
         let new = self.folder.path().join("new");
         fs::write(&new, format!("{seconds:+}\n")).unwrap();
         fs::rename(new, self.file(node)).unwrap();
     }
 
-    /// The program will run by the wall clock of this node.
+    /// Makes `program` use the wall clock of `node`.
     pub(crate) fn give(&self, node: usize, program: &mut Command) {
         if !self.file(node).exists() {
             self.set(node, 0);
@@ -73,15 +73,15 @@ fn run_date() -> std::process::Output {
     Command::new("date").arg("+%s").output().unwrap()
 }
 
-/// Long enough that nobody campaigns only since this machine is slow.
+/// Election timeouts that are long enough for a slow host to cause no election.
 pub(crate) const PATIENT: &[&str] =
     &["--min-election-timeout-ms", "2000", "--max-election-timeout-ms", "3000"];
 
 const LEASED: &[&str] =
     &["--min-election-timeout-ms=2000", "--max-election-timeout-ms=3000", "--lease-reads=0.01"];
 
-/// A lease that is measured on the wall clock grows when that clock is set back, and a deposed leader
-/// then serves stale data.
+/// A lease that is measured on the wall clock grows when that clock is set back, and a deposed
+/// leader then serves stale data.
 #[test]
 fn lease_not_by_wall_clock() {
     let Some(clocks) = WallClocks::new() else { return };

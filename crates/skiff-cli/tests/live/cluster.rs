@@ -1,4 +1,4 @@
-//! Nodes that reach each other through a network that can be cut, and clients that reach them all.
+//! Nodes on a network that tests can partition, and clients that can always reach every node.
 
 use std::{
     fs,
@@ -28,7 +28,7 @@ use crate::{
 };
 
 const CLIENTS: u64 = 6;
-/// How large the values are that make a log long, and how many of them are written at a time.
+/// The size of the values that fill the log, and the number of them that are written concurrently.
 const BULK: usize = 64 << 10;
 const AT_ONCE: usize = 16;
 
@@ -40,31 +40,31 @@ pub(crate) struct Cluster {
     founders: usize,
     /// The address of each node's proxy, which the node advertises.
     public: Vec<String>,
-    /// Those that clients are to ask.
+    /// The addresses to which clients send requests.
     asked: Arc<Mutex<Vec<String>>>,
     runtime: Runtime,
     /// The binary that nodes are started with.
     pub(crate) program: PathBuf,
-    /// What each node is started with besides.
+    /// The extra options of each node.
     options: fn(usize) -> &'static [&'static str],
-    /// Wall clocks of their own, if they have such.
+    /// The nodes' own wall clocks, if the test uses them.
     clocks: Option<WallClocks>,
     /// The credentials of new clients.
     pub(crate) tls: Option<Tls>,
 }
 
 impl Cluster {
-    /// So many nodes, one of which leads.
+    /// Starts `count` nodes, and waits for a leader.
     pub(crate) fn formed(count: usize) -> Self {
         Self::formed_with(count, |_| &[])
     }
 
-    /// Likewise, each started with these options besides.
+    /// Like [`Self::formed`], with extra options for each node.
     pub(crate) fn formed_with(count: usize, options: fn(usize) -> &'static [&'static str]) -> Self {
         Self::formed_by(count, options, None)
     }
 
-    /// Likewise, each by its own wall clock.
+    /// Like [`Self::formed_with`], with an optional wall clock for each node.
     pub(crate) fn formed_by(
         count: usize,
         options: fn(usize) -> &'static [&'static str],
@@ -73,7 +73,7 @@ impl Cluster {
         Self::formed_from(SKIFF.into(), count, options, clocks)
     }
 
-    /// Likewise, from another build of the program.
+    /// Like [`Self::formed_by`], with another build of the program.
     pub(crate) fn formed_from(
         program: PathBuf,
         count: usize,
@@ -112,7 +112,7 @@ impl Cluster {
         node
     }
 
-    /// Starts a node more, which waits to be invited; which.
+    /// Starts another node, which waits to be invited, and returns its index.
     pub(crate) fn add(&mut self) -> usize {
         let node = self.add_proxied();
         self.start(node);
@@ -120,12 +120,12 @@ impl Cluster {
         node
     }
 
-    /// From now on clients ask this node too.
+    /// Adds the node to the clients' address list.
     pub(crate) fn ask(&self, node: usize) {
         self.asked.lock().unwrap().push(self.address(node).to_owned());
     }
 
-    /// From now on clients do not ask this node.
+    /// Removes the node from the clients' address list.
     pub(crate) fn ask_no_more(&self, node: usize) {
         self.asked.lock().unwrap().retain(|at| at != self.address(node));
     }
@@ -159,13 +159,13 @@ impl Cluster {
         });
     }
 
-    /// Has one node asked for a change, which goes on by itself until it is aborted.
+    /// Requests a membership change from node `at`, in a background task that the caller may abort.
     pub(crate) fn begin(&self, at: usize, change: MemberChange) -> JoinHandle<()> {
         let one = self.client_of(at);
         self.runtime.spawn(async move { drop(one.change(change).await) })
     }
 
-    /// Writes so many bytes, in values of 64 KiB, to a few keys that nobody else uses.
+    /// Writes `bytes` bytes, in values of 64 KiB, to a few keys that no other client uses.
     pub(crate) fn write(&self, bytes: usize) {
         let client = self.client().with_timeout(PATIENCE);
         let count = bytes / BULK;
@@ -182,7 +182,7 @@ impl Cluster {
         });
     }
 
-    /// Where the others reach the nodes that founded it.
+    /// The advertised addresses of the nodes that bootstrapped the cluster.
     pub(crate) fn founders(&self) -> Vec<&str> {
         self.public[..self.founders].iter().map(String::as_str).collect()
     }
@@ -191,7 +191,7 @@ impl Cluster {
         self.nodes.server(node)
     }
 
-    /// Waits until one leads by whose word these are the members, voters all of them.
+    /// Waits until the leader reports exactly these members, all of them voters.
     #[track_caller]
     pub(crate) fn until_voters(&self, wanted: &[usize]) {
         let mut wanted: Vec<String> = wanted.iter().map(|node| name(*node) + " voter").collect();
@@ -205,13 +205,13 @@ impl Cluster {
         });
     }
 
-    /// Empties the directory of a node that does not run.
+    /// Deletes the data directory of a stopped node.
     pub(crate) fn wipe(&self, node: usize) {
         assert!(self.nodes.servers[node].is_none(), "it runs");
         fs::remove_dir_all(self.nodes.dir(node)).unwrap();
     }
 
-    /// Lets a node stop as it wants to.
+    /// Shuts a node down gracefully.
     pub(crate) fn stop(&mut self, node: usize) {
         self.signal(node, Signal::TERM);
         let mut server = self.nodes.servers[node].take().unwrap();
@@ -224,7 +224,7 @@ impl Cluster {
         self.clients_within(ATTEMPT)
     }
 
-    /// Clients that are to see no failed call, however slow this machine is.
+    /// Starts clients with a longer timeout, so that a slow host causes no failed request.
     pub(crate) fn patient_clients(&self) -> Clients {
         self.clients_within(UNHURRIED)
     }
@@ -255,7 +255,7 @@ impl Cluster {
         self.network.set_pid(node, Some(self.nodes.server(node).pid()));
     }
 
-    /// `kill -9` for all of them before any is waited for.
+    /// Sends `SIGKILL` to all of `nodes` before it waits for any of them.
     pub(crate) fn kill(&mut self, nodes: &[usize]) {
         self.nodes.kill_at_once(nodes);
         nodes.iter().for_each(|node| self.network.set_pid(*node, None));
@@ -265,7 +265,7 @@ impl Cluster {
         self.nodes.signal(node, signal);
     }
 
-    /// How much memory a node's process has at the moment, in bytes.
+    /// The current resident memory of a node's process, in bytes.
     pub(crate) fn resident(&self, node: usize) -> usize {
         let pid = self.nodes.servers[node].as_ref().unwrap().pid();
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
@@ -273,7 +273,7 @@ impl Cluster {
         line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
     }
 
-    /// How many bytes of the log a node lacks, as the leader has it.
+    /// A node's replication lag in bytes, according to the leader.
     pub(crate) fn trails(&self, node: usize) -> usize {
         let peers = self.status(self.leader()).unwrap().peers;
         let peer = peers.into_iter().find(|peer| peer.id.as_ref() == Some(&name(node)));
@@ -288,7 +288,7 @@ impl Cluster {
         self.clocks.as_ref().unwrap()
     }
 
-    /// Waits until one leads that a majority follows; which.
+    /// Waits for a leader that a majority follows, and returns its index.
     pub(crate) fn leader(&self) -> usize {
         let read = self.client().with_timeout(PATIENCE);
         let query = Query::Get { key: String::new() };
@@ -296,7 +296,7 @@ impl Cluster {
         self.leader_among(|_| true)
     }
 
-    /// Waits until another than this one says that it leads; which.
+    /// Waits until a node other than `than` reports that it is the leader, and returns its index.
     pub(crate) fn until_another_leads(&self, than: usize) -> usize {
         self.leader_among(|node| *node != than)
     }
@@ -317,19 +317,19 @@ impl Cluster {
         client(self.asked.lock().unwrap().clone(), self.tls.as_ref())
     }
 
-    /// A patient client that is told of this node only.
+    /// A client with a long timeout and only this node's address.
     pub(crate) fn client_of(&self, node: usize) -> Client<Kv> {
         let _inside = self.runtime.enter();
         client(vec![self.address(node).to_owned()], self.tls.as_ref()).with_timeout(PATIENCE)
     }
 
-    /// How a node stands, if it answers in time.
+    /// The node's status, or `None` if the node is stopped or does not respond in time.
     pub(crate) fn status(&self, node: usize) -> Option<Status> {
         self.nodes.servers[node].as_ref()?;
         self.runtime.block_on(self.client().with_timeout(ATTEMPT).status(self.address(node))).ok()
     }
 
-    /// Ends the load, waits until all nodes have applied the same, and judges what the clients saw.
+    /// Stops the load, waits until all nodes have the same state, and checks the clients' history.
     pub(crate) fn judge(self, clients: Clients, what: &str) {
         self.network.heal();
         clients.stop();
@@ -349,7 +349,7 @@ impl Cluster {
         };
         let digests: Vec<Answer> = all().map(digest).collect();
         assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}");
-        // Whatever was acknowledged last must be there, too.
+        // A final read of each key checks that the last acknowledged writes survived too.
         let client = self.client().with_timeout(PATIENCE);
         for key in self.history.keys() {
             let invoked = self.history.now();

@@ -1,6 +1,8 @@
-//! Leaders killed with entries in their logs whose fate they never learnt. Every node tells it afterwards, by the
-//! position alone, and the store agrees. The dead tell no position: so each is first cut off in the middle of calls,
-//! and killed when it has given them up.
+//! Leaders are killed before they learn the commit status of their entries. Afterwards every node
+//! reports that status from the entry's position alone, and the store's contents must agree.
+//!
+//! A dead leader cannot report a position, so each leader is first partitioned with requests in
+//! flight, and killed once those requests have failed.
 
 use skiff::{Consistency, EntryPosition, Fate};
 use skiff_kv::{Command, Kv};
@@ -14,7 +16,7 @@ use crate::{
     unknown_outcomes::{answered, member},
 };
 
-/// So many calls are under way at each leader.
+/// The number of requests in flight at each leader.
 const CALLS: usize = 4;
 
 #[test]
@@ -29,12 +31,12 @@ fn commit_status_is_resolved_after_a_thousand_leader_kills() {
 }
 
 fn kill_leaders(times: usize) {
-    // What is asked about is in snapshots by then, and not in the log.
+    // By the time that their status is requested, the entries are in snapshots and not in the log.
     let mut cluster = Cluster::formed_with(3, |_| &["--snapshot-after", "8", "--log-keep", "2"]);
     let mut unknown = Vec::new();
     for time in 0..times {
         let leader = cluster.leader();
-        // One that is still heard gets its entries to the others, one that is alone does not.
+        // A leader that can still send replicates its entries. A fully isolated leader does not.
         cluster.network.cut([leader_hears_nobody, leader_alone][time % 2](3, leader));
         unknown.extend(left_unknown(&cluster, leader, time));
         cluster.kill(&[leader]);
@@ -47,7 +49,7 @@ fn kill_leaders(times: usize) {
     let clients = [0, 1, 2].map(|node| cluster.client_of(node));
     let mut applied = 0;
     cluster.run(async {
-        // It has seen none of these leaders.
+        // This node joins after all the kills, so it has seen none of those leaders.
         let newcomer = member(&cluster.founders()).await;
         let store = answered(|| newcomer.read(Consistency::Linearizable, Kv::clone)).await;
         for (key, position) in &unknown {
@@ -67,7 +69,8 @@ fn kill_leaders(times: usize) {
     ));
 }
 
-/// Puts new keys at this node: those of which it does not know what became of them, and where they stand.
+/// Puts new keys through `node`. Returns the key and log position of each put whose outcome is
+/// unknown.
 fn left_unknown(cluster: &Cluster, node: usize, time: usize) -> Vec<(String, EntryPosition)> {
     let client = cluster.client_of(node).with_timeout(UNHURRIED);
     let put = |call| {

@@ -1,5 +1,5 @@
-//! Runs the commands of `docs/deployment.md` on hosts in separate network namespaces, under a checked
-//! load: setup with host names and TLS, a CA rotation, a partition and a node replacement.
+//! Runs the commands of `docs/deployment.md` on hosts in separate network namespaces, under a
+//! checked load: setup with host names and TLS, a CA rotation, a partition and a node replacement.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,10 +1,10 @@
-//! Nodes whose store is a database on disk, killed under load: it goes on from its last mark, or from before
-//! what a kill took away, and each command counts once.
+//! Nodes with an on-disk database are killed under load. The database resumes from its last
+//! checkpoint, or from before the writes that the kill lost, and each command is applied once.
 
 use crate::{cluster::Cluster, common::rng};
 
-/// A mark every few hundred commands, snapshots often, and little of the log behind them: so that a start
-/// finds the database before, at and behind a mark, and now and then behind the log.
+/// A checkpoint every few hundred commands, frequent snapshots and a short log. A restart then
+/// finds the database before, at or after a checkpoint, and sometimes before the start of the log.
 const DISK: &[&str] = &[
     "--engine",
     "redb",
@@ -43,7 +43,7 @@ fn nodes_of_both_engines_killed_a_hundred_times() {
     killed(100, "both engines", |node| if node == 0 { MEMORY } else { DISK });
 }
 
-/// One node at a time, or all of them, and so often.
+/// Kills and restarts either one node or all nodes, `times` times.
 fn killed(times: u64, what: &str, options: fn(usize) -> &'static [&'static str]) {
     let mut rng = rng();
     let mut cluster = Cluster::formed_with(3, options);

@@ -1,4 +1,4 @@
-//! What clients asked for and were told, and the judgement on it.
+//! The clients' requests and responses, and their linearizability check.
 
 use std::{
     collections::BTreeSet,
@@ -25,25 +25,25 @@ struct State {
     answered: u64,
     unknown: u64,
     refused: u64,
-    /// When the last change was acknowledged, and the longest time between two.
+    /// The time of the last acknowledged write, and the longest interval between two such writes.
     changed_at: Option<Instant>,
     gap: Duration,
-    /// The same, since somebody last asked.
+    /// Like `gap`, but since the last call of [`History::new_gap`].
     new_gap: Duration,
-    /// Calls that ended without an answer, and why.
+    /// The errors of the requests that got no response.
     failures: Vec<String>,
-    /// Those of them that any node might have answered.
+    /// The subset of `failures` whose requests any node could have served.
     failed: Vec<String>,
 }
 
-/// How a call ended for its client.
+/// The outcome of a request, as its client saw it.
 pub(crate) enum End {
     Answered(Told),
-    /// It may have taken effect, or may yet.
+    /// The request may have taken effect, or may still do so.
     Unknown(String),
-    /// It has not, and never will.
+    /// The request has not taken effect, and never will.
     Refused(String),
-    /// The one node that was to answer a read did not. Others might have.
+    /// A read was sent to one specific node, which did not serve it. Other nodes might have.
     Silent(String),
 }
 
@@ -88,7 +88,7 @@ impl History {
         self.grown.notify_all();
     }
 
-    /// Waits until so many more calls are answered.
+    /// Waits until `count` more requests have received a response.
     pub(crate) fn wait_for_more(&self, count: u64) {
         let mut state = self.lock();
         let wanted = state.answered + count;
@@ -100,22 +100,22 @@ impl History {
         }
     }
 
-    /// The longest time without an acknowledged change since this was last asked.
+    /// The longest interval without an acknowledged write since the last call of this method.
     pub(crate) fn new_gap(&self) -> Duration {
         std::mem::take(&mut self.lock().new_gap)
     }
 
-    /// Why calls failed that any node might have answered.
+    /// The errors of the failed requests that any node could have served.
     pub(crate) fn failed(&self) -> Vec<String> {
         self.lock().failed.clone()
     }
 
-    /// All keys that were asked for.
+    /// All keys in the history.
     pub(crate) fn keys(&self) -> BTreeSet<String> {
         self.lock().seen.iter().map(|seen| seen.op.key.clone()).collect()
     }
 
-    /// Judges all of it, and says what there was.
+    /// Asserts that the history is linearizable, and prints a summary.
     pub(crate) fn judge(&self, what: &str) {
         let state = self.lock();
         match linearizability::check(&Store, &state.seen) {
@@ -140,7 +140,6 @@ impl History {
     }
 }
 
-/// The judge would see it.
 #[test]
 fn linearizability_checker_detects_duplicate_writes_and_stale_reads() {
     let get = |held| (Op { key: "k".to_owned(), act: crate::store::Act::Get }, held);

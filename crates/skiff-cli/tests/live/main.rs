@@ -1,9 +1,9 @@
-//! Whole clusters of real processes that are killed, paused, cut off from each other and changed, while
-//! clients put, compare and read through all of them. What the clients saw must be the work of one store
-//! that does one thing at a time, and each thing once.
+//! Clusters of real processes that are killed, paused, partitioned and reconfigured while clients
+//! put, compare-and-set and read through all nodes. The clients' history must be linearizable, and
+//! no command may be applied twice.
 //!
-//! Short forms run with all tests. The long ones are ignored: `just soak` runs them, and prints what was
-//! done and found.
+//! The short variants run with all other tests. The long variants are ignored: `just soak` runs
+//! them, and prints a summary of each.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "tests")]

@@ -1,4 +1,4 @@
-//! Members that come and go under load.
+//! Membership changes under load.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ fn add_kill_remove(times: usize) {
             cluster.until_voters(&members);
             cluster.ask(new);
         }
-        // The two that have been there longest, be one of them the leader or not.
+        // Kills the two oldest members, which may include the leader.
         let gone: Vec<usize> = members.drain(..2).collect();
         gone.iter().for_each(|node| cluster.ask_no_more(*node));
         cluster.kill(&gone);
@@ -129,8 +129,8 @@ fn leader_kill_leaves_no_partial_membership_change_twenty_times() {
     kill_in_mid_change(20);
 }
 
-/// The leader can still speak and hears nobody, so that the joint membership reaches the others and is not
-/// committed; then it is killed, and nobody asks for the change again.
+/// The leader can send but not receive, so the joint membership reaches the followers but is not
+/// committed. The leader is then killed, and the change is not requested again.
 fn kill_in_mid_change(times: usize) {
     let mut cluster = Cluster::formed(5);
     let clients = cluster.clients();
@@ -171,8 +171,8 @@ fn kill_in_mid_change(times: usize) {
     cluster.judge(clients, &format!("leaders killed in mid-change, {times} times"));
 }
 
-/// Whether most of these come to hold a change that is not at its end, before the leader that hears nobody
-/// leaves its office. What fewer hold may be lost with the next election.
+/// Returns whether most of `others` receive the joint membership before the partitioned leader
+/// steps down. If fewer nodes have it, the next election may discard it.
 fn is_half_done(cluster: &Cluster, others: &[usize]) -> bool {
     let leaves = |node: &&usize| {
         let members = cluster.status(**node).unwrap_or_default().members;
@@ -182,7 +182,7 @@ fn is_half_done(cluster: &Cluster, others: &[usize]) -> bool {
     wait.poll(|| others.iter().filter(leaves).count() > others.len() / 2).is_ok()
 }
 
-/// Waits until no change is under way; how many members there are.
+/// Waits until no membership change is in progress, and returns the number of members.
 fn settled(cluster: &Cluster) -> usize {
     let members = eventually("the end of the change", || {
         let members = cluster.status(cluster.leader()).unwrap_or_default().members;
@@ -191,7 +191,8 @@ fn settled(cluster: &Cluster) -> usize {
     members.len()
 }
 
-/// A call to a peer that accepts and never reads held up everybody, also once it was removed.
+/// The bug: a request to a peer that accepts connections but never reads blocked all other
+/// requests, even after that peer was removed.
 #[test]
 fn hung_call_isolated_while_a_member_is_removed() {
     let mut cluster = Cluster::formed(3);
@@ -204,7 +205,7 @@ fn hung_call_isolated_while_a_member_is_removed() {
     cluster.change(MemberChange::Remove { name: name(hung) }).unwrap();
     cluster.history.wait_for_more(100);
     cluster.signal(hung, Signal::CONT);
-    // It comes to know that it was removed.
+    // The resumed node learns that it was removed.
     cluster.server(hung).hear("this node was removed from its cluster");
     cluster.kill(&[hung]);
     cluster.history.wait_for_more(50);

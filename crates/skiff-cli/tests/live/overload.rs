@@ -1,4 +1,4 @@
-//! More than a node can take.
+//! More requests than a node can accept.
 
 use std::sync::{
     Arc,
@@ -22,10 +22,10 @@ use crate::{
     common::{PATIENCE, say},
 };
 
-/// What a leader may hold: all that it takes from elsewhere before it has answered, its cache of recent entries,
-/// what is on its way to a follower that takes nothing, and what the allocator makes of them.
+/// The leader's memory budget. It covers pending remote requests, the cache of recent entries,
+/// messages in flight to a follower that does not read, and allocator overhead.
 const HELD: usize = 256 << 20;
-/// So much is asked for at once: four times what a node takes.
+/// The number of bytes submitted at once, which is four times what a node accepts.
 const WAVE: usize = 256 << 20;
 const BULK: usize = 64 << 10;
 const COUNT: u64 = (WAVE / BULK) as u64;
@@ -44,7 +44,7 @@ fn overloaded_leader_rejects_requests_with_bounded_memory_thirty_times() {
     flood(30);
 }
 
-/// A follower stands still meanwhile, so that all that is sent to it stays with the leader.
+/// One follower is paused throughout, so all messages to it stay queued on the leader.
 fn flood(waves: usize) {
     let mut cluster = Cluster::formed(3);
     let clients = cluster.clients();
@@ -64,7 +64,7 @@ fn flood(waves: usize) {
         let crowd = Crowd::before(cluster.address(leader));
         (0..COUNT).for_each(|id| crowd.ask(id));
         for number in 0..COUNT {
-            // Each is answered, unless a machine with too much to do loses the connection.
+            // Every request gets a response, unless an overloaded host loses the connection.
             let answer = match crowd.answers.recv_timeout(2 * PATIENCE) {
                 Ok(Some(answer)) => answer,
                 Ok(None) => break,
@@ -94,15 +94,15 @@ fn flood(waves: usize) {
     cluster.judge(clients, "a flood while a follower stood still");
 }
 
-/// Callers that wait for nobody: all of them ask at once.
+/// A connection that sends all its requests at once, without waiting for responses.
 struct Crowd {
     connection: Arc<dyn Connection>,
-    /// What is answered, until the connection breaks.
+    /// The responses. `None` means that the connection broke.
     answers: Receiver<Option<Answer>>,
     command: bytes::Bytes,
-    /// With it the connection ends.
+    /// Dropping the transport closes the connection.
     _transport: TcpTransport,
-    /// Its own, as the network between the nodes runs on the cluster's.
+    /// A separate runtime, because the proxies between the nodes run on the cluster's runtime.
     _runtime: Runtime,
 }
 
@@ -137,7 +137,7 @@ impl Crowd {
     fn say(&self, body: Body) {
         let from = NodeId(0);
         let to = NodeId(0);
-        // If the connection is broken, that is among the answers.
+        // A broken connection is reported through `answers`.
         let _down = self.connection.send(Envelope { group: 0, from, to, boot: 0, body });
     }
 

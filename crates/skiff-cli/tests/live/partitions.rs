@@ -1,4 +1,4 @@
-//! Networks that are cut: one way, all ways, and so that two majorities have one node in common.
+//! Network partitions: one-way, two-way, and with two majorities that share one node.
 
 use crate::{cluster::Cluster, proxy::Cuts};
 
@@ -30,7 +30,7 @@ fn cut(count: usize, times: usize) {
             if deposes {
                 cluster.until_another_leads(leader);
             }
-            // A majority can still talk, so it goes on.
+            // A majority is still connected, so the cluster makes progress.
             cluster.history.wait_for_more(200);
             cluster.network.heal();
             done += 1;
@@ -40,7 +40,8 @@ fn cut(count: usize, times: usize) {
         .judge(clients, &format!("a network of {count} cut {done} times in {} ways", KINDS.len()));
 }
 
-/// What is cut among so many nodes with this leader, and whether another must lead then.
+/// A function from the node count and the leader to the links to cut, and whether that partition
+/// must cause a change of leader.
 type Kind = (fn(usize, usize) -> Cuts, bool);
 
 const KINDS: [Kind; 6] = [
@@ -66,12 +67,12 @@ pub(crate) fn leader_alone(count: usize, leader: usize) -> Cuts {
     both
 }
 
-/// The leader has its majority only by a follower, which the other half asks for its vote.
+/// The leader's majority depends on one follower, whose vote the other half requests.
 fn follower_is_the_bridge(count: usize, leader: usize) -> Cuts {
     bridge(count, (leader + 1) % count)
 }
 
-/// Both halves of the others hear this node, and not each other.
+/// Splits the other nodes into two halves, which can reach `between` but not each other.
 fn bridge(count: usize, between: usize) -> Cuts {
     let others: Vec<usize> = (0..count).filter(|node| *node != between).collect();
     let (one, other) = others.split_at(others.len() / 2);
@@ -79,7 +80,7 @@ fn bridge(count: usize, between: usize) -> Cuts {
     pairs.flat_map(|(left, right)| [(left, right), (right, left)]).collect()
 }
 
-/// The one behind the leader cannot speak to the leader, nor the one behind that to it.
+/// The node after the leader cannot send to the leader, and the next node cannot send to that node.
 fn one_way_ring(count: usize, leader: usize) -> Cuts {
     let next = (leader + 1) % count;
     Cuts::from([(next, leader), ((next + 1) % count, next)])

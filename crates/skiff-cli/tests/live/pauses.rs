@@ -1,4 +1,4 @@
-//! A leader that stands still while another takes its place, and does not know it when it goes on.
+//! A leader is paused while another is elected, and resumes unaware that it was deposed.
 
 use rustix::process::Signal;
 use skiff_kv::Command;
@@ -11,7 +11,7 @@ use crate::{
     store::Told,
 };
 
-/// Written while the leader stands still, and by nobody else.
+/// Only the test writes this key, while the leader is paused.
 const KEY: &str = "paused";
 
 #[test]
@@ -35,7 +35,8 @@ fn pause_leaders(times: u64) {
         let at = cluster.address(leader);
         cluster.run(reader.status(at)).unwrap();
         cluster.signal(leader, Signal::STOP);
-        // Every other time the news of its successor cannot even overtake the read.
+        // In every second round, a partition keeps the new leader's messages from arriving before
+        // the read.
         if time % 2 == 0 {
             cluster.network.cut(leader_hears_nobody(3, leader));
         }

@@ -1,6 +1,5 @@
-//! The network between the nodes: each is reached by the others through a proxy, which holds back what
-//! one says to another while they are cut off, as a network that drops packets does: what was said comes
-//! late, or never.
+//! The network between the nodes. Peers reach each node through a proxy, which holds back the bytes
+//! on a cut link. As on a network that drops packets, the bytes arrive late or never.
 
 use std::{
     collections::BTreeSet,
@@ -20,12 +19,12 @@ use tokio::{
     task::spawn_blocking,
 };
 
-/// Whose words do not reach whom, by number.
+/// The cut links, as pairs of the sender's and the receiver's index.
 pub(crate) type Cuts = BTreeSet<(usize, usize)>;
 
 pub(crate) struct Network {
     cuts: watch::Sender<Cuts>,
-    /// The process of each node, to know who connects.
+    /// The process ID of each node, which identifies the origin of a connection.
     pids: Arc<Mutex<Vec<Option<u32>>>>,
     runtime: Handle,
 }
@@ -52,7 +51,7 @@ impl Network {
         self.cut([]);
     }
 
-    /// Lets others reach a node that listens at `at` by another address.
+    /// Starts a proxy at `public` for the node that listens at `at`.
     pub(crate) fn stand_before(&self, node: usize, at: &str, public: &str) {
         let at = at.to_owned();
         let cuts = self.cuts.subscribe();
@@ -65,9 +64,10 @@ impl Network {
                 let accepted = Instant::now();
                 let pids = Arc::clone(&pids);
                 let dialler = Arc::new(Dialler { ports, accepted, pids, node: OnceCell::new() });
-                // A node that does not run: the connection ends, as one that is refused.
+                // If the node is down, the proxy closes the connection, which resembles a refusal.
                 let Ok(to) = TcpStream::connect(&at).await else { continue };
-                // As the nodes do: or small messages would wait here for some 40 ms.
+                // The nodes set `TCP_NODELAY` too. Without it, small messages would wait here for
+                // about 40 ms.
                 let _closed = (from.set_nodelay(true), to.set_nodelay(true));
                 let (from_in, from_out) = from.into_split();
                 let (to_in, to_out) = to.into_split();
@@ -84,7 +84,7 @@ impl Network {
     }
 }
 
-/// Carries bytes one way until one side ends.
+/// Forwards bytes in one direction until either side closes.
 async fn carry(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
@@ -95,7 +95,7 @@ async fn carry(
     let mut bytes = vec![0; 64 << 10];
     loop {
         let count = from.read(&mut bytes).await.unwrap_or(0);
-        // Also the end of a connection is not heard through a cut.
+        // A cut link also holds back the end of the stream.
         let any_is_cut = !cuts.borrow().is_empty();
         if any_is_cut
             && let Some(way) = dialler.node().await.map(&way)
@@ -109,8 +109,8 @@ async fn carry(
     }
 }
 
-/// Who made a connection. To find out is slow, since it reads all sockets of the machine: it is done only when
-/// something is cut, and holds up no other connection.
+/// The origin of a connection. The lookup is slow, because it reads all sockets of the host, so it
+/// runs only while a link is cut and does not block other connections.
 struct Dialler {
     ports: (u16, u16),
     accepted: Instant,
@@ -119,7 +119,7 @@ struct Dialler {
 }
 
 impl Dialler {
-    /// `None` if it is no node: such are never cut off.
+    /// Returns `None` if the origin is not a node. Such connections are never cut.
     async fn node(&self) -> Option<usize> {
         let find = async || {
             let (from, to) = self.ports;
@@ -140,7 +140,7 @@ fn sockets_since(time: Instant) -> Arc<str> {
     Arc::clone(&latest.get_or_insert_with(read).1)
 }
 
-/// The node whose process connected from one port of this machine to another.
+/// The node whose process owns the local connection from port `from` to port `to`.
 fn owner(table: &str, from: u16, to: u16, pids: &[Option<u32>]) -> Option<usize> {
     let port = |address: &str| {
         let port = address.split(':').nth(1)?;

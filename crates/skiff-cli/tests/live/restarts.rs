@@ -1,4 +1,4 @@
-//! Nodes that stop and start: as they wish, without their data, and far behind.
+//! Restarts after a graceful shutdown, after data loss, and with a large replication lag.
 
 use crate::{clocks::PATIENT, cluster::Cluster};
 
@@ -7,7 +7,7 @@ fn rolling_restart_fails_no_request() {
     rolling(Cluster::formed_with(3, |_| PATIENT), 1);
 }
 
-/// With the default timeouts, so on a machine that has nothing else to do.
+/// Uses the default timeouts, so it needs an idle host.
 #[test]
 #[ignore = "takes minutes"]
 fn rolling_restart_fails_no_request_twenty_times() {
@@ -74,7 +74,7 @@ fn a_follower_a_gigabyte_behind_catches_up() {
     far_behind(1 << 30);
 }
 
-/// No snapshot stands for what it lacks: it gets all of the log.
+/// Snapshots are disabled, so the follower catches up entirely from the log.
 fn far_behind(bytes: usize) {
     let mut cluster = Cluster::formed_with(3, |_| &["--snapshot-after", "never"]);
     let clients = cluster.clients();

@@ -120,7 +120,8 @@ fn operate(lab: &Lab, history: &History) {
     recover(lab, &admin, history);
 }
 
-/// Moves `a` and `b` to each other's IP address, one restart at a time, and corrects DNS afterwards.
+/// Moves `a` and `b` to each other's IP address, one restart at a time, and corrects DNS
+/// afterwards.
 fn swap_addresses(lab: &Lab, admin: &Client<Kv>) {
     for (host, address) in [("a", "10.7.0.9"), ("b", "10.7.0.2"), ("a", "10.7.0.3")] {
         lab.run("skiff transfer --to c --nodes c.example.com:7001 --timeout 30s");

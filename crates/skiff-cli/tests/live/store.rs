@@ -1,8 +1,8 @@
-//! What one store does that does one thing at a time, for the judge of histories.
+//! The sequential model of the store, for the linearizability checker.
 
 use skiff_sim::linearizability::{Leaves, Model, Needs};
 
-/// Keys that hold a number or nothing.
+/// A map from keys to optional numbers.
 pub(crate) struct Store;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -14,7 +14,7 @@ pub(crate) struct Op {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Act {
     Get,
-    /// Answered by what the key held before: so one that was done twice is seen.
+    /// Returns the key's previous value, which exposes a put that was applied twice.
     Put(u64),
     CompareAndSet {
         expected: Option<u64>,
@@ -30,9 +30,9 @@ impl Act {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Told {
-    /// By a get: what the key holds. By what changed it: what it held before.
+    /// The key's current value for a get, or its previous value for a write.
     Held(Option<u64>),
-    /// It held something else, and still does.
+    /// The compare-and-set failed, and the key keeps this value.
     Differs(Option<u64>),
 }
 

@@ -1,4 +1,4 @@
-//! Leadership that is handed over under load.
+//! Leadership transfers under load.
 
 use crate::{cluster::Cluster, common::say};
 

@@ -1,5 +1,5 @@
-//! Leaders killed in the middle of calls. Whether a call whose outcome is unknown took effect is found out by trying
-//! it again in its session, and the log agrees.
+//! Leaders are killed with requests in flight. A retry in the same session resolves each unknown
+//! outcome, and the log must agree with the result.
 
 use std::{
     fmt::Display,
@@ -25,9 +25,9 @@ use crate::{
 };
 
 const CALLERS: usize = 8;
-/// The timeout of a call. A failover that takes longer leaves the call in doubt.
+/// The request timeout. A failover that takes longer leaves the request's outcome unknown.
 const BRIEF: Duration = Duration::from_millis(100);
-/// So many calls are answered between one kill and the next.
+/// The number of requests that complete between two kills.
 const CALLS: u64 = 40;
 
 #[test]
@@ -41,11 +41,11 @@ fn unknown_outcomes_are_resolved_after_a_thousand_leader_kills() {
     kill_leaders(1000);
 }
 
-/// What the callers have come to.
+/// Counts of the callers' completed requests.
 #[derive(Default)]
 struct Tally {
     answered: u64,
-    /// Calls that were in doubt, and are not any more.
+    /// The requests whose outcome was unknown until a retry resolved it.
     resolved: u64,
 }
 
@@ -67,7 +67,7 @@ fn kill_leaders(times: u64) {
         }
     });
     let mut killed = 0;
-    // Another may lead so soon that no call is in doubt: then more are killed.
+    // A failover may be so fast that no outcome is unknown. The test then kills more leaders.
     while killed < times || seen.borrow().resolved == 0 {
         assert!(killed < 10 * times, "no outcome was unknown: this tests nothing");
         killed += 1;
@@ -101,7 +101,7 @@ fn kill_leaders(times: u64) {
     cluster.judge(clients, &format!("leaders killed in mid-call, {killed} times"));
 }
 
-/// A member in this process that never votes, and passes commands on to whoever leads.
+/// Starts a learner in this process, which forwards commands to the leader.
 pub(crate) async fn member(peers: &[&str]) -> Node<Kv> {
     let node = Node::builder()
         .state_machine(Kv::default())
@@ -118,7 +118,7 @@ pub(crate) async fn member(peers: &[&str]) -> Node<Kv> {
     node
 }
 
-/// Puts one key after another, each of them once; which.
+/// Puts new keys, each exactly once, and returns them.
 async fn call_on_and_on(
     node: Node<Kv>,
     caller: usize,
@@ -139,7 +139,7 @@ async fn call_on_and_on(
     keys
 }
 
-/// Asks until there is an answer: the node gives up on each attempt after a [`BRIEF`] time.
+/// Retries `ask` until it succeeds. The node times out each attempt after [`BRIEF`].
 pub(crate) async fn answered<T, E: Display, F>(ask: impl Fn() -> F) -> T
 where
     F: Future<Output = Result<T, E>>,
@@ -153,7 +153,8 @@ where
     }
 }
 
-/// Puts a key that is not there, and tries until that is known to be done. Whether it was in doubt.
+/// Puts a new key, and retries until the put is acknowledged. Returns whether the outcome of any
+/// attempt was unknown.
 async fn put(session: &mut Session<Kv>, key: &str) -> bool {
     let end = Instant::now() + PATIENCE;
     let command = || Command::put(key, "");
@@ -161,7 +162,7 @@ async fn put(session: &mut Session<Kv>, key: &str) -> bool {
     let mut answer = session.command(command()).await;
     loop {
         let error = match answer {
-            // Had it been done before, or twice, the key would have been there.
+            // If the put had been applied twice, the key would have a previous value.
             Ok(response) => {
                 assert_eq!(response, Response::Done { previous: None }, "{key}");
                 return in_doubt;
@@ -174,7 +175,7 @@ async fn put(session: &mut Session<Kv>, key: &str) -> bool {
                 in_doubt = true;
                 session.retry().await
             }
-            // It had no effect, so it is another command now.
+            // The attempt had no effect, so the put is sent as a new command.
             _ => {
                 sleep(Duration::from_millis(5)).await;
                 session.command(command()).await

@@ -1,4 +1,4 @@
-//! A control group for one process, with a limit of memory that it cannot pass.
+//! A control group with a hard memory limit for one process.
 
 use std::{
     fs,
@@ -6,11 +6,11 @@ use std::{
     process::{self, Command},
 };
 
-/// Where groups are made, and what their limit is called: of the second version, and of the first.
+/// The root directory and the name of the limit file, for cgroup v2 and for cgroup v1.
 const PLACES: [(&str, &str); 2] =
     [("/sys/fs/cgroup", "memory.max"), ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")];
 
-/// The group, if one could be made.
+/// A control group, if one could be created.
 pub(crate) struct Cell {
     group: Option<PathBuf>,
 }
@@ -20,7 +20,8 @@ impl Cell {
         let made = PLACES.iter().find_map(|(place, file)| {
             let group = Path::new(place).join(format!("skiff-{}-{name}", process::id()));
             fs::create_dir(&group).ok()?;
-            // Where the controller is not given to groups, there is no such file, and none can be made.
+            // If the memory controller is not enabled for child groups, the file does not exist and
+            // cannot be created.
             let file = group.join(file);
             if file.exists() && fs::write(&file, limit.to_string()).is_ok() {
                 return Some(group);
@@ -31,7 +32,7 @@ impl Cell {
         Self { group: made }
     }
 
-    /// Whether the limit is the system's too.
+    /// Whether the kernel enforces the limit.
     pub(crate) const fn is_hard(&self) -> bool {
         self.group.is_some()
     }

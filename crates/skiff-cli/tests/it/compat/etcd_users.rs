@@ -1,7 +1,7 @@
 //! The directory and the backup of an etcd node with authentication enabled.
 //!
-//! The snapshot and the backup have the users `root`, `app` and `old`. The log's tail adds `reader`,
-//! deletes `old`, and changes the password of `app`.
+//! The snapshot and the backup have the users `root`, `app` and `old`. The log's tail adds
+//! `reader`, deletes `old`, and changes the password of `app`.
 
 use serde_json::{Value, json};
 

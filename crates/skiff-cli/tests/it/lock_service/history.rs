@@ -1,4 +1,4 @@
-//! What the clients observed, and its check against the feed.
+//! The clients' observations, and their check against the feed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,7 +78,8 @@ impl History {
         check_timers(feed, &grants);
     }
 
-    /// The feed is in order, has every acknowledged command, and has none more often than it was sent.
+    /// The feed is in order, has every acknowledged command, and has no command more often than it
+    /// was sent.
     fn check_feed(&self, feed: &[Applied]) {
         for pair in feed.windows(2) {
             assert!(pair[0].index < pair[1].index && pair[0].time <= pair[1].time, "{pair:?}");

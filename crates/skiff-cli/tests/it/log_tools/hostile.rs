@@ -1,4 +1,4 @@
-//! Directories that cannot be written, are in use, or hold anything.
+//! Directories that are read-only, are in use, or have arbitrary contents.
 
 use fastrand::Rng;
 
@@ -12,7 +12,7 @@ fn a_directory_that_is_read_only_is_shown_and_not_started() {
     assert_eq!(look_in_every_way(&kept.dir()), [SOUND; 7]);
     let plan = kept.plan(SOUND);
     set(0o700);
-    // Root may write everywhere.
+    // Permissions do not restrict root.
     if !geteuid().is_root() {
         assert_eq!(plan["start"], "refuses");
         says(plan["refused"].as_str().unwrap(), &["is not writable"]);
@@ -47,7 +47,7 @@ fn a_directory_in_use_is_shown_while_it_is_written() {
     says(found["advice"].as_str().unwrap(), &[&format!("do nothing: process {pid}")]);
     assert!(server.runs());
     server.kill();
-    // The number stands there still, and holds nothing.
+    // The process ID is still recorded, but no process holds the lock.
     let found: serde_json::Value = serde_json::from_str(&plan(&dir)).unwrap();
     assert_eq!(
         (&found["in_use_by"], &found["start"]),
@@ -55,7 +55,7 @@ fn a_directory_in_use_is_shown_while_it_is_written() {
     );
 }
 
-/// Does something to a file of the directory.
+/// Applies a random fault to a file in the directory.
 fn spoil(dir: &Path, rng: &mut Rng) {
     let mut files: Vec<PathBuf> = fs::read_dir(dir)
         .unwrap()
@@ -87,7 +87,7 @@ fn spoil(dir: &Path, rng: &mut Rng) {
     fs::write(file, bytes).unwrap();
 }
 
-/// And a start does what the plan said.
+/// Also checks that a start does what the repair plan predicted.
 #[test]
 fn log_commands_neither_panic_nor_modify_a_malformed_directory() {
     let sound = Kept::of_cluster(3);
