@@ -1,4 +1,4 @@
-//! One node, whose peers and disk are the test.
+//! Tests of one node, in which the test acts as the peers and the disk.
 
 use skiff_core::Instant;
 use skiff_original::{
@@ -21,7 +21,7 @@ fn node(saved: Saved) -> Node {
     node
 }
 
-/// It is what tells it to step down.
+/// The term in the rejection makes the stale leader step down.
 #[test]
 fn conflicting_append_from_stale_leader_is_rejected_with_the_current_term() {
     let mut node = node(Saved::default());
@@ -55,7 +55,7 @@ fn conflicting_append_from_stale_leader_is_rejected_with_the_current_term() {
 const ENTRIES: usize = 50_000;
 const MOST: usize = 10_000;
 
-/// Nobody is busy with one thing for long.
+/// Bounded batches keep any single step from taking long.
 #[test]
 fn recovered_log_is_applied_and_replicated_in_bounded_batches() {
     let entry = Entry { term: 1, command: "7".into() };

@@ -1,4 +1,5 @@
-//! Clusters of the original's protocol from seeds. `SKIFF_SEEDS=100000` runs more of them, `SKIFF_SEED=17` one.
+//! Seeded simulations of clusters that run the original's protocol. `SKIFF_SEEDS=100000` runs more
+//! seeds, and `SKIFF_SEED=17` runs one.
 
 use crate::world::{Plan, World};
 
@@ -7,8 +8,8 @@ fn run(seed: u64) -> World {
     let plan = Plan::of_seed(seed);
     let mut world = World::new(seed, plan);
     world.run_with_faults();
-    // Commands find the leader in the end, and everybody applies them. A leader commits what it found in its log
-    // along with the first of its own.
+    // A command eventually reaches the leader, and every node applies it. A leader commits the
+    // entries of earlier terms together with the first entry of its own term.
     let before = world.checkers.last_acknowledged();
     let served = |world: &World| {
         let last = world.checkers.last_acknowledged();

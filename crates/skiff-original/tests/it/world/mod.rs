@@ -1,5 +1,5 @@
-//! Clusters of such nodes in virtual time, from a seed: what they say is lost, late and repeated, what they save
-//! takes long, fails, or is half there after a crash. Checkers look at every step.
+//! A seeded simulation of a cluster in virtual time. Messages are lost, delayed and duplicated.
+//! Saves are slow, fail, or are interrupted by a crash. The checkers run at every step.
 
 mod checkers;
 mod old;
@@ -20,13 +20,14 @@ use self::{checkers::Checkers, old::Old};
 
 pub(crate) const MS: u64 = 1_000_000;
 
-/// How bad it gets, in chances of a thousand and spans of milliseconds.
+/// The fault settings. Probabilities are in thousandths, and durations are in milliseconds.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) nodes: usize,
-    /// So many more are peers of the original's kind: they follow and vote, and leave out what they can.
+    /// The number of additional peers that behave like the original's: they follow and vote, and
+    /// omit optional fields.
     pub(crate) old: usize,
-    /// Peers are known by an address, not by their id.
+    /// Whether peers are identified by address instead of by ID.
     pub(crate) addresses: bool,
     pub(crate) calls_at_once: usize,
     pub(crate) lost: u64,
@@ -37,7 +38,7 @@ pub(crate) struct Plan {
     pub(crate) save_fails: u64,
     pub(crate) apply: u64,
     pub(crate) crashes: u64,
-    /// For so long.
+    /// The duration of the fault phase.
     pub(crate) faults: u64,
 }
 
@@ -76,7 +77,7 @@ impl Plan {
     }
 }
 
-/// What is still to happen.
+/// A future event.
 enum Scheduled {
     Due,
     Asked { from: usize, from_run: u32, question: Question, theirs: u64 },
@@ -86,7 +87,7 @@ enum Scheduled {
     Started,
 }
 
-/// What a node has saved.
+/// A node's durable state.
 #[derive(Clone, Default)]
 pub(crate) struct Disk {
     pub(crate) term: u64,
@@ -95,19 +96,19 @@ pub(crate) struct Disk {
     pub(crate) applied: u64,
 }
 
-/// What a node has besides itself.
+/// A node and its simulated environment.
 #[derive(Default)]
 pub(crate) struct Member {
     pub(crate) node: Option<Node>,
     pub(crate) disk: Disk,
-    /// A save that a crash may leave behind, done or not.
+    /// The save in progress, which may or may not survive a crash.
     pending: Option<Save>,
     pub(crate) applied: Vec<Entry>,
     run: u32,
     armed: Option<u64>,
-    /// On each connection of now: how many calls have no answer.
+    /// The unanswered calls on each current connection.
     open: BTreeMap<usize, BTreeSet<u64>>,
-    /// Unanswered calls of others: who asks, in which of its runs, and its number for it.
+    /// Unanswered calls from peers: the caller, its run, its ID for the call, and the request.
     asked: BTreeMap<u64, (usize, u32, u64, Question)>,
 }
 
@@ -152,12 +153,12 @@ impl World {
         format!("id-{at}")
     }
 
-    /// What others join it by.
+    /// The name by which peers join this node.
     fn name(&self, at: usize) -> String {
         if self.plan.addresses { format!("tcp://10.0.0.{at}") } else { Self::id(at) }
     }
 
-    /// The others, as `at` numbers them.
+    /// The peers of `at`, in the order in which `at` numbers them.
     fn peers_of(&self, at: usize) -> Vec<usize> {
         (0..self.cluster_size()).filter(|other| *other != at).collect()
     }
@@ -314,7 +315,6 @@ impl World {
         }
     }
 
-    /// The next thing happens.
     fn run_next_event(&mut self) {
         let ((now, _), (at, run, what)) = self.queue.pop_first().expect("nodes are never idle");
         self.now = now;
@@ -367,7 +367,7 @@ impl World {
         self.step(at, Input::Called { peer, call, question });
     }
 
-    /// Faults for as long as the plan says, with a command now and then.
+    /// Runs the plan's fault phase, and submits occasional commands.
     pub(crate) fn run_with_faults(&mut self) {
         let end = self.plan.faults * MS;
         while self.now < end {
@@ -392,7 +392,7 @@ impl World {
         self.step(at, Input::Command { token: self.number, command });
     }
 
-    /// Whether `done` comes to hold within so many milliseconds.
+    /// Runs for up to `ms` milliseconds, and returns whether `done` became true.
     pub(crate) fn until(&mut self, ms: u64, done: impl Fn(&Self) -> bool) -> bool {
         let end = self.now + ms * MS;
         while self.now < end {
@@ -417,7 +417,7 @@ impl fmt::Debug for World {
     }
 }
 
-/// What a provider does with a save.
+/// Applies a save to the disk, as a persistence provider would.
 fn write(disk: &mut Disk, save: &Save) {
     disk.term = save.term;
     disk.voted_for.clone_from(&save.voted_for);

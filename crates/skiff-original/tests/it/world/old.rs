@@ -1,4 +1,5 @@
-//! A peer as the original's users script them: it follows and votes, saves at once, and says as little as it can.
+//! A peer like those that the original's users script. It follows and votes, saves immediately, and
+//! omits optional fields from its responses.
 
 use fastrand::Rng;
 use skiff_original::{Answer, AppendEntries, Entry, Question, RequestVote};
@@ -26,7 +27,8 @@ impl Old {
                 Question::RequestVote(asked) => self.votes(asked),
                 Question::AppendEntries(asked) => self.appends(asked),
             };
-        // Who refuses for its term must name it, or nobody would learn of it.
+        // A rejection of a stale term must include the current term, or the sender would not learn
+        // it.
         let term = (asked < self.term || rng.bool()).then_some(self.term);
         Answer { term, agrees }
     }
