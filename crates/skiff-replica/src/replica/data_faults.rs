@@ -50,7 +50,7 @@ impl Replica {
             // at the next start can fetch it.
             return Err(ReplicaError::Unreadable { from });
         }
-        self.snapshots.fault_found(DataFault::Log { through: from }, Some(member), &mut self.cx);
+        self.snapshots.read_failed(from, member, &mut self.cx);
         Ok(())
     }
 

@@ -39,6 +39,14 @@ pub(super) struct Rescue {
     displaced: Option<String>,
     /// When to continue at the latest. A sleeping group has no other timer.
     continue_at: Option<Instant>,
+    /// The entries that the last failed read has made this node compact.
+    skipped: Option<Skipped>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Skipped {
+    through: Index,
+    count: u64,
 }
 
 /// The snapshot that must follow a finding. One that started earlier does not count: it may lack
@@ -110,6 +118,23 @@ impl Rescue {
         self.continue_at = self.is_unsaved().then_some(next);
     }
 
+    /// The last entry to compact after a failed read that started at `from`, at most `submitted`.
+    ///
+    /// The failure does not tell which entry of the read is corrupt, or how many are. A follower
+    /// that already has entry `from` makes the leader read again just after it. One entry at a time
+    /// would cost a snapshot each, so every consecutive failure skips twice as many.
+    fn skip_unreadable(&mut self, from: Index, submitted: Index) -> Index {
+        let count = match self.skipped {
+            // The compaction for an earlier failure is still to come.
+            Some(skipped) if from <= skipped.through => return from,
+            Some(skipped) if from == skipped.through.next() => skipped.count.saturating_mul(2),
+            _ => 1,
+        };
+        let through = Index(from.0.saturating_add(count - 1)).min(submitted);
+        self.skipped = Some(Skipped { through, count });
+        through
+    }
+
     pub(super) fn is_unsaved(&self) -> bool {
         self.save != Save::Done || self.corrupt.is_some()
     }
@@ -136,6 +161,12 @@ impl Snapshots {
         if let Some(member) = member {
             self.take_if_due(member, cx);
         }
+    }
+
+    /// Records that the log cannot be read from the submitted entry `from` on.
+    pub(crate) fn read_failed(&mut self, from: Index, member: &mut Member, cx: &mut Context) {
+        let through = self.rescue.skip_unreadable(from, member.submitted());
+        self.fault_found(DataFault::Log { through }, Some(member), cx);
     }
 
     /// Makes a snapshot due with the next tick, even if an earlier one has just failed.
@@ -202,5 +233,20 @@ impl Snapshots {
                 None
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consecutive_failed_reads_skip_ever_more_entries() {
+        let mut rescue = Rescue::default();
+        let mut skip = |from| rescue.skip_unreadable(Index(from), Index(100)).0;
+        assert_eq!([skip(2), skip(3), skip(5), skip(9)], [2, 4, 8, 16]);
+        assert_eq!(skip(9), 9, "a repeated failure is no new finding");
+        assert_eq!(skip(97), 97, "a failure elsewhere starts with one entry");
+        assert_eq!([skip(98), skip(100)], [99, 100]);
     }
 }
