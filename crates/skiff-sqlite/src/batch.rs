@@ -102,9 +102,6 @@ impl<A: Application> Run<'_, '_, A> {
         // A node that restarts loads the schema and the statistics afresh, so all nodes must.
         if attempt.observed.may_change_schema {
             needs_reset |= is_rejected || self.writer.has_schema_changed()?;
-            // The sandbox sees a statement only when it is compiled, so a change that was merely
-            // prepared must not reach a later command through the cache.
-            self.writer.db.flush_prepared_statement_cache();
         }
         if needs_reset || was_alone {
             self.commit(index)?;

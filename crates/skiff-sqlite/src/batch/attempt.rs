@@ -161,6 +161,11 @@ fn attempt<T>(
     let db = &writer.db;
     let _earlier = db.take_fault();
     let (result, mut observed) = writer.sandbox.run(db, conditions, || code(db));
+    if observed.may_change_schema {
+        // The sandbox sees a statement only when it is compiled, so a change that was merely
+        // prepared must not reach a later command through the cache.
+        db.flush_prepared_statement_cache();
+    }
     // The application may have ignored the error, or SQLite may have disguised it.
     if let Some(fault) = db.take_fault() {
         return Err(fault);
