@@ -79,8 +79,8 @@ impl Recovered {
     }
 
     /// Discards the entries and gaps up to `base`, which a snapshot covers. If the log conflicts
-    /// with `base`, a write lost in a [gap](Hole) replaced those entries, so the entries up to that
-    /// gap are discarded too.
+    /// with `base`, a write lost in a [gap](crate::Hole) replaced those entries, so the entries
+    /// up to that gap are discarded too.
     pub fn compact_to(&mut self, base: Position) {
         if base.index >= self.last.index {
             return self.begin_after(base);
