@@ -10,7 +10,8 @@
 //!
 //! # The design
 //!
-//! Each part has one concern, and the parts do not know each other. This module coordinates them.
+//! Each part has one concern, and the parts do not know each other. This module coordinates them,
+//! together with `requests` for callers and `transfers` for peers.
 //!
 //! - `schedule` decides when a snapshot is due, and knows the newest one.
 //! - `sender` and `receiver` transfer a snapshot in chunks, and `install` passes it to the core.
@@ -40,37 +41,30 @@ mod backups;
 mod demand;
 mod install;
 mod receiver;
+mod requests;
 mod rescue;
 mod schedule;
 mod sender;
 mod stubs;
+mod transfers;
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-use skiff_core::{
-    self as core, Index, Instant, LogTime, Membership, NodeId, Payload, Position, Run, Token,
-};
+use skiff_core::{self as core, Instant, LogTime, Payload, Position, Run, Token};
 use skiff_storage::{SnapshotInfo, SnapshotMeta};
-use skiff_transport::Got;
 
 use self::{
-    backups::Backups,
-    demand::{Demand, is_alive},
-    receiver::Receiver,
-    rescue::Rescue,
-    schedule::Schedule,
-    sender::{Ended, Sender},
+    backups::Backups, demand::Demand, receiver::Receiver, rescue::Rescue, schedule::Schedule,
+    sender::Sender, transfers::retry_transfers,
 };
 use crate::{
     apply::Member,
     context::Context,
     data_fault::DataFault,
-    error::{NotKept, Refused, ReplicaError},
+    error::{NotKept, ReplicaError},
     event::Event,
     job::Job,
     log_io::store_failed,
-    requests::{BackupRead, Stage},
     status::TransferStatus,
     types::GENESIS,
     view::View,
@@ -205,18 +199,6 @@ impl Snapshots {
         }
         if self.schedule.should_reclaim_space(member.submitted(), cx) {
             self.take(false, member, cx);
-        }
-    }
-
-    /// Ends the transfers of all snapshots but the newest.
-    fn end_older_transfers(&mut self, member: &mut Member, cx: &mut Context) {
-        let newest = self.newest().meta.position.index;
-        for TransferStatus { node, position, .. } in self.transfers() {
-            if position.index < newest {
-                let reason = "a newer snapshot is needed at once; the transfer restarts with it";
-                let ended = self.sender.abort(node, reason.to_owned(), &mut cx.local);
-                self.transfer_ended(ended, Some(member), cx);
-            }
         }
     }
 
@@ -372,197 +354,6 @@ impl Snapshots {
             }
         }
     }
-
-    /// Serves a request for a snapshot of everything that the state machine has been given.
-    pub(crate) fn request_snapshot(&mut self, token: Token, member: &mut Member, cx: &mut Context) {
-        // Not the applied index: a caller can have its response before the replica learns of it.
-        let newest = member.raft.snapshot().index;
-        let index = member.raft.snapshot_point().map_or(newest, |point| point.position.index);
-        // After a restart, a durable state machine may be ahead of the entries submitted so far.
-        let index = index.max(member.stored());
-        self.await_snapshot(token, index, false, member, cx);
-    }
-
-    /// Starts a backup, or serves one of its chunks.
-    pub(crate) fn request_backup(
-        &mut self,
-        token: Token,
-        read: BackupRead,
-        member: &mut Member,
-        cx: &mut Context,
-    ) {
-        if read.position.is_some() {
-            self.backups.read_chunk(token, read, self.schedule.newest(), &mut self.last_id, cx);
-        } else if read.is_local() {
-            self.await_snapshot(token, member.submitted().max(member.stored()), true, member, cx);
-        } else if cx.space().is_unwritable() && !member.raft.is_leader() {
-            // A follower that cannot store entries would never reach the read index.
-            cx.refuse(token, Refused::NotLeader { leader: View::of(&member.raft).leader() });
-        } else {
-            // A backup must hold every acknowledged write, so it needs a read index.
-            cx.requests.advance(token, Stage::BackupBarrier);
-            member.raft.step(cx.local.now, core::Input::Read { token });
-        }
-    }
-
-    /// Answers a request once there is a snapshot that includes `index`.
-    pub(crate) fn await_snapshot(
-        &mut self,
-        token: Token,
-        index: Index,
-        is_backup: bool,
-        member: &mut Member,
-        cx: &mut Context,
-    ) {
-        cx.requests.advance(token, Stage::Snapshot);
-        // Nothing has changed for the earlier waiters, and there may be many.
-        let earlier = self.backups.wait_alone(token, index, is_backup);
-        self.serve_waiters(true, member, cx);
-        self.backups.resume_waiting(earlier);
-    }
-
-    /// Answers the requests that the newest snapshot satisfies, and starts one for the rest.
-    /// `existed` tells the callers that no snapshot was taken for them.
-    fn serve_waiters(&mut self, existed: bool, member: &mut Member, cx: &mut Context) {
-        if self.backups.serve(self.schedule.newest(), existed, cx) {
-            self.take(true, member, cx);
-        }
-    }
-
-    fn tick_backups(&mut self, member: Option<&mut Member>, cx: &mut Context) {
-        let newest = member.as_ref().map(|_| self.schedule.newest());
-        if self.backups.tick(newest, &mut self.last_id, cx)
-            && let Some(member) = member
-        {
-            self.serve_waiters(false, member, cx);
-        }
-    }
-
-    /// Sends the snapshot that the core asks for to a follower.
-    pub(crate) fn send(
-        &mut self,
-        to: NodeId,
-        position: Position,
-        member: &mut Member,
-        cx: &mut Context,
-    ) {
-        // A follower that is down must neither cause a full snapshot nor keep one.
-        let is_down = cx.local.policy.snapshots_on_demand && !is_alive(to, cx);
-        let is_stub = self.newest().meta.is_stub();
-        if is_stub && !is_down {
-            self.want(member, cx);
-        }
-        // The core retries a failed transfer, by which time a suitable snapshot may exist.
-        if is_stub || is_down || self.newest().meta.position != position {
-            return self.transfer_ended(Some(Ended::failed(to, position)), Some(member), cx);
-        }
-        self.last_id += 1;
-        self.sender.start(self.last_id, to, self.newest().clone(), &mut cx.local);
-        self.tick_transfers(Some(member), cx);
-    }
-
-    /// Sends a snapshot to a node that follows no leader: a new member of `admits`, or a member
-    /// whose log needs entries that are compacted here.
-    pub(crate) fn supply(
-        &mut self,
-        to: NodeId,
-        (info, admits): (SnapshotInfo, Option<Membership>),
-        member: Option<&mut Member>,
-        cx: &mut Context,
-    ) {
-        if info.meta.is_stub() {
-            // Every member supplies a new node, but the leader's copy is enough.
-            let is_follower = |raft: &core::Raft| raft.leader().is_some() && !raft.is_leader();
-            if let Some(member) = member.filter(|it| admits.is_none() || !is_follower(&it.raft)) {
-                self.want(member, cx);
-            }
-            return;
-        }
-        if let Some(member) = &member {
-            self.demand.supplied(to, member.raft.committed());
-        }
-        if self.sender.supply(&mut self.last_id, to, info, admits, &mut cx.local) {
-            self.tick_transfers(member, cx);
-        }
-    }
-
-    fn tick_transfers(&mut self, mut member: Option<&mut Member>, cx: &mut Context) {
-        for TransferStatus { node, .. } in self.transfers() {
-            // An interrupted transfer resumes only if the snapshot is still there.
-            self.demand.hold(cx);
-            let ended = self.sender.tick(node, cx);
-            self.transfer_ended(ended, member.as_deref_mut(), cx);
-        }
-    }
-
-    /// A peer sent a hello. `is_new` if its connection is new.
-    pub(crate) fn peer_heard(
-        &mut self,
-        node: NodeId,
-        is_new: bool,
-        mut member: Option<&mut Member>,
-        cx: &mut Context,
-    ) {
-        if let Some(member) = member.as_mut().filter(|_| is_new) {
-            retry_transfers(member, cx);
-        }
-        let ended = self.sender.offer_again(node, is_new, cx);
-        self.transfer_ended(ended, member, cx);
-    }
-
-    pub(crate) fn acknowledged(
-        &mut self,
-        node: NodeId,
-        ack: Got,
-        member: Option<&mut Member>,
-        cx: &mut Context,
-    ) {
-        let ended = self.sender.acknowledged(node, ack, cx);
-        self.transfer_ended(ended, member, cx);
-    }
-
-    pub(crate) fn chunk_read(
-        &mut self,
-        (id, offset): (u64, u64),
-        result: Result<Bytes, String>,
-        member: Option<&mut Member>,
-        cx: &mut Context,
-    ) {
-        let newest = member.as_ref().map(|_| self.newest().meta.position);
-        if let Some(position) = self.backups.chunk_read(id, &result, newest, cx) {
-            if let Some(member) = member.filter(|_| result.is_err()) {
-                self.replace_unreadable(position, member, cx);
-            }
-        } else {
-            let ended = self.sender.chunk_read(id, offset, result, cx);
-            self.transfer_ended(ended, member, cx);
-        }
-    }
-
-    /// Ends the transfers that this node made as leader.
-    pub(crate) fn stepped_down(&mut self, member: &mut Member, cx: &mut Context) {
-        self.sender.stepped_down();
-        self.serve_waiters(false, member, cx);
-    }
-
-    /// Reports a transfer that has `ended`, if any, to the core. A waiter's snapshot may have been
-    /// blocked by it, and can start now.
-    fn transfer_ended(
-        &mut self,
-        ended: Option<Ended>,
-        member: Option<&mut Member>,
-        cx: &mut Context,
-    ) {
-        let Some((Ended { node, position, arrived, is_unreadable }, member)) = ended.zip(member)
-        else {
-            return;
-        };
-        if is_unreadable {
-            self.replace_unreadable(position, member, cx);
-        }
-        member.raft.step(cx.local.now, core::Input::SnapshotSent { node, position, arrived });
-        self.serve_waiters(false, member, cx);
-    }
 }
 
 /// The metadata of a snapshot of the submitted entries, if one can be taken.
@@ -586,13 +377,6 @@ fn meta_at(point: core::SnapshotPoint, member: &Member, cx: &Context) -> Option<
         machine_version: format.version,
         codec: format.codec.clone(),
     })
-}
-
-/// With snapshots on demand, a transfer fails until its follower is up and a full snapshot exists.
-fn retry_transfers(member: &mut Member, cx: &Context) {
-    if cx.local.policy.snapshots_on_demand {
-        member.raft.retry_snapshots();
-    }
 }
 
 #[cfg(test)]
