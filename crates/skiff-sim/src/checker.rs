@@ -1,4 +1,4 @@
-//! Invariant checkers. Each module checks one property, which its first sentence states.
+//! Invariant checkers. Each module but `hooks` checks one property, which its first sentence states.
 //!
 //! # The problem
 //!
@@ -48,6 +48,7 @@ mod election_timer;
 mod environment;
 mod feed;
 mod holds;
+mod hooks;
 mod leader_append_only;
 mod leader_completeness;
 pub(crate) mod leases;
@@ -76,32 +77,15 @@ pub(crate) mod transfers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use skiff_replica::{
-    Answer, CommitStatus, Environment, HoldChange, Index, InstanceId, LogTime, Position,
-    SessionEntry, Term,
-    core::{Entry, Membership, Message, NodeId, Payload, Raft, Write},
-    storage::Recovered,
-};
+use skiff_replica::{CommitStatus, Index, Position, Term, core::NodeId};
 
 use self::{
-    durable_log::{DurableLog, Survival, entry_hash},
-    election_safety::ElectionSafety,
-    log_matching::LogMatching,
-    log_time::LogTimes,
-    members::Members,
-    monotonic::Monotonic,
-    no_storm::NoStorm,
-    one_instance::OneInstance,
-    one_vote::OneVote,
-    responses::Responses,
-    snapshots::Snapshots,
-    state_machine_safety::StateMachineSafety,
-    timers::Timers,
+    durable_log::DurableLog, election_safety::ElectionSafety, log_matching::LogMatching,
+    log_time::LogTimes, members::Members, monotonic::Monotonic, no_storm::NoStorm,
+    one_instance::OneInstance, one_vote::OneVote, responses::Responses, snapshots::Snapshots,
+    state_machine_safety::StateMachineSafety, timers::Timers,
 };
-use crate::{
-    failure::{Failure, Verdict, must},
-    hash,
-};
+use crate::failure::{Failure, Verdict, must};
 
 /// The result of a check. A failure carries the checker's name and the violation.
 type Checked<T = ()> = Result<T, Failure>;
@@ -226,282 +210,6 @@ impl Checkers {
         entries.filter(|at| self.state_machine_safety.is_committed(*at))
     }
 
-    /// The newest entry that was committed by a leader of a term before this one.
-    fn newest_before(&self, term: Term) -> Position {
-        let before = self.committed_in.range(..term).next_back();
-        before.map(|(_, at)| *at).unwrap_or_default()
-    }
-
-    /// A node issues a log write. Checks its entries, and records it as in flight.
-    pub(crate) fn writes(&mut self, node: usize, write: &Write) -> Checked {
-        let log = &mut self.logs[node];
-        let verdict = match write.entries.first() {
-            Some(first) => {
-                let index = first.index.prev();
-                let before = match write.begin_after {
-                    Some(base) if base.index == index => Some(base.term),
-                    _ => log.term_at(index),
-                };
-                let prev = before.unwrap_or_default();
-                // Every log starts with the genesis at index 1 of term 1, which is a snapshot and
-                // may be missing from the model. Index 0 has term 0.
-                let prev = if index.0 <= 1 { Term(index.0) } else { prev };
-                self.log_matching.observe(Position { term: prev, index }, &write.entries)
-            }
-            None => Ok(()),
-        };
-        log.in_flight = Some(write.clone());
-        self.strict("log_matching", verdict)?;
-        // Only the leader that creates a membership entry decides on a promotion. Followers merely
-        // store the entry.
-        let observed = self.observed[node];
-        for entry in
-            write.entries.iter().filter(|entry| observed.leads && entry.term == observed.term)
-        {
-            if let Payload::Membership(members) = &entry.payload {
-                let verdict = members::promotes(&self.logs, members, observed.elected);
-                self.strict("members", verdict)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// A write is reported durable while `unsynced` file operations are still unsynced.
-    pub(crate) fn written(&mut self, node: usize, write: &Write, unsynced: usize) -> Checked {
-        self.logs[node].written(write);
-        self.no_storm.record_durable(write.entries.len());
-        let verdict = must(unsynced == 0 || self.is_relaxed, || {
-            format!("a write was reported durable with {unsynced} unsynced operations")
-        });
-        self.named("durable_before_told", verdict)
-    }
-
-    /// A node sends a Raft message.
-    pub(crate) fn sends(
-        &mut self,
-        node: usize,
-        to: NodeId,
-        term: Term,
-        message: &Message,
-    ) -> Checked {
-        let verdict = self.no_storm.sends(node, self.now);
-        self.named("no_storm", verdict)?;
-        let log = &self.logs[node];
-        let me = log.node;
-        let verdict = durability::sends(log, to, term, message);
-        self.named("durable_before_told", verdict)?;
-        match message {
-            // A vote request implies the candidate's vote for itself.
-            Message::Vote { .. } => {
-                let verdict = self.one_vote.votes(me, term, me);
-                self.strict("one_vote", verdict)?;
-            }
-            Message::VoteReply { granted: true } => {
-                let verdict = self.one_vote.votes(me, term, to);
-                self.strict("one_vote", verdict)?;
-            }
-            Message::Append(append) => {
-                let verdict = self.election_safety.leads(me, term);
-                self.strict("election_safety", verdict)?;
-                let verdict = self.log_matching.observe(append.prev, &append.entries);
-                self.strict("log_matching", verdict)?;
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Checks a node's Raft state after an event, by comparing it with the last observed state.
-    /// Returns the transitions between the two.
-    pub(crate) fn observe(
-        &mut self,
-        node: usize,
-        instance: InstanceId,
-        raft: &Raft,
-    ) -> Checked<Changed> {
-        let verdict = self.processes[node].election_timer.observe(raft);
-        self.strict("election_timer", verdict)?;
-        let observed = self.observed[node];
-        let term = raft.term();
-        let leads = raft.is_leader();
-        let committed = raft.committed();
-        // Leading in a different term than at the last observation counts as an election too.
-        let begins = leads && !(observed.leads && observed.term == term);
-        let elected = if begins { last_index_at_election(raft) } else { observed.elected };
-        let now = Observed { term, leads, committed, elected, last: raft.last() };
-        self.observed[node] = now;
-        let mut changed = Changed {
-            elected: begins,
-            stepped_down: observed.leads && !now.leads,
-            same_term: observed.term == now.term,
-            newly_committed: 0,
-        };
-        let verdict = self.processes[node].monotonic.observe(raft);
-        self.strict("monotonic", verdict)?;
-        if observed.leads {
-            let verdict = leader_append_only::observe(raft, observed.term, observed.last);
-            self.strict("leader_append_only", verdict)?;
-        }
-        // A new leader resumes from this time. `log_time` limits what it may add.
-        if now.last != observed.last || changed.elected {
-            let verdict = self.log_matching.check_log_time(now.last, raft.last_time());
-            self.strict("log_matching", verdict)?;
-        }
-        if changed.elected {
-            self.elected = self.elected.max(term);
-            let verdict = self.election_safety.leads(raft.id(), now.term);
-            self.strict("election_safety", verdict)?;
-            self.strict("one_vote", self.one_vote.elected(raft))?;
-            // The comparison is with earlier terms only. Delayed votes can elect a leader after a
-            // later term has committed entries, and that leader need not have them.
-            self.strict(
-                "leader_completeness",
-                leader_completeness::elected(raft, self.newest_before(now.term)),
-            )?;
-            let verdict = self.sessions.elected(now.term, raft.last_time());
-            self.strict("sessions", verdict)?;
-            let verdict = self.one_instance.serves(instance);
-            self.strict("one_instance", verdict)?;
-        }
-        if now.committed > observed.committed {
-            if now.leads {
-                self.strict("commit_rule", commit_rule::advanced(raft, observed.committed))?;
-            }
-            changed.newly_committed = self.commits(raft, observed.committed)?;
-        }
-        Ok(changed)
-    }
-
-    /// Checks that the entries that a node has committed after index `before` are durable and
-    /// identical on all nodes. Returns how many of them no node had committed yet.
-    fn commits(&mut self, raft: &Raft, before: Index) -> Checked<u64> {
-        let mut new = 0;
-        // Index 1 is the genesis snapshot, which every node starts from.
-        for index in before.0.max(1) + 1..=raft.committed().0 {
-            let index = Index(index);
-            // An entry that a snapshot has already replaced cannot be compared.
-            let Some(term) = raft.term_at(index) else { continue };
-            let hash = self.log_matching.hash_of(index, term).unwrap_or_default();
-            let verdict = self.state_machine_safety.committed(Position { term, index }, hash);
-            match verdict {
-                Ok(first) => new += u64::from(first),
-                Err(_) if self.is_relaxed => {}
-                Err(text) => return self.named("state_machine_safety", Err(text)),
-            }
-        }
-        if new > 0 {
-            let at = self.last_committed();
-            self.committed_in.insert(raft.term(), at);
-            self.commit_times.push((self.now, at.index));
-            // By log matching, a quorum that holds the newest entry holds the earlier ones too.
-            let verdict = durability::committed(&self.logs, &self.wiped, raft, at);
-            self.strict("durable_before_told", verdict)?;
-        }
-        Ok(new)
-    }
-
-    /// A state machine was restored to its state at `index`.
-    pub(crate) fn restored(&mut self, node: usize, index: Index) {
-        self.state_machine_safety.restored(node, index);
-    }
-
-    /// A running state machine installed a snapshot that ends at `index`.
-    pub(crate) fn installed(&mut self, node: usize, index: Index) -> Checked {
-        let verdict = self.state_machine_safety.installed(node, index);
-        self.strict("state_machine_safety", verdict)
-    }
-
-    /// Checks the log time of a snapshot that ends at `at`.
-    pub(crate) fn snapshot_time(&self, at: Position, time: LogTime) -> Checked {
-        self.strict("snapshots", self.log_matching.check_log_time(at, time))
-    }
-
-    /// Checks the state that a state machine exports or installs at `at`.
-    pub(crate) fn state(&mut self, at: Position, state: &[u8]) -> Checked {
-        let verdict = self.snapshots.state(at, hash::of(state));
-        self.strict("snapshots", verdict)
-    }
-
-    /// An entry is passed to a state machine.
-    pub(crate) fn applies(&mut self, node: usize, entry: &Entry, raft: &Raft) -> Checked {
-        if let Payload::Command(bytes) = &entry.payload {
-            self.responses.delivered(entry.index, bytes);
-        }
-        let verdict = self.processes[node].monotonic.applies(entry.index, raft);
-        self.strict("monotonic", verdict)
-    }
-
-    /// A state machine has applied an entry and returned `response`.
-    pub(crate) fn applied(
-        &mut self,
-        node: usize,
-        entry: &Entry,
-        response: Option<&Bytes>,
-    ) -> Checked {
-        let response = response.map(|bytes| hash::of(bytes));
-        let at = entry.position();
-        let hash = entry_hash(entry);
-        let first = self.state_machine_safety.is_first(at.index);
-        let verdict = self.state_machine_safety.applied(node, at, hash, response);
-        self.strict("state_machine_safety", verdict)?;
-        if let Payload::Membership(members) = &entry.payload {
-            self.members.applied(at.index, members);
-        }
-        let verdict = self.log_times.applied(entry);
-        self.strict("log_time", verdict)?;
-        // Every node applies the entry, and again after a restart, but it was committed only once.
-        if first {
-            let verdict = self.environments.committed(entry);
-            self.strict("environment", verdict)?;
-        }
-        match &entry.payload {
-            Payload::Command(bytes) if first => self.command_committed(bytes, entry),
-            _ => Ok(()),
-        }
-    }
-
-    /// A timer or a client must account for each committed command.
-    fn command_committed(&mut self, command: &[u8], entry: &Entry) -> Checked {
-        let by_timer = self.timers.committed(hash::of(command), entry);
-        // A timer's command has no client, so a valid firing counts as its submission.
-        if by_timer == Some(Ok(())) {
-            self.responses.submitted(command);
-        }
-        // A client may have sent an equal command. An invalid firing is therefore a violation only
-        // if no client's attempt accounts for the entry either.
-        match (self.responses.committed(command, entry.index), by_timer) {
-            (Err(_), Some(Err(text))) => self.strict("timers", Err(text)),
-            (verdict, _) => self.strict("answers", verdict),
-        }
-    }
-
-    /// A node has applied a session entry. Changes of feed holds and environment entries use the
-    /// same kind of payload, and are not passed to the session model.
-    pub(crate) fn session_applied(
-        &mut self,
-        node: usize,
-        entry: &Entry,
-        bytes: &Bytes,
-        answer: &Answer,
-    ) -> Checked {
-        // The outcome stands in for the response, so that all nodes must agree on it.
-        let outcome = (answer.executed, &answer.result);
-        let outcome = Bytes::from(format!("{outcome:?}"));
-        self.applied(node, entry, Some(&outcome))?;
-        if let Some(change) = HoldChange::decode(bytes) {
-            self.holds.applied(entry.index, &change);
-            return Ok(());
-        }
-        if Environment::decode(bytes).is_some() {
-            return Ok(());
-        }
-        let verdict = match SessionEntry::decode(bytes) {
-            Ok(operation) => self.sessions.applied(entry, &operation, answer),
-            Err(error) => Err(error.to_string()),
-        };
-        self.strict("sessions", verdict)
-    }
-
     /// A node receives a request.
     pub(crate) fn request_received(&mut self, node: usize) {
         self.no_storm.request_received(node);
@@ -525,16 +233,6 @@ impl Checkers {
         self.strict("fates", commit_status::recheck(status, at, is_committed, index))
     }
 
-    /// Checks the membership that a snapshot ending at `end` contains, or that its receiver adopts.
-    pub(crate) fn snapshot_members(&self, end: Index, members: &Membership) -> Checked {
-        self.strict("members", self.members.snapshot(end, members))
-    }
-
-    /// Whether the state at `at` has not been observed yet. Always `false` with relaxed checks.
-    pub(crate) fn is_first_state(&self, at: Position) -> bool {
-        !self.is_relaxed && self.snapshots.is_first(at.index)
-    }
-
     /// Checks a transfer reported as complete: `to`, or any node but `by`, has led after `term`.
     pub(crate) fn transferred(&self, by: NodeId, to: Option<NodeId>, term: Term) -> Checked {
         let verdict = must(self.election_safety.has_led_since(term, by, to), || {
@@ -553,55 +251,4 @@ impl Checkers {
         let term = if belonged { self.logs[node].hard.term } else { Term::ZERO };
         self.processes[node].monotonic = Monotonic::new(term);
     }
-
-    /// A data directory was wiped. The node restarts with a new ID.
-    pub(crate) fn wiped(&mut self, node: usize) {
-        self.wiped.insert(self.logs[node].node);
-        self.logs[node] = DurableLog::default();
-        self.processes[node].monotonic = Monotonic::new(Term::ZERO);
-    }
-
-    /// A data directory was rolled back. Acknowledgements for the lost writes were valid when sent.
-    pub(crate) fn rolled_back(&mut self, node: usize) {
-        self.wiped.insert(self.logs[node].node);
-        self.rolled_back.insert(node);
-        self.processes[node].monotonic = Monotonic::new(Term::ZERO);
-    }
-
-    /// Checks the state that a process recovered from its data directory. Returns how much of the
-    /// write that was in flight has survived.
-    pub(crate) fn recovered(
-        &mut self,
-        node: usize,
-        id: NodeId,
-        state: &Recovered,
-    ) -> Checked<Survival> {
-        let log = &mut self.logs[node];
-        log.node = id;
-        let survival = log.recovered(state, |at| self.state_machine_safety.is_committed(at));
-        let is_old = self.rolled_back.remove(&node);
-        match survival {
-            // The simulator itself has destroyed durable data, so the model restarts from the
-            // result.
-            Err(_) if self.is_relaxed || is_old => {
-                log.adopt(state);
-                Ok(Survival::NoWrite)
-            }
-            survival => self.named("recovery", survival),
-        }
-    }
-
-    /// Checks an entry that was read back from disk.
-    pub(crate) fn read_back(&self, node: usize, entry: &Entry) -> Checked {
-        self.strict("recovery", self.logs[node].check_read(entry))
-    }
-}
-
-/// A new leader's last log index at its election, before the entries of its own term.
-fn last_index_at_election(raft: &Raft) -> Index {
-    let mut last = raft.last().index;
-    while last > Index::ZERO && raft.term_at(last) == Some(raft.term()) {
-        last = last.prev();
-    }
-    last
 }
