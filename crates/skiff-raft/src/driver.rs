@@ -100,7 +100,7 @@ pub(crate) mod workers;
 
 use std::{future::poll_fn, mem, task::Poll, time::Duration};
 
-use skiff_replica::{Input, Instant, LocalCommand, Replica, transport::Signal};
+use skiff_replica::{Input, Instant, LocalCommand, Notice, Replica, transport::Signal};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::{
@@ -181,7 +181,7 @@ impl Driver {
         let Components { network, storage, machine, callers, telemetry, publisher, share } =
             components;
         let now = clock.now();
-        replica.set_wall_clock(now, unix_time());
+        replica.notify(now, Notice::WallClock(unix_time()));
         Self {
             replica,
             network,
@@ -306,7 +306,7 @@ impl Driver {
         // a lost connection, may change the status, so the group ticks once more.
         self.is_resting &= inbox.has_only_traffic();
         // A `while_leader` task keeps its leader awake.
-        self.replica.prevent_sleep(self.publisher.has_leader_task());
+        self.replica.notify(self.now, Notice::PreventSleep(self.publisher.has_leader_task()));
     }
 
     /// Passes the result of a disk lane job to the replica, and resumes what waited for the lane.
@@ -357,7 +357,7 @@ impl Driver {
         match &input {
             Input::Applied { index } => {
                 self.machine.applied(*index, self.now);
-                self.replica.set_quota_usage(self.publisher.quota_usage());
+                self.replica.notify(self.now, Notice::QuotaUsage(self.publisher.quota_usage()));
             }
             // The replica retries a recoverable failure, and reports it only once.
             Input::WriteFailed { recoverable: true, .. } => {
@@ -370,7 +370,7 @@ impl Driver {
             // The measurement in flight may predate this write. Unless the replica deducts the
             // write from the result, a leader could accept more than its volume holds.
             Input::Persisted { .. } if self.storage.is_checking_space() => {
-                self.replica.measuring_space();
+                self.replica.notify(self.now, Notice::MeasuringSpace);
             }
             // Until the next measurement, the node would count as full although it stores entries.
             Input::Persisted { .. } if self.was_refused => {
@@ -382,7 +382,7 @@ impl Driver {
                 // The other periodic checks of the disk follow the rhythm of this one.
                 self.machine.check_files();
                 // An engine's usage can fall without a command, which the quota might refuse.
-                self.replica.set_quota_usage(self.publisher.quota_usage());
+                self.replica.notify(self.now, Notice::QuotaUsage(self.publisher.quota_usage()));
                 self.save_history_if_due();
             }
             Input::Cancel { token } => drop(self.callers.remove(*token)),

@@ -1,7 +1,7 @@
 //! Released names and methods that have a successor. The rest of the crate does not use them.
 
 use bytes::Bytes;
-use skiff_core::{Instant, Token};
+use skiff_core::{Instant, LogTime, Token};
 use skiff_transport::{Ask, SessionAsk};
 
 /// The former name of [`CommitStatus`](crate::CommitStatus).
@@ -18,8 +18,9 @@ use crate::{
     error::Refused,
     input::LocalRequest,
     job::Job,
+    notice::Notice,
     replica::Replica,
-    sessions,
+    sessions::{self, FeedHold},
     types::{MachineError, MachineErrorKind},
 };
 
@@ -63,6 +64,81 @@ impl Replica {
     #[must_use]
     pub fn reads_stream(&self, transfer: u64) -> bool {
         self.snapshots.reads_stream(transfer)
+    }
+}
+
+// The methods that became notices. Two are `const`, and so cannot call `notify`.
+impl Replica {
+    /// Calls [`notify`](Self::notify) with [`Notice::Timer`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::Timer`")]
+    pub fn set_timer(&mut self, timer: Result<Option<(LogTime, Bytes)>, MachineError>) {
+        self.notify(self.cx.local.now, Notice::Timer(timer));
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::FeedHolds`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::FeedHolds`")]
+    pub fn set_feed_holds(&mut self, holds: Vec<FeedHold>) {
+        self.notify(self.cx.local.now, Notice::FeedHolds(holds));
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::QuotaUsage`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::QuotaUsage`")]
+    pub const fn set_quota_usage(&mut self, bytes: u64) {
+        self.quota_usage = bytes;
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::Priority`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::Priority`")]
+    pub fn set_priority(&mut self, now: Instant, priority: u32) {
+        self.notify(now, Notice::Priority(priority));
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::LastResort`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::LastResort`")]
+    pub fn set_last_resort(&mut self, now: Instant, last_resort: bool) {
+        self.notify(now, Notice::LastResort(last_resort));
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::Available`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::Available`")]
+    pub fn set_available(&mut self, now: Instant, available: bool) {
+        self.notify(now, Notice::Available(available));
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::LeaderTaskFailed`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::LeaderTaskFailed`")]
+    pub fn leader_task_failed(&mut self, now: Instant) {
+        self.notify(now, Notice::LeaderTaskFailed);
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::PreventSleep`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::PreventSleep`")]
+    pub const fn prevent_sleep(&mut self, is_prevented: bool) {
+        self.sleep.set_prevented(is_prevented);
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::Detached`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::Detached`")]
+    pub fn set_detached(&mut self, reason: Option<String>) {
+        self.notify(self.cx.local.now, Notice::Detached(reason));
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::MeasuringSpace`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::MeasuringSpace`")]
+    pub fn measuring_space(&mut self) {
+        self.notify(self.cx.local.now, Notice::MeasuringSpace);
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::MemoryLimit`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::MemoryLimit`")]
+    pub fn set_memory_limit(&mut self, bytes: usize) {
+        self.notify(self.cx.local.now, Notice::MemoryLimit(bytes));
+    }
+
+    /// Calls [`notify`](Self::notify) with [`Notice::TrimLog`].
+    #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::TrimLog`")]
+    pub fn trim_log(&mut self, now: Instant) {
+        self.notify(now, Notice::TrimLog);
     }
 }
 

@@ -18,6 +18,7 @@ mod local;
 mod log_io;
 mod machine;
 mod membership;
+mod notice;
 mod peers;
 mod policy;
 mod repair;
@@ -63,6 +64,7 @@ pub use machine::{
     StartedQuery, StateMachine, Stateless, encode_command, read_piece, restore_snapshot,
     write_snapshot,
 };
+pub use notice::Notice;
 pub use policy::{Admission, Policy};
 pub use replica::Replica;
 #[doc(hidden)]

@@ -45,7 +45,7 @@ pub struct Policy {
     /// The most log, in bytes, retained for a slow member. `None`: 128 MiB or twice the newest
     /// snapshot, whichever is more.
     pub retained_log_bytes: Option<u64>,
-    /// The most log, in bytes, retained for [feed holds](crate::Replica::set_feed_holds).
+    /// The most log, in bytes, retained for [feed holds](crate::Notice::FeedHolds).
     pub feed_hold_bytes: u64,
     /// The driver runs the `FeedTask`s, which copy a held feed between members. Internal.
     #[doc(hidden)]
@@ -79,7 +79,7 @@ pub struct Policy {
     /// bounded-staleness reads work for a while without a quorum. A priority implies it.
     pub track_staleness: bool,
     /// As the leader, the node refuses commands that do not [free space](StateMachine::frees_space)
-    /// while its [usage](crate::Replica::set_quota_usage) plus unapplied entries reach this size.
+    /// while its [usage](crate::Notice::QuotaUsage) plus unapplied entries reach this size.
     pub quota_bytes: Option<u64>,
     /// The store's [successor](skiff_storage::LogStore::successor). Unless it is overridden, the
     /// node starts as [superseded](crate::Event::Superseded).

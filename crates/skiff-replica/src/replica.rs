@@ -1,9 +1,9 @@
 //! The replica's state and its entry points.
 //!
-//! The submodules dispatch to the components: `inputs` for the driver's inputs, `outputs` for the
-//! core, `messages` for connections, `runs`, `routing` and `reads` for requests, `leadership` for
-//! the choice of a leader, `sleeping` for idle groups, `data_faults` for corrupt data, `feed` for
-//! the copy of a held feed, and `lifecycle` for changes of phase. They hold no state.
+//! The submodules dispatch to the components: `inputs` and `notices` for the driver, `outputs` for
+//! the core, `messages` for connections, `runs`, `routing` and `reads` for requests, `leadership`
+//! for the choice of a leader, `sleeping` for idle groups, `data_faults` for corrupt data, `feed`
+//! for the copy of a held feed, and `lifecycle` for changes of phase. They hold no state.
 //!
 //! A *step* handles one input or request. It ends with `finish_step`, which runs the checks that
 //! any change of state can make due, so that no handler has to call them. A step performs no I/O:
@@ -15,6 +15,7 @@ mod inputs;
 mod leadership;
 mod lifecycle;
 mod messages;
+mod notices;
 mod outputs;
 mod phase;
 mod reads;
@@ -23,8 +24,7 @@ mod routing;
 mod runs;
 mod sleeping;
 
-use bytes::Bytes;
-use skiff_core::{self as core, Index, Instant, LogTime, Raft, Token};
+use skiff_core::{self as core, Instant, Raft, Token};
 use skiff_storage::{Identity, Standing};
 
 use self::phase::{Exit, Phase};
@@ -48,20 +48,23 @@ use crate::{
     policy::Policy,
     repair::RepairServer,
     requests::{Operation, Replay, Stage},
-    sessions::{Environment, FeedHold},
+    sessions::Environment,
     settings::{Settings, Start},
     sleep::Sleep,
     snapshot::Snapshots,
     status::{Health, PeerStatus, Status},
-    types::MachineError,
 };
 
 /// A complete node without I/O: the Raft core plus bootstrap, snapshots, repair and routing.
 ///
-/// A driver passes each input to [`step`](Self::step) and each local request to
-/// [`request`](Self::request), calls [`next_task`](Self::next_task) until it returns `None`, and
-/// then waits for the next input or the [`deadline`](Self::deadline). The same inputs at the same
-/// instants yield the same tasks.
+/// A driver repeats three steps:
+///
+/// 1. It passes each input to [`step`](Self::step), each notice to [`notify`](Self::notify), and
+///    each local request to [`request`](Self::request).
+/// 2. It calls [`next_task`](Self::next_task) until that returns `None`, and runs the tasks.
+/// 3. It waits for the next input, or for the [`deadline`](Self::deadline).
+///
+/// The same calls at the same instants yield the same tasks.
 #[derive(Debug)]
 pub struct Replica {
     phase: Phase,
@@ -86,8 +89,8 @@ pub struct Replica {
     /// The node was removed, and completes its commands in flight until this instant.
     removal: Option<Instant>,
     /// The state machine's size in bytes, as the driver last reported it.
-    quota_usage: u64,
-    sleep: Sleep,
+    pub(crate) quota_usage: u64,
+    pub(crate) sleep: Sleep,
     /// Present once a member with a sound state has stopped.
     final_state: Option<Box<FinalState>>,
 }
@@ -209,55 +212,6 @@ impl Replica {
             }
             let operation = Operation::from_request(request, &cx.local);
             replica.handle_request(token, operation, deadline);
-            Ok(())
-        });
-    }
-
-    /// Reports the state machine's [timer](crate::Applier::timer). Call it once the state machine is
-    /// open, and whenever a batch or a restore changes the timer, before reporting that job's result.
-    pub fn set_timer(&mut self, timer: Result<Option<(LogTime, Bytes)>, MachineError>) {
-        self.timer.set(timer.map_err(|error| error.reason), &mut self.cx.local);
-    }
-
-    /// Reports the [feed holds](crate::Sessions::feed_holds), on the same occasions as the
-    /// [timer](Self::set_timer).
-    pub fn set_feed_holds(&mut self, holds: Vec<FeedHold>) {
-        self.retention.set_holds(holds);
-        self.update_retention();
-    }
-
-    /// Reports the state machine's [quota usage](crate::Applier::quota_usage). Call it before each
-    /// [`Input::Applied`].
-    pub const fn set_quota_usage(&mut self, bytes: u64) {
-        self.quota_usage = bytes;
-    }
-
-    /// Reports the wall clock, in nanoseconds since the Unix epoch. Call it before the first step,
-    /// and then at intervals. Internal; not a stable API.
-    #[doc(hidden)]
-    pub fn set_wall_clock(&mut self, now: Instant, unix_time: u64) {
-        self.environment.set_wall_clock(now, unix_time);
-    }
-
-    /// Reports the size of the items that the entries up to `index` have emitted, since the last
-    /// report. Internal; not a stable API.
-    #[doc(hidden)]
-    pub fn count_emitted(&mut self, index: Index, bytes: u64) {
-        // The feed's history is compacted with the log, so it acts like padding of the entries.
-        self.snapshots.count_padding(bytes);
-        if let Some(member) = self.phase.member() {
-            member.count_emitted(index, bytes, &mut self.cx.local);
-        }
-    }
-
-    /// Answers the [`Job::Checkpoint`] at `index`, which the driver has left out. The replica
-    /// requests another one later. Internal; not a stable API.
-    #[doc(hidden)]
-    pub fn checkpoint_postponed(&mut self, now: Instant, index: Index) {
-        self.advance(now, None, |replica| {
-            if let Some(member) = replica.phase.member() {
-                member.checkpoint_postponed(index, &replica.cx.local);
-            }
             Ok(())
         });
     }
@@ -444,20 +398,5 @@ impl Replica {
         use Stage::{Appended, Committed, Reading, Responding};
         let stage = self.cx.requests.stage(token);
         !matches!(stage, None | Some(Appended { .. } | Committed(_) | Reading(_) | Responding))
-    }
-
-    /// Reports that the store's files were deleted or replaced (`Some(reason)`), or are back. The
-    /// node refuses writes meanwhile, and serves reads and backups from its state machine.
-    pub fn set_detached(&mut self, reason: Option<String>) {
-        self.rescue_if_detached(reason.as_deref());
-        if self.cx.log.set_detached(reason, &mut self.cx.local) {
-            self.broadcast_hello();
-        }
-    }
-
-    /// Reports that free space is being measured. Writes that complete from now until the next
-    /// [`Input::Room`] are deducted from the result. A driver that measures at once may omit this.
-    pub fn measuring_space(&mut self) {
-        self.cx.log.measuring_space();
     }
 }

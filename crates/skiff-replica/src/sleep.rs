@@ -78,12 +78,20 @@ pub(crate) struct Sleep {
     /// On a leader that is awake: the point since which it has had no work.
     idle_since: Option<Point>,
     /// The application needs this leader to notice a lost quorum promptly.
-    pub(crate) is_prevented: bool,
+    is_prevented: bool,
 }
 
 impl Sleep {
     pub(crate) const fn until(&self) -> Option<Instant> {
         self.until
+    }
+
+    pub(crate) const fn is_prevented(&self) -> bool {
+        self.is_prevented
+    }
+
+    pub(crate) const fn set_prevented(&mut self, is_prevented: bool) {
+        self.is_prevented = is_prevented;
     }
 
     /// Falls asleep at `point`. `is_fit` is whether this node is fit to lead.

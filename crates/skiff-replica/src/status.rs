@@ -113,7 +113,7 @@ pub struct Health {
     pub priority: u32,
     /// Whether the node is a [last resort](crate::Policy::last_resort).
     pub last_resort: bool,
-    /// Whether the application [cannot serve](crate::Replica::set_available).
+    /// Whether the application [cannot serve](crate::Notice::Available).
     pub unavailable: bool,
     /// Whether the disk of the replica's host has stopped completing writes.
     pub disk_hung: bool,

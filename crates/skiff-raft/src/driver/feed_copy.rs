@@ -13,7 +13,7 @@ mod chunk;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use skiff_replica::{
-    CopiedChunk, FeedResult, FeedTask, Index, InstanceId,
+    CopiedChunk, FeedResult, FeedTask, Index, InstanceId, Notice,
     storage::{FeedStore, StoreError},
     transport::{FeedChunk, FeedFetch},
 };
@@ -24,7 +24,7 @@ use tokio::{
 use tracing::warn;
 
 pub(crate) use self::chunk::{Chunk, CopiedCommand};
-use super::{Driver, mailbox::Message};
+use super::Driver;
 use crate::{
     FeedError, FeedItem,
     feed::{Halt, Reader as FeedReader},
@@ -39,7 +39,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 const SEND_TIME: Duration = Duration::from_millis(100);
 
 impl Driver {
-    /// Starts a task of the replica in the background. Its result arrives as `Message::Feed`.
+    /// Starts a task of the replica in the background. Its result arrives as a notice.
     pub(super) fn run_feed_task(&self, task: FeedTask) {
         match task {
             FeedTask::List { instance } => self.on_copies(move |store| {
@@ -63,7 +63,7 @@ impl Driver {
                 let store = self.storage.feed();
                 self.storage.workers().spawn_blocking(move || {
                     let result = FeedResult::HistoryMeasured(segment_sizes(&*store));
-                    mailbox.put(Message::Feed(Box::new(result)));
+                    mailbox.notify(Notice::FeedTaskDone(result));
                 });
             }
             FeedTask::Read { peer, fetch } => {
@@ -78,7 +78,7 @@ impl Driver {
                         Some(turns) => read_in_turn(turns, read).await,
                         None => read.await,
                     };
-                    mailbox.put(Message::Feed(Box::new(FeedResult::Read { peer, chunk })));
+                    mailbox.notify(Notice::FeedTaskDone(FeedResult::Read { peer, chunk }));
                 });
             }
         }
@@ -89,7 +89,7 @@ impl Driver {
         let store = self.storage.feed().copies();
         let mailbox = self.mailbox.clone();
         self.storage.workers().spawn_blocking(move || {
-            mailbox.put(Message::Feed(Box::new(job(store.as_deref()))));
+            mailbox.notify(Notice::FeedTaskDone(job(store.as_deref())));
         });
     }
 }

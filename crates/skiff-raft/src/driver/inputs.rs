@@ -3,7 +3,7 @@
 use std::{mem, time::Duration};
 
 use skiff_replica::{
-    self as replica, Call, Input, LinkId, LocalCommand, Token,
+    self as replica, Call, Input, LinkId, LocalCommand, Notice, Token,
     transport::{Envelope, Signal},
 };
 
@@ -50,38 +50,30 @@ impl Driver {
                 self.deferred_stops.push(stop);
             }
             Message::Input(input) => self.step(input),
-            Message::Timer(timer) => self.replica.set_timer(*timer),
-            Message::Priority(priority) => self.replica.set_priority(self.now, priority),
-            Message::LastResort(is_on) => self.replica.set_last_resort(self.now, is_on),
-            Message::Available(is_on) => self.replica.set_available(self.now, is_on),
-            Message::LeaderTaskFailed => self.replica.leader_task_failed(self.now),
-            Message::TrimLog => self.replica.trim_log(self.now),
+            Message::Notice(notice) => self.notify(notice),
             Message::CheckSpace => self.storage.check_space(self.now),
-            Message::DiskHung(is_hung) => {
-                self.storage.set_disk_hung(is_hung);
-                // This makes up for the checks that were skipped, also in a sleeping group.
-                self.storage.check_space(self.now);
-                self.replica.set_disk_hung(self.now, is_hung);
-                self.publish_status();
-            }
-            Message::Emitted { index, bytes } => self.replica.count_emitted(index, bytes),
-            Message::CheckpointPostponed(index) => {
-                self.replica.checkpoint_postponed(self.now, index);
-            }
-            Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
-            Message::Feed(result) => self.replica.feed_task_done(self.now, *result),
             // The sender waits for this drop, which shows that its earlier messages are handled.
             Message::Barrier(reply) => drop(reply),
-            Message::Detached(reason) => self.replica.set_detached(reason),
-            Message::DataFault(fault) => {
-                self.replica.report_data_fault(self.now, *fault);
-                self.publish_status();
-            }
             Message::Conditions(source, conditions) => {
                 self.telemetry.report(source, conditions);
                 self.publish_status();
             }
             Message::Accepted(connection) => self.network.accept(connection),
+        }
+    }
+
+    /// Passes a notice from another task to the replica.
+    fn notify(&mut self, notice: Notice) {
+        if let Notice::DiskHung(is_hung) = notice {
+            self.storage.set_disk_hung(is_hung);
+            // This makes up for the checks that were skipped, also in a sleeping group.
+            self.storage.check_space(self.now);
+        }
+        // These notices change a condition, but cause no event that would publish it.
+        let changes_status = matches!(notice, Notice::DiskHung(_) | Notice::DataFault(_));
+        self.replica.notify(self.now, notice);
+        if changes_status {
+            self.publish_status();
         }
     }
 

@@ -4,7 +4,7 @@ use std::{mem, time::Duration};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Event, Input, Job, Outcome, Refused, Task,
+    Event, Input, Job, Notice, Outcome, Refused, Task,
     core::Run,
     storage::{LogStore, Successor},
 };
@@ -35,7 +35,7 @@ impl Driver {
         // others.
         if let Some(share) = &mut self.share {
             let others = share.other_holds(self.replica.freeable_hold_bytes());
-            self.replica.set_other_holds(others);
+            self.replica.notify(self.now, Notice::OtherHolds(others));
         }
         self.storage.watch_snapshot(self.replica.raft().map(|raft| raft.snapshot()));
         let committed = self.replica.raft().map(|raft| raft.committed());

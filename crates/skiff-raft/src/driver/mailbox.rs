@@ -16,8 +16,8 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use skiff_replica::{
-    CommandError, CommandMode, DataFault, FeedHold, HoldChange, Index, Input, LinkId, LogTime,
-    MachineError, Outcome, ReadError, Refused,
+    CommandError, CommandMode, HoldChange, Index, Input, LinkId, LogTime, MachineError, Notice,
+    Outcome, ReadError, Refused,
     core::Entry,
     storage::StoreError,
     transport::{Connection, Consistency, SessionAsk, Signal},
@@ -136,32 +136,11 @@ pub(crate) enum Message {
     FromClient(Box<ClientMessage>),
     /// The further messages of this connection are dropped, because too many wait here.
     ClientTooFast(LinkId),
-    /// Why the store's files are gone; `None` if they are in place.
-    Detached(Option<String>),
-    /// A finding about the log, the newest snapshot or the state machine's files.
-    DataFault(Box<DataFault>),
+    Notice(Notice),
     /// The application's conditions from one source.
     Conditions(&'static str, Vec<crate::Condition>),
-    Timer(Box<Timer>),
-    Priority(u32),
-    LastResort(bool),
-    Available(bool),
-    LeaderTaskFailed,
-    /// The host's journal needs space.
-    TrimLog,
     /// The free space of the host's disk has changed.
     CheckSpace,
-    /// Whether the host's disk has stopped completing writes.
-    DiskHung(bool),
-    /// The state machine has emitted items of this size, up to this entry.
-    Emitted {
-        index: Index,
-        bytes: u64,
-    },
-    /// The state machine's task has left out the checkpoint at this index.
-    CheckpointPostponed(Index),
-    FeedHolds(Vec<FeedHold>),
-    Feed(Box<skiff_replica::FeedResult>),
     /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),
 }
@@ -210,7 +189,7 @@ impl Mailbox {
     }
 
     /// Unlocks the queues and wakes the driver if it waits.
-    fn notify(mut queues: MutexGuard<'_, Queues>) {
+    fn wake_driver(mut queues: MutexGuard<'_, Queues>) {
         let _driver = Wakeup(queues.driver.take());
         drop(queues);
     }
@@ -219,12 +198,8 @@ impl Mailbox {
         let mut queues = self.queues();
         if !queues.is_closed {
             queues.messages.push_back(message);
-            Self::notify(queues);
+            Self::wake_driver(queues);
         }
-    }
-
-    pub(crate) fn report_data_fault(&self, fault: DataFault) {
-        self.put(Message::DataFault(Box::new(fault)));
     }
 
     /// Reports an applied batch, and leaves any wake-up to a following [`put_all`](Self::put_all).
@@ -248,7 +223,7 @@ impl Mailbox {
         // Without new messages, the queue may still hold an applied batch that the driver awaits.
         if !messages.is_empty() || (queues.awaits_apply && !queues.messages.is_empty()) {
             queues.messages.extend(messages.drain(..));
-            Self::notify(queues);
+            Self::wake_driver(queues);
         }
     }
 
@@ -256,11 +231,15 @@ impl Mailbox {
         self.put(Message::Input(input));
     }
 
+    pub(crate) fn notify(&self, notice: Notice) {
+        self.put(Message::Notice(notice));
+    }
+
     /// Sends a request, unless the driver has ended or a command finds the queue full.
     pub(crate) fn request(&self, request: Request) -> Result<(), CommandError> {
         let mut queues = self.reserve(request.weight())?;
         queues.requests.push_back(request);
-        Self::notify(queues);
+        Self::wake_driver(queues);
         Ok(())
     }
 
@@ -290,7 +269,7 @@ impl Mailbox {
             Some(Request::Commands(count)) if *count < BATCH_MAX => *count += 1,
             _ => queues.requests.push_back(Request::Commands(1)),
         }
-        Self::notify(queues);
+        Self::wake_driver(queues);
         Ok(())
     }
 

@@ -28,7 +28,7 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Histogram};
 use skiff_replica::{
-    Index, Input, Instant, Piece, Position, Replica, ReplicaError,
+    Index, Input, Instant, Notice, Piece, Position, Replica, ReplicaError,
     core::{LoadError, LoadId, Run, Write, WriteId},
     read_piece,
     storage::{
@@ -47,7 +47,7 @@ use self::{
     data_size::DataSize, disk_lane::DiskLane, snapshot_task::SnapshotTask, write_times::WriteTimes,
 };
 use super::{
-    mailbox::{EntriesReply, Mailbox, Message},
+    mailbox::{EntriesReply, Mailbox},
     shutdown::SNAPSHOT_TIMEOUT,
     workers::Workers,
 };
@@ -270,7 +270,7 @@ impl Storage {
                 warn!(target: "skiff::driver", parent: &span, %error, %from,
                     "cannot read log entries");
                 if let Some(fault) = checks::read_error(&error) {
-                    mailbox.report_data_fault(fault);
+                    mailbox.notify(Notice::DataFault(fault));
                 }
                 load_error(&error)
             });
@@ -286,7 +286,7 @@ impl Storage {
         self.workers.spawn(async move {
             let entries = loading::load(reader, range, FEED_BYTES, || !mailbox.is_closed()).await;
             if let Some(fault) = entries.as_ref().err().and_then(checks::read_error) {
-                mailbox.report_data_fault(fault);
+                mailbox.notify(Notice::DataFault(fault));
             }
             let _gone = reply.send(entries);
         });
@@ -374,15 +374,15 @@ impl Storage {
             let detached = present.ok().and_then(Result::err).map(|error| error.to_string());
             // A detached store already causes a snapshot.
             let newest = newest.filter(|_| detached.is_none());
-            mailbox.put(Message::Detached(detached));
+            mailbox.notify(Notice::Detached(detached));
             if let Some(fault) = checks::log(&*reader) {
-                mailbox.report_data_fault(fault);
+                mailbox.notify(Notice::DataFault(fault));
             }
             if let Some(newest) = newest
                 && let Some(snapshots) = snapshots.upgrade()
                 && let Some(fault) = checks::snapshot(&*snapshots, newest)
             {
-                mailbox.report_data_fault(fault);
+                mailbox.notify(Notice::DataFault(fault));
             }
             let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             if let Some((size, room)) = data_size.zip(room.as_ref()) {

@@ -2,7 +2,7 @@
 
 use std::{mem, time::Duration};
 
-use skiff_replica::{Event, Index, Instant};
+use skiff_replica::{Event, Index, Instant, Notice};
 
 use super::Driver;
 use crate::{
@@ -58,7 +58,7 @@ impl Driver {
             if let Some(share) = &mut self.share {
                 let last = self.replica.raft().map(|raft| raft.last().index).unwrap_or_default();
                 let bytes = share.memory(last, is_dormant);
-                self.replica.set_memory_limit(bytes);
+                self.replica.notify(self.now, Notice::MemoryLimit(bytes));
                 self.mailbox.set_limit(bytes);
             }
             self.storage.remove_initial_if_obsolete(&self.replica);
@@ -86,7 +86,7 @@ impl Driver {
         // If the two readings are equal, the node's clock is paused, as in a test. The replica's
         // date must then follow that clock, and not the real date.
         if self.clock.now() != now {
-            self.replica.set_wall_clock(now, unix_time);
+            self.replica.notify(now, Notice::WallClock(unix_time));
         }
     }
 

@@ -8,12 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use skiff_replica::Notice;
 use skiff_wal::journal::Journal;
 
-use crate::{
-    driver::mailbox::{Mailbox, Message},
-    hosting::Hosting,
-};
+use crate::{driver::mailbox::Mailbox, hosting::Hosting};
 
 /// The logs may take this fraction of the journal's capacity. The journal's files take twice as much,
 /// and the other half is for the snapshots and for the writes until those are done.
@@ -73,7 +71,7 @@ impl Trimmer {
         let mean = total / running.len() as u64;
         for log in running.iter().filter(|log| log.bytes >= mean) {
             if self.asked.insert(log.group, log.bytes) != Some(log.bytes) {
-                log.mailbox.put(Message::TrimLog);
+                log.mailbox.notify(Notice::TrimLog);
             }
         }
     }

@@ -11,10 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use skiff_replica::Notice;
 use skiff_wal::journal::Journal;
 use tokio::time::sleep;
 
-use crate::{driver::mailbox::Message, hosting::Hosting, threads::lock};
+use crate::{hosting::Hosting, threads::lock};
 
 /// The disk hangs if one round takes this long. A leader with the default timeouts gives up on its
 /// own write after the same time.
@@ -82,7 +83,7 @@ impl Watchdog {
                 && !self.notified.contains(&group)
                 && let Some(mailbox) = host.mailbox(group)
             {
-                mailbox.put(Message::DiskHung(true));
+                mailbox.notify(Notice::DiskHung(true));
                 self.notified.insert(group);
                 notices += 1;
             }
@@ -93,7 +94,7 @@ impl Watchdog {
         for _ in 0..NOTICES_MAX {
             let Some(group) = self.notified.pop_first() else { return };
             if let Some(mailbox) = host.mailbox(group) {
-                mailbox.put(Message::DiskHung(false));
+                mailbox.notify(Notice::DiskHung(false));
             }
         }
     }

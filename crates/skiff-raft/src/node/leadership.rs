@@ -7,10 +7,10 @@ use std::{
     task::Poll,
 };
 
-use skiff_replica::{Snapshots, Term};
+use skiff_replica::{Notice, Snapshots, Term};
 
 use super::Node;
-use crate::{driver::mailbox::Message, error::NodeError, status::Role};
+use crate::{error::NodeError, status::Role};
 
 /// How often a leader tries to transfer leadership after its task has panicked.
 const TRANSFER_ATTEMPTS: usize = 3;
@@ -102,13 +102,13 @@ impl<M: Snapshots> Node<M> {
     /// Changes the node's [priority](crate::Builder::priority) until it stops. The
     /// [status](Self::status) shows the new value, and [`options`](Self::options) the initial one.
     pub fn set_priority(&self, priority: u32) {
-        self.shared.mailbox.put(Message::Priority(priority));
+        self.shared.mailbox.notify(Notice::Priority(priority));
     }
 
     /// Changes whether the node leads only as a [last resort](crate::Builder::last_resort), until
     /// it stops. Set it to keep leadership away from a node during maintenance.
     pub fn set_last_resort(&self, last_resort: bool) {
-        self.shared.mailbox.put(Message::LastResort(last_resort));
+        self.shared.mailbox.notify(Notice::LastResort(last_resort));
     }
 
     /// Reports whether the application can serve, which it can at first. An unavailable leader
@@ -118,14 +118,14 @@ impl<M: Snapshots> Node<M> {
     ///
     /// This does not block and needs no runtime, so a watchdog thread can call it.
     pub fn set_available(&self, available: bool) {
-        self.shared.mailbox.put(Message::Available(available));
+        self.shared.mailbox.notify(Notice::Available(available));
     }
 
     /// Reacts to the failure of a leader task in `term`. Shared with the Node.js addon; not a stable
     /// API.
     #[doc(hidden)]
     pub async fn resign(&self, term: Term) {
-        self.shared.mailbox.put(Message::LeaderTaskFailed);
+        self.shared.mailbox.notify(Notice::LeaderTaskFailed);
         for _ in 0..TRANSFER_ATTEMPTS {
             if *self.shared.leadership.borrow() != Some(term) {
                 return;

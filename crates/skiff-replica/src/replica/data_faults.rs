@@ -1,24 +1,15 @@
 //! Dispatches the findings about corrupt data. The public methods are internal to Skiff, and not a
 //! stable API.
 
-use skiff_core::{Index, Instant};
+use skiff_core::Index;
 
 use super::Replica;
 use crate::{
-    data_fault::{DataFault, FinalState, RescueStatus},
+    data_fault::{FinalState, RescueStatus},
     error::ReplicaError,
 };
 
 impl Replica {
-    /// Reports a finding. The replica saves its state in a full snapshot if the finding is new.
-    #[doc(hidden)]
-    pub fn report_data_fault(&mut self, now: Instant, fault: DataFault) {
-        self.advance(now, None, |replica| {
-            replica.snapshots.fault_found(fault, replica.phase.member(), &mut replica.cx);
-            Ok(())
-        });
-    }
-
     /// The findings that still matter to a running member.
     #[doc(hidden)]
     #[must_use]

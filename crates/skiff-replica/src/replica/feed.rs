@@ -1,10 +1,10 @@
 //! Dispatches the copy of a held feed. Its public methods are internal, not part of the API.
 
-use skiff_core::{Index, Instant, NodeId};
+use skiff_core::{Index, NodeId};
 use skiff_transport::{FeedChunk, FeedFetch};
 
 use super::Replica;
-use crate::apply::{FeedResult, FeedTask, OtherHolds};
+use crate::apply::FeedTask;
 
 impl Replica {
     /// Returns the next task for the copy. Call it after [`next_task`](Self::next_task).
@@ -12,16 +12,6 @@ impl Replica {
     #[inline]
     pub fn next_feed_task(&mut self) -> Option<FeedTask> {
         self.retention.next_task()
-    }
-
-    /// Handles the result of a [`FeedTask`].
-    #[doc(hidden)]
-    pub fn feed_task_done(&mut self, now: Instant, result: FeedResult) {
-        self.advance(now, None, |replica| {
-            replica.retention.task_done(result, &mut replica.cx);
-            replica.update_retention();
-            Ok(())
-        });
     }
 
     /// The index from which compacted entries may still arrive from a peer. It changes whenever a
@@ -46,13 +36,6 @@ impl Replica {
     #[must_use]
     pub fn ignores_feed_holds(&self) -> bool {
         self.retention.ignores_holds()
-    }
-
-    /// Reports the holds that share the volume. They count from the next check of its space on.
-    #[doc(hidden)]
-    #[inline]
-    pub const fn set_other_holds(&mut self, others: OtherHolds) {
-        self.retention.set_others(others);
     }
 
     pub(super) fn feed_requested(&mut self, peer: NodeId, fetch: FeedFetch) {

@@ -7,36 +7,6 @@ use super::{Replica, phase::Phase};
 use crate::{membership::fitness, settings::APPLICATION_API, types::LinkId};
 
 impl Replica {
-    /// Changes the node's [priority](crate::Policy::priority).
-    pub fn set_priority(&mut self, now: Instant, priority: u32) {
-        self.change_profile(now, |replica| replica.cx.local.policy.priority = priority);
-    }
-
-    /// Changes whether the node is a [last resort](crate::Policy::last_resort).
-    pub fn set_last_resort(&mut self, now: Instant, last_resort: bool) {
-        self.change_profile(now, |replica| replica.cx.local.policy.last_resort = last_resort);
-    }
-
-    /// Reports whether the application can serve. While it cannot, the node avoids leadership.
-    pub fn set_available(&mut self, now: Instant, available: bool) {
-        self.change_profile(now, |replica| replica.application.set_available(available));
-    }
-
-    /// Internal. Reports whether the disk that this replica shares with others has stopped completing
-    /// writes. While it has, the replica avoids leadership, even if it has no write of its own.
-    #[doc(hidden)]
-    pub fn set_disk_hung(&mut self, now: Instant, is_hung: bool) {
-        self.change_profile(now, |replica| replica.cx.log.set_hung(is_hung));
-    }
-
-    /// Reports that the application failed at its work as the leader. The node withdraws its
-    /// priority for 100 times `max_election_timeout`, and longer after repeated failures.
-    pub fn leader_task_failed(&mut self, now: Instant) {
-        self.change_profile(now, |replica| {
-            replica.application.leader_task_failed(&replica.cx.local)
-        });
-    }
-
     /// Continues the search for a successor, if this node leads and has a reason to stop leading.
     /// Called with each timeout, and with the events that should not wait for one.
     pub(super) fn seek_successor(&mut self) {
@@ -71,8 +41,8 @@ impl Replica {
     }
 
     /// Runs `change` as a step, and sends the profile at once if it has changed.
-    fn change_profile(&mut self, now: Instant, change: impl FnOnce(&mut Self)) {
-        self.advance(now, None, |replica| {
+    pub(super) fn change_profile(&mut self, now: Instant, change: impl FnOnce(&mut Self)) {
+        self.step_with(now, |replica| {
             let before = replica.profile();
             change(replica);
             if replica.profile() != before {
@@ -82,7 +52,6 @@ impl Replica {
                 }
             }
             replica.seek_successor();
-            Ok(())
         });
     }
 

@@ -1,4 +1,4 @@
-//! Dispatches falling asleep and waking, and the limits of a replica that shares a host.
+//! Dispatches falling asleep and waking.
 //!
 //! The `sleep` module explains the design. An *order* is the leader's `Sleep` message. A *profile*
 //! is the message in which a node reports its priority and its fitness to lead.
@@ -35,33 +35,6 @@ impl Replica {
     #[must_use]
     pub const fn group(&self) -> Option<u64> {
         self.cx.local.policy.group
-    }
-
-    /// From the next step on, keeps the group awake while this node leads.
-    pub const fn prevent_sleep(&mut self, is_prevented: bool) {
-        self.sleep.is_prevented = is_prevented;
-    }
-
-    /// Limits each of the node's queues, and its entry cache, to this size.
-    pub fn set_memory_limit(&mut self, bytes: usize) {
-        let settings = &mut self.cx.local.settings;
-        settings.waiting_bytes = bytes;
-        settings.remote_bytes = bytes;
-        if let Some(member) = self.phase.member() {
-            member.raft.set_memory_limit(bytes);
-        }
-    }
-
-    /// Takes a snapshot and compacts most of the log, as soon as the log exceeds the last snapshot.
-    pub fn trim_log(&mut self, now: Instant) {
-        self.advance(now, None, |replica| {
-            if let Some(member) = replica.phase.member() {
-                // A sleeping group would not notice that its hold now takes too much space.
-                replica.retention.tick(member, &mut replica.cx);
-                replica.snapshots.trim_log(member, &mut replica.cx);
-            }
-            Ok(())
-        });
     }
 
     /// Sets the clock. Precedes every step.
@@ -252,7 +225,7 @@ impl Replica {
         let round = raft.idle_round(|id| links.path(id).is_some())?;
         // A leader must stay awake to fire the state machine's timer or to poll for a successor.
         let has_duties =
-            self.timer.is_set() || self.sleep.is_prevented || self.transfers.deadline().is_some();
+            self.timer.is_set() || self.sleep.is_prevented() || self.transfers.deadline().is_some();
         // A hello does not change the core's term. The node must exchange Raft messages to learn of
         // the newer term.
         let is_outdated = links.peers().any(|(_, peer)| peer.hello.term > raft.term());

@@ -336,7 +336,7 @@ fn backup_tasks_stream_only_if_the_snapshot_cannot_be_stored() {
         world.add("a", spec);
         world.elect();
         command(&mut world, "a", 1);
-        world.node_mut("a").running.as_mut().unwrap().replica.set_detached(detached);
+        world.notify("a", skiff_replica::Notice::Detached(detached));
         let offer = begin(&mut world, "a");
         let read = world.call("a", piece(Some(offer.position), 0, 100), PATIENCE);
         assert!(!told(&mut world, &read).is_empty());

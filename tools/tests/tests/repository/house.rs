@@ -98,6 +98,7 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["compat"],
     &["replica"],
     &["bootstrap", "repair", "membership"],
+    &["notice"],
     &["snapshot", "stored"],
     &["apply", "sleep"],
     &["context"],

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use skiff_replica::DataFault;
+use skiff_replica::{DataFault, Notice};
 
 use super::erased::Machine;
 use crate::driver::mailbox::Mailbox;
@@ -32,9 +32,10 @@ impl FileCheck {
         if self.is_displaced.swap(result.is_err(), Relaxed) == result.is_err() {
             return;
         }
-        mailbox.report_data_fault(match result {
+        let fault = match result {
             Ok(()) => DataFault::MachineInPlace,
             Err(error) => DataFault::MachineDisplaced { reason: error.reason },
-        });
+        };
+        mailbox.notify(Notice::DataFault(fault));
     }
 }

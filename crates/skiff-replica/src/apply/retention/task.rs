@@ -26,7 +26,7 @@ pub enum FeedTask {
 
 /// The result of a [`FeedTask`].
 #[doc(hidden)]
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum FeedResult {
     /// `None` if the store cannot keep chunks.
     Listed(Option<Vec<CopiedChunk>>),
@@ -46,7 +46,7 @@ pub enum FeedResult {
 
 /// A stored chunk, which has all commands from `first` to `last`.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopiedChunk {
     pub first: Index,
     pub last: Index,

@@ -231,9 +231,13 @@ impl World {
 
     /// Passes a driver's finding about the node's stored data to it at once.
     pub(crate) fn report_data_fault(&mut self, name: &str, fault: skiff_replica::DataFault) {
+        self.notify(name, skiff_replica::Notice::DataFault(fault));
+    }
+
+    pub(crate) fn notify(&mut self, name: &str, notice: skiff_replica::Notice) {
         let now = self.now;
         let running = self.node_mut(name).running.as_mut().expect("the node runs");
-        running.replica.report_data_fault(now, fault);
+        running.replica.notify(now, notice);
         self.drain(name);
     }
 

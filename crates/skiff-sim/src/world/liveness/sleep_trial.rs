@@ -6,7 +6,7 @@
 //! causes the next.
 
 use skiff_replica::{
-    Input,
+    Input, Notice,
     core::{LogTime, Raft, Term},
     transport::Signal,
 };
@@ -214,7 +214,8 @@ fn wake(Subject { cluster, clients, .. }: &mut Subject<'_, '_>, number: usize) -
     let (node, cx) = cluster.node(number);
     if let (now, Some(replica)) = (node.now(cx), node.replica_mut()) {
         // Changing the availability and changing it back wakes the replica, and leaves it fit.
-        [false, true].into_iter().for_each(|is_available| replica.set_available(now, is_available));
+        replica.notify(now, Notice::Available(false));
+        replica.notify(now, Notice::Available(true));
     }
     if let Some((link, order)) = cx.checkers.processes[number].sleep.order.take() {
         node.step(cx, Input::Signal { link, signal: Signal::Received(order) });

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use skiff_replica::{Index, Instant, LocalRequest, Replica, Term, core::Raft};
+use skiff_replica::{Index, LocalRequest, Notice, Term, core::Raft};
 
 use super::conditions::Subject;
 use crate::{
@@ -174,7 +174,7 @@ impl SuccessionTrial {
         let is_low = self.handicap == Handicap::LowPriority;
         subject.cluster.all().try_for_each(|node| {
             let priority = u32::from(node == self.leader || (node == self.decoy) != is_low);
-            configure(subject, node, |replica, now| replica.set_priority(now, priority))
+            configure(subject, node, Notice::Priority(priority))
         })
     }
 
@@ -190,16 +190,10 @@ impl SuccessionTrial {
             Handicap::None | Handicap::LowPriority => {}
             Handicap::SlowMachine => subject.cluster.nodes[decoy].slow_machine(HANG),
             Handicap::SlowDisk => subject.cluster.nodes[decoy].disk.slow_down(SLOW_WRITE, u64::MAX),
-            Handicap::ReportedHungDisk => {
-                configure(subject, decoy, |it, now| it.set_disk_hung(now, true))?
-            }
-            Handicap::Unavailable => {
-                configure(subject, decoy, |it, now| it.set_available(now, false))?
-            }
-            Handicap::LastResort => {
-                configure(subject, decoy, |it, now| it.set_last_resort(now, true))?
-            }
-            Handicap::FailedTask => configure(subject, decoy, Replica::leader_task_failed)?,
+            Handicap::ReportedHungDisk => configure(subject, decoy, Notice::DiskHung(true))?,
+            Handicap::Unavailable => configure(subject, decoy, Notice::Available(false))?,
+            Handicap::LastResort => configure(subject, decoy, Notice::LastResort(true))?,
+            Handicap::FailedTask => configure(subject, decoy, Notice::LeaderTaskFailed)?,
         }
         Ok(())
     }
@@ -215,16 +209,12 @@ impl SuccessionTrial {
             Cause::Demotion => {
                 clients.change(cluster, leader, LocalRequest::Demote(format!("n{leader}")))?
             }
-            Cause::Unavailable => {
-                configure(subject, leader, |it, now| it.set_available(now, false))?
-            }
-            Cause::LastResort => {
-                configure(subject, leader, |it, now| it.set_last_resort(now, true))?
-            }
+            Cause::Unavailable => configure(subject, leader, Notice::Available(false))?,
+            Cause::LastResort => configure(subject, leader, Notice::LastResort(true))?,
             Cause::HungDisk => cluster.nodes[leader].disk.slow_down(HANG, u64::MAX),
             Cause::ReportedHungDisk => {
                 cluster.nodes[leader].disk.slow_down(HANG, u64::MAX);
-                configure(subject, leader, |it, now| it.set_disk_hung(now, true))?
+                configure(subject, leader, Notice::DiskHung(true))?
             }
             Cause::Backlog => cluster.nodes[leader].slow_machine(period),
             Cause::BacklogOfAll => {
@@ -349,13 +339,9 @@ impl Handicap {
 }
 
 /// Changes a setting of a running replica, and runs the resulting jobs.
-fn configure(
-    subject: &mut Subject<'_, '_>,
-    node: usize,
-    change: impl FnOnce(&mut Replica, Instant),
-) -> Step {
+fn configure(subject: &mut Subject<'_, '_>, node: usize, notice: Notice) -> Step {
     let now = subject.cluster.nodes[node].now(&subject.cluster.cx);
     let Some(replica) = subject.cluster.nodes[node].replica_mut() else { return Ok(()) };
-    change(replica, now);
+    replica.notify(now, notice);
     Driver::new(subject.cluster, subject.clients, node).run_jobs()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use skiff_replica::{
-    CopiedChunk, FeedResult, FeedTask, Index,
+    CopiedChunk, FeedResult, FeedTask, Index, Notice,
     transport::{FeedChunk, FeedFetch},
 };
 
@@ -46,7 +46,7 @@ impl Node {
         };
         let now = self.now(cx);
         if let Some(replica) = self.replica_mut() {
-            replica.feed_task_done(now, result);
+            replica.notify(now, Notice::FeedTaskDone(result));
         }
         Ok(())
     }

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use skiff_replica::{
-    Apply, Index, Input, Instant, Job, LogTime, MachineError, NotKept, Position, Refused, Replica,
-    Token,
+    Apply, Index, Input, Instant, Job, LogTime, MachineError, NotKept, Notice, Position, Refused,
+    Replica, Token,
     core::{Entry, NodeId, Payload},
     is_remote,
     storage::{SnapshotMeta, SnapshotStore},
@@ -120,7 +120,7 @@ impl Machine {
                     cx.plan.has(Feature::PostponedCheckpoints) && cx.is_fault_phase();
                 self.is_checkpoint_postponed = may_postpone && !self.is_checkpoint_postponed;
                 if self.is_checkpoint_postponed {
-                    host.replica.checkpoint_postponed(host.now, mark.position.index);
+                    host.replica.notify(host.now, Notice::CheckpointPostponed(mark.position.index));
                 }
                 self.is_checkpoint_postponed
             }
@@ -185,11 +185,11 @@ impl Machine {
         };
         // The replica must know the new timer and holds before it acts on the applied index.
         if let Input::Applied { .. } | Input::Restored { result: Ok(()) } = input {
-            self.report_timer(cx, host.replica, true)?;
+            self.report_timer(cx, host.replica, host.now, true)?;
             let has_entries = self.jobs.iter().any(|job| matches!(job, Job::Apply(_)));
             cx.checkers.processes[self.node].stalls.progressed(host.now, has_entries);
         } else if let Input::Restored { .. } = input {
-            self.report_timer(cx, host.replica, false)?;
+            self.report_timer(cx, host.replica, host.now, false)?;
         }
         if let Input::Applied { index } = input {
             self.report_data_fault(cx, host, index);
@@ -205,7 +205,7 @@ impl Machine {
         }
         let Some(base) = host.replica.raft().map(|raft| raft.base().index) else { return };
         if let Some(fault) = cx.checkers.processes[self.node].rescue.next_report(applied, base) {
-            host.replica.report_data_fault(host.now, fault);
+            host.replica.notify(host.now, Notice::DataFault(fault));
         }
     }
 
@@ -215,6 +215,7 @@ impl Machine {
         &mut self,
         cx: &mut Context<'_>,
         replica: &mut Replica,
+        now: Instant,
         is_valid: bool,
     ) -> Step {
         let timer = cx.check("timers", self.applier.timer())?;
@@ -222,10 +223,10 @@ impl Machine {
             let verdict = cx.checkers.timers.reported(self.applier.applied(), &timer);
             cx.checkers.strict("timers", verdict)?;
         }
-        replica.set_feed_holds(self.applier.sessions().feed_holds().to_vec());
+        replica.notify(now, Notice::FeedHolds(self.applier.sessions().feed_holds().to_vec()));
         if timer != self.timer {
             self.timer.clone_from(&timer);
-            replica.set_timer(Ok(timer));
+            replica.notify(now, Notice::Timer(Ok(timer)));
         }
         Ok(())
     }

@@ -173,8 +173,9 @@ impl Node {
     }
 
     fn launch(&mut self, cx: &mut Context<'_>, process: Process) -> Step {
+        let now = self.now(cx);
         let process = self.process.insert(process);
-        process.machine.report_timer(cx, &mut process.replica, true)?;
+        process.machine.report_timer(cx, &mut process.replica, now, true)?;
         self.disk.process_started();
         cx.queue.after(RECORD_INTERVAL, self.number, Event::RecordSynced);
         if !self.history.awaits_invitation {

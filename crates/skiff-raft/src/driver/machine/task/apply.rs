@@ -7,8 +7,8 @@ use std::{
 };
 
 use skiff_replica::{
-    ApplyError, Emitted, Environment, Event, FeedHold, Index, Input, MachineErrorKind, Outcome,
-    Refused, SessionEntry, Sessions, core::Payload, is_remote,
+    ApplyError, Emitted, Environment, Event, FeedHold, Index, Input, MachineErrorKind, Notice,
+    Outcome, Refused, SessionEntry, Sessions, core::Payload, is_remote,
 };
 
 use super::MachineTask;
@@ -149,7 +149,7 @@ impl MachineTask {
     fn report_timer(&mut self, timer: Timer) {
         if timer != self.timer {
             self.timer = timer.clone();
-            self.mailbox.put(Message::Timer(Box::new(timer)));
+            self.mailbox.notify(Notice::Timer(timer));
         }
     }
 
@@ -162,7 +162,7 @@ impl MachineTask {
             && self.unreported_items >= EMITTED_REPORT_BYTES
         {
             let bytes = mem::take(&mut self.unreported_items);
-            self.results.push(Message::Emitted { index, bytes });
+            self.results.push(Message::Notice(Notice::Emitted { index, bytes }));
         }
     }
 
@@ -174,7 +174,7 @@ impl MachineTask {
                 // The consumer may resume on this node.
                 self.applied.history.require();
             }
-            self.mailbox.put(Message::FeedHolds(holds.to_vec()));
+            self.mailbox.notify(Notice::FeedHolds(holds.to_vec()));
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use skiff_replica::{
-    Checkpoint, Input, NotKept, Position,
+    Checkpoint, Input, NotKept, Notice, Position,
     core::NodeId,
     storage::{LogReader, SnapshotMeta},
 };
@@ -12,7 +12,6 @@ use skiff_replica::{
 use super::MachineTask;
 use crate::driver::{
     machine::space_guard::guarded,
-    mailbox::Message,
     storage::{BackupStreams, SnapshotWork},
 };
 
@@ -79,7 +78,7 @@ impl MachineTask {
         let is_held = has_holds && !ignores_holds;
         self.is_checkpoint_postponed = is_held && self.applied.history.awaits_space();
         if self.is_checkpoint_postponed {
-            self.mailbox.put(Message::CheckpointPostponed(position.index));
+            self.mailbox.notify(Notice::CheckpointPostponed(position.index));
             return Ok(());
         }
         let mut machine = self.machine.write().await;

@@ -1,0 +1,87 @@
+//! Facts and settings that a driver passes to a replica, apart from its inputs.
+
+use bytes::Bytes;
+use skiff_core::{Index, LogTime};
+
+use crate::{
+    apply::{FeedResult, OtherHolds},
+    data_fault::DataFault,
+    sessions::FeedHold,
+    types::MachineError,
+};
+#[cfg(doc)]
+use crate::{input::Input, policy::Policy};
+
+/// A fact about the state machine, the application or the host, for
+/// [`Replica::notify`](crate::Replica::notify).
+///
+/// Like an [`Input`], a notice is plain data, so a run can be recorded and replayed. `Input` is
+/// exhaustive, so every new kind of input is a variant here.
+///
+/// A notice stays in force until the next one of its kind. A driver needs to send only the notices
+/// of the features that it offers.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Notice {
+    /// The state machine's [timer](crate::Applier::timer). Send it once the state machine is open,
+    /// and whenever a batch or a restore changes the timer, before the result of that job.
+    Timer(Result<Option<(LogTime, Bytes)>, MachineError>),
+    /// The state machine's [feed holds](crate::Sessions::feed_holds), on the same occasions as the
+    /// [timer](Self::Timer).
+    FeedHolds(Vec<FeedHold>),
+    /// The state machine's [quota usage](crate::Applier::quota_usage), in bytes. Send it before each
+    /// [`Input::Applied`].
+    QuotaUsage(u64),
+
+    /// Changes the node's [priority](Policy::priority).
+    Priority(u32),
+    /// Changes whether the node is a [last resort](Policy::last_resort).
+    LastResort(bool),
+    /// Whether the application can serve. While it cannot, the node avoids leadership.
+    Available(bool),
+    /// The application failed at its work as the leader. The node withdraws its priority for 100
+    /// times `max_election_timeout`, and longer after repeated failures.
+    LeaderTaskFailed,
+    /// Whether this node keeps its group [awake](Policy::sleep) while it leads. It takes effect with
+    /// the next input.
+    PreventSleep(bool),
+
+    /// The store's files were deleted or replaced (`Some(reason)`), or are back. The node refuses
+    /// writes meanwhile, and serves reads and backups from its state machine.
+    Detached(Option<String>),
+    /// Free space is being measured. Writes that complete from now until the next [`Input::Room`]
+    /// are deducted from the result. A driver that measures at once may omit this notice.
+    MeasuringSpace,
+    /// Limits each of the node's queues, and its entry cache, to this many bytes.
+    MemoryLimit(usize),
+    /// The log's disk is short of space. The node compacts the entries that its last snapshot
+    /// covers, and takes another snapshot as soon as the log exceeds the size of the last one.
+    TrimLog,
+
+    /// Internal. Whether the disk that this replica shares with others has stopped completing
+    /// writes. While it has, the replica avoids leadership, even if it has no write of its own.
+    #[doc(hidden)]
+    DiskHung(bool),
+    /// Internal. The wall clock at the time of the notice, in nanoseconds since the Unix epoch. Send
+    /// it before the first input, and then at intervals.
+    #[doc(hidden)]
+    WallClock(u64),
+    /// Internal. The size of the items that the entries up to `index` have emitted, since the last
+    /// such notice.
+    #[doc(hidden)]
+    Emitted { index: Index, bytes: u64 },
+    /// Internal. The driver has left out the checkpoint at this index. The replica requests another
+    /// one later.
+    #[doc(hidden)]
+    CheckpointPostponed(Index),
+    /// Internal. Stored data is corrupt or displaced. If the finding is new, the replica saves its
+    /// state in a full snapshot.
+    #[doc(hidden)]
+    DataFault(DataFault),
+    /// Internal. The result of a task for the copy of a held feed.
+    #[doc(hidden)]
+    FeedTaskDone(FeedResult),
+    /// Internal. The holds that share the volume. They count from the next check of its space on.
+    #[doc(hidden)]
+    OtherHolds(OtherHolds),
+}

@@ -1,0 +1,108 @@
+//! Dispatches each [`Notice`] to the component that it concerns.
+//!
+//! Some notices are only recorded, and others run as a step. The difference matters for the notices
+//! that describe a batch of the state machine, because they arrive before its `Input::Applied`. A
+//! step in between would, for example, compare the new timer with the old applied index.
+
+use skiff_core::{Index, Instant};
+
+use super::Replica;
+use crate::notice::Notice;
+
+impl Replica {
+    /// Handles a notice. Like an input, it may queue tasks and change the
+    /// [deadline](Self::deadline).
+    pub fn notify(&mut self, now: Instant, notice: Notice) {
+        match notice {
+            // These notices are recorded, without a step.
+            Notice::Timer(timer) => {
+                self.timer.set(timer.map_err(|error| error.reason), &mut self.cx.local);
+            }
+            Notice::FeedHolds(holds) => {
+                self.retention.set_holds(holds);
+                self.update_retention();
+            }
+            Notice::QuotaUsage(bytes) => self.quota_usage = bytes,
+            Notice::Emitted { index, bytes } => self.count_emitted(index, bytes),
+            Notice::PreventSleep(is_prevented) => self.sleep.set_prevented(is_prevented),
+            Notice::Detached(reason) => self.files_detached(reason),
+            Notice::MeasuringSpace => self.cx.log.measuring_space(),
+            Notice::MemoryLimit(bytes) => self.limit_memory(bytes),
+            Notice::WallClock(unix_time) => self.environment.set_wall_clock(now, unix_time),
+            Notice::OtherHolds(others) => self.retention.set_others(others),
+
+            // These notices change the node's fitness to lead, which its peers must learn.
+            Notice::Priority(priority) => {
+                self.change_profile(now, |replica| replica.cx.local.policy.priority = priority);
+            }
+            Notice::LastResort(is_on) => {
+                self.change_profile(now, |replica| replica.cx.local.policy.last_resort = is_on);
+            }
+            Notice::Available(is_on) => {
+                self.change_profile(now, |replica| replica.application.set_available(is_on));
+            }
+            Notice::LeaderTaskFailed => self.change_profile(now, |replica| {
+                replica.application.leader_task_failed(&replica.cx.local);
+            }),
+            Notice::DiskHung(is_hung) => {
+                self.change_profile(now, |replica| replica.cx.log.set_hung(is_hung));
+            }
+
+            // These notices start or complete work.
+            Notice::TrimLog => self.step_with(now, Self::reclaim_log),
+            Notice::CheckpointPostponed(index) => self.step_with(now, |replica| {
+                if let Some(member) = replica.phase.member() {
+                    member.checkpoint_postponed(index, &replica.cx.local);
+                }
+            }),
+            Notice::DataFault(fault) => self.step_with(now, |replica| {
+                replica.snapshots.fault_found(fault, replica.phase.member(), &mut replica.cx);
+            }),
+            Notice::FeedTaskDone(result) => self.step_with(now, |replica| {
+                replica.retention.task_done(result, &mut replica.cx);
+                replica.update_retention();
+            }),
+        }
+    }
+
+    /// Runs a step that cannot fail and opens no request.
+    pub(super) fn step_with(&mut self, now: Instant, step: impl FnOnce(&mut Self)) {
+        self.advance(now, None, |replica| {
+            step(replica);
+            Ok(())
+        });
+    }
+
+    fn count_emitted(&mut self, index: Index, bytes: u64) {
+        // The feed's history is compacted with the log, so it acts like padding of the entries.
+        self.snapshots.count_padding(bytes);
+        if let Some(member) = self.phase.member() {
+            member.count_emitted(index, bytes, &mut self.cx.local);
+        }
+    }
+
+    fn files_detached(&mut self, reason: Option<String>) {
+        self.rescue_if_detached(reason.as_deref());
+        let has_changed = self.cx.log.set_detached(reason, &mut self.cx.local);
+        // A leader refuses commands while its quorum needs a member that cannot store them.
+        if has_changed {
+            self.broadcast_hello();
+        }
+    }
+
+    fn limit_memory(&mut self, bytes: usize) {
+        let settings = &mut self.cx.local.settings;
+        settings.waiting_bytes = bytes;
+        settings.remote_bytes = bytes;
+        if let Some(member) = self.phase.member() {
+            member.raft.set_memory_limit(bytes);
+        }
+    }
+
+    fn reclaim_log(&mut self) {
+        let Some(member) = self.phase.member() else { return };
+        // A sleeping group would not notice that its hold now takes too much space.
+        self.retention.tick(member, &mut self.cx);
+        self.snapshots.trim_log(member, &mut self.cx);
+    }
+}
