@@ -287,7 +287,7 @@ impl Replica {
                 let stall = stall.into_iter().chain(self.transfers.deadline());
                 (
                     // The core's election and heartbeat timers are ignored during sleep.
-                    self.wakes_at().or_else(|| member.raft.deadline()),
+                    self.sleep.wakes_at(&self.cx).or_else(|| member.raft.deadline()),
                     stall.chain(member.checkpoint_deadline()).chain(self.removal).min(),
                 )
             }

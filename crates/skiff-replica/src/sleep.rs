@@ -22,7 +22,8 @@
 //! Sleep confirms no read and extends no lease, so a fault here can cost availability but not data.
 //! For example, a follower that misses `Sleep` times out, and its pre-vote wakes the leader.
 //!
-//! This module holds the state. `replica/sleeping.rs` tests for idleness and sends the messages.
+//! This module holds the state and the rules. `replica/sleeping.rs` collects the facts that the rules
+//! need from the other components, and runs those components' work before a replica falls asleep.
 //!
 //! # An example
 //!
@@ -36,7 +37,8 @@
 //! 4. A duplicate of the `Sleep` from step 1 reaches `b`, which ignores it. The group sleeps again
 //!    after two more idle rounds.
 
-use skiff_core::{Instant, Position, Raft, Round, Term};
+use skiff_core::{Instant, Message, Position, Raft, Round, Term};
+use skiff_transport::Body;
 
 use crate::{
     context::Context,
@@ -68,6 +70,17 @@ impl Point {
     }
 }
 
+/// Work of other components that needs the replica's timers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Duties {
+    /// The state machine's timer is set. A leader must fire it.
+    pub(crate) has_timer: bool,
+    /// A leader polls its followers for a successor.
+    pub(crate) seeks_successor: bool,
+    /// The member still copies a held feed, and must repeat its requests.
+    pub(crate) copies_feed: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Sleep {
     /// Present while the replica sleeps.
@@ -86,12 +99,35 @@ impl Sleep {
         self.until
     }
 
-    pub(crate) const fn is_prevented(&self) -> bool {
-        self.is_prevented
-    }
-
     pub(crate) const fn set_prevented(&mut self, is_prevented: bool) {
         self.is_prevented = is_prevented;
+    }
+
+    /// When the sleep ends at the latest. An unfinished handshake needs further hello rounds.
+    pub(crate) fn wakes_at(&self, cx: &Context) -> Option<Instant> {
+        let until = self.until?;
+        let Some(connected_at) = cx.links().unverified_since() else { return Some(until) };
+        Some(until.min(connected_at.after(cx.local.timeouts.election)))
+    }
+
+    /// The round that [`Raft::idle_round`] returns, unless the replica has other work.
+    pub(crate) fn idle_round(&self, raft: &Raft, duties: Duties, cx: &Context) -> Option<Round> {
+        if is_isolated(raft, cx) {
+            return Some(raft.round());
+        }
+        if duties.copies_feed {
+            return None;
+        }
+        let links = cx.links();
+        let round = raft.idle_round(|id| links.path(id).is_some())?;
+        let must_lead = duties.has_timer || duties.seeks_successor || self.is_prevented;
+        if raft.is_leader() && must_lead {
+            return None;
+        }
+        // A hello does not change the core's term. The node must exchange Raft messages to learn of
+        // the newer term.
+        let is_outdated = links.peers().any(|(_, peer)| peer.hello.term > raft.term());
+        (!is_outdated).then_some(round)
     }
 
     /// Falls asleep at `point`. `is_fit` is whether this node is fit to lead.
@@ -115,6 +151,18 @@ impl Sleep {
         self.until.take().is_some()
     }
 
+    /// Records work, and wakes the leader too if this replica was asleep.
+    pub(crate) fn wake(&mut self, raft: Option<&Raft>, cx: &mut Context) {
+        // If the group has moved on since this replica fell asleep, the leader is already awake.
+        if self.end()
+            && let Some(raft) = raft.filter(|raft| !self.is_overtaken(raft))
+            && let Some(leader) = raft.leader()
+        {
+            // Without heartbeats, this follower would campaign against a healthy leader.
+            cx.peers.send_to(leader, Body::Wake, &mut cx.local);
+        }
+    }
+
     /// Whether a leader that is idle at the point `now` may sleep, given the latest round that all
     /// connected members have `acknowledged`. The first call starts the count of idle rounds.
     pub(crate) fn is_due(&mut self, now: Point, acknowledged: Round) -> bool {
@@ -135,8 +183,47 @@ impl Sleep {
     }
 }
 
+/// Whether a member's message wakes a replica. The others may have been in flight when the group
+/// fell asleep. An Append that does bring a new round or entry [overtakes](Sleep::is_overtaken) the
+/// sleep instead.
+pub(crate) const fn is_work(body: &Body) -> bool {
+    !matches!(
+        body,
+        Body::Raft { message: Message::Append(_) | Message::AppendReply(_), .. }
+            | Body::Sleep { .. }
+            | Body::Clock { .. }
+            | Body::Profile(_)
+    )
+}
+
+/// Whether no request is open and every connection has finished its handshake. Unlike idleness,
+/// this need not last during sleep, so a client can connect and ask for the status without
+/// waking the group.
+pub(crate) fn may_fall_asleep(cx: &Context) -> bool {
+    let links = cx.links();
+    cx.local.policy.sleep
+        && cx.requests.len() == 0
+        && links.open().all(|link| links.peer(link).is_some())
+}
+
+pub(crate) fn wake_peers(cx: &mut Context) {
+    for link in cx.links().paths() {
+        cx.send(link, Body::Wake);
+    }
+}
+
+/// The number of connected voters that outrank this node, by priority and then by ID. After the loss
+/// of its leader, the node waits that many heartbeat intervals before it campaigns.
+pub(crate) fn failover_rank(priority: u32, raft: &Raft, cx: &Context) -> u64 {
+    let own = (priority, cx.local.id());
+    let links = cx.links();
+    let voters = raft.membership().voters.iter();
+    let ranks = voters.filter_map(|id| Some((links.profile(links.path(*id)?).priority, *id)));
+    ranks.filter(|other| *other > own).count() as u64
+}
+
 /// Whether a member can neither find nor become a leader until a peer connects.
-pub(crate) fn is_isolated(raft: &Raft, cx: &Context) -> bool {
+fn is_isolated(raft: &Raft, cx: &Context) -> bool {
     raft.leader().is_none()
         && raft.is_settled()
         && cx.links().peers().next().is_none()

@@ -3,11 +3,11 @@
 //! The `sleep` module explains the design. An *order* is the leader's `Sleep` message. A *profile*
 //! is the message in which a node reports its priority and its fitness to lead.
 
-use skiff_core::{Instant, Message, NodeId, Raft, Round};
+use skiff_core::{Instant, NodeId, Raft, Round};
 use skiff_transport::{Body, Fitness};
 
 use super::Replica;
-use crate::sleep::{Point, is_isolated};
+use crate::sleep::{Duties, Point, failover_rank, is_work, may_fall_asleep, wake_peers};
 
 impl Replica {
     /// Whether the replica has stopped its timers because its group is [idle](crate::Policy::sleep).
@@ -28,7 +28,7 @@ impl Replica {
     /// Whether the next deadline only ends the sleep. A busy host may then delay it.
     #[must_use]
     pub fn only_awaits_waking(&self) -> bool {
-        self.is_asleep() && self.deadline() == self.wakes_at()
+        self.is_asleep() && self.deadline() == self.sleep.wakes_at(&self.cx)
     }
 
     /// The [group](crate::Policy::group) of a replica on a host.
@@ -55,34 +55,12 @@ impl Replica {
 
     /// Records work, and restarts the timers if they were stopped.
     pub(super) fn wake(&mut self) {
-        // If the group has moved on since this replica fell asleep, the leader is already awake.
-        if self.sleep.end()
-            && let Some(raft) = self.raft().filter(|raft| !self.sleep.is_overtaken(raft))
-            && let Some(leader) = raft.leader()
-        {
-            // Without heartbeats, this follower would campaign against a healthy leader.
-            self.cx.peers.send_to(leader, Body::Wake, &mut self.cx.local);
-        }
-    }
-
-    /// When the sleep ends at the latest. An unfinished handshake needs further hello rounds.
-    pub(super) fn wakes_at(&self) -> Option<Instant> {
-        let until = self.sleep.until()?;
-        let timeout = self.cx.local.timeouts.election;
-        Some(self.cx.links().unverified_since().map_or(until, |at| until.min(at.after(timeout))))
+        self.sleep.wake(self.phase.view().raft, &mut self.cx);
     }
 
     /// Wakes for a member's message, unless it may have been in flight when the group fell asleep.
     pub(super) fn wake_for(&mut self, body: &Body) {
-        // An Append that does bring a new round or entry wakes the replica in `check_sleep`.
-        let is_work = !matches!(
-            body,
-            Body::Raft { message: Message::Append(_) | Message::AppendReply(_), .. }
-                | Body::Sleep { .. }
-                | Body::Clock { .. }
-                | Body::Profile(_)
-        );
-        if is_work {
+        if is_work(body) {
             self.wake();
         }
     }
@@ -109,9 +87,7 @@ impl Replica {
     /// A member without a leader cannot tell whether the others sleep. Called with each hello round.
     pub(super) fn wake_peers_if_leaderless(&mut self) {
         if self.cx.local.policy.sleep && self.raft().and_then(Raft::leader).is_none() {
-            for link in self.cx.links().paths() {
-                self.cx.send(link, Body::Wake);
-            }
+            wake_peers(&mut self.cx);
         }
     }
 
@@ -121,17 +97,11 @@ impl Replica {
         if !self.cx.local.policy.sleep || self.raft().and_then(Raft::leader) != Some(lost) {
             return;
         }
-        let own = (self.profile().priority, self.cx.local.id());
-        let links = self.cx.links();
+        let priority = self.profile().priority;
         let Some(member) = self.phase.member() else { return };
-        let voters = member.raft.membership().voters.iter();
-        // This node's rank is the number of connected voters that outrank it, with ties broken by
-        // ID. It waits that many heartbeat intervals before it campaigns.
-        let ranks = voters.filter_map(|id| Some((links.profile(links.path(*id)?).priority, *id)));
-        member.raft.set_failover_rank(ranks.filter(|other| *other > own).count() as u64);
-        for link in links.paths() {
-            self.cx.send(link, Body::Wake);
-        }
+        let rank = failover_rank(priority, &member.raft, &self.cx);
+        member.raft.set_failover_rank(rank);
+        wake_peers(&mut self.cx);
     }
 
     /// Handles a `Sleep` message on a follower: falls asleep too, or answers `Wake`.
@@ -140,7 +110,7 @@ impl Replica {
         let Some(last) = self.raft().filter(is_valid).map(Raft::last) else { return };
         // The hello timer stops during sleep, so its work is done first.
         self.periodic_work();
-        if last == order.last && self.may_fall_asleep() && self.idle_round().is_some() {
+        if last == order.last && may_fall_asleep(&self.cx) && self.idle_round().is_some() {
             return self.fall_asleep(order);
         }
         // The leader sleeps without awaiting a reply, so this follower must wake it. The restarted
@@ -161,15 +131,15 @@ impl Replica {
         };
         let point = Point::of(raft);
         let is_leader = raft.is_leader();
-        if let Some(until) = self.wakes_at() {
+        if let Some(until) = self.sleep.wakes_at(&self.cx) {
             if until <= self.cx.local.now || self.sleep.is_overtaken(raft) {
                 self.wake();
             }
         } else if is_leader {
-            if self.sleep.is_due(point, acknowledged) && self.may_fall_asleep() {
+            if self.sleep.is_due(point, acknowledged) && may_fall_asleep(&self.cx) {
                 self.order_sleep(point);
             }
-        } else if raft.leader().is_none() && self.may_fall_asleep() {
+        } else if raft.leader().is_none() && may_fall_asleep(&self.cx) {
             // An idle member without a leader has no connected peer, so campaigning is futile.
             self.sleep.begin(point, true, &self.cx.local);
         }
@@ -201,34 +171,14 @@ impl Replica {
         }
     }
 
-    /// Whether no request is open and every connection has finished its handshake. Unlike idleness,
-    /// this need not last during sleep, so a client can connect and ask for the status without
-    /// waking the group.
-    fn may_fall_asleep(&self) -> bool {
-        let links = self.cx.links();
-        self.cx.local.policy.sleep
-            && self.cx.requests.len() == 0
-            && links.open().all(|link| links.peer(link).is_some())
-    }
-
-    /// [`Raft::idle_round`], unless another component needs the timers.
+    /// `Sleep::idle_round`, for a member that is not about to stop.
     fn idle_round(&self) -> Option<Round> {
         let raft = self.raft().filter(|_| self.shutdown.is_none() && self.removal.is_none())?;
-        if is_isolated(raft, &self.cx) {
-            return Some(raft.round());
-        }
-        // The member is still copying a held feed, and needs its timers to repeat its requests.
-        if self.retention.expected_from().is_some() {
-            return None;
-        }
-        let links = self.cx.links();
-        let round = raft.idle_round(|id| links.path(id).is_some())?;
-        // A leader must stay awake to fire the state machine's timer or to poll for a successor.
-        let has_duties =
-            self.timer.is_set() || self.sleep.is_prevented() || self.transfers.deadline().is_some();
-        // A hello does not change the core's term. The node must exchange Raft messages to learn of
-        // the newer term.
-        let is_outdated = links.peers().any(|(_, peer)| peer.hello.term > raft.term());
-        (!(is_outdated || (raft.is_leader() && has_duties))).then_some(round)
+        let duties = Duties {
+            has_timer: self.timer.is_set(),
+            seeks_successor: self.transfers.deadline().is_some(),
+            copies_feed: self.retention.expected_from().is_some(),
+        };
+        self.sleep.idle_round(raft, duties, &self.cx)
     }
 }
