@@ -40,12 +40,13 @@ pub(crate) mod bounds;
 pub(crate) mod commit_delay;
 mod commit_rule;
 pub(crate) mod commit_status;
+pub(crate) mod delays;
 mod durability;
 pub(crate) mod durable_identity;
 pub(crate) mod durable_log;
 mod election_safety;
 mod election_timer;
-mod environment;
+pub(crate) mod environment;
 mod feed;
 mod holds;
 mod hooks;
@@ -57,6 +58,7 @@ mod log_time;
 mod members;
 mod monotonic;
 pub(crate) mod no_storm;
+pub(crate) mod notices;
 mod one_instance;
 mod one_vote;
 pub(crate) mod reads;
@@ -148,6 +150,7 @@ pub(crate) struct Checkers {
 pub(crate) struct ProcessCheckers {
     monotonic: Monotonic,
     election_timer: election_timer::ElectionTimer,
+    pub(crate) notices: notices::Notices,
     pub(crate) rescue: rescue::Rescue,
     pub(crate) sleep: sleep::Sleep,
     pub(crate) stalls: stalls::Stalls,

@@ -77,4 +77,8 @@ coverage! {
     succession_trials,
     /// Completed trials of a sleeping group, including the crash of its leader.
     sleep_trials,
+    /// Restrictions that a driver reported to its replica.
+    restrictions,
+    /// Applied batches that a driver reported late, because its replica did not await them.
+    batches_delayed,
 }

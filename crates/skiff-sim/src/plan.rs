@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::node_settings::NodeSettings;
 pub use self::{
-    action::Action,
+    action::{Action, Restriction},
     calls::{ClientCall, CommandKind, PlannedSession, Request, SessionCall},
     faults::{Cut, Damage, Fault, Lie, Point, Reading, Successor, Who},
     features::Feature,

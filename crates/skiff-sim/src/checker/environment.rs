@@ -1,4 +1,5 @@
-//! Where leaders write their environment into the log, each does so before its first command.
+//! Where leaders write their environment into the log, each does so before its first command,
+//! and with the date that its driver has reported.
 
 use skiff_replica::{
     Environment, Term,
@@ -6,6 +7,9 @@ use skiff_replica::{
 };
 
 use crate::failure::{Verdict, must};
+
+/// The wall clock at the start of a run, in nanoseconds since the Unix epoch.
+pub(crate) const START_DATE: u64 = 1_700_000_000_000_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Environments {
@@ -18,11 +22,15 @@ pub(crate) struct Environments {
 impl Environments {
     /// An entry is applied for the first time.
     pub(crate) fn committed(&mut self, entry: &Entry) -> Verdict {
+        if let Payload::Session(bytes) = &entry.payload
+            && let Some(environment) = Environment::decode(bytes)
+        {
+            self.term = entry.term;
+            return must(environment.unix_time >= START_DATE, || {
+                format!("entry {} has a date before the start of the run", entry.position())
+            });
+        }
         match &entry.payload {
-            Payload::Session(bytes) if Environment::decode(bytes).is_some() => {
-                self.term = entry.term;
-                Ok(())
-            }
             Payload::Command(_) | Payload::Session(_) if self.are_expected => {
                 must(self.term == entry.term, || {
                     format!("entry {} precedes the environment entry of its term", entry.position())

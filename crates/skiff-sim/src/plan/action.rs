@@ -41,6 +41,39 @@ pub enum Action {
         /// The member to demote.
         target: Who,
     },
+    /// A running node's driver restricts its replica for a while.
+    Restrict {
+        /// The target node.
+        target: Who,
+        /// The restriction.
+        restriction: Restriction,
+        /// The duration. The restriction also ends with the process, or with the fault phase.
+        nanos: u64,
+    },
+    /// A host asks a node to [trim its log](skiff_replica::Notice::TrimLog).
+    TrimLog {
+        /// The target node.
+        target: Who,
+    },
+}
+
+/// A state that a driver reports to its replica with a [notice](skiff_replica::Notice).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Restriction {
+    /// The store's files are reported as deleted, although they are intact.
+    FilesDetached,
+    /// The state machine has used up its quota. This needs [`Accounting`](super::Feature::Accounting).
+    QuotaReached,
+    /// The node's queues are limited to this many bytes.
+    MemoryLimit(usize),
+    /// A leader task prevents the group's sleep.
+    KeptAwake,
+    /// A measurement of the free space is in flight. It finds exactly as much space as the log
+    /// writes meanwhile, so the disk is full when the result arrives.
+    SlowMeasurement,
+    /// The feed holds of other groups take the host's whole allowance.
+    CrowdedHost,
 }
 
 impl Action {

@@ -33,4 +33,9 @@ pub enum Feature {
     /// While faults last, nodes leave out every second checkpoint, as they do on a full disk for the
     /// sake of a held feed.
     PostponedCheckpoints,
+    /// Every node has a quota, and its driver reports the size of the emitted items.
+    Accounting,
+    /// While faults last, the driver delays whatever the replica allows it to: the report of an
+    /// applied batch, and the deadline of a node that only lacks a leader or only awaits waking.
+    DelayedInputs,
 }

@@ -3,6 +3,7 @@
 
 mod extras;
 mod faults;
+mod notices;
 mod on_demand;
 mod sleep;
 

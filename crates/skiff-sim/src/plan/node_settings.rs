@@ -6,6 +6,8 @@ use super::{Feature, MS, SimPlan};
 use crate::random::{pick, stream};
 
 const MILLION: u64 = 1_000_000;
+/// No run writes this much, so only a restriction makes a node reach its quota.
+const QUOTA_BYTES: u64 = 1 << 40;
 
 /// The settings that differ between nodes. They are the same in each of a node's runs.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +39,7 @@ impl SimPlan {
         policy.track_staleness = self.has(Feature::Staleness);
         policy.lease_drift_ppm = has_leases.then(|| self.drift_bound(node));
         policy.priority = if self.has(Feature::Priorities) { priority } else { 0 };
+        policy.quota_bytes = self.has(Feature::Accounting).then_some(QUOTA_BYTES);
         let min_election_timeout = self.has(Feature::UnevenTimeouts).then_some(timeout);
         NodeSettings { policy, min_election_timeout }
     }

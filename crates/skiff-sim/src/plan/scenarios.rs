@@ -7,7 +7,7 @@ use fastrand::Rng;
 
 use super::{
     Action, Ailment, ClientCall, ClockKnobs, CommandKind, Cut, Fault, Feature, MS, MarkKnobs,
-    Request, SECOND, SimPlan, SnapshotKnobs, Successor, Who,
+    Request, Restriction, SECOND, SimPlan, SnapshotKnobs, Successor, Who,
 };
 use crate::random::stream;
 
@@ -57,6 +57,10 @@ impl Scenario {
         Self { name: "retried-removal", make: retried_removal },
         Self { name: "environment", make: environment },
         Self { name: "postponed-checkpoints", make: postponed_checkpoints },
+        Self { name: "restricted-leader", make: restricted_leader },
+        Self { name: "kept-awake", make: kept_awake },
+        Self { name: "trimmed-log", make: trimmed_log },
+        Self { name: "delayed-inputs", make: delayed_inputs },
     ];
 
     /// Looks up a scenario by name.
@@ -329,6 +333,47 @@ fn compacting_often(mut draft: Draft, keep_entries: u64) -> Draft {
 fn environment(draft: Draft) -> Draft {
     let isolate = Cut::Isolate(LEADER);
     draft.with(Feature::Environment).calls(Request::Command).partition(START, isolate, LONG)
+}
+
+/// A busy leader is restricted in one way after another. Its slow disk makes commands share writes.
+fn restricted_leader(mut draft: Draft) -> Draft {
+    use Restriction::{FilesDetached, MemoryLimit, QuotaReached, SlowMeasurement};
+    let restrictions = [MemoryLimit(1), QuotaReached, SlowMeasurement];
+    for (number, restriction) in (0..).zip(restrictions) {
+        let action = Action::Restrict { target: Who::Leader, restriction, nanos: 100 * MS };
+        draft.plan.add(START + number * 200 * MS, action);
+    }
+    // All nodes lose their files, so that the leader cannot transfer its leadership instead.
+    for node in 0..draft.plan.nodes {
+        let target = Who::Node(node);
+        let action = Action::Restrict { target, restriction: FilesDetached, nanos: 100 * MS };
+        draft.plan.add(START + 600 * MS, action);
+    }
+    let slow = Fault::SlowDisks { each: 10 * MS, nanos: LONG };
+    draft.with(Feature::Accounting).fault(START, slow).calls(Request::Command)
+}
+
+/// A leader task starts on the leader of a sleeping group.
+fn kept_awake(mut draft: Draft) -> Draft {
+    let restriction = Restriction::KeptAwake;
+    draft.plan.add(START + LONG, Action::Restrict { target: LEADER, restriction, nanos: LONG });
+    draft.with(Feature::Sleep)
+}
+
+/// A follower has a long trailing window when its host needs the space.
+fn trimmed_log(mut draft: Draft) -> Draft {
+    draft.plan.add(START + LONG, Action::TrimLog { target: Who::Node(1) });
+    compacting_often(draft, 10_000).calls(Request::Command)
+}
+
+/// Reads wait for a slow state machine. Then requests expire on a node that has lost its leader.
+fn delayed_inputs(mut draft: Draft) -> Draft {
+    draft.plan.add(START, Action::StallMachine { target: None, nanos: 20 * MS });
+    draft.with(Feature::DelayedInputs).calls(Request::Read).partition(
+        START + 200 * MS,
+        Cut::Isolate(LEADER),
+        2 * LONG,
+    )
 }
 
 /// A plan under construction.

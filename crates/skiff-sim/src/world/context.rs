@@ -16,7 +16,7 @@ use crate::{
     erased::AnyWorkload,
     failure::{Failure, must},
     hash,
-    plan::{Feature, MS, SimPlan},
+    plan::{CommandKind, Feature, MS, SimPlan},
     random::{Streams, mix},
     reached::Reached,
 };
@@ -54,6 +54,8 @@ pub(crate) struct Context<'w> {
     /// The replies that the clients have yet to receive, each with its node.
     pub(crate) replies: VecDeque<(usize, Reply)>,
     pub(crate) activity: Activity,
+    /// Whether the plan's commands may set the state machine's timer.
+    pub(crate) has_timers: bool,
     tracer: Option<Tracer<'w>>,
     is_fault_phase: bool,
 }
@@ -88,6 +90,7 @@ impl<'w> Context<'w> {
             hash: hash::Running::default(),
             replies: VecDeque::new(),
             activity: Activity::default(),
+            has_timers: plan.calls.iter().any(|it| matches!(it.kind, CommandKind::Timer { .. })),
             tracer,
             is_fault_phase: true,
         }
@@ -105,6 +108,11 @@ impl<'w> Context<'w> {
 
     pub(crate) const fn is_fault_phase(&self) -> bool {
         self.is_fault_phase
+    }
+
+    /// Whether a driver now delays the inputs that its replica does not await.
+    pub(crate) fn delays_inputs(&self) -> bool {
+        self.is_fault_phase && self.plan.has(Feature::DelayedInputs)
     }
 
     pub(crate) fn end_fault_phase(&mut self) {

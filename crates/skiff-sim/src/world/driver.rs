@@ -13,8 +13,9 @@ use super::{
     queue::ProcessEvent,
 };
 use crate::{
-    checker::{no_storm::NoStorm, transfers::SLACK},
-    plan::MS,
+    checker::{delays, no_storm::NoStorm, transfers::SLACK},
+    failure::Verdict,
+    plan::{Feature, MS},
 };
 
 /// The connection between a member and an outsider, at both ends. It bypasses the network.
@@ -59,12 +60,14 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             }
             return Ok(());
         }
+        self.report_delayed_batch()?;
         self.handle(event)?;
         self.run_jobs()
     }
 
     /// Steps the replica now, even if the process is busy.
     pub(crate) fn step(&mut self, input: Input) -> Step {
+        self.report_delayed_batch()?;
         self.cluster.nodes[self.node].step(&self.cluster.cx, input);
         self.run_jobs()
     }
@@ -84,17 +87,17 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
 
     /// Runs all of the replica's jobs, checks its state, and schedules its next wake-up.
     pub(crate) fn run_jobs(&mut self) -> Step {
-        for count in 1.. {
-            self.callers.collect(self.cluster)?;
-            let task = self.cluster.nodes[self.node].replica_mut().map(Replica::next_task);
-            // The outer `None` means that the process has ended, possibly because of the last job.
-            // The inner one means that no job is left.
-            let Some(task) = task else { return Ok(()) };
-            let Some(task) = task else { break };
-            self.cluster.cx.check("no_storm", NoStorm::job(count))?;
-            self.run_job(task.job)?;
-            self.callers.collect(self.cluster)?;
-            self.cluster.nodes[self.node].pass_job(&mut self.cluster.cx);
+        self.drain_jobs(|_| Ok(()))?;
+        // Like the real driver, this one asks only once no job is left.
+        let (node, cx) = self.cluster.node(self.node);
+        if cx.plan.has(Feature::DelayedInputs)
+            && node.replica().is_some_and(Replica::awaits_apply)
+            && node.report_applied(cx)
+        {
+            self.drain_jobs(|_| Ok(()))?;
+        }
+        if !self.cluster.nodes[self.node].is_running() {
+            return Ok(());
         }
         self.cluster.observe(self.node)?;
         let (node, cx) = self.cluster.node(self.node);
@@ -107,10 +110,11 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
                 "sleep",
                 cx.checkers.processes[self.node].sleep.observe(replica, node.now(cx)),
             )?;
+            cx.check("notices", cx.checkers.processes[self.node].notices.observe(replica))?;
         }
         // A stall is reported by a job, so it can be checked only now.
         if let (Some(timeout), Some(_)) = (cx.plan.stall_timeout, node.raft())
-            && cx.now() > node.inbox.resumed_at() + SLACK
+            && cx.now() > node.delayed_until() + SLACK
         {
             let stalls = &cx.checkers.processes[self.node].stalls;
             cx.check("stalls", stalls.observe(node.now(cx), timeout))?;
@@ -123,10 +127,39 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         Ok(())
     }
 
+    /// Runs the replica's jobs until none is left or the process ends. `check` sees each job first.
+    fn drain_jobs(&mut self, check: fn(&Job) -> Verdict) -> Step {
+        for count in 1.. {
+            self.callers.collect(self.cluster)?;
+            let replica = self.cluster.nodes[self.node].replica_mut();
+            let Some(task) = replica.and_then(Replica::next_task) else { break };
+            self.cluster.cx.check("no_storm", NoStorm::job(count))?;
+            self.cluster.cx.check("delays", check(&task.job))?;
+            self.run_job(task.job)?;
+            self.callers.collect(self.cluster)?;
+            self.cluster.nodes[self.node].pass_job(&mut self.cluster.cx);
+        }
+        Ok(())
+    }
+
+    /// Reports an applied batch that the replica has not awaited. It must precede any other input.
+    fn report_delayed_batch(&mut self) -> Step {
+        let (node, cx) = self.cluster.node(self.node);
+        if node.report_applied(cx) {
+            cx.coverage.batches_delayed += 1;
+            self.drain_jobs(delays::after_delayed_report)?;
+        }
+        Ok(())
+    }
+
     /// Handles all events before it runs any job. A timeout comes last, so that it preempts none.
     fn handle_batch(&mut self, mut events: Vec<ProcessEvent>) -> Step {
         let wakeup = events.extract_if(.., |event| matches!(event, ProcessEvent::Wake)).last();
+        self.report_delayed_batch()?;
         for event in events.into_iter().chain(wakeup) {
+            // An earlier event of this turn may have completed a batch.
+            let (node, cx) = self.cluster.node(self.node);
+            node.report_applied(cx);
             if self.cluster.nodes[self.node].is_running() {
                 self.handle(event)?;
                 self.callers.collect(self.cluster)?;
@@ -193,6 +226,11 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             ProcessEvent::Loaded(load) => node.finish_load(cx, load)?,
             ProcessEvent::PollFreeSpace => node.poll_free_space(cx),
             ProcessEvent::FeedTask(task) => node.run_feed_task(cx, *task)?,
+            ProcessEvent::RestrictionBegins(it) => node.begin_restriction(cx, it),
+            ProcessEvent::RestrictionEnds(it) => node.end_restriction(cx, it)?,
+            ProcessEvent::TrimLog => node.trim_log(cx)?,
+            // The caller has already reported the delayed batch.
+            ProcessEvent::Tick => {}
         }
         Ok(())
     }

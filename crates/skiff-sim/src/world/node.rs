@@ -1,8 +1,8 @@
 //! One node: its disk and clock, which survive restarts, and its process, which does not. A node
 //! cannot see other nodes or the clients.
 //!
-//! `startup`, `jobs` and `exit` are the phases of a process, and `feed_copy` runs its tasks for
-//! feed holds. The other modules are its components.
+//! `startup`, `jobs` and `exit` are the phases of a process. `feed_copy` runs its tasks for feed
+//! holds, and `notices` restricts its replica. The other modules are its components.
 
 mod disk;
 mod exit;
@@ -12,6 +12,7 @@ mod jobs;
 mod launcher;
 mod log;
 mod machine;
+mod notices;
 mod process;
 mod recovery;
 mod snapshots;
@@ -81,6 +82,10 @@ pub(crate) struct History {
     pub(crate) is_rejoining: bool,
     /// Whether it stays down for the rest of the run.
     pub(crate) is_retired: bool,
+    /// Whether a measurement has ever shown its disk as full, although no write would have failed.
+    was_reported_full: bool,
+    /// Whether its files were ever reported as deleted.
+    pub(crate) was_detached: bool,
     /// The index of the last snapshot that it received.
     pub(crate) installed: Index,
     /// The unrepaired gaps of its log; `None` if recovery rejects the directory.
@@ -185,6 +190,11 @@ impl Node {
     /// Whether the node is running, and its identity records this membership status.
     pub(crate) fn is(&self, standing: Standing) -> bool {
         self.replica().is_some_and(|replica| replica.identity().standing == standing)
+    }
+
+    /// Whether the node may ever have found its disk full, which allows it to drop its feed holds.
+    pub(crate) const fn may_have_been_full(&self) -> bool {
+        self.disk.may_fail() || self.history.was_reported_full
     }
 
     pub(crate) fn is_leader(&self) -> bool {

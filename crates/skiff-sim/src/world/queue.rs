@@ -8,6 +8,8 @@ use skiff_replica::{
     core::LoadId,
 };
 
+use crate::plan::Restriction;
+
 pub(crate) enum Event {
     /// A node starts.
     Start,
@@ -67,6 +69,11 @@ pub(crate) enum ProcessEvent {
     PollFreeSpace,
     /// A task for the copy of a held feed completes.
     FeedTask(Box<FeedTask>),
+    RestrictionBegins(Restriction),
+    RestrictionEnds(Restriction),
+    TrimLog,
+    /// The driver wakes for its periodic work, and so finds a delayed report of an applied batch.
+    Tick,
 }
 
 impl ProcessEvent {

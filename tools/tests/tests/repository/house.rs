@@ -188,6 +188,23 @@ fn files_have_no_import_cycles() {
     }
 }
 
+/// `Notice` is not exhaustive, so the compiler cannot tell that the simulator omits a variant.
+#[test]
+fn the_simulator_sends_every_notice() {
+    let declaration =
+        fs::read_to_string(root().join("crates/skiff-replica/src/notice.rs")).unwrap();
+    let (_, body) = declaration.split_once("pub enum Notice {").expect("the declaration");
+    let lines = body.lines().map(str::trim).filter(|line| line.starts_with(char::is_uppercase));
+    let variants: Vec<_> =
+        lines.filter_map(|line| line.split(|c: char| !c.is_alphanumeric()).next()).collect();
+    assert!(variants.contains(&"Timer"), "{variants:?}");
+
+    let sources = imports::sources(&root().join("crates/skiff-sim/src/world"));
+    let world: String = sources.into_iter().map(|(_, text)| text).collect();
+    let unsent = variants.iter().filter(|variant| !world.contains(&format!("Notice::{variant}")));
+    assert_kept(&unsent.map(|variant| format!("no `Notice::{variant}`")).collect::<Vec<_>>());
+}
+
 #[test]
 fn source_comments_use_standard_terms() {
     let mut broken = Vec::new();

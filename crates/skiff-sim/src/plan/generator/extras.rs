@@ -51,6 +51,7 @@ impl SimPlan {
         if self.knobs.marks.is_some() && one_in(&mut stream(self.seed, 49), 8) {
             self.features.insert(Feature::PostponedCheckpoints);
         }
+        self.add_notices();
         self.calls.sort_by_key(|it| it.at);
     }
 

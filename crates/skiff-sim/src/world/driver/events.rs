@@ -54,7 +54,8 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
         }
         // Only an injected disk fault, such as a full disk, excuses a timer that cannot fire.
         Event::TimerFailed { reason, .. } => {
-            let is_excused = nodes.iter().any(|node| node.disk.may_fail());
+            let is_excused =
+                nodes.iter().any(|node| node.may_have_been_full() || node.history().was_detached);
             let verdict = must(is_excused, || format!("the timer of n{node} failed: {reason}"));
             cx.checkers.strict("timers", verdict)
         }

@@ -1,4 +1,4 @@
-//! Faults of a process, its clock and its state machine.
+//! Faults of a process, its clock and its state machine, and the notices of its driver.
 
 use crate::{
     plan::{Action, Fault, Point},
@@ -73,6 +73,20 @@ pub(super) fn inject(
             for node in cluster.all().filter(|node| target.is_none_or(|target| target == *node)) {
                 cluster.nodes[node].stall_machine(&mut cluster.cx, until);
             }
+        }
+        Action::Restrict { target, restriction, nanos } => {
+            let number = cluster.find(target);
+            let (node, cx) = cluster.target(target);
+            // Both events are dropped if the process ends first.
+            if node.is_running() {
+                let until = cx.now().saturating_add(nanos).min(cx.plan.nanos);
+                cx.queue.after(0, number, ProcessEvent::RestrictionBegins(restriction));
+                cx.queue.at(until, number, ProcessEvent::RestrictionEnds(restriction));
+            }
+        }
+        Action::TrimLog { target } => {
+            let number = cluster.find(target);
+            cluster.cx.queue.after(0, number, ProcessEvent::TrimLog);
         }
         _ => return Ok(false),
     }

@@ -210,7 +210,7 @@ fn lacks_held_feed(cluster: &Cluster<'_>, healthy: &[usize]) -> bool {
     cluster.cx.plan.mode == Mode::Crash
         && cluster.cx.checkers.holds.current().any(|hold| {
             nodes().any(|node| node.has_feed_after(hold))
-                && nodes().any(|node| !node.has_feed_after(hold) && !node.disk.may_fail())
+                && nodes().any(|node| !node.has_feed_after(hold) && !node.may_have_been_full())
         })
 }
 

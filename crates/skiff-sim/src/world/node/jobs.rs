@@ -2,7 +2,7 @@
 
 use skiff_replica::{
     Input, Job, Replica,
-    core::{LoadError, LoadId, Write},
+    core::{Entry, LoadError, LoadId, Write},
     storage::{LogReader, Room},
 };
 
@@ -24,6 +24,8 @@ use crate::{
 
 /// The interval at which the log's background thread records the synced position.
 pub(super) const RECORD_INTERVAL: u64 = 250 * MS;
+/// How long a busy host lets a node wait whose deadline is not urgent.
+const WAKEUP_DELAY: u64 = 200 * MS;
 
 impl Node {
     pub(crate) fn replica_mut(&mut self) -> Option<&mut Replica> {
@@ -40,13 +42,32 @@ impl Node {
     pub(crate) fn schedule_wakeup(&mut self, cx: &mut Context<'_>) {
         let Some(process) = &mut self.process else { return };
         let Some(deadline) = process.replica.deadline() else { return };
-        let at = self.clock.when(deadline).max(cx.now());
+        let mut at = self.clock.when(deadline).max(cx.now());
+        let replica = &process.replica;
+        if cx.delays_inputs() && (replica.only_lacks_leader() || replica.only_awaits_waking()) {
+            // The delay must not outlast the fault phase.
+            at = at.saturating_add(WAKEUP_DELAY).min(cx.plan.nanos).max(at);
+            process.delayed_until = at.min(cx.plan.nanos);
+        }
         // Scheduled events cannot be cancelled. A later deadline needs no event yet, because the
         // earlier wake-up schedules the next.
         if process.wake_at.is_none_or(|scheduled| at < scheduled) {
             process.wake_at = Some(at);
             cx.queue.at(at, self.number, ProcessEvent::Wake);
         }
+    }
+
+    /// Until this time, a pause or a busy host may have kept the replica from meeting its deadline.
+    pub(crate) fn delayed_until(&self) -> u64 {
+        let delayed_until = self.process.as_ref().map_or(0, |process| process.delayed_until);
+        delayed_until.max(self.inbox.resumed_at())
+    }
+
+    /// Gives the replica the delayed report of an applied batch. Returns whether there was one.
+    pub(crate) fn report_applied(&mut self, cx: &mut Context<'_>) -> bool {
+        let now = self.now(cx);
+        let Some(process) = &mut self.process else { return false };
+        process.machine.report_delayed(cx, &mut process.replica, now)
     }
 
     /// Handles a wake-up, which may be spurious.
@@ -144,9 +165,13 @@ impl Node {
         // crash.
         self.pass(cx, Point::AfterWrite);
         let is_full = matches!(result, Input::WriteFailed { recoverable: true, .. });
+        if let (Job::Write(write), Input::Persisted { .. }) = (&job, &result) {
+            let bytes: usize = write.entries.iter().map(Entry::size).sum();
+            self.count_write(cx, bytes as u64);
+        }
         self.step(cx, result);
         if is_full && cx.plan.knobs.reserve_bytes.is_some() {
-            self.report_free_space(cx);
+            self.check_free_space(cx);
         }
         Ok(())
     }
@@ -252,20 +277,34 @@ impl Node {
 
     /// Reports free space now and once a second from now on.
     pub(crate) fn poll_free_space(&mut self, cx: &mut Context<'_>) {
-        self.report_free_space(cx);
+        self.check_free_space(cx);
         cx.queue.after(SECOND, self.number, ProcessEvent::PollFreeSpace);
     }
 
-    /// The disk is modelled as large and filled by other programs.
-    fn report_free_space(&mut self, cx: &Context<'_>) {
-        let Some(process) = &mut self.process else { return };
-        let room = process.log.reader().room().map(|room| Room { total: u64::MAX, ..room });
-        let free_bytes = room.as_ref().map(|room| room.free);
-        // A host reports only changes to a sleeping group.
-        if free_bytes != process.free_bytes || !process.replica.is_asleep() {
-            process.free_bytes = free_bytes;
-            self.step(cx, Input::Room { room });
+    /// Measures the free space and reports it at once, unless a slow measurement is in flight.
+    fn check_free_space(&mut self, cx: &Context<'_>) {
+        let Some(process) = &self.process else { return };
+        if process.written_while_measuring.is_some() {
+            return;
         }
+        let room = self.measure_free_space();
+        let has_changed = room.as_ref().map(|room| room.free) != process.free_bytes;
+        // A host reports only changes to a sleeping group.
+        if has_changed || !process.replica.is_asleep() {
+            self.report_free_space(cx, room);
+        }
+    }
+
+    /// The disk is modelled as large and filled by other programs.
+    pub(super) fn measure_free_space(&self) -> Option<Room> {
+        let room = self.process.as_ref()?.log.reader().room()?;
+        Some(Room { total: u64::MAX, ..room })
+    }
+
+    pub(super) fn report_free_space(&mut self, cx: &Context<'_>, room: Option<Room>) {
+        let Some(process) = &mut self.process else { return };
+        process.free_bytes = room.as_ref().map(|room| room.free);
+        self.step(cx, Input::Room { room });
     }
 
     /// Updates the models of the node's durable state after a log job. `unsynced` is the number of
@@ -328,6 +367,8 @@ fn check_write(cx: &mut Context<'_>, node: usize, replica: &Replica, write: &Wri
     if let Some(raft) = replica.raft() {
         let limit = cx.plan.knobs.uncommitted_bytes;
         cx.check("bounds", bounds::uncommitted(raft, &write.entries, limit))?;
+        let notices = &cx.checkers.processes[node].notices;
+        cx.check("notices", notices.writes(raft, &write.entries, cx.has_timers))?;
     }
     let truncates = write.truncate_from.is_some_and(|it| it <= cx.checkers.logs[node].last());
     cx.reached.truncations += u64::from(truncates && write.begin_after.is_none());

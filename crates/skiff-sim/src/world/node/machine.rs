@@ -17,7 +17,7 @@ use super::{
 use crate::{
     checker::{bounds, timers::Timer},
     erased::AnyApplier,
-    plan::Feature,
+    plan::{Feature, MS},
     world::{
         context::{Context, Reply, Response, Step},
         queue::ProcessEvent,
@@ -26,6 +26,8 @@ use crate::{
 
 /// Token flag for entries that no client awaits, so that every response can be checked.
 const UNAWAITED: u64 = 1 << 62;
+/// The longest delay of the report of an applied batch, which is the interval of the real driver's ticks.
+const TICK_INTERVAL: u64 = 50 * MS;
 
 pub(crate) struct Machine {
     node: usize,
@@ -37,6 +39,8 @@ pub(crate) struct Machine {
     diverged_at_exit: Option<Index>,
     /// Whether the last checkpoint was left out.
     is_checkpoint_postponed: bool,
+    /// The applied index, while its report to the replica is delayed.
+    unreported: Option<Index>,
 }
 
 /// The parts of its node that a state machine job uses.
@@ -57,6 +61,7 @@ impl Machine {
             timer: None,
             diverged_at_exit: None,
             is_checkpoint_postponed: false,
+            unreported: None,
         }
     }
 
@@ -141,7 +146,10 @@ impl Machine {
     pub(super) fn execute(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>, job: Job) -> Step {
         let text = |error: MachineError| error.to_string();
         let input = match job {
-            Job::Apply(apply) => Input::Applied { index: self.apply(cx, host, apply)? },
+            Job::Apply(apply) => {
+                let index = self.apply(cx, host, apply)?;
+                return self.report_batch(cx, host, index);
+            }
             Job::Capture => Input::Captured { result: self.applier.capture().map_err(text) },
             Job::Restore { content, mark } => {
                 cx.checkers.restored(self.node, mark.position.index);
@@ -183,19 +191,52 @@ impl Machine {
             }
             job => unreachable!("not a state machine job: {job:?}"),
         };
-        // The replica must know the new timer and holds before it acts on the applied index.
-        if let Input::Applied { .. } | Input::Restored { result: Ok(()) } = input {
-            self.report_timer(cx, host.replica, host.now, true)?;
-            let has_entries = self.jobs.iter().any(|job| matches!(job, Job::Apply(_)));
-            cx.checkers.processes[self.node].stalls.progressed(host.now, has_entries);
-        } else if let Input::Restored { .. } = input {
-            self.report_timer(cx, host.replica, host.now, false)?;
-        }
-        if let Input::Applied { index } = input {
-            self.report_data_fault(cx, host, index);
+        if let Input::Restored { result } = &input {
+            self.report_timer(cx, host.replica, host.now, result.is_ok())?;
+            if result.is_ok() {
+                self.record_progress(cx, host.now);
+            }
         }
         host.replica.step(host.now, input);
         Ok(())
+    }
+
+    /// Reports a batch that ends at `index`, at once or with a delay.
+    fn report_batch(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>, index: Index) -> Step {
+        // The replica must know the new timer and holds before it acts on the applied index.
+        self.report_timer(cx, host.replica, host.now, true)?;
+        if cx.plan.has(Feature::Accounting) {
+            let emitted = self.applier.emitted().iter();
+            let bytes = emitted.map(|(_, items)| items.0.len() as u64).sum();
+            host.replica.notify(host.now, Notice::Emitted { index, bytes });
+        }
+        self.report_data_fault(cx, host, index);
+        self.unreported = Some(index);
+        if cx.delays_inputs() {
+            // The driver reports the batch earlier if the replica awaits it, or has another input.
+            cx.queue.after(TICK_INTERVAL, self.node, ProcessEvent::Tick);
+        } else {
+            self.report_delayed(cx, host.replica, host.now);
+        }
+        Ok(())
+    }
+
+    /// Gives the replica the applied index, if it lacks that. Returns whether it did.
+    pub(super) fn report_delayed(
+        &mut self,
+        cx: &mut Context<'_>,
+        replica: &mut Replica,
+        now: Instant,
+    ) -> bool {
+        let Some(index) = self.unreported.take() else { return false };
+        self.record_progress(cx, now);
+        replica.step(now, Input::Applied { index });
+        true
+    }
+
+    fn record_progress(&self, cx: &mut Context<'_>, now: Instant) {
+        let has_entries = self.jobs.iter().any(|job| matches!(job, Job::Apply(_)));
+        cx.checkers.processes[self.node].stalls.progressed(now, has_entries);
     }
 
     /// Reports a data fault if the `rescue` checker chooses one. The files are in fact intact.

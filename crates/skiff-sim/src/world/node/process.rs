@@ -24,6 +24,10 @@ pub(super) struct Process {
     pub(super) wake_at: Option<u64>,
     /// The free space that the replica last received.
     pub(super) free_bytes: Option<u64>,
+    /// Present during a slow measurement of the free space: the bytes of entries written since.
+    pub(super) written_while_measuring: Option<u64>,
+    /// A deadline of the replica may have passed unnoticed until this time.
+    pub(super) delayed_until: u64,
 }
 
 /// The contents of a data directory at startup.
@@ -59,6 +63,8 @@ impl Process {
             machine: Machine::new(launcher.node, applier),
             wake_at: None,
             free_bytes: None,
+            written_while_measuring: None,
+            delayed_until: 0,
         })
     }
 

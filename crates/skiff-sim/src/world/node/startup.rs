@@ -1,10 +1,11 @@
 //! Starts a process on a node's directory.
 
-use skiff_replica::{Input, Standing, core::NodeId, storage::StoreError};
+use skiff_replica::{Input, Notice, Standing, core::NodeId, storage::StoreError};
 use skiff_wal::{Lost, Opened, disk::sim::SimDisk};
 
 use super::{Node, jobs::RECORD_INTERVAL, process::Process, recovery};
 use crate::{
+    checker::environment::START_DATE,
     plan::{Fault, Forming, MS, Point},
     random::one_in,
     world::{
@@ -175,6 +176,7 @@ impl Node {
     fn launch(&mut self, cx: &mut Context<'_>, process: Process) -> Step {
         let now = self.now(cx);
         let process = self.process.insert(process);
+        process.replica.notify(now, Notice::WallClock(START_DATE + cx.now()));
         process.machine.report_timer(cx, &mut process.replica, now, true)?;
         self.disk.process_started();
         cx.queue.after(RECORD_INTERVAL, self.number, Event::RecordSynced);

@@ -1,0 +1,98 @@
+//! A replica obeys the notices of its driver.
+//!
+//! - A leader appends no client's command while its files are detached or its quota is reached.
+//! - A leader keeps its uncommitted entries within a lowered memory limit.
+//! - A leader does not sleep while it is kept awake.
+//! - The writes during a measurement of the free space are deducted from its result.
+//! - A follower that is asked to trim its log compacts all that its snapshot allows.
+
+use skiff_replica::{
+    Index, Replica,
+    core::{Entry, Payload, Raft},
+};
+
+use super::bounds;
+use crate::{
+    failure::{Verdict, must},
+    plan::Restriction,
+};
+
+/// The restrictions of one process.
+#[derive(Debug, Default)]
+pub(crate) struct Notices {
+    active: Vec<Active>,
+}
+
+#[derive(Debug)]
+struct Active {
+    restriction: Restriction,
+    /// The last log index when the restriction began. A leader's later entries are subject to it.
+    after: Index,
+}
+
+impl Notices {
+    /// A restriction begins. It replaces an earlier one of its kind.
+    pub(crate) fn begin(&mut self, restriction: Restriction, last: Index) {
+        self.end(restriction);
+        self.active.push(Active { restriction, after: last });
+    }
+
+    /// The restriction of this kind ends, if there is one.
+    pub(crate) fn end(&mut self, restriction: Restriction) {
+        let kind = std::mem::discriminant(&restriction);
+        self.active.retain(|active| std::mem::discriminant(&active.restriction) != kind);
+    }
+
+    /// Checks the entries of a write. `has_timers` if commands may also come from the state
+    /// machine's timer, which no quota refuses.
+    pub(crate) fn writes(&self, raft: &Raft, entries: &[Entry], has_timers: bool) -> Verdict {
+        if !raft.is_leader() {
+            return Ok(());
+        }
+        for &Active { restriction, after } in &self.active {
+            let later = &entries[entries.partition_point(|entry| entry.index <= after)..];
+            match restriction {
+                Restriction::QuotaReached if has_timers => {}
+                Restriction::FilesDetached | Restriction::QuotaReached => {
+                    let is_own_command = |entry: &&Entry| {
+                        entry.term == raft.term() && matches!(entry.payload, Payload::Command(_))
+                    };
+                    if let Some(entry) = later.iter().find(is_own_command) {
+                        let position = entry.position();
+                        return Err(format!("{position} was appended despite {restriction:?}"));
+                    }
+                }
+                Restriction::MemoryLimit(bytes) => bounds::uncommitted(raft, later, bytes)?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks a replica after a turn.
+    pub(crate) fn observe(&self, replica: &Replica) -> Verdict {
+        let is_kept_awake = self.active.iter().any(|it| it.restriction == Restriction::KeptAwake);
+        let is_sleeping_leader = replica.is_asleep() && replica.raft().is_some_and(Raft::is_leader);
+        must(!(is_kept_awake && is_sleeping_leader), || {
+            "the leader sleeps although it is kept awake".to_owned()
+        })
+    }
+}
+
+/// Checks a member that has learned that `written` bytes were free before it wrote as many.
+pub(crate) fn measured(replica: &Replica, written: u64) -> Verdict {
+    let health = replica.health();
+    // A node without its files does not report its disk as full too.
+    must(health.disk_full || health.detached.is_some(), || {
+        format!("the {written} bytes written during a measurement still count as free")
+    })
+}
+
+/// Checks a member that was just asked to trim its log. A leader may keep entries for its peers.
+pub(crate) fn trimmed(raft: &Raft) -> Verdict {
+    let base = raft.base().index;
+    let compactable = raft.compactable();
+    must(raft.is_leader() || raft.blocking_hold().is_some() || base >= compactable, || {
+        format!("a trimmed log starts after {base}, but could start after {compactable}")
+    })
+}

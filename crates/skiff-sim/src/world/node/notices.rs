@@ -1,0 +1,109 @@
+//! Turns the plan's restrictions into the notices that a real driver would send.
+
+use skiff_replica::{Input, Notice, OtherHolds, storage::Room};
+
+use super::Node;
+use crate::{
+    checker::notices,
+    plan::Restriction,
+    world::context::{Context, Step},
+};
+
+impl Node {
+    pub(crate) fn notify(&mut self, cx: &Context<'_>, notice: Notice) {
+        let now = self.now(cx);
+        if let Some(replica) = self.replica_mut() {
+            replica.notify(now, notice);
+        }
+    }
+
+    pub(crate) fn begin_restriction(&mut self, cx: &mut Context<'_>, restriction: Restriction) {
+        let last = self.raft().map(|raft| raft.last().index).unwrap_or_default();
+        match restriction {
+            Restriction::FilesDetached => {
+                self.history.was_detached = true;
+                self.notify(cx, Notice::Detached(Some("the files were deleted".to_owned())));
+            }
+            Restriction::QuotaReached => {
+                let Some(quota) = self.policy().quota_bytes else { return };
+                self.notify(cx, Notice::QuotaUsage(quota));
+            }
+            // The limit reaches only a running core. A real driver therefore repeats the notice.
+            Restriction::MemoryLimit(_) if self.raft().is_none() => return,
+            Restriction::MemoryLimit(bytes) => self.notify(cx, Notice::MemoryLimit(bytes)),
+            Restriction::KeptAwake => {
+                self.notify(cx, Notice::PreventSleep(true));
+                // The notice takes effect with the next input.
+                self.step(cx, Input::Timeout);
+            }
+            Restriction::SlowMeasurement => {
+                let Some(process) = &mut self.process else { return };
+                process.written_while_measuring.get_or_insert(0);
+            }
+            Restriction::CrowdedHost => {
+                self.notify(cx, Notice::OtherHolds(OtherHolds { groups: 1_000, bytes: u64::MAX }));
+            }
+        }
+        cx.trace(self.number, || format!("is restricted: {restriction:?}"));
+        cx.coverage.restrictions += 1;
+        cx.checkers.processes[self.number].notices.begin(restriction, last);
+    }
+
+    pub(crate) fn end_restriction(
+        &mut self,
+        cx: &mut Context<'_>,
+        restriction: Restriction,
+    ) -> Step {
+        cx.trace(self.number, || format!("is no longer restricted: {restriction:?}"));
+        cx.checkers.processes[self.number].notices.end(restriction);
+        let notice = match restriction {
+            Restriction::FilesDetached => Notice::Detached(None),
+            Restriction::QuotaReached => Notice::QuotaUsage(0),
+            Restriction::MemoryLimit(_) => Notice::MemoryLimit(cx.plan.knobs.uncommitted_bytes),
+            Restriction::KeptAwake => Notice::PreventSleep(false),
+            Restriction::SlowMeasurement => return self.finish_measurement(cx),
+            Restriction::CrowdedHost => Notice::OtherHolds(OtherHolds::default()),
+        };
+        self.notify(cx, notice);
+        Ok(())
+    }
+
+    pub(crate) fn trim_log(&mut self, cx: &mut Context<'_>) -> Step {
+        cx.trace(self.number, || "is asked to trim its log".to_owned());
+        self.notify(cx, Notice::TrimLog);
+        let Some(raft) = self.raft() else { return Ok(()) };
+        cx.check("notices", notices::trimmed(raft))
+    }
+
+    /// Counts a write of this size that completes during a slow measurement, if there is one. Call it
+    /// before the replica learns of the write.
+    pub(super) fn count_write(&mut self, cx: &Context<'_>, bytes: u64) {
+        let Some(process) = &mut self.process else { return };
+        let Some(written) = &mut process.written_while_measuring else { return };
+        // A replica counts only the writes of its core.
+        if process.replica.raft().is_some() {
+            *written += bytes;
+        }
+        self.notify(cx, Notice::MeasuringSpace);
+    }
+
+    /// Reports that only the bytes which the log has since written were free, and then the truth.
+    fn finish_measurement(&mut self, cx: &mut Context<'_>) -> Step {
+        let Some(process) = &mut self.process else { return Ok(()) };
+        let Some(written) = process.written_while_measuring.take() else { return Ok(()) };
+        if written > 0 {
+            self.history.was_reported_full = true;
+            // The reserve of so small a volume is a twentieth of its size. The measured space is
+            // twice that, so it does not count as full by itself.
+            let room =
+                Room { free: written, total: 10 * written, step: written, ..Room::default() };
+            self.step(cx, Input::Room { room: Some(room) });
+            if let Some(replica) = self.replica().filter(|replica| replica.raft().is_some()) {
+                cx.check("notices", notices::measured(replica, written))?;
+            }
+        }
+        let room = cx.plan.knobs.reserve_bytes.and_then(|_| self.measure_free_space());
+        self.report_free_space(cx, room);
+        Ok(())
+    }
+}
