@@ -8,6 +8,7 @@ mod convert;
 mod fatal;
 mod reason;
 mod refused;
+mod sizes;
 mod snapshot;
 mod storage;
 #[cfg(test)]

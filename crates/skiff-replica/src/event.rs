@@ -2,6 +2,7 @@
 
 use skiff_core::{Index, NodeId, Position, Term, TransferFailure, WriteId};
 use skiff_storage::{Hole, InstanceId};
+use skiff_transport::Cause;
 use thiserror::Error;
 
 use crate::{
@@ -450,7 +451,8 @@ pub enum Refusal {
     },
     /// A member's address leads to another node. It is resolved and dialled again.
     #[error(
-        "`{name}`, which advertises {address}, answered instead of `{expected}`: the DNS lookup or the route of this address is outdated"
+        "`{name}`, which advertises {address}, answered instead of `{expected}`: {} or the route of this address is outdated",
+        Cause::DnsLookup
     )]
     #[non_exhaustive]
     WrongNode {

@@ -152,13 +152,25 @@ fn at_index(index: Option<Index>) -> String {
 
 /// A node whose last handle is dropped closes its files in the background.
 fn restart_hint(holder: &str) -> &'static str {
-    match holder.starts_with("this process") {
+    match holder == StoreError::THIS_PROCESS {
         true => ", and to restart a node, call `stop().await` on it first",
         false => "",
     }
 }
 
 impl StoreError {
+    /// Internal. The holder of a [lock](Self::Locked) that this process has taken itself. The variant
+    /// cannot gain a field for that.
+    #[doc(hidden)]
+    pub const THIS_PROCESS: &str = "this process already";
+
+    /// Internal. Whether this process holds the lock that it has failed to take.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_locked_by_this_process(&self) -> bool {
+        matches!(self, Self::Locked { holder, .. } if holder == Self::THIS_PROCESS)
+    }
+
     /// Creates an [`Io`](Self::Io) error. `action` is a verb, as in "cannot *write* …".
     pub fn io(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
         Self::Io { action, path: path.into(), source: Arc::new(source) }

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use skiff_transport::Inbox;
+use skiff_transport::{Cause, Inbox};
 use tokio::{
     net::lookup_host,
     sync::oneshot,
@@ -145,9 +145,9 @@ async fn renew_on_request(connection: &Registered, link: &Link) -> Infallible {
 
 #[derive(Debug, thiserror::Error)]
 enum LookupError {
-    #[error("the DNS lookup is slow; check the name servers of this host")]
+    #[error("{} is slow; check the name servers of this host", Cause::DnsLookup)]
     Slow,
-    #[error("the DNS lookup failed: {0}")]
+    #[error("{cause} failed: {0}", cause = Cause::DnsLookup)]
     Failed(io::Error),
 }
 

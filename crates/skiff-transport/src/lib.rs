@@ -3,6 +3,7 @@
 
 mod adapter;
 mod call;
+mod cause;
 pub mod conformance;
 mod envelope;
 mod memory;
@@ -13,6 +14,8 @@ pub mod wire;
 
 pub use adapter::{CallAdapter, CallTransport};
 pub use call::{Call, CallConnection, CallReply, Calls, Reply};
+#[doc(hidden)]
+pub use cause::Cause;
 pub use envelope::{
     Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, Fetch, Fetched, Fitness,
     Found, Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome,

@@ -438,7 +438,7 @@ impl Claim {
         if earlier == Some(Usage::Claimed) {
             return Err(StoreError::Locked {
                 path: journal.group_dir(group),
-                holder: "this process already".to_owned(),
+                holder: StoreError::THIS_PROCESS.to_owned(),
             });
         }
         Ok(Self { journal: journal.clone(), group, is_first: earlier.is_none() })

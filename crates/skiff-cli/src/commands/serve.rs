@@ -295,7 +295,8 @@ async fn wait_for_free_space(
 }
 
 /// Whether the state machine failed on a full disk. Log failures are excluded: they are final and
-/// must be reported. Engines report errors as strings, so the reason is compared as text.
+/// must be reported. A `MachineError` holds only text, so this looks for the operating system's own
+/// description of the error, which no wording of an engine changes.
 fn is_engine_full(failure: &Failure) -> bool {
     use ReplicaError::{Machine, MachineState};
     match (failure.error.downcast_ref(), failure.error.downcast_ref()) {
@@ -309,7 +310,7 @@ fn is_engine_full(failure: &Failure) -> bool {
 
 fn is_locked_by_this_process(failure: &Failure) -> bool {
     let Some(StartError::Store(error)) = failure.error.downcast_ref() else { return false };
-    matches!(error, StoreError::Locked { holder, .. } if holder.contains("this process"))
+    error.is_locked_by_this_process()
 }
 
 /// Converts a startup error, adding a remedy where the library's message has none.

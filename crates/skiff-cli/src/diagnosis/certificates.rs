@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skiff::{
     NodeStanding, Status,
-    transport::{CertificateStatus, TlsStatus},
+    transport::{Cause, CertificateStatus, TlsStatus},
 };
 
 use super::{Finding, Refusal, Survey};
@@ -31,7 +31,7 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
         let refusal = node
             .error
             .clone()
-            .filter(|error| node.refusal == Some(Refusal::Tls) && error.contains("expired at"));
+            .filter(|error| node.refusal == Some(Refusal::Tls) && Cause::Expiry.is_in(error));
         let Some(evidence) = reported.map(|at| date(at, now)).or(refusal) else { continue };
         let holder = node.name.as_ref().map_or_else(|| node.address.clone(), |name| names([name]));
         let problem =

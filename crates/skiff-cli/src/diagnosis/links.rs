@@ -1,5 +1,7 @@
 //! Connections between running members: unreachable addresses and partitions.
 
+use skiff::transport::Cause;
+
 use super::{
     Finding,
     cluster::{Cluster, Member, is_heard},
@@ -9,8 +11,6 @@ use crate::output::text::names;
 
 /// Findings that leave a member's connections intact, so that they explain no broken one.
 const UNRELATED: &[&str] = &["disk-full", "disk-low", "disk-slow", "data-missing"];
-/// A part of the transport's errors from name resolution.
-const DNS_ERROR: &str = "the DNS lookup";
 const DNS_REMEDY: &str = "check the DNS records and the name servers of these hosts";
 
 /// Ignores the members that have run for less than `startup_ms`.
@@ -91,8 +91,11 @@ fn unreachable_address(
         "`{name}` advertises {address}, but {} cannot connect to that address{reason}",
         names(diallers.iter().map(|other| other.name))
     );
-    let repair =
-        if reason.contains(DNS_ERROR) { DNS_REMEDY } else { "open that address in the firewall" };
+    let repair = if Cause::DnsLookup.is_in(&reason) {
+        DNS_REMEDY
+    } else {
+        "open that address in the firewall"
+    };
     let remedy = format!(
         "{repair}, or restart `{name}` with its usual options and an \
          address that the others can reach"
@@ -114,7 +117,7 @@ fn partition(
     // The member that all broken links share. Of a single link, the end that does not lead.
     let is_shared = |name: &&&String| links.iter().all(|(_, ends)| ends.contains(name));
     let shared = ends.iter().filter(is_shared).min_by_key(|name| cluster.leads(name));
-    if problem.contains(DNS_ERROR) {
+    if Cause::DnsLookup.is_in(&problem) {
         let remedy = format!("{DNS_REMEDY}. To list each failing connection and its error");
         return Some(Finding::warning(code, problem, remedy, cluster.command("status")));
     }

@@ -11,6 +11,7 @@ use super::{
         transfer_outcome,
     },
     refused::Refused,
+    sizes,
     snapshot::SnapshotError,
     transfer::TransferError,
 };
@@ -31,6 +32,8 @@ impl From<Refused> for wire::Refusal {
             refused => CommandError::from(refused),
         };
         let message = match &error {
+            CommandError::Busy { bytes } => sizes::write_busy(*bytes),
+            CommandError::TooLarge { size, limit } => sizes::write_too_large(*size, *limit),
             CommandError::Unsupported { what } => what.clone(),
             CommandError::Undecodable { reason, .. } => reason.clone(),
             error => error.to_string(),
@@ -50,7 +53,7 @@ impl From<wire::Refusal> for Refused {
         let leader = leader_from(&refusal);
         let position = position_from(&refusal);
         let outcome = refusal.outcome;
-        let numbers = numbers_in(&refusal.message);
+        let numbers = sizes::read(&refusal.message);
         match (refusal.code.as_str(), position) {
             (code::NOT_LEADER, _) => Self::NotLeader { leader },
             (code::BUSY, _) if numbers.len() == 1 => Self::Busy { bytes: numbers[0] },
@@ -84,13 +87,6 @@ impl From<wire::Refusal> for Refused {
             }
         }
     }
-}
-
-/// Extracts the numbers from a message. The wire form carries the sizes of `Busy` and `TooLarge`
-/// only in its text, so those messages must keep exactly these numbers, in order.
-fn numbers_in(text: &str) -> Vec<usize> {
-    let words = text.split(|c: char| !c.is_ascii_digit());
-    words.filter_map(|word| word.parse().ok()).collect()
 }
 
 fn not_applied(code: &str, message: String) -> wire::Refusal {

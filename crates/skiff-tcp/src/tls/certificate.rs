@@ -9,7 +9,7 @@ use rustls::{
     CertificateError, Error,
     pki_types::{CertificateDer, UnixTime},
 };
-use skiff_transport::CertificateStatus;
+use skiff_transport::{Cause, CertificateStatus};
 use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
 use super::{Identity, PEER_DNS_NAME, algorithms::unsupported_signature};
@@ -80,7 +80,10 @@ pub(super) fn rejection(error: &Error) -> String {
     match error {
         E::ExpiredContext { not_after, .. } => {
             let at = date(seconds(*not_after));
-            format!("or one of its issuers expired at {at}; `skiff cert show TLS_DIR` tells which")
+            format!(
+                "or one of its issuers {} {at}; `skiff cert show TLS_DIR` tells which",
+                Cause::Expiry
+            )
         }
         E::NotValidYetContext { not_before, time } => format!(
             "is not valid before {}, and the local clock shows {}",

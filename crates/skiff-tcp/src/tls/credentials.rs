@@ -12,7 +12,7 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
     version::TLS13,
 };
-use skiff_transport::TlsStatus;
+use skiff_transport::{Cause, TlsStatus};
 
 use super::{
     Der, Identity, PEER_DNS_NAME, Pem, Role, TlsError, Trust,
@@ -156,8 +156,11 @@ impl Credentials {
         let now = certificate::seconds(at);
         let first = self.status.first_to_expire();
         if own.not_after < now {
-            reason =
-                format!("expired at {}; renew it with `skiff cert renew`", date(own.not_after));
+            reason = format!(
+                "{} {}; renew it with `skiff cert renew`",
+                Cause::Expiry,
+                date(own.not_after)
+            );
         } else if first.not_after < now {
             reason = expired_issuer(first);
         }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use rustls::pki_types::{CertificateDer, UnixTime};
-use skiff_transport::{CertificateStatus, Envelope};
+use skiff_transport::{Cause, CertificateStatus, Envelope};
 
 use super::{
     Identity, Mode, Role,
@@ -111,7 +111,7 @@ impl Proof {
     pub(super) fn check(&self, own: &Credentials, now: i64) -> Result<(), String> {
         let uri = self.uri();
         if self.is_client() && self.expires < now {
-            return Err(format!("the certificate {uri} expired at {}", date(self.expires)));
+            return Err(format!("the certificate {uri} {} {}", Cause::Expiry, date(self.expires)));
         }
         let expired = own.trust.expired_count(now);
         // Verifying signatures is expensive, so the chain is checked only when the number of

@@ -10,7 +10,7 @@
 use std::{cell::Cell, collections::BTreeSet};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
-use skiff_transport::CertificateStatus;
+use skiff_transport::{Cause, CertificateStatus};
 use webpki::{
     EndEntityCert, KeyUsage, OwnedCertRevocationList, VerifiedPath, anchor_from_trusted_cert,
 };
@@ -245,8 +245,9 @@ impl Der {
 /// Completes the sentence "the certificate ...".
 pub(super) fn expired_issuer(ca: &CertificateStatus) -> String {
     format!(
-        "depends on the CA {:?}, which expired at {}; replace that CA's certificate",
+        "depends on the CA {:?}, which {} {}; replace that CA's certificate",
         ca.subject,
+        Cause::Expiry,
         date(ca.not_after)
     )
 }

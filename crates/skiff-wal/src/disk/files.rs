@@ -10,6 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use skiff_storage::StoreError;
+
 use super::{Disk, DiskFile, LockError, Space};
 use crate::platform::{self, Access, Directory, FileId};
 
@@ -241,7 +243,7 @@ fn holder(directory: &Directory) -> String {
     let file = directory.open_file(LOCK, Access::Read);
     let read = file.and_then(|file| file.take(20).read_to_string(&mut text));
     match read.ok().and_then(|_| text.trim().parse::<u32>().ok()) {
-        Some(pid) if pid == process::id() => "this process already".to_owned(),
+        Some(pid) if pid == process::id() => StoreError::THIS_PROCESS.to_owned(),
         Some(pid) => format!("process {pid}"),
         None => "another process".to_owned(),
     }
