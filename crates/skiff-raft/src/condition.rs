@@ -1,18 +1,19 @@
-//! The one list of conditions from which the probes, the tools and the alerts derive.
+//! Conditions: the problems that affect requests, in the form that probes, alerts and JSON use.
 
 use std::{
     fmt,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
-use skiff_replica::{
-    RescueStatus,
-    transport::{CertificateStatus, TlsStatus},
-};
+use skiff_replica::{RescueStatus, transport::CertificateStatus};
 
-use crate::{FeedHoldStatus, Status};
+use crate::{
+    FeedHoldStatus, Status,
+    clock::unix_time,
+    problem::{self, CertificateRole, Problem, UnreadyCause},
+};
 
 /// A reason why a node refuses some requests, or soon will. See [`Status::conditions`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,19 +76,10 @@ impl Condition {
         [expired, expiring]: [&'static str; 2],
         remedy: &str,
     ) -> Option<Self> {
-        const END_OF_9999: i64 = 253_402_300_799;
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX);
-        let (code, impact, verb) = match certificate {
-            one if one.not_after < now => (expired, Impact::Unready, "expired"),
-            one if one.is_expiring(now) => (expiring, Impact::Warning, "expires"),
-            _ => return None,
-        };
-        let end = Duration::from_secs(certificate.not_after.clamp(0, END_OF_9999).unsigned_abs());
-        let subject = &certificate.subject;
-        let end = format_rfc3339_seconds(UNIX_EPOCH + end);
-        let problem = format!("the certificate `{subject}` {verb} at {end}");
-        Some(Self::new(code, impact, problem, remedy))
+        let has_expired = problem::has_expired(certificate, unix_seconds())?;
+        let code = if has_expired { expired } else { expiring };
+        let impact = if has_expired { Impact::Unready } else { Impact::Warning };
+        Some(Self::new(code, impact, describe_expiry(certificate, has_expired), remedy))
     }
 }
 
@@ -99,34 +91,88 @@ impl fmt::Display for Condition {
 
 /// The conditions that follow from the other fields of a status.
 pub(crate) fn derive(status: &Status) -> Vec<Condition> {
-    let mut conditions = Vec::new();
-    if let Some(reason) = &status.unready {
-        let (code, remedy) = match status.conflicts.contains(reason) {
-            true if status.superseded_by.is_some() => (
-                "superseded",
-                "stop this node and keep its data directory. To keep this instance instead, see \
-                 --clear-superseded-mark in `skiff recover --help`",
-            ),
-            true => ("two-instances", "stop the nodes of the wrong instance, and keep their data"),
-            false if status.disk_hung => (
-                "disk-hung",
-                "check the device and whether the volume is frozen; the group recovers with the disk",
-            ),
-            false => ("data-missing", "take a backup before you restart or replace the node"),
-        };
-        conditions.push(Condition::new(code, Impact::Unready, reason, remedy));
-    } else if let Some(reason) = &status.writes_refused {
-        let remedy = "enlarge the volume, remove other files from it, or delete data";
-        conditions.push(Condition::new("disk-full", Impact::Degraded, reason, remedy));
+    let mut problems = Problem::all(status, unix_seconds());
+    // Whatever makes a node unready is also the reason why it refuses writes, and has the remedy.
+    if status.unready.is_some() {
+        problems.retain(|problem| !matches!(problem, Problem::WritesRefused { .. }));
     }
-    if let (None, Some(conflict)) = (&status.unready, status.conflicts.first()) {
-        let remedy = "find out which instance the clients should use, and stop the other";
-        conditions.push(Condition::new("two-instances", Impact::Warning, conflict, remedy));
+    problems.into_iter().filter_map(Problem::condition).collect()
+}
+
+impl Problem<'_> {
+    /// The condition that a node reports for this problem, if it reports one.
+    #[must_use]
+    pub fn condition(self) -> Option<Condition> {
+        use Impact::{Degraded, Warning};
+        const RAISE_QUOTA: &str =
+            "delete data, or raise the quota and the memory limit of every node";
+        Some(match self {
+            Self::Unready { cause, reason } => of_unready(cause, reason),
+            Self::WritesRefused { reason } => {
+                let remedy = "enlarge the volume, remove other files from it, or delete data";
+                Condition::new("disk-full", Degraded, reason, remedy)
+            }
+            Self::OtherInstance { conflict } => {
+                let remedy = "find out which instance the clients should use, and stop the other";
+                Condition::new("two-instances", Warning, conflict, remedy)
+            }
+            Self::QuotaLow { used, limit } => {
+                let problem =
+                    format!("the quota is nearly reached: {used} of {limit} bytes are used");
+                Condition::new("quota-low", Warning, problem, RAISE_QUOTA)
+            }
+            Self::QuotaReached { used, limit } => {
+                let problem = format!(
+                    "the quota is reached, so writes are refused: {used} of {limit} bytes are used"
+                );
+                Condition::new("quota-reached", Degraded, problem, RAISE_QUOTA)
+            }
+            Self::HoldCopying(FeedHoldStatus { name, index, .. }) => {
+                let problem = format!(
+                    "this node is copying the feed after the hold `{name}` at index {index}"
+                );
+                let remedy = "keep the other members running until it has finished";
+                Condition::new("feed-hold-copying", Warning, problem, remedy)
+            }
+            Self::HoldLost(FeedHoldStatus { name, index, .. }) => {
+                let problem = format!(
+                    "this node lacks the log after the feed hold `{name}` at index {index}"
+                );
+                let remedy = "run its consumer on another node or rebuild it from the state, or \
+                              release the hold";
+                Condition::new("feed-hold-lost", Warning, problem, remedy)
+            }
+            Self::HoldLagging(FeedHoldStatus { name, bytes, limit_bytes, .. }) => {
+                let problem = format!(
+                    "the feed hold `{name}` keeps {bytes} of at most {limit_bytes} bytes of log"
+                );
+                let remedy = "check that its consumer runs, or release the hold";
+                Condition::new("feed-hold-lagging", Warning, problem, remedy)
+            }
+            Self::Certificate { role, certificate, has_expired } => {
+                of_expiry(role, certificate, has_expired)
+            }
+            Self::CaRevoked(CertificateStatus { subject, .. }) => {
+                let problem =
+                    format!("the CA `{subject}` is revoked, so its certificates are refused");
+                Condition::new("ca-revoked", Warning, problem, "remove it from ca.crt")
+            }
+            Self::TlsReloadFailed { reason } => {
+                let problem = format!("the changed TLS files were rejected: {reason}");
+                let remedy = "correct them before a restart";
+                Condition::new("tls-reload-failed", Warning, problem, remedy)
+            }
+            // A full disk is a condition through the writes that it makes the node refuse.
+            Self::DiskFull { .. } => return None,
+            // These problems have fields and metrics of their own.
+            Self::Waiting { .. }
+            | Self::OnlyPreallocatedSpace { .. }
+            | Self::DiskLow { .. }
+            | Self::DiskSlow { .. }
+            | Self::MachineStuck { .. }
+            | Self::Replaying => return None,
+        })
     }
-    conditions.extend(status.quota_bytes.and_then(|limit| quota(status.quota_used_bytes, limit)));
-    conditions.extend(status.feed_holds.iter().filter_map(feed_hold));
-    status.tls.iter().for_each(|tls| certificates(tls, &mut conditions));
-    conditions
 }
 
 /// The condition of a node that has found its stored data corrupt or displaced.
@@ -144,66 +190,57 @@ pub(crate) fn of_rescue(status: RescueStatus<'_>) -> Vec<Condition> {
     vec![Condition::new("engine-files-displaced", Impact::Warning, problem, remedy)]
 }
 
-fn feed_hold(hold: &FeedHoldStatus) -> Option<Condition> {
-    let FeedHoldStatus { name, index, bytes, limit_bytes, available, copying } = hold;
-    let (code, problem, remedy) = match available {
-        false if *copying => (
-            "feed-hold-copying",
-            format!("this node is copying the feed after the hold `{name}` at index {index}"),
-            "keep the other members running until it has finished",
+fn of_unready(cause: UnreadyCause, reason: &str) -> Condition {
+    let (code, remedy) = match cause {
+        UnreadyCause::Superseded => (
+            "superseded",
+            "stop this node and keep its data directory. To keep this instance instead, see \
+             --clear-superseded-mark in `skiff recover --help`",
         ),
-        false => (
-            "feed-hold-lost",
-            format!("this node lacks the log after the feed hold `{name}` at index {index}"),
-            "run its consumer on another node or rebuild it from the state, or release the hold",
+        UnreadyCause::TwoInstances => {
+            ("two-instances", "stop the nodes of the wrong instance, and keep their data")
+        }
+        UnreadyCause::DiskHung => (
+            "disk-hung",
+            "check the device and whether the volume is frozen; the group recovers with the disk",
         ),
-        true if *bytes > limit_bytes / 2 => (
-            "feed-hold-lagging",
-            format!("the feed hold `{name}` keeps {bytes} of at most {limit_bytes} bytes of log"),
-            "check that its consumer runs, or release the hold",
-        ),
-        true => return None,
+        UnreadyCause::FilesLost => {
+            ("data-missing", "take a backup before you restart or replace the node")
+        }
     };
-    Some(Condition::new(code, Impact::Warning, problem, remedy))
+    Condition::new(code, Impact::Unready, reason, remedy)
 }
 
-fn quota(used: u64, limit: u64) -> Option<Condition> {
-    let (code, impact, state) = match used {
-        _ if used >= limit => ("quota-reached", Impact::Degraded, "reached, so writes are refused"),
-        _ if used >= limit - limit / 5 => ("quota-low", Impact::Warning, "nearly reached"),
-        _ => return None,
-    };
-    let problem = format!("the quota is {state}: {used} of {limit} bytes are used");
-    let remedy = "delete data, or raise the quota and the memory limit of every node";
-    Some(Condition::new(code, impact, problem, remedy))
-}
-
-fn certificates(tls: &TlsStatus, conditions: &mut Vec<Condition>) {
+fn of_expiry(
+    role: CertificateRole,
+    certificate: &CertificateStatus,
+    has_expired: bool,
+) -> Condition {
+    use CertificateRole::{Issuer, Own, Trusted};
     const RENEW: &str = "renew it, as with `skiff cert renew`, and copy the files into the node's \
                          TLS directory";
     const REPLACE: &str = "replace that CA's certificate in tls.crt or ca.crt, as with `skiff cert \
                            rotate-ca`";
-    const CA_CODES: [&str; 2] = ["ca-expired", "ca-expiring"];
-    let own = ["certificate-expired", "certificate-expiring"];
-    conditions.extend(Condition::of_certificate(&tls.certificate, own, RENEW));
-    let issuers = tls.issuers.iter();
-    conditions.extend(issuers.filter_map(|ca| Condition::of_certificate(ca, CA_CODES, REPLACE)));
-    // The node itself does not depend on these.
-    let others = tls.authorities.iter().filter(|ca| !tls.issuers.contains(ca));
-    let others = others.filter_map(|ca| Condition::of_certificate(ca, [CA_CODES[1]; 2], REPLACE));
-    conditions.extend(others.map(|one| Condition { impact: Impact::Warning, ..one }));
-    conditions.extend(tls.revoked_authorities.iter().map(|ca| {
-        let problem =
-            format!("the CA `{}` is revoked, so its certificates are refused", ca.subject);
-        Condition::new("ca-revoked", Impact::Warning, problem, "remove it from ca.crt")
-    }));
-    conditions.extend(tls.reload_error.iter().map(|reason| {
-        let problem = format!("the changed TLS files were rejected: {reason}");
-        Condition::new(
-            "tls-reload-failed",
-            Impact::Warning,
-            problem,
-            "correct them before a restart",
-        )
-    }));
+    let problem = describe_expiry(certificate, has_expired);
+    match role {
+        Own if has_expired => {
+            Condition::new("certificate-expired", Impact::Unready, problem, RENEW)
+        }
+        Own => Condition::new("certificate-expiring", Impact::Warning, problem, RENEW),
+        Issuer if has_expired => Condition::new("ca-expired", Impact::Unready, problem, REPLACE),
+        Issuer | Trusted => Condition::new("ca-expiring", Impact::Warning, problem, REPLACE),
+    }
+}
+
+fn describe_expiry(certificate: &CertificateStatus, has_expired: bool) -> String {
+    // The formatter cannot write a later date.
+    const END_OF_9999: i64 = 253_402_300_799;
+    let end = Duration::from_secs(certificate.not_after.clamp(0, END_OF_9999).unsigned_abs());
+    let end = format_rfc3339_seconds(UNIX_EPOCH + end);
+    let verb = if has_expired { "expired" } else { "expires" };
+    format!("the certificate `{}` {verb} at {end}", certificate.subject)
+}
+
+fn unix_seconds() -> i64 {
+    Duration::from_nanos(unix_time()).as_secs().cast_signed()
 }

@@ -15,6 +15,7 @@ mod interrupt;
 mod mux;
 mod node;
 mod options;
+mod problem;
 mod random;
 pub mod recover;
 mod response;
@@ -36,6 +37,8 @@ pub use host::{Host, HostBuilder};
 pub use interrupt::Interrupt;
 pub use node::{Builder, Events, Idle, IntoAddress, Leadership, Node, Session, Submitted, Watch};
 pub use options::{IdGenerator, Options, OptionsError};
+#[doc(hidden)]
+pub use problem::{CertificateRole, Problem, UnreadyCause};
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skiff::{
-    NodeStanding, Status,
+    CertificateRole, NodeStanding, Problem, Status,
     transport::{Cause, CertificateStatus, TlsStatus},
 };
 
@@ -18,21 +18,20 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
     let now = survey.taken_at;
     let mut findings = Vec::new();
     for node in &survey.nodes {
-        let tls = node.status.as_ref().and_then(|status| status.tls.as_ref());
-        if tls.is_some_and(|tls| tls.certificate.not_after >= now) {
-            findings.extend(
-                tls.and_then(|tls| issuer(tls, now)).filter(|one| one.code == "ca-expired"),
-            );
-            findings.dedup();
-            continue;
-        }
-        let reported = tls.map(|tls| tls.certificate.not_after);
+        let expiries: Vec<_> = node.status.iter().flat_map(|it| expiries(survey, it)).collect();
+        let own = expiries.iter().find(|it| it.role == CertificateRole::Own && it.has_expired);
+        let reported = own.map(|own| own.certificate.not_after);
         // Usually such a node cannot be queried, and only the handshake's error tells.
         let refusal = node
             .error
             .clone()
             .filter(|error| node.refusal == Some(Refusal::Tls) && Cause::Expiry.is_in(error));
-        let Some(evidence) = reported.map(|at| date(at, now)).or(refusal) else { continue };
+        let Some(evidence) = reported.map(|at| date(at, now)).or(refusal) else {
+            findings.extend(issuer(&expiries, now).filter(|one| one.code == "ca-expired"));
+            // The nodes usually share their CA.
+            findings.dedup();
+            continue;
+        };
         let holder = node.name.as_ref().map_or_else(|| node.address.clone(), |name| names([name]));
         let problem =
             format!("the certificate of {holder} has expired, so new connections fail: {evidence}");
@@ -53,10 +52,10 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
 pub(super) fn maintenance(survey: &Survey) -> Vec<Finding> {
     let now = survey.taken_at;
     let mut findings = Vec::new();
-    for (status, tls) in nodes(survey) {
+    for status in survey.statuses() {
         let name = &status.id;
-        let own = &tls.certificate;
-        if let Some(reason) = &tls.reload_error {
+        for problem in survey.problems(status) {
+            let Problem::TlsReloadFailed { reason } = problem else { continue };
             let problem = format!(
                 "`{name}` rejected its changed TLS files and still uses the previous ones, so a \
                  restart would fail: {reason}"
@@ -65,12 +64,13 @@ pub(super) fn maintenance(survey: &Survey) -> Vec<Finding> {
             let command = "skiff cert show TLS_DIR";
             findings.push(Finding::warning("tls-reload-failed", problem, remedy, command).on(name));
         }
-        if own.is_expiring(now) && now <= own.not_after {
-            let at = date(own.not_after, now);
+        let expiries = expiries(survey, status);
+        for own in expiries.iter().filter(|it| it.role == CertificateRole::Own && !it.has_expired) {
+            let at = date(own.certificate.not_after, now);
             let problem = format!("the certificate of `{name}` expires at {at}");
             findings.push(renewal("certificate-expiring", problem, name));
         }
-        let expiring = issuer(tls, now).filter(|one| one.code == "ca-expiring");
+        let expiring = issuer(&expiries, now).filter(|one| one.code == "ca-expiring");
         findings.extend(expiring.filter(|one| !findings.contains(one)));
     }
     findings.extend(authority(survey));
@@ -83,6 +83,30 @@ fn nodes(survey: &Survey) -> impl Iterator<Item = (&Status, &TlsStatus)> {
     survey.statuses().filter_map(|status| Some((status, status.tls.as_ref()?)))
 }
 
+/// A certificate that has expired or will soon.
+struct Expiry<'a> {
+    role: CertificateRole,
+    certificate: &'a CertificateStatus,
+    has_expired: bool,
+}
+
+impl Expiry<'_> {
+    /// Whether this is a CA between the node's own certificate and its root.
+    fn is_intermediate_issuer(&self) -> bool {
+        self.role == CertificateRole::Issuer && self.certificate.subject != self.certificate.issuer
+    }
+}
+
+fn expiries<'a>(survey: &Survey, status: &'a Status) -> Vec<Expiry<'a>> {
+    let expiry = |problem| match problem {
+        Problem::Certificate { role, certificate, has_expired } => {
+            Some(Expiry { role, certificate, has_expired })
+        }
+        _ => None,
+    };
+    survey.problems(status).into_iter().filter_map(expiry).collect()
+}
+
 fn renewal(code: &'static str, problem: String, name: &str) -> Finding {
     let remedy = "renew it and copy the new files into the node's --tls directory; no restart is \
                   needed";
@@ -92,14 +116,14 @@ fn renewal(code: &'static str, problem: String, name: &str) -> Finding {
 }
 
 /// A CA of the node's own chain that has expired, or an intermediate one that is expiring.
-fn issuer(tls: &TlsStatus, now: i64) -> Option<Finding> {
-    let is_due = |ca: &&CertificateStatus| {
-        ca.not_after < now || (ca.is_expiring(now) && ca.subject != ca.issuer)
+fn issuer(expiries: &[Expiry<'_>], now: i64) -> Option<Finding> {
+    let is_due = |it: &&Expiry<'_>| {
+        it.role == CertificateRole::Issuer && (it.has_expired || it.is_intermediate_issuer())
     };
-    let ca = tls.issuers.iter().filter(is_due).min_by_key(|ca| ca.not_after)?;
-    let name = &ca.subject;
-    let at = date(ca.not_after, now);
-    let has_expired = ca.not_after < now;
+    let first = expiries.iter().filter(is_due).min_by_key(|it| it.certificate.not_after)?;
+    let name = &first.certificate.subject;
+    let at = date(first.certificate.not_after, now);
+    let has_expired = first.has_expired;
     let (code, problem) = match has_expired {
         true => ("ca-expired", format!("the CA `{name}` expired at {at}, so new connections fail")),
         false => ("ca-expiring", format!("the intermediate CA `{name}` expires at {at}")),
@@ -115,14 +139,10 @@ fn issuer(tls: &TlsStatus, now: i64) -> Option<Finding> {
 fn authority(survey: &Survey) -> Option<Finding> {
     let now = survey.taken_at;
     // The intermediate CAs of the nodes' own chains have their own finding.
-    let is_reported = |tls: &TlsStatus, ca: &CertificateStatus| {
-        ca.subject != ca.issuer && tls.issuers.contains(ca)
-    };
-    let all = || {
-        nodes(survey)
-            .flat_map(|(_, tls)| tls.authorities.iter().filter(move |ca| !is_reported(tls, ca)))
-    };
-    let ca = all().filter(|ca| ca.is_expiring(now)).min_by_key(|ca| ca.not_after)?;
+    let all = survey.statuses().flat_map(|status| expiries(survey, status));
+    let cas = all.filter(|it| it.role != CertificateRole::Own && !it.is_intermediate_issuer());
+    let first = cas.min_by_key(|it| it.certificate.not_after)?;
+    let ca = first.certificate;
     let is_in_use = nodes(survey).any(|(_, tls)| tls.certificate.issuer == ca.subject);
     let has_successor =
         nodes(survey).all(|(_, tls)| tls.authorities.iter().any(|other| !other.is_expiring(now)));
@@ -131,7 +151,7 @@ fn authority(survey: &Survey) -> Option<Finding> {
         (true, true) => "reissue",
         (true, false) => "drop",
     };
-    let verb = if ca.not_after < now { "expired" } else { "expires" };
+    let verb = if first.has_expired { "expired" } else { "expires" };
     Some(Finding::warning(
         "ca-expiring",
         format!("the CA `{}` {verb} at {}", ca.subject, date(ca.not_after, now)),

@@ -2,23 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use skiff::{Condition, Impact};
+use skiff::{Condition, Impact, Problem, UnreadyCause};
 
 use super::{Finding, Survey};
 use crate::output::text::names;
-
-/// Other checks derive these from fields that older releases report too, and know more remedies.
-const CHECKED_ELSEWHERE: &[&str] = &[
-    "ca-expired",
-    "ca-expiring",
-    "certificate-expired",
-    "certificate-expiring",
-    "data-missing",
-    "disk-full",
-    "superseded",
-    "tls-reload-failed",
-    "two-instances",
-];
 
 /// The codes of the server's conditions, and their commands.
 const COMMANDS: &[(&str, &str)] = &[
@@ -45,8 +32,10 @@ const COMMANDS: &[(&str, &str)] = &[
 pub(crate) fn reported(survey: &Survey) -> Vec<(&Condition, Vec<&String>)> {
     let mut found = BTreeMap::<_, (_, Vec<_>)>::new();
     for status in survey.statuses() {
-        let is_data_missing = status.conditions.iter().any(|one| one.code == "data-missing");
-        for one in status.conditions.iter().filter(|one| !CHECKED_ELSEWHERE.contains(&&*one.code)) {
+        let problems = survey.problems(status).into_iter().filter(has_own_check);
+        let checked: Vec<_> = problems.filter_map(Problem::condition).map(|it| it.code).collect();
+        let is_data_missing = checked.iter().any(|code| code == "data-missing");
+        for one in status.conditions.iter().filter(|one| !checked.contains(&one.code)) {
             // The missing data is the cause. Its finding is as severe, and has the same command.
             if is_data_missing && one.code == "data-unsaved" {
                 continue;
@@ -57,6 +46,21 @@ pub(crate) fn reported(survey: &Survey) -> Vec<(&Condition, Vec<&String>)> {
         }
     }
     found.into_values().collect()
+}
+
+/// Whether another check describes this problem. Those also work for releases without conditions,
+/// and choose their remedies by the rest of the cluster.
+const fn has_own_check(problem: &Problem<'_>) -> bool {
+    !matches!(
+        problem,
+        Problem::Unready { cause: UnreadyCause::DiskHung, .. }
+            | Problem::QuotaLow { .. }
+            | Problem::QuotaReached { .. }
+            | Problem::HoldCopying(_)
+            | Problem::HoldLost(_)
+            | Problem::HoldLagging(_)
+            | Problem::CaRevoked(_)
+    )
 }
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {

@@ -1,7 +1,7 @@
 //! Members that have diverged, are stuck, or lag behind the leader.
 
 use indicatif::HumanBytes;
-use skiff::{NodeStanding, Role, Status};
+use skiff::{NodeStanding, Problem, Role, Status};
 
 use super::{
     Finding,
@@ -10,8 +10,6 @@ use super::{
 };
 use crate::output::text::{HumanDuration, names};
 
-/// A state machine is stuck after this long without progress, whatever its stall timeout.
-const STUCK_MS: u64 = 5_000;
 /// A member lags once it lacks an entry of this age, in election timeouts and at least.
 const LAG_TIMEOUTS: u64 = 10;
 const LAG_MIN_MS: u64 = 3_000;
@@ -55,20 +53,25 @@ pub(super) fn progress(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     let is_partitioned = findings.iter().any(|finding| finding.code.ends_with("partition"));
     let has_absent = cluster.members.iter().any(|member| !member.is_running);
     for member in cluster.members.iter().filter(|member| member.is_running) {
-        let is_explained = is_explained(findings, member.name);
-        let finding = member.status.and_then(|status| stuck(cluster, status)).or_else(|| {
+        let mut finding = member.status.and_then(|status| stuck(cluster, status));
+        if finding.is_none() && !is_explained(findings, member.name) {
             // A leader waits for absent voters before it promotes a learner.
-            let waits =
+            let status =
                 member.status.filter(|status| !(has_absent && status.role() == Role::Leader));
-            let lag = || lagging(cluster, member).filter(|_| !is_partitioned);
-            waits.and_then(|status| waiting(cluster, status)).or_else(lag).filter(|_| !is_explained)
-        });
+            finding = status.and_then(|status| waiting(cluster, status));
+            if finding.is_none() && !is_partitioned {
+                finding = lagging(cluster, member);
+            }
+        }
         findings.extend(finding.map(|finding| finding.on(member.name)));
     }
 }
 
 fn stuck(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
-    let ms = status.stalled_ms.or_else(|| status.pending_apply_ms.filter(|ms| *ms > STUCK_MS))?;
+    let ms = cluster.survey.problems(status).into_iter().find_map(|problem| match problem {
+        Problem::MachineStuck { ms } => Some(ms),
+        _ => None,
+    })?;
     let name = &status.id;
     let time = HumanDuration(ms);
     let problem = format!(
@@ -84,11 +87,15 @@ fn stuck(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
 }
 
 fn waiting(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
-    let problem = format!("`{}` is waiting: {}", status.id, status.waiting_for.join("; "));
+    let reasons =
+        cluster.survey.problems(status).into_iter().find_map(|problem| match problem {
+            Problem::Waiting { reasons } => Some(reasons.join("; ")),
+            _ => None,
+        })?;
+    let problem = format!("`{}` is waiting: {reasons}", status.id);
     let remedy = "resolve that condition, or replace the member with a node started with --wait";
     let command = cluster.replace_command(&status.id);
-    (!status.waiting_for.is_empty())
-        .then(|| Finding::warning("member-waiting", problem, remedy, command))
+    Some(Finding::warning("member-waiting", problem, remedy, command))
 }
 
 fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {

@@ -1,26 +1,18 @@
 //! Disks that are full, slow or gone.
 
 use indicatif::HumanBytes;
-use skiff::{LogWrite, Status};
+use skiff::{Problem, Status, UnreadyCause};
 
 use super::{Finding, cluster::Cluster};
 use crate::output::text::HumanDuration;
 
-/// The most that a typical write may take, and the most that any write may.
-const TYPICAL_WRITE_MS: u64 = 150;
-const PENDING_WRITE_MS: u64 = 1_000;
-/// A large write may take longer: one millisecond for this many bytes, or 20 MB per second.
-const BYTES_PER_MS: u64 = 20_000;
-/// A disk is full below this size, even while the log has preallocated space.
-const FULL_BYTES: u64 = 1 << 20;
-/// A disk is nearly full below both this size and this fraction of its capacity.
-const LOW_BYTES: u64 = 1 << 30;
-const LOW_DIVISOR: u64 = 10;
-
 pub(super) fn check(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     for status in cluster.statuses() {
-        let found = space(cluster, status).into_iter().chain(speed(cluster, status));
-        findings.extend(found.map(|finding| finding.on(&status.id)));
+        let problems = cluster.survey.problems(status);
+        // Lost files come first, and make the free space irrelevant.
+        let space = problems.iter().find_map(|problem| space(cluster, &status.id, *problem));
+        let speed = problems.iter().find_map(|problem| speed(cluster, status, *problem));
+        findings.extend(space.into_iter().chain(speed).map(|finding| finding.on(&status.id)));
     }
     // The members whose disks are full may not have responded.
     let refusal = cluster.survey.leader().and_then(|leader| leader.writes_refused.as_ref());
@@ -39,41 +31,35 @@ pub(super) fn check(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     }
 }
 
-fn space(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
-    let name = &status.id;
-    // The node's own condition describes that.
-    if status.disk_hung {
-        return None;
-    }
-    if let Some(reason) = &status.unready {
-        return Some(Finding::critical(
+fn space(cluster: &Cluster<'_>, name: &str, problem: Problem<'_>) -> Option<Finding> {
+    Some(match problem {
+        Problem::Unready { cause: UnreadyCause::FilesLost, reason } => Finding::critical(
             "data-missing",
             format!("`{name}` has lost its files: {reason}"),
             "do not restart the node before you have a backup, because its memory may hold the \
              only copy. Then replace the node, or restore the backup if it is the only one",
             cluster.command("backup FILE"),
-        ));
-    }
-    if status.disk_full {
-        let reason = status.writes_refused.as_deref().unwrap_or("no space left");
-        return Some(full(cluster, format!("the disk of `{name}` is full: {reason}")));
-    }
-    let (free, total) = status.disk_free_bytes.zip(status.disk_total_bytes)?;
-    let preallocated = status.disk_preallocated_bytes.unwrap_or(0);
-    let free = free.saturating_sub(preallocated);
-    if free < FULL_BYTES {
-        let left = HumanBytes(preallocated);
-        let problem = format!(
-            "the disk of `{name}` is full: writes fail once the {left} that are preallocated for \
-             the log are used"
-        );
-        return Some(full(cluster, problem));
-    }
-    (free < LOW_BYTES.min(total / LOW_DIVISOR)).then(|| {
-        let free = HumanBytes(free);
-        let total = HumanBytes(total);
-        let problem = format!("the disk of `{name}` is nearly full: {free} of {total} are free");
-        Finding { code: "disk-low", ..full(cluster, problem) }
+        ),
+        Problem::DiskFull { reason } => {
+            let reason = reason.unwrap_or("no space left");
+            full(cluster, format!("the disk of `{name}` is full: {reason}"))
+        }
+        Problem::OnlyPreallocatedSpace { bytes } => {
+            let left = HumanBytes(bytes);
+            let problem = format!(
+                "the disk of `{name}` is full: writes fail once the {left} that are preallocated \
+                 for the log are used"
+            );
+            full(cluster, problem)
+        }
+        Problem::DiskLow { free, total } => {
+            let free = HumanBytes(free);
+            let total = HumanBytes(total);
+            let problem =
+                format!("the disk of `{name}` is nearly full: {free} of {total} are free");
+            Finding { code: "disk-low", ..full(cluster, problem) }
+        }
+        _ => return None,
     })
 }
 
@@ -83,16 +69,14 @@ fn full(cluster: &Cluster<'_>, problem: String) -> Finding {
     Finding::warning("disk-full", problem, remedy, cluster.command("delete KEY"))
 }
 
-fn speed(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
-    let exceeds = |write: Option<LogWrite>, limit: u64| {
-        let write = write.filter(|write| write.ms > limit + write.bytes / BYTES_PER_MS)?;
-        Some(HumanDuration(write.ms))
+fn speed(cluster: &Cluster<'_>, status: &Status, problem: Problem<'_>) -> Option<Finding> {
+    let Problem::DiskSlow { ms, is_pending } = problem else { return None };
+    let time = HumanDuration(ms);
+    let evidence = if is_pending {
+        format!("a log write has been pending for {time}")
+    } else {
+        format!("recent log writes took {time}")
     };
-    let typical = exceeds(status.recent_write, TYPICAL_WRITE_MS);
-    let pending = exceeds(status.pending_write, PENDING_WRITE_MS);
-    let evidence = pending
-        .map(|time| format!("a log write has been pending for {time}"))
-        .or_else(|| typical.map(|time| format!("recent log writes took {time}")))?;
     let name = &status.id;
     let is_alone = cluster.voters().count() == 1;
     let remedy = "check the device, and stop other programs that use it";

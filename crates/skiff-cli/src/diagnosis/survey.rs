@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use skiff::{Client, MemberStatus, NodeStanding, ReadError, Role, Status};
+use skiff::{Client, MemberStatus, NodeStanding, Problem, ReadError, Role, Status};
 use skiff_kv::Kv;
 use tokio::{
     net::lookup_host,
@@ -28,6 +28,8 @@ pub(crate) struct Survey {
     pub(crate) nodes: Vec<SurveyedNode>,
     /// The connection flags of the commands in findings, quoted for a shell.
     pub(crate) flags: String,
+    /// The group that was surveyed, if the nodes run on hosts.
+    pub(crate) group: Option<u64>,
     /// The result for each given address, including those that lead to the same node.
     pub(crate) given: Vec<SurveyedNode>,
 }
@@ -63,6 +65,11 @@ impl Survey {
     /// The statuses of the nodes that responded.
     pub(crate) fn statuses(&self) -> impl Iterator<Item = &Status> + Clone {
         self.nodes.iter().filter_map(|node| node.status.as_ref())
+    }
+
+    /// The problems of one node, at the time of the survey.
+    pub(crate) fn problems<'s>(&self, status: &'s Status) -> Vec<Problem<'s>> {
+        Problem::all(status, self.taken_at)
     }
 
     /// The leader with the highest term. A deposed leader may still report itself as leader.
@@ -170,6 +177,7 @@ pub(crate) async fn survey_within(
         given: nodes.iter().filter(|node| !node.discovered).cloned().collect(),
         nodes: merge(nodes, &members),
         flags: format!("--nodes {}", quoted(seeds.join(","))),
+        group: None,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The lines below the table.
 
-use skiff::{NodeStanding, Status};
+use skiff::{Problem, Status};
 
 use super::priorities;
 use crate::{
@@ -34,7 +34,7 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
             remarks.push(no_status(survey, node));
             continue;
         };
-        conditions(status, &mut remarks);
+        problems(survey, status, &mut remarks);
         if node.discovered && is_foreign(survey, status) {
             remarks.push(format!("{} belongs to another instance of the cluster", node.address));
         }
@@ -72,16 +72,30 @@ fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
     }
 }
 
-fn conditions(status: &Status, remarks: &mut Vec<String>) {
+fn problems(survey: &Survey, status: &Status, remarks: &mut Vec<String>) {
     let id = &status.id;
-    remarks.extend(status.waiting_for.iter().map(|why| format!("`{id}` is waiting: {why}")));
-    remarks.extend(status.unready.iter().map(|why| format!("`{id}` is not ready: {why}")));
-    remarks.extend(status.writes_refused.iter().map(|why| format!("`{id}` refuses writes: {why}")));
-    remarks.extend(status.stalled_ms.map(|ms| {
-        format!("the state machine of `{id}` has made no progress for {}", HumanDuration(ms))
-    }));
-    if status.replaying && status.standing() == NodeStanding::Member {
-        remarks.push(format!("`{id}` has not replayed its log since it started"));
+    for problem in survey.problems(status) {
+        match problem {
+            Problem::Waiting { reasons } => {
+                remarks.extend(reasons.iter().map(|reason| format!("`{id}` is waiting: {reason}")));
+            }
+            Problem::Unready { reason, .. } => {
+                remarks.push(format!("`{id}` is not ready: {reason}"))
+            }
+            Problem::WritesRefused { reason } => {
+                remarks.push(format!("`{id}` refuses writes: {reason}"));
+            }
+            Problem::MachineStuck { ms } => {
+                let time = HumanDuration(ms);
+                remarks
+                    .push(format!("the state machine of `{id}` has made no progress for {time}"));
+            }
+            Problem::Replaying => {
+                remarks.push(format!("`{id}` has not replayed its log since it started"));
+            }
+            // The table, the conditions and the remarks on TLS show the others, or the doctor does.
+            _ => {}
+        }
     }
     remarks.extend(status.connection_errors.iter().map(|error| connection_error(id, error)));
     for peer in &status.peers {

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use comfy_table::Table;
-use skiff::transport::{LinkStatus, TlsStatus};
+use skiff::{
+    CertificateRole, Problem,
+    transport::{LinkStatus, TlsStatus},
+};
 
 use crate::{
     diagnosis::Survey,
@@ -17,20 +20,12 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
     let now = survey.taken_at;
     let mut remarks = Vec::new();
     let mut authorities = BTreeMap::<_, Vec<_>>::new();
-    for (id, tls) in configured(survey) {
+    for status in survey.statuses() {
+        let id = &status.id;
+        let Some(tls) = &status.tls else { continue };
         tls.authorities.iter().for_each(|ca| authorities.entry(ca).or_default().push(id));
-        remarks.extend(tls.reload_error.iter().map(|why| {
-            format!("`{id}` rejected its changed TLS files, and uses the previous ones: {why}")
-        }));
-        if tls.certificate.is_expiring(now) {
-            let at = date(tls.certificate.not_after, now);
-            remarks.push(format!("renew the certificate of `{id}`: it is valid until {at}"));
-        }
-        for ca in tls.issuers.iter().filter(|ca| ca.is_expiring(now)) {
-            let at = date(ca.not_after, now);
-            let ca = &ca.subject;
-            remarks.push(format!("replace the CA `{ca}` of `{id}`: it is valid until {at}"));
-        }
+        let problems = survey.problems(status).into_iter();
+        remarks.extend(problems.filter_map(|problem| describe_problem(id, problem, now)));
         let plaintext = tls.links.iter().filter(|link| link.certificate.is_none());
         let plaintext: Vec<_> = plaintext.map(describe).collect();
         if !plaintext.is_empty() {
@@ -87,6 +82,23 @@ pub(super) fn links(survey: &Survey) -> Table {
 
 fn configured(survey: &Survey) -> impl Iterator<Item = (&String, &TlsStatus)> {
     survey.statuses().filter_map(|status| Some((&status.id, status.tls.as_ref()?)))
+}
+
+fn describe_problem(id: &str, problem: Problem<'_>, now: i64) -> Option<String> {
+    Some(match problem {
+        Problem::Certificate { role: CertificateRole::Own, certificate, .. } => {
+            let at = date(certificate.not_after, now);
+            format!("renew the certificate of `{id}`: it is valid until {at}")
+        }
+        Problem::Certificate { role: CertificateRole::Issuer, certificate, .. } => {
+            let at = date(certificate.not_after, now);
+            format!("replace the CA `{}` of `{id}`: it is valid until {at}", certificate.subject)
+        }
+        Problem::TlsReloadFailed { reason } => {
+            format!("`{id}` rejected its changed TLS files, and uses the previous ones: {reason}")
+        }
+        _ => return None,
+    })
 }
 
 fn describe(link: &LinkStatus) -> String {
