@@ -7,9 +7,9 @@ mod certificates;
 mod cluster;
 mod conditions;
 mod finding;
-mod groups;
 mod instances;
 mod links;
+mod remedy;
 mod replication;
 mod storage;
 mod survey;
@@ -22,7 +22,6 @@ pub(crate) use self::{
     cluster::{election_timeout_ms, is_in_contact},
     conditions::reported,
     finding::{Finding, Severity},
-    groups::for_group,
     instances::is_foreign,
     survey::{DISCOVERY_TIMEOUT, Refusal, Survey, SurveyedNode, survey, survey_within},
 };

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     connect::Nodes,
     diagnosis::{
-        DISCOVERY_TIMEOUT, Finding, Survey, SurveyedNode, diagnose, election_timeout_ms, for_group,
+        DISCOVERY_TIMEOUT, Finding, Survey, SurveyedNode, diagnose, election_timeout_ms,
         is_in_contact, is_settled, survey, survey_within,
     },
     error::Failure,
@@ -47,11 +47,9 @@ pub(crate) struct Doctor {
 pub(crate) async fn run(args: Doctor) -> Result<(), Failure> {
     let mut survey = confirmed_survey(&args.nodes.client()?, &args.nodes).await;
     survey.flags = args.nodes.flags();
-    let mut findings = diagnose(&survey);
+    survey.group = args.nodes.group;
+    let findings = diagnose(&survey);
     let notes = notes(&survey);
-    if let Some(group) = args.nodes.group {
-        findings.iter_mut().for_each(|finding| for_group(finding, group, &survey.flags));
-    }
     if args.json {
         let healthy = findings.is_empty();
         output::json(&json!({ "healthy": healthy, "findings": findings, "notes": notes }))?;

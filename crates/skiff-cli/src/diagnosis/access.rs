@@ -1,6 +1,9 @@
 //! Nodes that the doctor cannot query, and connections that TLS refuses.
 
-use super::{Finding, Refusal, Survey, SurveyedNode, cluster::Cluster, finding::is_explained};
+use super::{
+    Finding, Refusal, Survey, SurveyedNode, cluster::Cluster, finding::is_explained,
+    remedy::Command,
+};
 
 const SHOW_CERTIFICATE: &str = "skiff cert show TLS_DIR";
 
@@ -18,18 +21,26 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
     Some(if has(Refusal::Tls) || has(Refusal::Denied) {
         let remedy = "give --tls a valid certificate of this cluster, and renew those of the \
                       nodes if they have expired. To check a directory";
-        Finding::critical("tls-refused", problem, remedy, SHOW_CERTIFICATE)
+        Finding::critical("tls-refused", problem, survey.remedy(remedy, SHOW_CERTIFICATE))
     } else if has(Refusal::OtherCluster) {
-        let command = "skiff doctor --cluster NAME --nodes ADDRESSES";
-        Finding::critical("wrong-cluster", problem, "name the nodes' cluster", command)
+        let command = Command::WithoutGroup("skiff doctor --cluster NAME --nodes ADDRESSES");
+        Finding::critical(
+            "wrong-cluster",
+            problem,
+            survey.remedy("name the nodes' cluster", command),
+        )
     } else if has(Refusal::Group) {
         let remedy = "start the group if it is stopped, give --group a group that these hosts \
                       run, or omit it for standalone nodes. To list the groups";
-        Finding::critical("no-response", problem, remedy, "skiff hosts --json --nodes ADDRESSES")
+        Finding::critical(
+            "no-response",
+            problem,
+            survey.remedy(remedy, "skiff hosts --json --nodes ADDRESSES"),
+        )
     } else {
         let remedy = "check the addresses, and give those of more members. If the nodes are \
                       stopped, start each with its usual options";
-        Finding::critical("no-response", problem, remedy, "skiff serve --data-dir DATA_DIR")
+        Finding::critical("no-response", problem, survey.remedy(remedy, Command::serve("")))
     })
 }
 
@@ -60,7 +71,14 @@ pub(super) fn refusals(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             "give `{name}` a valid certificate, and the CAs and mode of the other members. To \
              check its directory"
         );
-        findings.push(Finding::warning("tls-refused", problem, remedy, SHOW_CERTIFICATE).on(name));
+        findings.push(
+            Finding::warning(
+                "tls-refused",
+                problem,
+                cluster.survey.remedy(remedy, SHOW_CERTIFICATE),
+            )
+            .on(name),
+        );
     }
     for member in &cluster.members {
         let name = member.name;
@@ -71,7 +89,11 @@ pub(super) fn refusals(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         {
             let problem = format!("the TLS handshake with `{name}` failed: {error}");
             let remedy = "compare the node's certificate, CAs and mode with those of --tls";
-            let finding = Finding::warning("tls-refused", problem, remedy, SHOW_CERTIFICATE);
+            let finding = Finding::warning(
+                "tls-refused",
+                problem,
+                cluster.survey.remedy(remedy, SHOW_CERTIFICATE),
+            );
             findings.push(finding.on(name));
         }
     }
@@ -93,6 +115,9 @@ pub(super) fn unchecked(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         );
         let remedy = "run the doctor on a member's host, or add an address that leads to the node";
         let command = cluster.command("doctor") + " --nodes ADDRESS";
-        findings.push(Finding::warning("member-unchecked", problem, remedy, command).on(name));
+        findings.push(
+            Finding::warning("member-unchecked", problem, cluster.survey.remedy(remedy, command))
+                .on(name),
+        );
     }
 }

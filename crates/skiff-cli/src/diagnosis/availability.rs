@@ -6,6 +6,7 @@ use super::{
     Finding, Severity, Survey,
     cluster::{Cluster, Member},
     finding::is_explained,
+    remedy::{Command, Setting},
 };
 use crate::output::text::{HumanDuration, count, names};
 
@@ -17,17 +18,18 @@ pub(super) fn without_members(survey: &Survey) -> Vec<Finding> {
         Finding::critical(
             "not-formed",
             format!("no node is a member of a cluster yet ({conditions})"),
-            "start the peers that the nodes wait for. To add a node to an existing cluster",
-            "skiff member add NEW_ADDRESS --nodes MEMBER_ADDRESS",
+            survey.remedy(
+                "start the peers that the nodes wait for. To add a node to an existing cluster",
+                Command::WithoutGroup("skiff member add NEW_ADDRESS --nodes MEMBER_ADDRESS"),
+            ),
         )
     } else {
         Finding::critical(
             "no-member",
-            format!("no node that responded is a working member ({conditions})"),
+            format!("no node that responded is a working member ({conditions})"), survey.remedy(
             "if no other member exists, use `skiff recover` or `skiff restore`. Otherwise, start \
              the other members and query them",
-            format!("skiff doctor {} --nodes MEMBER_ADDRESS", survey.flags),
-        )
+            format!("skiff doctor {} --nodes MEMBER_ADDRESS", survey.flags)))
     };
     vec![finding]
 }
@@ -50,9 +52,11 @@ pub(super) fn absent_members(cluster: &Cluster<'_>, findings: &mut Vec<Finding>)
                  be reached, and {majority} are needed. {}",
                 absent.join(". ")
             ),
-            "start or reconnect the missing voters. If their data is gone for good, stop the \
+            cluster.survey.remedy(
+                "start or reconnect the missing voters. If their data is gone for good, stop the \
              survivors and see what a recovery would keep",
-            "skiff recover DATA_DIR --dry-run",
+                Command::WithoutGroup("skiff recover DATA_DIR --dry-run"),
+            ),
         ));
     }
     for member in cluster.members.iter().filter(|member| !member.is_running) {
@@ -68,11 +72,14 @@ pub(super) fn absent_members(cluster: &Cluster<'_>, findings: &mut Vec<Finding>)
         };
         let remedy = format!(
             "start or reconnect `{}`, or wait if it is rejoining. If it is gone for good, start an \
-             empty node with --wait and run",
-            member.name
+             empty node with {} and run",
+            member.name,
+            cluster.survey.setting(Setting::Wait)
         );
         let command = cluster.replace_command(member.name);
-        findings.push(Finding::warning(code, problem, remedy, command).on(member.name));
+        findings.push(
+            Finding::warning(code, problem, cluster.survey.remedy(remedy, command)).on(member.name),
+        );
     }
 }
 
@@ -93,10 +100,11 @@ pub(super) fn consequences(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         (None, None) => findings.push(Finding::critical(
             "no-leader",
             "a majority of the voters runs, but has elected no leader, so reads and writes fail",
-            "look for overloaded hosts and for errors in the logs. If the network is slow, \
+            cluster.survey.remedy(
+                "look for overloaded hosts and for errors in the logs. If the network is slow, \
              restart each node with its usual options and longer timeouts",
-            "skiff serve --data-dir DATA_DIR --min-election-timeout-ms 1000 \
-             --max-election-timeout-ms 2000",
+                Command::serve("--min-election-timeout-ms 1000 --max-election-timeout-ms 2000"),
+            ),
         )),
         (Some(_), Some(cause)) if is_intolerant && voters > 2 => {
             cause.problem += "; the cluster tolerates no further failure";
@@ -108,8 +116,13 @@ pub(super) fn consequences(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
                 "the cluster has two voters ({}), and stops if either fails",
                 names(cluster.voters().map(|voter| voter.name))
             ),
-            "start a third node with --wait, and add it",
-            cluster.command("member add NEW_ADDRESS"),
+            cluster.survey.remedy(
+                format!(
+                    "start a third node with {}, and add it",
+                    cluster.survey.setting(Setting::Wait)
+                ),
+                cluster.command("member add NEW_ADDRESS"),
+            ),
         )),
         (Some(_), _) => {}
     }

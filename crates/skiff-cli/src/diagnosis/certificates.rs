@@ -7,7 +7,7 @@ use skiff::{
     transport::{Cause, CertificateStatus, TlsStatus},
 };
 
-use super::{Finding, Refusal, Survey};
+use super::{Finding, Refusal, Survey, remedy::Command};
 use crate::output::{
     quoted,
     text::{date, names},
@@ -27,7 +27,7 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
             .clone()
             .filter(|error| node.refusal == Some(Refusal::Tls) && Cause::Expiry.is_in(error));
         let Some(evidence) = reported.map(|at| date(at, now)).or(refusal) else {
-            findings.extend(issuer(&expiries, now).filter(|one| one.code == "ca-expired"));
+            findings.extend(issuer(survey, &expiries).filter(|one| one.code == "ca-expired"));
             // The nodes usually share their CA.
             findings.dedup();
             continue;
@@ -36,7 +36,7 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
         let problem =
             format!("the certificate of {holder} has expired, so new connections fail: {evidence}");
         let mut finding =
-            renewal("certificate-expired", problem, node.name.as_deref().unwrap_or("NAME"));
+            renewal(survey, "certificate-expired", problem, node.name.as_deref().unwrap_or("NAME"));
         if reported.is_none() {
             finding.remedy = format!(
                 "if `skiff cert show TLS_DIR` names an expired CA, replace that. Otherwise {}",
@@ -62,15 +62,18 @@ pub(super) fn maintenance(survey: &Survey) -> Vec<Finding> {
             );
             let remedy = "correct the files; the node reloads them by itself. To check them";
             let command = "skiff cert show TLS_DIR";
-            findings.push(Finding::warning("tls-reload-failed", problem, remedy, command).on(name));
+            findings.push(
+                Finding::warning("tls-reload-failed", problem, survey.remedy(remedy, command))
+                    .on(name),
+            );
         }
         let expiries = expiries(survey, status);
         for own in expiries.iter().filter(|it| it.role == CertificateRole::Own && !it.has_expired) {
             let at = date(own.certificate.not_after, now);
             let problem = format!("the certificate of `{name}` expires at {at}");
-            findings.push(renewal("certificate-expiring", problem, name));
+            findings.push(renewal(survey, "certificate-expiring", problem, name));
         }
-        let expiring = issuer(&expiries, now).filter(|one| one.code == "ca-expiring");
+        let expiring = issuer(survey, &expiries).filter(|one| one.code == "ca-expiring");
         findings.extend(expiring.filter(|one| !findings.contains(one)));
     }
     findings.extend(authority(survey));
@@ -107,22 +110,22 @@ fn expiries<'a>(survey: &Survey, status: &'a Status) -> Vec<Expiry<'a>> {
     survey.problems(status).into_iter().filter_map(expiry).collect()
 }
 
-fn renewal(code: &'static str, problem: String, name: &str) -> Finding {
+fn renewal(survey: &Survey, code: &'static str, problem: String, name: &str) -> Finding {
     let remedy = "renew it and copy the new files into the node's --tls directory; no restart is \
                   needed";
     let separator = if name.starts_with('-') { "-- " } else { "" };
     let command = format!("skiff cert renew CERTS_DIR {separator}{}", quoted(name));
-    Finding::warning(code, problem, remedy, command).on(name)
+    Finding::warning(code, problem, survey.remedy(remedy, command)).on(name)
 }
 
 /// A CA of the node's own chain that has expired, or an intermediate one that is expiring.
-fn issuer(expiries: &[Expiry<'_>], now: i64) -> Option<Finding> {
+fn issuer(survey: &Survey, expiries: &[Expiry<'_>]) -> Option<Finding> {
     let is_due = |it: &&Expiry<'_>| {
         it.role == CertificateRole::Issuer && (it.has_expired || it.is_intermediate_issuer())
     };
     let first = expiries.iter().filter(is_due).min_by_key(|it| it.certificate.not_after)?;
     let name = &first.certificate.subject;
-    let at = date(first.certificate.not_after, now);
+    let at = date(first.certificate.not_after, survey.taken_at);
     let has_expired = first.has_expired;
     let (code, problem) = match has_expired {
         true => ("ca-expired", format!("the CA `{name}` expired at {at}, so new connections fail")),
@@ -131,7 +134,8 @@ fn issuer(expiries: &[Expiry<'_>], now: i64) -> Option<Finding> {
     let remedy = "get a new certificate for that CA, and put it into every tls.crt and ca.crt that \
                   has the old one; no restart is needed. To check a directory";
     Some(
-        Finding::warning(code, problem, remedy, "skiff cert show TLS_DIR").critical_if(has_expired),
+        Finding::warning(code, problem, survey.remedy(remedy, "skiff cert show TLS_DIR"))
+            .critical_if(has_expired),
     )
 }
 
@@ -155,8 +159,10 @@ fn authority(survey: &Survey) -> Option<Finding> {
     Some(Finding::warning(
         "ca-expiring",
         format!("the CA `{}` {verb} at {}", ca.subject, date(ca.not_after, now)),
-        "replace the CA in three steps, each of which prints the next. The next step is",
-        format!("skiff cert rotate-ca CERTS_DIR {step}"),
+        survey.remedy(
+            "replace the CA in three steps, each of which prints the next. The next step is",
+            format!("skiff cert rotate-ca CERTS_DIR {step}"),
+        ),
     ))
 }
 
@@ -168,8 +174,10 @@ fn revocations(survey: &Survey) -> Option<Finding> {
     Some(Finding::warning(
         "tls-revocations-differ",
         format!("revoked certificates may still be accepted by {behind}, whose list is shorter"),
-        "copy the current list into each node's --tls directory",
-        "cp CERTS_DIR/ca/crl.pem TLS_DIR/",
+        survey.remedy(
+            "copy the current list into each node's --tls directory",
+            "cp CERTS_DIR/ca/crl.pem TLS_DIR/",
+        ),
     ))
 }
 
@@ -190,16 +198,16 @@ fn mode(survey: &Survey) -> Option<Finding> {
         None => (
             "write `accept` to the file `mode` in each one's TLS directory, and restart it with \
              its usual options and",
-            "skiff serve --data-dir DATA_DIR --tls TLS_DIR",
+            Command::serve("--tls TLS_DIR"),
         ),
-        Some("accept") => ("take the next step on each of them", "echo dial > TLS_DIR/mode"),
+        Some("accept") => ("take the next step on each of them", "echo dial > TLS_DIR/mode".into()),
         Some(_) => (
             "once `skiff status` lists no plaintext connection, take the last step on each",
-            "echo require > TLS_DIR/mode",
+            "echo require > TLS_DIR/mode".into(),
         ),
     };
     let state =
         mode.map_or_else(|| "TLS is off".to_owned(), |mode| format!("the mode is `{mode}`"));
     let problem = format!("nothing is protected while plaintext is accepted: {state} on {members}");
-    Some(Finding::warning("tls-not-required", problem, remedy, command))
+    Some(Finding::warning("tls-not-required", problem, survey.remedy(remedy, command)))
 }

@@ -4,29 +4,32 @@ use std::collections::BTreeMap;
 
 use skiff::{Condition, Impact, Problem, UnreadyCause};
 
-use super::{Finding, Survey};
+use super::{Finding, Survey, remedy::Command};
 use crate::output::text::names;
 
 /// The codes of the server's conditions, and their commands.
-const COMMANDS: &[(&str, &str)] = &[
-    ("ca-revoked", "skiff cert show TLS_DIR"),
-    ("data-unsaved", "skiff backup FILE"),
-    ("disk-hung", "dmesg --level=err,warn"),
-    ("engine-files-displaced", "systemctl restart skiff"),
-    ("etcd-alarm-corrupt", "etcdctl alarm disarm"),
-    ("etcd-alarm-nospace", "etcdctl alarm disarm"),
-    ("etcd-ca-expiring", "cp NEW_FILE TRUSTED_CA_FILE"),
-    ("etcd-ca-revoked", "cp NEW_FILE TRUSTED_CA_FILE"),
-    ("etcd-certificate-expired", "cp NEW_FILE CERT_FILE"),
-    ("etcd-certificate-expiring", "cp NEW_FILE CERT_FILE"),
-    ("etcd-peer-port-open", "skiff cert init --help"),
-    ("etcd-quota-low", "etcdctl compact REVISION"),
-    ("etcd-quota-reached", "etcdctl compact REVISION"),
-    ("etcd-tls-reload-failed", "skiff serve --config FILE --check-config"),
-    ("memory-low", "systemctl set-property skiff MemoryMax=SIZE"),
-    ("quota-low", "skiff delete KEY"),
-    ("quota-reached", "skiff delete KEY"),
-];
+fn commands() -> [(&'static str, Command); 17] {
+    use Command::{ServerOnly, WithoutGroup};
+    [
+        ("ca-revoked", "skiff cert show TLS_DIR".into()),
+        ("data-unsaved", WithoutGroup("skiff backup FILE")),
+        ("disk-hung", "dmesg --level=err,warn".into()),
+        ("engine-files-displaced", "systemctl restart skiff".into()),
+        ("etcd-alarm-corrupt", "etcdctl alarm disarm".into()),
+        ("etcd-alarm-nospace", "etcdctl alarm disarm".into()),
+        ("etcd-ca-expiring", "cp NEW_FILE TRUSTED_CA_FILE".into()),
+        ("etcd-ca-revoked", "cp NEW_FILE TRUSTED_CA_FILE".into()),
+        ("etcd-certificate-expired", "cp NEW_FILE CERT_FILE".into()),
+        ("etcd-certificate-expiring", "cp NEW_FILE CERT_FILE".into()),
+        ("etcd-peer-port-open", "skiff cert init --help".into()),
+        ("etcd-quota-low", "etcdctl compact REVISION".into()),
+        ("etcd-quota-reached", "etcdctl compact REVISION".into()),
+        ("etcd-tls-reload-failed", ServerOnly("skiff serve --config FILE --check-config".into())),
+        ("memory-low", "systemctl set-property skiff MemoryMax=SIZE".into()),
+        ("quota-low", ServerOnly("skiff delete KEY".into())),
+        ("quota-reached", ServerOnly("skiff delete KEY".into())),
+    ]
+}
 
 /// The conditions without a check of their own, each with the nodes that report it.
 pub(crate) fn reported(survey: &Survey) -> Vec<(&Condition, Vec<&String>)> {
@@ -65,13 +68,12 @@ const fn has_own_check(problem: &Problem<'_>) -> bool {
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let finding = |(condition, nodes): (&Condition, Vec<&String>)| {
-        let (code, command) = match COMMANDS.iter().find(|(code, _)| *code == condition.code) {
-            Some((code, command)) => (*code, (*command).to_owned()),
-            None => ("condition", format!("skiff status {}", survey.flags)),
-        };
+        let known = commands().into_iter().find(|(code, _)| *code == condition.code);
+        let show_status = || format!("skiff status {}", survey.flags).into();
+        let (code, command) = known.unwrap_or_else(|| ("condition", show_status()));
         let node = nodes.first().filter(|_| nodes.len() == 1).map(|name| (*name).clone());
         let problem = format!("{} (on {})", condition.problem, names(nodes));
-        let finding = Finding::warning(code, problem, &condition.remedy, command);
+        let finding = Finding::warning(code, problem, survey.remedy(&condition.remedy, command));
         // A node with unsaved data refuses no request, but one crash could lose writes.
         let is_critical = condition.impact > Impact::Warning || code == "data-unsaved";
         Finding { node, ..finding.critical_if(is_critical) }

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::remedy::Remedy;
+
 /// One problem and its remedy. The text can contain names and messages from the network, unescaped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
@@ -29,25 +31,14 @@ pub(crate) enum Severity {
 }
 
 impl Finding {
-    pub(super) fn warning(
-        code: &'static str,
-        problem: impl Into<String>,
-        remedy: impl Into<String>,
-        command: impl Into<String>,
-    ) -> Self {
+    pub(super) fn warning(code: &'static str, problem: impl Into<String>, remedy: Remedy) -> Self {
         let problem = problem.into();
-        let remedy = remedy.into();
-        let command = command.into();
+        let Remedy { advice: remedy, command } = remedy;
         Self { code, severity: Severity::Warning, node: None, problem, remedy, command }
     }
 
-    pub(super) fn critical(
-        code: &'static str,
-        problem: impl Into<String>,
-        remedy: impl Into<String>,
-        command: impl Into<String>,
-    ) -> Self {
-        Self::warning(code, problem, remedy, command).critical_if(true)
+    pub(super) fn critical(code: &'static str, problem: impl Into<String>, remedy: Remedy) -> Self {
+        Self::warning(code, problem, remedy).critical_if(true)
     }
 
     pub(super) const fn critical_if(mut self, is_critical: bool) -> Self {

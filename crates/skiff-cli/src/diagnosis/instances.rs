@@ -2,7 +2,10 @@
 
 use skiff::{MemberStatus, Status};
 
-use super::{Finding, Survey};
+use super::{
+    Finding, Survey,
+    remedy::{Command, Remedy, Setting},
+};
 use crate::connect::instances;
 
 pub(super) fn check(survey: &Survey) -> Option<Finding> {
@@ -22,10 +25,13 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
                 "`{}` is superseded by a recovered or restored instance ({evidence})",
                 status.id
             ),
-            "stop the old instance's nodes, start them on new directories, and add them to the new \
+            retire_instance(
+                survey,
+                "stop the old instance's nodes, start them on new directories, and add them to the new \
              instance. To keep the old one instead, see --clear-superseded-mark in `skiff recover \
              --help`. To save the writes that only an old directory has",
-            "skiff backup FILE --data-dir DATA_DIR",
+                Command::WithoutGroup("skiff backup FILE --data-dir DATA_DIR"),
+            ),
         ));
     }
     // Other nodes at members' addresses do not affect a cluster that serves by itself.
@@ -36,11 +42,13 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
             format!(
                 "the cluster serves, but a node of another instance has, or recently had, the name \
                  or address of a member ({evidence})"
+            ), survey.remedy(
+            format!(
+                "stop the other node, unless the clients should use its instance. If the member is \
+                 gone for good, start an empty node with {} and run",
+                survey.setting(Setting::Wait)
             ),
-            "stop the other node, unless the clients should use its instance. If the member is gone \
-             for good, start an empty node with --wait and run",
-            format!("skiff member replace NAME NEW_ADDRESS {}", survey.flags),
-        );
+            format!("skiff member replace NAME NEW_ADDRESS {}", survey.flags)));
         let is_taken = |member: &&MemberStatus| {
             let mut there = survey.nodes.iter().filter(|node| node.address == member.address);
             there.any(|node| node.status.as_ref().is_some_and(|one| is_foreign(survey, one)))
@@ -53,10 +61,27 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
     Some(Finding::critical(
         "two-instances",
         format!("two instances of the cluster are running, with separate data ({evidence})"),
-        "stop the nodes of the wrong instance and keep their data directories, which may hold the \
+        retire_instance(
+            survey,
+            "stop the nodes of the wrong instance and keep their data directories, which may hold the \
          only copy of some writes. Start each on a new directory with --wait, then run",
-        format!("skiff member replace NAME NEW_ADDRESS {}", survey.flags),
+            format!("skiff member replace NAME NEW_ADDRESS {}", survey.flags),
+        ),
     ))
+}
+
+/// The remedy that ends the wrong instance. `advice` and `command` are those for servers, which get
+/// new directories. A group shares its host's directory, and is deleted from it instead.
+fn retire_instance(survey: &Survey, advice: &str, command: impl Into<Command>) -> Remedy {
+    if survey.group.is_none() {
+        return survey.remedy(advice, command);
+    }
+    let advice = format!(
+        "on each host of the wrong instance, save the group with `Inspection::extract`, since it \
+         may hold the only copy of some writes. Then `force_delete` it, start it with {}, and run",
+        survey.setting(Setting::Wait)
+    );
+    survey.remedy(advice, format!("skiff member add ADDRESS {}", survey.flags))
 }
 
 /// Whether a node belongs to another instance than the first given node that responded.

@@ -6,6 +6,7 @@ use super::{
     Finding,
     cluster::{Cluster, Member, is_heard},
     finding::is_explained,
+    remedy::{Command, Setting},
 };
 use crate::output::text::names;
 
@@ -100,9 +101,11 @@ fn unreachable_address(
         "{repair}, or restart `{name}` with its usual options and an \
          address that the others can reach"
     );
-    let command = "skiff serve --data-dir DATA_DIR --advertise NEW_ADDRESS";
-    is_unreachable
-        .then(|| Finding::warning("address-unreachable", problem, remedy, command).on(name))
+    let command = Command::serve("--advertise NEW_ADDRESS");
+    is_unreachable.then(|| {
+        Finding::warning("address-unreachable", problem, cluster.survey.remedy(remedy, command))
+            .on(name)
+    })
 }
 
 fn partition(
@@ -119,17 +122,31 @@ fn partition(
     let shared = ends.iter().filter(is_shared).min_by_key(|name| cluster.leads(name));
     if Cause::DnsLookup.is_in(&problem) {
         let remedy = format!("{DNS_REMEDY}. To list each failing connection and its error");
-        return Some(Finding::warning(code, problem, remedy, cluster.command("status")));
+        return Some(Finding::warning(
+            code,
+            problem,
+            cluster.survey.remedy(remedy, cluster.command("status")),
+        ));
     }
     let remedy = "repair the firewall rules or routes between these hosts";
     Some(match shared {
         Some(name) => {
-            let remedy = format!("{remedy}, or move `{name}` to a new node started with --wait");
-            Finding::warning(code, problem, remedy, cluster.replace_command(name)).on(name)
+            let wait = cluster.survey.setting(Setting::Wait);
+            let remedy = format!("{remedy}, or move `{name}` to a new node started with {wait}");
+            Finding::warning(
+                code,
+                problem,
+                cluster.survey.remedy(remedy, cluster.replace_command(name)),
+            )
+            .on(name)
         }
         None => {
             let remedy = format!("{remedy}. To list each failing connection and its error");
-            Finding::warning(code, problem, remedy, cluster.command("status"))
+            Finding::warning(
+                code,
+                problem,
+                cluster.survey.remedy(remedy, cluster.command("status")),
+            )
         }
     })
 }

@@ -7,6 +7,7 @@ use super::{
     Finding,
     cluster::{Cluster, Member, election_timeout_ms},
     finding::is_explained,
+    remedy::{Command, Setting},
 };
 use crate::output::text::{HumanDuration, names};
 
@@ -15,8 +16,6 @@ const LAG_TIMEOUTS: u64 = 10;
 const LAG_MIN_MS: u64 = 3_000;
 /// The limit if the leader does not know the age, because the entry predates its start.
 const LAG_ENTRIES: u64 = 1_000;
-
-const REJOIN: &str = "skiff serve --data-dir DATA_DIR --rejoin";
 
 pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     let comparisons = || cluster.statuses().filter_map(|status| status.divergence.as_ref());
@@ -31,10 +30,20 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         }
         let index = found.map(|found| format!(" at index {}", found.index)).unwrap_or_default();
         let problem = format!("the state of `{name}` has diverged from the majority{index}");
-        let remedy = "find the cause, such as a nondeterministic command or faulty memory. Then \
-                      start the node with its usual options and --rejoin, which quarantines its \
-                      data and fetches the state from the others";
-        findings.push(Finding::critical("replica-diverged", problem, remedy, REJOIN).on(name));
+        let rejoin = cluster.survey.setting(Setting::Rejoin);
+        let remedy = format!(
+            "find the cause, such as a nondeterministic command or faulty memory. Then start the \
+             node with its usual options and {rejoin}, which quarantines its data and fetches the \
+             state from the others"
+        );
+        findings.push(
+            Finding::critical(
+                "replica-diverged",
+                problem,
+                cluster.survey.remedy(remedy, Command::serve("--rejoin")),
+            )
+            .on(name),
+        );
     }
     if let Some(found) = comparisons().find(|_| decided().next().is_none()) {
         let members = names(&found.different);
@@ -42,9 +51,11 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         findings.push(Finding::critical(
             "replica-diverged",
             format!("the states of {members} differ at index {index}, and no majority agrees"),
-            "stop writing, and find the cause. Then back up the member with the correct state, \
+            cluster.survey.remedy(
+                "stop writing, and find the cause. Then back up the member with the correct state, \
              and restore the cluster from that file",
-            "skiff backup FILE --data-dir DATA_DIR",
+                Command::WithoutGroup("skiff backup FILE --data-dir DATA_DIR"),
+            ),
         ));
     }
 }
@@ -81,8 +92,9 @@ fn stuck(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
     );
     let remedy = "look for a blocked thread or disk on its host. Unless it is loading a snapshot, \
                   stop the node and start it with its usual options";
-    let command = "skiff serve --data-dir DATA_DIR";
-    let finding = Finding::warning("state-machine-stuck", problem, remedy, command);
+    let command = Command::serve("");
+    let finding =
+        Finding::warning("state-machine-stuck", problem, cluster.survey.remedy(remedy, command));
     Some(finding.critical_if(cluster.leads(name)))
 }
 
@@ -93,9 +105,11 @@ fn waiting(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
             _ => None,
         })?;
     let problem = format!("`{}` is waiting: {reasons}", status.id);
-    let remedy = "resolve that condition, or replace the member with a node started with --wait";
+    let wait = cluster.survey.setting(Setting::Wait);
+    let remedy =
+        format!("resolve that condition, or replace the member with a node started with {wait}");
     let command = cluster.replace_command(&status.id);
-    Some(Finding::warning("member-waiting", problem, remedy, command))
+    Some(Finding::warning("member-waiting", problem, cluster.survey.remedy(remedy, command)))
 }
 
 fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
@@ -123,8 +137,14 @@ fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
         let size = HumanBytes(transfer.size);
         problem += &format!(", and has received {kept} of a snapshot of {size}");
     }
-    let remedy = "wait if the lag shrinks. Otherwise check the member's network and the leader's \
-                  --snapshot-rate, or replace the member with a node started with --wait";
+    let rate = cluster.survey.setting(Setting::SnapshotRate);
+    let wait = cluster.survey.setting(Setting::Wait);
+    let remedy = format!(
+        "wait if the lag shrinks. Otherwise check the member's network and the leader's {rate}, or \
+         replace the member with a node started with {wait}"
+    );
     let command = cluster.replace_command(member.name);
-    is_late.then(|| Finding::warning("member-lagging", problem, remedy, command))
+    is_late.then(|| {
+        Finding::warning("member-lagging", problem, cluster.survey.remedy(remedy, command))
+    })
 }

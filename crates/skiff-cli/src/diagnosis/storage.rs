@@ -3,7 +3,11 @@
 use indicatif::HumanBytes;
 use skiff::{Problem, Status, UnreadyCause};
 
-use super::{Finding, cluster::Cluster};
+use super::{
+    Finding,
+    cluster::Cluster,
+    remedy::{Command, Setting},
+};
 use crate::output::text::HumanDuration;
 
 pub(super) fn check(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
@@ -36,9 +40,11 @@ fn space(cluster: &Cluster<'_>, name: &str, problem: Problem<'_>) -> Option<Find
         Problem::Unready { cause: UnreadyCause::FilesLost, reason } => Finding::critical(
             "data-missing",
             format!("`{name}` has lost its files: {reason}"),
-            "do not restart the node before you have a backup, because its memory may hold the \
+            cluster.survey.remedy(
+                "do not restart the node before you have a backup, because its memory may hold the \
              only copy. Then replace the node, or restore the backup if it is the only one",
-            cluster.command("backup FILE"),
+                cluster.command("backup FILE"),
+            ),
         ),
         Problem::DiskFull { reason } => {
             let reason = reason.unwrap_or("no space left");
@@ -66,7 +72,11 @@ fn space(cluster: &Cluster<'_>, name: &str, problem: Problem<'_>) -> Option<Find
 fn full(cluster: &Cluster<'_>, problem: String) -> Finding {
     let remedy = "enlarge the volume or remove other files from it; no restart is needed. If the \
                   stored data fills it, delete large values";
-    Finding::warning("disk-full", problem, remedy, cluster.command("delete KEY"))
+    Finding::warning(
+        "disk-full",
+        problem,
+        cluster.survey.remedy(remedy, Command::ServerOnly(cluster.command("delete KEY"))),
+    )
 }
 
 fn speed(cluster: &Cluster<'_>, status: &Status, problem: Problem<'_>) -> Option<Finding> {
@@ -83,17 +93,18 @@ fn speed(cluster: &Cluster<'_>, status: &Status, problem: Problem<'_>) -> Option
     let (remedy, command) = if is_alone {
         (
             format!("{remedy}. To move to a faster disk, restore a backup there"),
-            cluster.command("backup FILE"),
+            cluster.command("backup FILE").into(),
         )
     } else if cluster.leads(name) && status.priority > 0 {
         let remedy = format!("{remedy}. Meanwhile, restart the node with a lower priority");
-        (remedy, "skiff serve --data-dir DATA_DIR --priority 0".to_owned())
+        (remedy, Command::serve("--priority 0"))
     } else if cluster.leads(name) {
-        (format!("{remedy}. Meanwhile, let another voter lead"), cluster.command("transfer"))
+        (format!("{remedy}. Meanwhile, let another voter lead"), cluster.command("transfer").into())
     } else {
-        let remedy = format!("{remedy}. To move to a faster disk, start a node there with --wait");
-        (remedy, cluster.replace_command(name))
+        let wait = cluster.survey.setting(Setting::Wait);
+        let remedy = format!("{remedy}. To move to a faster disk, start a node there with {wait}");
+        (remedy, cluster.replace_command(name).into())
     };
     let problem = format!("the disk of `{name}` is slow: {evidence}");
-    Some(Finding::warning("disk-slow", problem, remedy, command))
+    Some(Finding::warning("disk-slow", problem, cluster.survey.remedy(remedy, command)))
 }

@@ -50,9 +50,8 @@ fn findings(change: impl FnOnce(&mut Vec<Value>)) -> Vec<Finding> {
     let survey = surveyed(change);
     let findings = diagnose(&survey);
     let flags = "--nodes a:1 --group 7".to_owned();
-    let mut of_group = diagnose(&Survey { flags: flags.clone(), ..survey });
-    for finding in &mut of_group {
-        for_group(finding, 7, &flags);
+    let of_group = diagnose(&Survey { flags, group: Some(7), ..survey });
+    for finding in &of_group {
         assert!(!finding.remedy.contains("--wait") && !finding.command.contains("skiff serve"));
     }
     for command in findings
@@ -159,6 +158,18 @@ fn each_condition_has_its_code() {
         all[0]["standing"] = json!("removed");
     };
     assert_eq!(codes(removed), ["no-member"]);
+}
+
+#[test]
+fn a_conflict_is_not_mistaken_for_lost_files() {
+    let mut survey = surveyed(|all| {
+        all[2]["conflicts"] = json!(["another instance"]);
+        all[2]["unready"] = json!("another instance");
+    });
+    // The given node serves, so the checks continue after the conflict.
+    survey.given = survey.nodes[..1].to_vec();
+    let found: Vec<_> = diagnose(&survey).into_iter().map(|finding| finding.code).collect();
+    assert_eq!(found, ["two-instances"]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skiff::Status;
 
-use super::{Finding, cluster::Cluster};
+use super::{Finding, cluster::Cluster, remedy::Command};
 use crate::output::text::names;
 
 /// Ordered from old to new. A node that reports no version is older than any that does.
@@ -35,7 +35,11 @@ pub(super) fn check(cluster: &Cluster<'_>) -> Option<Finding> {
         names(versions.values().flatten().copied())
     );
     let problem = format!("the members run different versions: {all}");
-    Some(Finding::warning("mixed-versions", problem, remedy, "skiff serve --data-dir DATA_DIR"))
+    Some(Finding::warning(
+        "mixed-versions",
+        problem,
+        cluster.survey.remedy(remedy, Command::serve("")),
+    ))
 }
 
 impl<'a> Version<'a> {
