@@ -51,7 +51,7 @@
 //!
 //! That is an *isolated* node. Any other node runs its driver, and usually its state machine, as
 //! tasks on the application's runtime. On a host, the drivers of many groups share a thread
-//! (`turns`), and their state machines share a pool. Waking another thread costs a system call, so
+//! (`host::turns`), and their state machines share a pool. Waking another thread costs a system call, so
 //! work crosses threads in batches: through `mailbox` inwards, and through `wakeups` outwards.
 //!
 //! # An example
@@ -90,15 +90,13 @@ mod memory;
 pub(crate) mod network;
 pub(crate) mod publisher;
 pub(crate) mod reply;
-pub(crate) mod share;
 pub(crate) mod shutdown;
 pub(crate) mod storage;
 mod ticks;
-pub(crate) mod turns;
 pub(crate) mod wakeups;
 pub(crate) mod workers;
 
-use std::{future::poll_fn, mem, task::Poll, time::Duration};
+use std::{mem, time::Duration};
 
 use skiff_replica::{Input, Instant, LocalCommand, Notice, Replica, transport::Signal};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -111,14 +109,15 @@ use self::{
     memory::Memory,
     network::Network,
     publisher::Publisher,
-    share::Share,
     storage::Storage,
     ticks::TICK_INTERVAL,
 };
 use crate::{
     clock::{Clock, nanos, unix_time},
     error::NodeError,
+    host::share::Share,
     telemetry::{Telemetry, node_span},
+    threads::requeue,
 };
 
 /// The parts of a driver that do its I/O.
@@ -432,17 +431,4 @@ impl Driver {
             self.run_jobs();
         }
     }
-}
-
-/// Moves the current task behind the runnable ones. Unlike `yield_now`, it does not poll for I/O.
-async fn requeue() {
-    let mut has_yielded = false;
-    poll_fn(|context| {
-        if mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }

@@ -7,7 +7,8 @@
 //! |---|---|---|
 //! | TCP connections | Channels on the host's connections | `mux` |
 //! | Log | Its part of the journal | `skiff_wal::journal` |
-//! | Threads | Turns on shared threads, and a pool for the state machines | `driver` |
+//! | Threads | Turns on shared threads, and a pool for the state machines | `turns`, `pool` |
+//! | Limits | A share of the host's budgets | `share` |
 //! | Checks of the disk | The host's checks | `space`, `trim`, `watchdog` |
 //!
 //! For example, `host.group(7).start()` reserves the number 7 in the host's register (`hosting`),
@@ -16,11 +17,16 @@
 
 mod builder;
 mod front;
+pub(crate) mod hosting;
 mod monitor;
+pub(crate) mod mux;
 mod periodic;
+pub(crate) mod pool;
+pub(crate) mod share;
 mod space;
 mod sweep;
 mod trim;
+pub(crate) mod turns;
 mod watchdog;
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
@@ -33,10 +39,10 @@ use tokio::{
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::builder::HostBuilder;
+use self::hosting::Hosting;
 use crate::{
     driver::shutdown::SNAPSHOT_TIMEOUT,
     error::{HostError, NodeError},
-    hosting::Hosting,
     node::Builder,
     status::HostStatus,
     threads::lock,

@@ -1,7 +1,8 @@
 //! The thread of an isolated node, and the rule that a node ends with the application's runtime.
 
 use std::{
-    io,
+    future::poll_fn,
+    io, mem,
     pin::pin,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -98,6 +99,19 @@ impl NodeThread {
             thread.exit.skip();
         });
     }
+}
+
+/// Moves the current task behind the runnable ones. Unlike `yield_now`, it does not poll for I/O.
+pub(crate) async fn requeue() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Locks a mutex, even after a panic of its holder.

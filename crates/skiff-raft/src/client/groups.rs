@@ -30,7 +30,7 @@ use super::{
     link::Presence,
     pool::Pool,
 };
-use crate::{mux::Mux, status::HostStatus, threads::lock};
+use crate::{host::mux::Mux, status::HostStatus, threads::lock};
 
 /// Beyond this many groups, a client forgets those that are not in use.
 const CACHED_MAX: usize = 1 << 16;

@@ -216,7 +216,7 @@ mod tests {
     use futures_util::future::join_all;
 
     use super::*;
-    use crate::driver::share::FEED_READS_MAX;
+    use crate::host::share::FEED_READS_MAX;
 
     #[tokio::test(start_paused = true)]
     async fn a_host_reads_few_chunks_at_once_and_tells_the_other_peers_that_it_is_busy() {

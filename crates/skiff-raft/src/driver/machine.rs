@@ -14,7 +14,6 @@
 
 mod erased;
 mod file_check;
-mod pool;
 mod queries;
 mod source;
 mod space_guard;
@@ -51,7 +50,6 @@ pub(super) use self::{
 };
 pub(crate) use self::{
     erased::{Hooks, MachineType},
-    pool::Pool,
     source::{MachineSlot, MachineSource},
 };
 use super::{
@@ -66,6 +64,7 @@ use super::{
 use crate::{
     clock::{Clock, Hold, nanos},
     error::NodeError,
+    host::pool::Pool,
     interrupt::Interrupt,
     options::Options,
     telemetry::{EventBus, NodeMetrics},

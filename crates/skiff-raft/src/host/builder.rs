@@ -15,12 +15,19 @@ use skiff_replica::{
 use skiff_wal::journal::Journal;
 use tokio::{runtime::Handle, sync::watch, task::spawn_blocking};
 
-use super::{Host, front, monitor, space, sweep, watchdog};
-use crate::{
-    driver::{machine::Pool, share::Budgets, turns::Turns},
-    error::{HostError, StartError},
+use super::{
+    Host, front,
     hosting::{HostOptions, Hosting, Register},
+    monitor,
     mux::Mux,
+    pool::Pool,
+    share::Budgets,
+    space, sweep,
+    turns::Turns,
+    watchdog,
+};
+use crate::{
+    error::{HostError, StartError},
     node::{Builder, IntoAddress},
     options::{Options, OptionsError},
     startup::default_transport,

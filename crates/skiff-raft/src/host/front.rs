@@ -8,7 +8,7 @@ use skiff_replica::{
 };
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use crate::{
+use super::{
     hosting::Hosting,
     mux::{Front, answer},
 };

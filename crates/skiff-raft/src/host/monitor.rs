@@ -5,8 +5,8 @@ use std::{
     time::Duration,
 };
 
-use super::periodic;
-use crate::{driver::share::Budgets, hosting::Hosting, status::Status, telemetry::HostMetrics};
+use super::{hosting::Hosting, periodic, share::Budgets};
+use crate::{status::Status, telemetry::HostMetrics};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Counting visits every group, so a host with more does it less often.

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{task::spawn_blocking, time::sleep};
 
-use crate::hosting::Hosting;
+use super::hosting::Hosting;
 
 /// Calls `work` on a blocking thread, and again after each pause that it returns.
 pub(super) fn spawn(

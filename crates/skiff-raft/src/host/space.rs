@@ -16,8 +16,8 @@ use skiff_replica::{
     storage::{Room, StoreError},
 };
 
-use super::{periodic, trim::Trimmer};
-use crate::{driver::mailbox::Message, hosting::Hosting, threads::lock};
+use super::{hosting::Hosting, periodic, trim::Trimmer};
+use crate::{driver::mailbox::Message, threads::lock};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while the logs change or the volume is nearly full. One second of writes can fill a

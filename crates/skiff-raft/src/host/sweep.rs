@@ -6,8 +6,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::periodic;
-use crate::{driver::mailbox::Message, hosting::Hosting, threads::lock};
+use super::{hosting::Hosting, periodic};
+use crate::{driver::mailbox::Message, threads::lock};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const GROUPS_PER_INTERVAL: usize = 10;

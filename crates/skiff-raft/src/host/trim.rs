@@ -11,7 +11,8 @@ use std::{
 use skiff_replica::Notice;
 use skiff_wal::journal::Journal;
 
-use crate::{driver::mailbox::Mailbox, hosting::Hosting};
+use super::hosting::Hosting;
+use crate::driver::mailbox::Mailbox;
 
 /// The logs may take this fraction of the journal's capacity. The journal's files take twice as much,
 /// and the other half is for the snapshots and for the writes until those are done.

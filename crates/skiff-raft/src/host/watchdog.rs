@@ -15,7 +15,8 @@ use skiff_replica::Notice;
 use skiff_wal::journal::Journal;
 use tokio::time::sleep;
 
-use crate::{hosting::Hosting, threads::lock};
+use super::hosting::Hosting;
+use crate::threads::lock;
 
 /// The disk hangs if one round takes this long. A leader with the default timeouts gives up on its
 /// own write after the same time.

@@ -19,7 +19,7 @@ use super::{Node, events::Events};
 use crate::{
     driver::machine::{Hooks, MachineSource},
     error::StartError,
-    hosting::Hosting,
+    host::hosting::Hosting,
     options::{Options, OptionsError},
     startup::{Provider, Startup},
     telemetry::EventBus,

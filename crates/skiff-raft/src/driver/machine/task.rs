@@ -34,7 +34,6 @@ use tracing::Dispatch;
 use super::{
     erased::{Committed, Hooks, SharedMachine},
     file_check::FileCheck,
-    pool::Pool,
     queries::{DeferredQueries, Query, interruptible},
 };
 use crate::{
@@ -47,6 +46,7 @@ use crate::{
         wakeups::Wakeups,
         workers::Workers,
     },
+    host::pool::Pool,
     interrupt::Interrupt,
     telemetry::EventBus,
     threads,

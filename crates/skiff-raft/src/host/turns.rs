@@ -12,6 +12,8 @@ use std::{
 
 use tokio::{runtime::Handle, sync::mpsc, task::yield_now};
 
+use crate::threads::requeue;
+
 /// The sockets are served after at most this many wake-ups.
 const BATCH_MAX: usize = 1024;
 
@@ -31,7 +33,7 @@ impl Turns {
                 batch.drain(..).for_each(Waker::wake);
                 // Let the woken drivers run, and then the sockets, which send all that the drivers
                 // have queued. Wake-ups that arrive meanwhile form the next batch.
-                super::requeue().await;
+                requeue().await;
                 yield_now().await;
             }
         });

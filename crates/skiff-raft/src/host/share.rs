@@ -23,8 +23,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{machine::Pool, network::Intake, turns::Turns};
-use crate::GroupStatus;
+use super::{pool::Pool, turns::Turns};
+use crate::{GroupStatus, driver::network::Intake};
 
 /// This many groups may start, campaign, or wake for a change of their connections in each interval.
 const PACE_GROUPS: usize = 16;
@@ -41,14 +41,14 @@ const DEFERRAL_MAX: Duration = Duration::from_secs(20);
 /// The most snapshots that are written at once.
 const SNAPSHOTS_MAX: usize = 4;
 /// The most chunks of held feeds that are read and sent at once.
-pub(super) const FEED_READS_MAX: usize = 4;
+pub(crate) const FEED_READS_MAX: usize = 4;
 /// The least memory for a group's queues.
 const MEMORY_MIN: usize = 64 << 10;
 
 pub(crate) struct Budgets {
     pub(crate) pool: Arc<Pool>,
     pub(crate) snapshots: Arc<Semaphore>,
-    pub(super) feed_reads: Arc<Semaphore>,
+    pub(crate) feed_reads: Arc<Semaphore>,
     pub(crate) intake: Intake,
     /// A group's status has changed since the host last looked.
     pub(crate) has_changed: AtomicBool,
@@ -101,7 +101,7 @@ impl Budgets {
 
     /// Like `pace`, for the end of a group's sleep. It also waits for other groups to stop starting
     /// and reconnecting, so that transfers by priority do not prolong a host's restart.
-    pub(super) async fn pace_last(&self) {
+    pub(crate) async fn pace_last(&self) {
         let latest = Instant::now() + DEFERRAL_MAX;
         // Only one group at a time watches the flag, since looking clears it.
         let _first_in_line = self.deferred.lock().await;
@@ -155,7 +155,7 @@ impl Share {
 
     /// Has the host count its groups again if that could give a new result. An idle host would
     /// otherwise do so after each check of a sleeping group's files.
-    pub(super) fn status_published(&mut self, status: GroupStatus) {
+    pub(crate) fn status_published(&mut self, status: GroupStatus) {
         if status != self.published {
             self.published = status;
             self.budgets.has_changed.store(true, Relaxed);
@@ -164,7 +164,7 @@ impl Share {
 
     /// The size of each of the group's queues. The groups that write get equal parts, so the
     /// largest user is refused first.
-    pub(super) fn memory(&mut self, last: Index, is_dormant: bool) -> usize {
+    pub(crate) fn memory(&mut self, last: Index, is_dormant: bool) -> usize {
         self.set_writing(last != self.last && !is_dormant);
         self.last = last;
         // An idle group gets the part that it would have if it began to write.
@@ -174,7 +174,7 @@ impl Share {
 
     /// Records the space that dropping the group's feed holds would free, and returns that of the
     /// other groups.
-    pub(super) fn other_holds(&mut self, held_bytes: u64) -> OtherHolds {
+    pub(crate) fn other_holds(&mut self, held_bytes: u64) -> OtherHolds {
         self.set_held_bytes(held_bytes);
         OtherHolds {
             groups: self.budgets.holders.load(Relaxed) - u64::from(held_bytes > 0),
@@ -194,7 +194,7 @@ impl Share {
     }
 
     /// Counts a warning. Returns whether it is within the host's limit, and so may be logged.
-    pub(super) fn may_warn(&self) -> bool {
+    pub(crate) fn may_warn(&self) -> bool {
         self.budgets.warnings.fetch_add(1, Relaxed) < Budgets::WARNINGS_MAX
     }
 

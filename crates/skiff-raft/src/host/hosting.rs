@@ -8,10 +8,10 @@ use std::{
 use skiff_wal::journal::Journal;
 use tokio::sync::watch;
 
+use super::{mux::Mux, share::Budgets, turns::Turns};
 use crate::{
-    driver::{mailbox::Mailbox, share::Budgets, shutdown::Stopper, turns::Turns},
+    driver::{mailbox::Mailbox, shutdown::Stopper},
     error::HostError,
-    mux::Mux,
     options::{Options, OptionsError},
     status::{GroupStatus, HostStatus, Status},
     threads::lock,

@@ -81,7 +81,7 @@ impl Pool {
     }
 
     /// A task that panics is dropped.
-    pub(super) fn spawn(self: Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(self: Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
         let (runnable, task) = async_task::spawn(task, move |task| self.schedule(task));
         task.detach();
         runnable.schedule();
