@@ -16,7 +16,7 @@
 //! Deleting and importing take the same reservation, so they never overlap with a running group.
 
 mod builder;
-mod front;
+mod handler;
 pub(crate) mod hosting;
 mod monitor;
 pub(crate) mod mux;
@@ -153,9 +153,9 @@ impl Host {
         is_allowed: fn(Standing) -> bool,
     ) -> Result<(), HostError> {
         // The blocking task owns the reservation, so it lasts even if the caller gives up.
-        let seat = self.0.seat(group, usize::MAX)?;
+        let reservation = self.0.reserve(group, usize::MAX)?;
         let deleted = spawn_blocking(move || {
-            let journal = seat.host.journal().ok_or(HostError::UnknownGroup { group })?;
+            let journal = reservation.host.journal().ok_or(HostError::UnknownGroup { group })?;
             let standing = journal.standing(group).ok_or(HostError::UnknownGroup { group })?;
             if !is_allowed(standing) {
                 return Err(HostError::Member { group });
@@ -174,10 +174,10 @@ impl Host {
     /// If the host has no data directory, its replica runs or may still be a member, or the
     /// directory is in use, is corrupt or has other names.
     pub async fn import(&self, group: u64, dir: impl Into<PathBuf>) -> Result<(), HostError> {
-        let seat = self.0.seat(group, usize::MAX)?;
+        let reservation = self.0.reserve(group, usize::MAX)?;
         let dir = dir.into();
         let imported = spawn_blocking(move || {
-            let journal = seat.host.journal().filter(|_| group != 0);
+            let journal = reservation.host.journal().filter(|_| group != 0);
             let journal = journal.ok_or(HostError::CannotStore { group })?;
             if !journal.standing(group).is_none_or(is_outside) {
                 return Err(HostError::Member { group });

@@ -47,7 +47,7 @@ use crate::{
     },
     error::StartError,
     host::{
-        hosting::{Hosting, Running, Seat},
+        hosting::{Hosting, Reservation, Running},
         share::Share,
     },
     options::{Options, OptionsError},
@@ -164,7 +164,7 @@ impl Startup {
     /// Starts the node. It returns once the driver is spawned, without waiting for a leader.
     async fn run(mut self) -> Result<RunningNode, StartError> {
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        let seat = self.take_seat().await?;
+        let reservation = self.reserve_group().await?;
         // The settings depend on whether there is a transport and a store. So they come after the
         // host has supplied its own, and before the defaults are filled in.
         let mut settings = self.settings()?;
@@ -183,7 +183,7 @@ impl Startup {
         let machine = if start.identity.standing == Standing::Lost {
             // The node has lost its data and must rejoin, which needs peers. A group's snapshot may
             // name none of the current members, but those connect by themselves.
-            settings.has_peers |= seat.is_some() && options.forbid_bootstrap;
+            settings.has_peers |= reservation.is_some() && options.forbid_bootstrap;
             Initial::Deferred(self.machine)
         } else {
             let (machine, opened) = self.machine.open().await?;
@@ -199,12 +199,15 @@ impl Startup {
 
         // With a paused clock, the callers' timeouts would not wait for a node in real time.
         let is_real_time = !transport.is_in_process() && !probe.is_paused();
-        let is_isolated = seat.is_some() || options.isolated.unwrap_or(is_real_time);
-        let thread = (is_isolated && seat.is_none()).then(NodeThread::spawn).transpose();
+        let is_isolated = reservation.is_some() || options.isolated.unwrap_or(is_real_time);
+        let thread = (is_isolated && reservation.is_none()).then(NodeThread::spawn).transpose();
         let thread = thread.map_err(|error| StartError::Thread { reason: error.to_string() })?;
         // The sockets, tasks and clock created from here on belong to the node's runtime.
         let runtime = thread.as_ref().map_or(&application, NodeThread::runtime);
-        let runtime = seat.as_ref().map_or(runtime, |seat| &seat.thread().runtime).clone();
+        let runtime = reservation
+            .as_ref()
+            .map_or(runtime, |reservation| &reservation.thread().runtime)
+            .clone();
         let entered = runtime.enter();
         let (mailbox, inbox) = Mailbox::new(options.max_queue_bytes);
         let address = listen(&options, &store.identity, &*transport, &mailbox)?;
@@ -225,7 +228,7 @@ impl Startup {
         let parts = Parts { replica, store, blocking, machine, transport, clock, mailbox, inbox };
         // Only a state machine on another thread needs to be told the application's runtime.
         let application = (is_isolated || machine_type.own_thread).then_some(&application);
-        let (node, task) = parts.spawn(options, &self.events, application, seat);
+        let (node, task) = parts.spawn(options, &self.events, application, reservation);
         drop(entered);
         if let Some(thread) = thread {
             // This ties the thread to the application's runtime, whose shutdown ends the node.
@@ -235,10 +238,10 @@ impl Startup {
     }
 
     /// Reserves a group's number, and supplies its host's transport and journal. The reservation is
-    /// called a *seat*. Returns `None` for a standalone node.
-    async fn take_seat(&mut self) -> Result<Option<Seat>, StartError> {
+    /// called a *reservation*. Returns `None` for a standalone node.
+    async fn reserve_group(&mut self) -> Result<Option<Reservation>, StartError> {
         let Some((host, group)) = self.host.take() else { return Ok(None) };
-        let seat = host.seat(group, host.own.max_groups)?;
+        let reservation = host.reserve(group, host.own.max_groups)?;
         self.options.check_envelope_size(host.mux.transport.envelope_max())?;
         // A host that starts all its groups at once would make them miss their election timeouts.
         host.budgets.pace().await;
@@ -255,7 +258,7 @@ impl Startup {
         }
         self.policy.sleep = true;
         self.policy.group = Some(group);
-        Ok(Some(seat))
+        Ok(Some(reservation))
     }
 
     /// The settings that decide how the node bootstraps.
@@ -329,18 +332,22 @@ impl Parts {
         options: Options,
         events: &Arc<EventBus>,
         application: Option<&Handle>,
-        seat: Option<Seat>,
+        reservation: Option<Reservation>,
     ) -> (RunningNode, JoinHandle<()>) {
         let Self { replica, store, blocking, machine, transport, clock, mailbox, inbox } = self;
         let name = store.identity.name.clone();
         if !options.timers {
             tracing::warn!(node = name, "timers are off: none fires while this node leads");
         }
-        let scope = |seat: &Seat| {
-            if seat.host.own.group_metrics { Scope::Group(seat.group) } else { Scope::Summed }
+        let scope = |reservation: &Reservation| {
+            if reservation.host.own.group_metrics {
+                Scope::Group(reservation.group)
+            } else {
+                Scope::Summed
+            }
         };
-        let metrics = NodeMetrics::scoped(&name, seat.as_ref().map_or(Scope::Node, scope));
-        let host = seat.as_ref().map(|seat| Arc::clone(&seat.host));
+        let metrics = NodeMetrics::scoped(&name, reservation.as_ref().map_or(Scope::Node, scope));
+        let host = reservation.as_ref().map(|reservation| Arc::clone(&reservation.host));
         let budgets = host.as_ref().map(|host| &host.budgets);
         let (snapshots, pool) =
             budgets.map(|it| (Arc::clone(&it.snapshots), Arc::clone(&it.pool))).unzip();
@@ -383,8 +390,8 @@ impl Parts {
             Driver::new(replica, components, mailbox.clone(), clock, options.max_election_timeout);
         let (end, ended) = watch::channel(None);
         let stopper = Stopper { mailbox: mailbox.clone(), ended, workers, timeout };
-        if let Some(seat) = &seat {
-            seat.occupy(Running { status: watched.clone(), stopper: stopper.clone() });
+        if let Some(reservation) = &reservation {
+            reservation.occupy(Running { status: watched.clone(), stopper: stopper.clone() });
         }
         // The host's `stop` waits for this subscription, which lasts until the workers have ended.
         let host = host.map(|host| (host.working.subscribe(), host));
@@ -393,8 +400,8 @@ impl Parts {
         let task = tokio::spawn(async move {
             // If the task panics or is dropped, waiters see the channel close.
             let run = Box::pin(driver.run(inbox));
-            let result = match &seat {
-                Some(seat) => seat.thread().clone().run(run).await,
+            let result = match &reservation {
+                Some(reservation) => reservation.thread().clone().run(run).await,
                 None => run.await,
             };
             // The workers run on other threads. A paused clock would skip to the timeout of
@@ -402,7 +409,7 @@ impl Parts {
             let _hold = clock.hold(clock.now());
             // Free the group's number before announcing the end, so that a caller of `stop` can
             // start the group again at once.
-            drop(seat);
+            drop(reservation);
             end.send_replace(Some(result));
             // An isolated node's runtime ends with this task, and must outlive the workers.
             remaining.all_ended().await;

@@ -27,7 +27,7 @@ use crate::{
     link::Link,
     listener::Listener,
     lock::lock,
-    preamble::{Flags, Lane, Preamble, PreambleError, VERSIONS, Welcome, common_version},
+    preamble::{Flags, LaneKind, Preamble, PreambleError, VERSIONS, Welcome, common_version},
     refusal::{SecurityError, refuse},
     settings::connections_max,
     shared::Shared,
@@ -53,8 +53,8 @@ type Key = (Option<String>, u128);
 /// The first socket of a connection waits for the others.
 struct Waiting {
     /// The lanes that have arrived.
-    lanes: Vec<Lane>,
-    others: mpsc::UnboundedSender<(Lane, Socket)>,
+    lanes: Vec<LaneKind>,
+    others: mpsc::UnboundedSender<(LaneKind, Socket)>,
 }
 
 impl Acceptor {
@@ -63,7 +63,7 @@ impl Acceptor {
         let in_all = connections_max(settings);
         // An eighth of the connections stays free for other addresses.
         let per_address = settings.connections_per_address.min(in_all - in_all / 8);
-        let sockets = |connections: usize| connections.saturating_mul(Lane::ALL.len());
+        let sockets = |connections: usize| connections.saturating_mul(LaneKind::ALL.len());
         let admission = Admission::new(sockets(in_all), sockets(per_address));
         Arc::new(Self { shared, accepted, admission, waiting: Mutex::default() })
     }
@@ -189,8 +189,8 @@ impl Acceptor {
             return Ok(Vec::new());
         };
         let place = Place { acceptor: self, key };
-        let mut others = Vec::with_capacity(Lane::ALL.len());
-        while others.len() + 1 < Lane::ALL.len() {
+        let mut others = Vec::with_capacity(LaneKind::ALL.len());
+        while others.len() + 1 < LaneKind::ALL.len() {
             let other = tokio::select! {
                 // `meet` closes the channel if the same lane arrives twice.
                 other = receiver.recv() => other.ok_or(io::ErrorKind::UnexpectedEof)?,
@@ -217,9 +217,9 @@ impl Acceptor {
     fn meet(
         &self,
         key: &Key,
-        lane: Lane,
+        lane: LaneKind,
         socket: Socket,
-        others: mpsc::UnboundedSender<(Lane, Socket)>,
+        others: mpsc::UnboundedSender<(LaneKind, Socket)>,
     ) -> Option<Socket> {
         let mut waiting = lock(&self.waiting);
         let Some(first) = waiting.get_mut(key) else {
@@ -232,7 +232,7 @@ impl Acceptor {
             return None;
         }
         first.lanes.push(lane);
-        let is_last = first.lanes.len() == Lane::ALL.len();
+        let is_last = first.lanes.len() == LaneKind::ALL.len();
         // If the first socket has timed out, this one is closed, which the peer sees.
         let _ = first.others.send((lane, socket));
         if is_last {

@@ -15,8 +15,8 @@ use skiff_transport::{Connection, ConnectionError, Envelope, Inbox, NotSent, Sig
 use tokio::sync::oneshot;
 
 use crate::{
-    counters::count, inbound::Inbound, link::Link, lock::lock, registry::Key, shared::Shared,
-    state::State, strand::Ended,
+    counters::count, inbound::Inbound, lane::Ended, link::Link, lock::lock, registry::Key,
+    shared::Shared, state::State,
 };
 
 /// The handle. Closes when dropped.

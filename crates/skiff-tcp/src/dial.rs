@@ -26,7 +26,7 @@ use crate::{
     connection::Registered,
     counters::count,
     link::Link,
-    preamble::{Flags, Lane, Preamble, PreambleError, VERSIONS, Welcome},
+    preamble::{Flags, LaneKind, Preamble, PreambleError, VERSIONS, Welcome},
     refusal::SecurityError,
     shared::Shared,
     socket::{Socket, TLS_ALERT},
@@ -213,9 +213,9 @@ impl Dialler<'_> {
         // All preambles are sent first, because the listener sends no welcome before it has all
         // three.
         let (control, bulk, snapshots) = tokio::try_join!(
-            self.introduce(sockets.0, Lane::Control),
-            self.introduce(sockets.1, Lane::Bulk),
-            self.introduce(sockets.2, Lane::Snapshots),
+            self.introduce(sockets.0, LaneKind::Control),
+            self.introduce(sockets.1, LaneKind::Bulk),
+            self.introduce(sockets.2, LaneKind::Snapshots),
         )?;
         // Different nodes would each wait for the missing lanes, and the only error would be a
         // timeout.
@@ -254,9 +254,9 @@ impl Dialler<'_> {
             sleep(delay).await;
             greet(Socket::dial(address, self.shared.settings.connect_timeout).await?, lane).await
         };
-        let mut control = pin!(greet(control, Lane::Control));
-        let mut bulk = pin!(later(Lane::Bulk));
-        let mut snapshots = pin!(later(Lane::Snapshots));
+        let mut control = pin!(greet(control, LaneKind::Control));
+        let mut bulk = pin!(later(LaneKind::Bulk));
+        let mut snapshots = pin!(later(LaneKind::Snapshots));
         let mut lanes = [None, None, None];
         while lanes.iter().any(Option::is_none) {
             // A renewal must keep the link's number of sockets, so it opens no further ones.
@@ -276,7 +276,7 @@ impl Dialler<'_> {
     }
 
     /// Runs the TLS handshake, if any, and sends the preamble.
-    async fn introduce(&self, socket: Socket, lane: Lane) -> io::Result<Socket> {
+    async fn introduce(&self, socket: Socket, lane: LaneKind) -> io::Result<Socket> {
         let session = match &self.shared.tls {
             Some(tls) => tls.connect(&socket).await?,
             None => None,

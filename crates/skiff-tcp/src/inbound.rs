@@ -16,13 +16,13 @@ use skiff_transport::{
 use crate::{
     audit,
     counters::count,
+    lane::{Ended, Receiver},
     lock::lock,
     memory::Pool,
     refusal::Verdict,
     shared::Shared,
     socket::Socket,
     state::State,
-    strand::{Ended, Receiver},
 };
 
 /// The most channels whose groups a link remembers.

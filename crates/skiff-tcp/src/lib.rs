@@ -16,6 +16,7 @@ mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
 mod inbound;
+mod lane;
 mod link;
 mod listener;
 mod lock;
@@ -29,7 +30,6 @@ mod settings;
 mod shared;
 mod socket;
 mod state;
-mod strand;
 #[cfg(not(feature = "tls"))]
 #[path = "no_tls.rs"]
 mod tls;

@@ -1,7 +1,7 @@
 //! A connection while it is up.
 //!
 //! A heartbeat must not queue behind log entries, nor entries behind a snapshot. A node's link
-//! therefore has three sockets, called *lanes*; a client's has one. A `Strand` holds the socket and
+//! therefore has three sockets, called *lanes*; a client's has one. A `Lane` holds the socket and
 //! the send queue of one lane. Each lane has a reader task and a writer task, and one more task
 //! watches for timeouts. The first task that ends takes the whole link down.
 //!
@@ -24,11 +24,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     frame::Marker,
+    lane::{Ended, Lane, Receiver, Turn},
     outbox::Progress,
-    preamble::Lane,
+    preamble::LaneKind,
     settings::Settings,
     socket::Socket,
-    strand::{Ended, Receiver, Strand, Turn},
 };
 
 /// Keepalives are sent and checked this many times per idle timeout.
@@ -41,8 +41,8 @@ const LINGER: Duration = Duration::from_millis(50);
 pub(crate) struct Link {
     /// The connection ID of the preamble.
     pub(crate) id: u128,
-    /// One strand, or three in the order of [`Lane::ALL`].
-    strands: Vec<Strand>,
+    /// One lane, or three in the order of [`LaneKind::ALL`].
+    lanes: Vec<Lane>,
     /// Wakes the dialler to replace the sockets, after either side's TLS credentials have changed.
     renewal: Notify,
     /// Cancelled by `end`, after it has set `why_forbidden`.
@@ -51,11 +51,11 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Takes one socket, or three in the order of [`Lane::ALL`].
+    /// Takes one socket, or three in the order of [`LaneKind::ALL`].
     pub(crate) fn new(id: u128, sockets: Vec<Arc<Socket>>) -> Arc<Self> {
         Arc::new(Self {
             id,
-            strands: sockets.into_iter().map(Strand::new).collect(),
+            lanes: sockets.into_iter().map(Lane::new).collect(),
             renewal: Notify::new(),
             forbidden: CancellationToken::new(),
             why_forbidden: OnceLock::new(),
@@ -63,16 +63,16 @@ impl Link {
     }
 
     pub(crate) const fn is_single(&self) -> bool {
-        self.strands.len() == 1
+        self.lanes.len() == 1
     }
 
-    fn strand(&self, lane: Lane) -> &Strand {
-        &self.strands[if self.is_single() { 0 } else { lane.place() }]
+    fn lane(&self, kind: LaneKind) -> &Lane {
+        &self.lanes[if self.is_single() { 0 } else { kind.place() }]
     }
 
     /// All sockets in use, some of them twice.
     pub(crate) fn sockets(&self) -> Vec<Arc<Socket>> {
-        self.strands.iter().flat_map(Strand::sockets).collect()
+        self.lanes.iter().flat_map(Lane::sockets).collect()
     }
 
     /// Ends the link because its credentials are no longer acceptable.
@@ -86,7 +86,7 @@ impl Link {
     #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "plaintext has no credentials"))]
     pub(crate) fn request_renewal(&self, is_incoming: bool) {
         if is_incoming {
-            self.strand(Lane::Control).outbox.send_marker(Marker::Renew);
+            self.lane(LaneKind::Control).outbox.send_marker(Marker::Renew);
         } else {
             self.renewal.notify_one();
         }
@@ -94,7 +94,7 @@ impl Link {
 
     /// Whether a lane has a replacement socket from which it does not read yet.
     pub(crate) fn is_switching(&self) -> bool {
-        self.strands.iter().any(Strand::is_switching)
+        self.lanes.iter().any(Lane::is_switching)
     }
 
     /// Waits for a request that arrives while no replacement is in progress. Other requests can be
@@ -114,27 +114,26 @@ impl Link {
         let old = self.sockets();
         let new = sockets.first().and_then(|socket| socket.identity());
         let mut proven = old.iter().filter_map(|socket| socket.identity());
-        if sockets.len() != self.strands.len()
-            || proven.any(|old| new.is_some_and(|new| new != old))
+        if sockets.len() != self.lanes.len() || proven.any(|old| new.is_some_and(|new| new != old))
         {
             return Err(io::Error::other("the new sockets belong to another identity"));
         }
-        for (strand, socket) in self.strands.iter().zip(sockets) {
-            strand.set_next(socket.clone());
+        for (lane, socket) in self.lanes.iter().zip(sockets) {
+            lane.set_next(socket.clone());
             // The dialler switches first. The listener follows when it reads the `Switch` marker.
             if is_dialler {
-                strand.outbox.switch_to(&socket);
+                lane.outbox.switch_to(&socket);
             }
         }
         Ok(())
     }
 
     pub(crate) fn send(&self, envelope: &Envelope, settings: &Settings) -> Result<(), NotSent> {
-        self.strand(Lane::of(envelope)).outbox.send(envelope, settings)
+        self.lane(LaneKind::of(envelope)).outbox.send(envelope, settings)
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.strands.iter().map(|strand| strand.outbox.queued_bytes()).sum()
+        self.lanes.iter().map(|lane| lane.outbox.queued_bytes()).sum()
     }
 
     /// Sends and receives until the link ends. Nothing is delivered after this returns or is
@@ -148,23 +147,23 @@ impl Link {
         // Cancelled once the control lane has delivered its first message, the hello. The other
         // lanes wait for that, so that the node knows the sender of their messages.
         let greeted = CancellationToken::new();
-        for lane in Lane::ALL.into_iter().take(self.strands.len()) {
+        for kind in LaneKind::ALL.into_iter().take(self.lanes.len()) {
             let link = self.clone();
             let to = to.clone();
             let limit = settings.max_frame;
-            let turn = match lane {
-                Lane::Control => Turn::First(greeted.clone()),
-                Lane::Bulk | Lane::Snapshots => {
+            let turn = match kind {
+                LaneKind::Control => Turn::First(greeted.clone()),
+                LaneKind::Bulk | LaneKind::Snapshots => {
                     Turn::Second(greeted.clone(), settings.idle_timeout / 2)
                 }
             };
             parts.spawn(async move {
-                (Part::Reader, link.strand(lane).read(&*to, limit, turn, &link.renewal).await)
+                (Part::Reader, link.lane(kind).read(&*to, limit, turn, &link.renewal).await)
             });
             let link = self.clone();
             parts.spawn(async move {
-                let strand = link.strand(lane);
-                (Part::Other, Ended::Io(strand.outbox.write(&strand.reads).await))
+                let lane = link.lane(kind);
+                (Part::Other, Ended::Io(lane.outbox.write(&lane.reads).await))
             });
         }
         let link = self.clone();
@@ -174,7 +173,7 @@ impl Link {
             Some(Ok((part, Ended::Io(error)))) => {
                 // The peer's last messages may still be unread on the other lanes.
                 let ended = usize::from(part == Part::Reader);
-                let readers = self.strands.len() - ended;
+                let readers = self.lanes.len() - ended;
                 let _ = timeout(LINGER, readers_end(readers, &mut parts)).await;
                 Ended::Io(error)
             }
@@ -189,8 +188,8 @@ impl Link {
     /// Flushes and closes the sockets, even if they are still shared. A socket in the middle of a
     /// write closes when its writer ends.
     pub(crate) fn shut(&self) {
-        for strand in &self.strands {
-            strand.outbox.close();
+        for lane in &self.lanes {
+            lane.outbox.close();
         }
     }
 
@@ -199,13 +198,13 @@ impl Link {
     async fn watch(&self, settings: &Settings) -> Ended {
         let mut ticks = tokio::time::interval(settings.idle_timeout / CHECKS);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut watched: Vec<_> = self.strands.iter().map(Watched::new).collect();
+        let mut watched: Vec<_> = self.lanes.iter().map(Watched::new).collect();
         loop {
             if self.forbidden.run_until_cancelled(ticks.tick()).await.is_none() {
                 return Ended::Forbidden(self.why_forbidden.get().cloned().unwrap_or_default());
             }
             for one in &mut watched {
-                one.strand.expire_next();
+                one.lane.expire_next();
                 if let Some(ended) = one.check() {
                     return ended;
                 }
@@ -234,7 +233,7 @@ async fn readers_end(mut readers: usize, parts: &mut JoinSet<(Part, Ended)>) {
 
 /// A lane's counters at the previous check.
 struct Watched<'a> {
-    strand: &'a Strand,
+    lane: &'a Lane,
     reads: u64,
     /// The consecutive checks without a read.
     quiet: u32,
@@ -244,17 +243,17 @@ struct Watched<'a> {
 }
 
 impl<'a> Watched<'a> {
-    fn new(strand: &'a Strand) -> Self {
-        Self { strand, reads: 0, quiet: 0, progress: Progress::default(), stuck: 0 }
+    fn new(lane: &'a Lane) -> Self {
+        Self { lane, reads: 0, quiet: 0, progress: Progress::default(), stuck: 0 }
     }
 
     /// Queues a keepalive if the lane has sent nothing since the previous check. Returns the reason
     /// to end the link if the lane has been silent or stalled for the idle timeout.
     fn check(&mut self) -> Option<Ended> {
-        let reads = self.strand.reads.load(Ordering::Relaxed);
+        let reads = self.lane.reads.load(Ordering::Relaxed);
         self.quiet = if reads == self.reads { self.quiet + 1 } else { 0 };
         self.reads = reads;
-        let progress = self.strand.outbox.progress();
+        let progress = self.lane.outbox.progress();
         // With TLS, `written` grows only when a whole write has reached the kernel. On a slow
         // network, only `encrypted` may show progress.
         let moved = progress.unsent == 0
@@ -262,7 +261,7 @@ impl<'a> Watched<'a> {
                 != (self.progress.written, self.progress.encrypted);
         self.stuck = if moved { 0 } else { self.stuck + 1 };
         if progress.written == self.progress.written {
-            self.strand.outbox.ping();
+            self.lane.outbox.ping();
         }
         self.progress = progress;
         if self.quiet > CHECKS {

@@ -14,7 +14,7 @@ pub const VERSIONS: RangeInclusive<u16> = 1..=1;
 
 /// The kind of traffic on one socket of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lane {
+pub(crate) enum LaneKind {
     /// Heartbeats, votes and all other messages that the other lanes do not carry.
     Control = 0,
     /// Log entries, and large requests and answers.
@@ -23,7 +23,7 @@ pub(crate) enum Lane {
     Snapshots = 2,
 }
 
-impl Lane {
+impl LaneKind {
     /// All lanes, in the order of their numbers on the wire.
     pub(crate) const ALL: [Self; 3] = [Self::Control, Self::Bulk, Self::Snapshots];
 
@@ -67,7 +67,7 @@ impl Flags {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Preamble {
     pub(crate) versions: RangeInclusive<u16>,
-    pub(crate) lane: Lane,
+    pub(crate) lane: LaneKind,
     pub(crate) flags: Flags,
     /// Random: joins the sockets of one connection.
     pub(crate) connection: u128,
@@ -92,7 +92,7 @@ pub(crate) enum PreambleError {
     #[error("the peer sent data before the handshake completed")]
     Early,
     #[error("unknown socket lane {0} in the handshake")]
-    Lane(u8),
+    LaneKind(u8),
     #[error("no common protocol version: the peer supports {}, this build {}", describe(theirs), describe(&VERSIONS))]
     Version { theirs: RangeInclusive<u16> },
 }
@@ -121,7 +121,8 @@ impl Preamble {
         check(bytes)?;
         let versions = number(bytes, 8)..=number(bytes, 10);
         common_version(&versions)?;
-        let lane = *Lane::ALL.get(usize::from(bytes[12])).ok_or(PreambleError::Lane(bytes[12]))?;
+        let lane =
+            *LaneKind::ALL.get(usize::from(bytes[12])).ok_or(PreambleError::LaneKind(bytes[12]))?;
         let mut connection = [0; 16];
         connection.copy_from_slice(&bytes[16..32]);
         Ok(Self {
@@ -196,7 +197,12 @@ mod tests {
     use super::*;
 
     fn preamble(versions: RangeInclusive<u16>) -> Preamble {
-        Preamble { versions, lane: Lane::Bulk, flags: Flags::default(), connection: 0x0102_0304 }
+        Preamble {
+            versions,
+            lane: LaneKind::Bulk,
+            flags: Flags::default(),
+            connection: 0x0102_0304,
+        }
     }
 
     /// The bytes, one by one: a change here is another protocol.
@@ -253,6 +259,6 @@ mod tests {
         let mut bytes = preamble(1..=1).encode();
         bytes[12] = 9;
         seal(&mut bytes);
-        assert_eq!(Preamble::decode(&bytes), Err(PreambleError::Lane(9)));
+        assert_eq!(Preamble::decode(&bytes), Err(PreambleError::LaneKind(9)));
     }
 }

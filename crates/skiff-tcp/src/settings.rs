@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use crate::{platform, preamble::Lane, tls::Tls};
+use crate::{platform, preamble::LaneKind, tls::Tls};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -47,7 +47,7 @@ pub(crate) fn connections_max(settings: &Settings) -> usize {
     let files = platform::open_files_max();
     let files = files.map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX));
     // Each takes a socket for each lane.
-    settings.connections.min(files / 4 * 3 / Lane::ALL.len()).max(1)
+    settings.connections.min(files / 4 * 3 / LaneKind::ALL.len()).max(1)
 }
 
 /// The limit of client connections, which leaves some for the members.
@@ -58,5 +58,5 @@ pub(crate) fn clients_max(settings: &Settings) -> usize {
 
 /// The limit of accepted sockets.
 pub(crate) fn sockets_max(settings: &Settings) -> usize {
-    connections_max(settings).saturating_mul(Lane::ALL.len())
+    connections_max(settings).saturating_mul(LaneKind::ALL.len())
 }

@@ -16,7 +16,7 @@ use skiff_wal::journal::Journal;
 use tokio::{runtime::Handle, sync::watch, task::spawn_blocking};
 
 use super::{
-    Host, front,
+    Host, handler,
     hosting::{HostOptions, Hosting, Register},
     monitor,
     mux::Mux,
@@ -178,7 +178,7 @@ impl HostBuilder {
             working: watch::Sender::default(),
             has_stopped,
         });
-        host.mux.listen(local, front::of(&host))?;
+        host.mux.listen(local, handler::of(&host))?;
         monitor::spawn(&host);
         space::spawn(&host);
         sweep::spawn(&host);

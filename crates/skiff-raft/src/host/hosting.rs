@@ -65,7 +65,11 @@ impl Hosting {
     }
 
     /// Reserves a group's number, unless `limit` numbers are taken.
-    pub(crate) fn seat(self: &Arc<Self>, group: u64, limit: usize) -> Result<Seat, HostError> {
+    pub(crate) fn reserve(
+        self: &Arc<Self>,
+        group: u64,
+        limit: usize,
+    ) -> Result<Reservation, HostError> {
         let mut register = lock(&self.register);
         if register.is_stopping {
             return Err(HostError::Stopped);
@@ -75,7 +79,7 @@ impl Hosting {
             return Err(HostError::TooManyGroups { limit });
         }
         register.groups.insert(group, None);
-        Ok(Seat { host: Arc::clone(self), group })
+        Ok(Reservation { host: Arc::clone(self), group })
     }
 
     /// Refuses the options of a group that belong to its host.
@@ -120,12 +124,12 @@ impl Hosting {
 }
 
 /// The exclusive use of a group's number on a host.
-pub(crate) struct Seat {
+pub(crate) struct Reservation {
     pub(crate) host: Arc<Hosting>,
     pub(crate) group: u64,
 }
 
-impl Seat {
+impl Reservation {
     pub(crate) fn thread(&self) -> &Turns {
         // Hashed, so that numbers with a common stride also spread over the threads.
         let hash = xxhash_rust::xxh3::xxh3_64(&self.group.to_le_bytes()).to_le_bytes()[0];
@@ -138,7 +142,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for Reservation {
     fn drop(&mut self) {
         // A driver that panics does not shut its transport down.
         self.host.mux.stop_accepting(self.group);

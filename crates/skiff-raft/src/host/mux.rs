@@ -20,7 +20,7 @@
 //! ```
 //!
 //! On a trunk, an envelope's `group` field holds the number of its channel, not of its group. Number
-//! 0 belongs to no channel, and leads to the host's [`Front`].
+//! 0 belongs to no channel, and leads to the host's [`HostHandler`].
 //!
 //! - `channels` has the protocol, as a state machine without I/O that queues effects.
 //! - `trunk` feeds that state machine from the real connection, and runs its effects in order.
@@ -52,7 +52,7 @@ use skiff_replica::transport::{
     Accepted, Connection, ConnectionError, Local, TlsStatus, Transport, TransportError,
 };
 
-pub(crate) use self::trunk::{Front, answer};
+pub(crate) use self::trunk::{HostHandler, answer};
 use self::{
     channels::{Listener, Listeners},
     trunk::Trunk,
@@ -83,17 +83,17 @@ impl Mux {
         })
     }
 
-    /// Starts listening. `front` receives the envelopes that belong to no channel.
+    /// Starts listening. `handler` receives the envelopes that belong to no channel.
     pub(crate) fn listen(
         self: &Arc<Self>,
         local: Local,
-        front: Front,
+        handler: HostHandler,
     ) -> Result<(), TransportError> {
         // The transport owns the callback, so a strong reference would form a cycle.
         let mux = Arc::downgrade(self);
         let accepted = Accepted::new(move |connection| {
             if let Some(mux) = mux.upgrade() {
-                mux.accept(connection, Arc::clone(&front));
+                mux.accept(connection, Arc::clone(&handler));
             }
         });
         let address = self.transport.open(local, accepted)?;
@@ -127,8 +127,8 @@ impl Mux {
         }
     }
 
-    fn accept(&self, connection: Arc<dyn Connection>, front: Front) {
-        let trunk = Trunk::accepted(connection, Arc::clone(&self.listeners), front);
+    fn accept(&self, connection: Arc<dyn Connection>, handler: HostHandler) {
+        let trunk = Trunk::accepted(connection, Arc::clone(&self.listeners), handler);
         let mut trunks = lock(&self.accepted);
         trunks.retain(|trunk| !trunk.has_ended());
         trunks.push(Arc::clone(&trunk));

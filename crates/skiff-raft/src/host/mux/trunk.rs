@@ -43,7 +43,7 @@ const EFFECTS_KEPT: usize = 16;
 const STANDALONE: &str = "it is a standalone node, not a host of groups; check the address";
 
 /// Receives a message that belongs to no channel, and the function that replies.
-pub(crate) type Front = Arc<dyn Fn(Body, Box<dyn FnOnce(Body) + Send>) + Send + Sync>;
+pub(crate) type HostHandler = Arc<dyn Fn(Body, Box<dyn FnOnce(Body) + Send>) + Send + Sync>;
 
 pub(super) struct Trunk {
     connection: Arc<dyn Connection>,
@@ -52,7 +52,7 @@ pub(super) struct Trunk {
     /// Empty for a dialled connection, on which the peer opens no channels.
     listeners: Arc<Listeners>,
     /// `None` for a dialled connection.
-    front: Option<Front>,
+    handler: Option<HostHandler>,
     /// Runs the delayed work. The callers of a channel need not be on a runtime.
     runtime: Handle,
     state: Mutex<State>,
@@ -75,9 +75,9 @@ impl Trunk {
     pub(super) fn accepted(
         connection: Arc<dyn Connection>,
         listeners: Arc<Listeners>,
-        front: Front,
+        handler: HostHandler,
     ) -> Arc<Self> {
-        Arc::new(Self { listeners, front: Some(front), ..Self::new(connection) })
+        Arc::new(Self { listeners, handler: Some(handler), ..Self::new(connection) })
     }
 
     pub(super) fn dialled(connection: Arc<dyn Connection>, address: &str) -> Arc<Self> {
@@ -91,7 +91,7 @@ impl Trunk {
             connection,
             address: String::new(),
             listeners: Arc::default(),
-            front: None,
+            handler: None,
             runtime: Handle::current(),
             state: Mutex::default(),
             delayed: Mutex::default(),
@@ -177,11 +177,11 @@ impl Trunk {
     }
 
     fn receive_outside_channels(self: &Arc<Self>, body: Body) {
-        if let Some(front) = &self.front {
+        if let Some(handler) = &self.handler {
             let trunk = Arc::clone(self);
             // If the reply cannot be sent, the request times out.
             let reply = move |body| _ = trunk.send(NO_CHANNEL, body);
-            front(body, Box::new(reply));
+            handler(body, Box::new(reply));
             return;
         }
         // A host answers a dialler of channels only on those, so the peer is a standalone node. The
@@ -219,7 +219,7 @@ impl Trunk {
     fn delay(self: &Arc<Self>, control: Control) {
         let mut delayed = lock(&self.delayed);
         // A dialler that keeps opening channels without reading the replies must not fill the memory.
-        let is_accepted = self.front.is_some();
+        let is_accepted = self.handler.is_some();
         if is_accepted && delayed.len() >= CHANNELS_MAX {
             drop(delayed);
             self.connection.close();

@@ -10,13 +10,13 @@ use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use super::{
     hosting::Hosting,
-    mux::{Front, answer},
+    mux::{HostHandler, answer},
 };
 
 /// The most status requests that are served at once. Each visits every group.
 const STATUSES_MAX: usize = 8;
 
-pub(super) fn of(host: &Arc<Hosting>) -> Front {
+pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
     // Weak, because the host owns its connections and so this function.
     let host = Arc::downgrade(host);
     let statuses = Arc::new(Semaphore::new(STATUSES_MAX));

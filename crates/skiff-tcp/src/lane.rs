@@ -78,7 +78,7 @@ pub(crate) enum Ended {
 }
 
 #[derive(Debug)]
-pub(crate) struct Strand {
+pub(crate) struct Lane {
     pub(crate) outbox: Outbox,
     /// The number of reads. The link counts the peer as silent while this does not grow.
     pub(crate) reads: AtomicU64,
@@ -100,7 +100,7 @@ pub(crate) enum Turn {
     Second(CancellationToken, Duration),
 }
 
-impl Strand {
+impl Lane {
     pub(crate) fn new(socket: Arc<Socket>) -> Self {
         let outbox = Outbox::new(socket.clone());
         Self { outbox, reads: AtomicU64::new(0), input: Mutex::new(Input { socket, next: None }) }
