@@ -39,7 +39,7 @@ use tokio::{
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::builder::HostBuilder;
-use self::hosting::Hosting;
+use self::hosting::{Group, Hosting};
 use crate::{
     driver::shutdown::SNAPSHOT_TIMEOUT,
     error::{HostError, NodeError},
@@ -100,7 +100,7 @@ impl Host {
     /// interval is 300 ms and the election timeout 1 to 2 s, since a host may have thousands awake.
     pub fn group(&self, group: u64) -> Builder {
         let [low, high, ..] = xxh3_64_with_seed(self.id().as_bytes(), group).to_le_bytes();
-        Builder::hosted(Arc::clone(&self.0), group)
+        Builder::hosted(Group { host: Arc::clone(&self.0), number: group })
             .id(self.id())
             .cluster(&self.0.options.cluster)
             .heartbeat_interval(Duration::from_millis(300))

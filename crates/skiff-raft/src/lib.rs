@@ -13,6 +13,7 @@ mod host;
 mod interrupt;
 mod node;
 mod options;
+mod placement;
 mod problem;
 mod random;
 pub mod recover;

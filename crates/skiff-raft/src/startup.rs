@@ -5,8 +5,8 @@
 //! 1. A group reserves its number on its host, so that it cannot start twice.
 //! 2. The store is opened, which locks the data directory and yields the node's identity.
 //! 3. The state machine is opened. Its files may be in that directory.
-//! 4. The node's runtime is chosen: the application's, a thread of its own, or a host's thread.
-//! 5. The transport listens on that runtime, under the node's identity, and the replica is created.
+//! 4. The node's `placement` is chosen: the application's runtime, a thread of its own, or a host.
+//! 5. The transport listens there, under the node's identity, and the replica is created.
 //!
 //! `Parts::spawn` then builds the driver's components and starts its task.
 
@@ -29,7 +29,7 @@ use skiff_replica::{
 };
 use skiff_tcp::TcpTransport;
 use skiff_wal::{DiskPersistence, backup::is_recovery_interrupted, disk::files::FileDisk};
-use tokio::{runtime::Handle, sync::watch, task::JoinHandle, time::timeout_at};
+use tokio::{runtime::Handle, sync::watch, time::timeout_at};
 
 use crate::{
     clock::{Clock, PauseProbe, nanos},
@@ -37,25 +37,25 @@ use crate::{
         Components, Driver,
         applied::AppliedLog,
         callers::Callers,
-        machine::{Hooks, Initial, MachineLane, MachineSlot, MachineSource},
+        machine::{Hooks, Initial, MachineLane, MachineSetup, MachineSlot, MachineSource},
         mailbox::{Mailbox, Message, Receiver},
         network::Network,
         publisher::{Publisher, ReadPermits},
         shutdown::{Stopper, stop_timeout},
         storage::{Blocking, Storage},
-        wakeups::{Relay, Wakeups},
+        wakeups::Wakeups,
     },
     error::StartError,
     host::{
-        hosting::{Hosting, Reservation, Running},
+        hosting::{Group, Reservation, Running},
         share::Share,
     },
     options::{Options, OptionsError},
+    placement::{DriverTask, Placement},
     random::{random_u64, random_u128},
     recover::RecoverError,
     status::Status,
-    telemetry::{EventBus, NodeMetrics, RequestCounters, Scope, Telemetry},
-    threads::NodeThread,
+    telemetry::{EventBus, NodeMetrics, RequestCounters, Telemetry},
 };
 
 /// Intervals are capped at one year, because other timeouts are multiples of them.
@@ -134,8 +134,7 @@ pub(crate) struct Startup {
     pub(crate) policy: Policy,
     /// Whether the node only initialises its storage; see `for_init`.
     pub(crate) is_init: bool,
-    /// For a group, its host and its number.
-    pub(crate) host: Option<(Arc<Hosting>, u64)>,
+    pub(crate) group: Option<Group>,
 }
 
 impl Startup {
@@ -199,48 +198,42 @@ impl Startup {
 
         // With a paused clock, the callers' timeouts would not wait for a node in real time.
         let is_real_time = !transport.is_in_process() && !probe.is_paused();
-        let is_isolated = reservation.is_some() || options.isolated.unwrap_or(is_real_time);
-        let thread = (is_isolated && reservation.is_none()).then(NodeThread::spawn).transpose();
-        let thread = thread.map_err(|error| StartError::Thread { reason: error.to_string() })?;
+        let is_isolated = options.isolated.unwrap_or(is_real_time);
+        let placement = Placement::new(application, reservation, is_isolated)?;
         // The sockets, tasks and clock created from here on belong to the node's runtime.
-        let runtime = thread.as_ref().map_or(&application, NodeThread::runtime);
-        let runtime = reservation
-            .as_ref()
-            .map_or(runtime, |reservation| &reservation.thread().runtime)
-            .clone();
-        let entered = runtime.enter();
+        let runtime = placement.runtime().clone();
+        let _entered = runtime.enter();
         let (mailbox, inbox) = Mailbox::new(options.max_queue_bytes);
         let address = listen(&options, &store.identity, &*transport, &mailbox)?;
         // The private network of an initialisation has no address that later peers could use.
         if !self.is_init {
             settings.address = address.unwrap_or_default();
         }
-        let clock =
-            if is_isolated || is_real_time { Clock::start_system() } else { Clock::start() };
+        let clock = placement.start_clock(is_real_time);
         let mut replica = Replica::with_policy(clock.now(), settings, self.policy, start)
             .inspect_err(|_| transport.shutdown())?;
         for input in initial_inputs(&options, self.joined) {
             replica.step(clock.now(), input);
         }
 
-        let machine = (machine, self.hooks);
-        let blocking = provider.blocking;
-        let parts = Parts { replica, store, blocking, machine, transport, clock, mailbox, inbox };
-        // Only a state machine on another thread needs to be told the application's runtime.
-        let application = (is_isolated || machine_type.own_thread).then_some(&application);
-        let (node, task) = parts.spawn(options, &self.events, application, reservation);
-        drop(entered);
-        if let Some(thread) = thread {
-            // This ties the thread to the application's runtime, whose shutdown ends the node.
-            thread.run_until(task);
-        }
-        Ok(node)
+        let parts = Parts {
+            replica,
+            store,
+            blocking: provider.blocking,
+            machine,
+            hooks: self.hooks,
+            transport,
+            clock,
+            mailbox,
+            inbox,
+        };
+        Ok(parts.spawn(options, &self.events, placement))
     }
 
-    /// Reserves a group's number, and supplies its host's transport and journal. The reservation is
-    /// called a *reservation*. Returns `None` for a standalone node.
+    /// Reserves a group's number, and supplies its host's transport and journal. Returns `None` for a
+    /// standalone node.
     async fn reserve_group(&mut self) -> Result<Option<Reservation>, StartError> {
-        let Some((host, group)) = self.host.take() else { return Ok(None) };
+        let Some(Group { host, number: group }) = self.group.take() else { return Ok(None) };
         let reservation = host.reserve(group, host.own.max_groups)?;
         self.options.check_envelope_size(host.mux.transport.envelope_max())?;
         // A host that starts all its groups at once would make them miss their election timeouts.
@@ -314,7 +307,8 @@ struct Parts {
     replica: Replica,
     store: Store,
     blocking: Blocking,
-    machine: (Initial, Hooks),
+    machine: Initial,
+    hooks: Hooks,
     transport: Arc<dyn Transport>,
     clock: Clock,
     mailbox: Mailbox,
@@ -322,37 +316,21 @@ struct Parts {
 }
 
 impl Parts {
-    /// Builds the driver's components, and spawns the driver on the current runtime. `application`
-    /// is the callers' runtime, if the state machine gets its own thread.
-    ///
-    /// Returns the state for the node's handles, and a task that ends after the driver and all its
-    /// background workers.
-    fn spawn(
-        self,
-        options: Options,
-        events: &Arc<EventBus>,
-        application: Option<&Handle>,
-        reservation: Option<Reservation>,
-    ) -> (RunningNode, JoinHandle<()>) {
-        let Self { replica, store, blocking, machine, transport, clock, mailbox, inbox } = self;
+    /// Builds the driver's components, and spawns the driver. Returns the state for the node's
+    /// handles.
+    fn spawn(self, options: Options, events: &Arc<EventBus>, placement: Placement) -> RunningNode {
+        let Self { replica, store, blocking, machine, hooks, transport, clock, mailbox, inbox } =
+            self;
         let name = store.identity.name.clone();
         if !options.timers {
             tracing::warn!(node = name, "timers are off: none fires while this node leads");
         }
-        let scope = |reservation: &Reservation| {
-            if reservation.host.own.group_metrics {
-                Scope::Group(reservation.group)
-            } else {
-                Scope::Summed
-            }
-        };
-        let metrics = NodeMetrics::scoped(&name, reservation.as_ref().map_or(Scope::Node, scope));
-        let host = reservation.as_ref().map(|reservation| Arc::clone(&reservation.host));
-        let budgets = host.as_ref().map(|host| &host.budgets);
-        let (snapshots, pool) =
-            budgets.map(|it| (Arc::clone(&it.snapshots), Arc::clone(&it.pool))).unzip();
+        let metrics = NodeMetrics::scoped(&name, placement.metrics_scope());
+        let budgets = placement.budgets();
+        let snapshots = budgets.map(|it| Arc::clone(&it.snapshots));
         let share = budgets.map(|it| Share::new(Arc::clone(it), options.max_queue_bytes));
-        let timeout = stop_timeout(&options, machine.0.machine_type().is_durable);
+        let machine_type = machine.machine_type();
+        let timeout = stop_timeout(&options, machine_type.is_durable);
         let (status, watched) = watch::channel(Status::of(&replica));
         let calls = metrics.local.clone();
         let intake = budgets.map(|it| it.intake.clone()).unwrap_or_default();
@@ -365,20 +343,11 @@ impl Parts {
         );
         let storage = Storage::new(store, blocking, snapshots, clock, mailbox.clone(), &metrics);
         let workers = storage.workers().watch();
-        let remaining = storage.workers().watch();
-        let relay = application.filter(|_| host.is_none()).map(Relay::spawn);
-        let own_thread = application.map(|runtime| (runtime, relay.clone(), pool));
-        let machine = MachineLane::new(
-            (machine.0, machine.1, &options),
-            own_thread,
-            clock,
-            &storage,
-            &mailbox,
-            events.clone(),
-            &metrics,
-        );
+        let executor = placement.executor(machine_type.own_thread);
+        let callers = Callers::new(calls.clone(), Wakeups::new(executor.relay()));
+        let setup = MachineSetup { initial: machine, hooks, options: &options, executor };
+        let machine = MachineLane::new(setup, clock, &storage, &mailbox, events.clone(), &metrics);
         let slot = machine.slot();
-        let callers = Callers::new(calls.clone(), Wakeups::new(relay));
         let telemetry = Telemetry::new(metrics, events.clone(), status);
         let applied = machine.applied_log();
         let publisher = Publisher::new(clock, Arc::clone(&applied));
@@ -389,33 +358,11 @@ impl Parts {
         let driver =
             Driver::new(replica, components, mailbox.clone(), clock, options.max_election_timeout);
         let (end, ended) = watch::channel(None);
+        let driver = Box::pin(Box::new(driver).run(inbox));
+        let task = DriverTask { driver, clock, end, workers: workers.clone() };
         let stopper = Stopper { mailbox: mailbox.clone(), ended, workers, timeout };
-        if let Some(reservation) = &reservation {
-            reservation.occupy(Running { status: watched.clone(), stopper: stopper.clone() });
-        }
-        // The host's `stop` waits for this subscription, which lasts until the workers have ended.
-        let host = host.map(|host| (host.working.subscribe(), host));
-        // Each enclosing future would otherwise reserve space for a copy.
-        let driver = Box::new(driver);
-        let task = tokio::spawn(async move {
-            // If the task panics or is dropped, waiters see the channel close.
-            let run = Box::pin(driver.run(inbox));
-            let result = match &reservation {
-                Some(reservation) => reservation.thread().clone().run(run).await,
-                None => run.await,
-            };
-            // The workers run on other threads. A paused clock would skip to the timeout of
-            // `Node::stop` while this task waits for them.
-            let _hold = clock.hold(clock.now());
-            // Free the group's number before announcing the end, so that a caller of `stop` can
-            // start the group again at once.
-            drop(reservation);
-            end.send_replace(Some(result));
-            // An isolated node's runtime ends with this task, and must outlive the workers.
-            remaining.all_ended().await;
-            drop(host);
-        });
-        let node = RunningNode {
+        placement.spawn(task, Running { status: watched.clone(), stopper: stopper.clone() });
+        RunningNode {
             name,
             options,
             mailbox,
@@ -427,8 +374,7 @@ impl Parts {
             events: Arc::downgrade(events),
             status: watched,
             stopper,
-        };
-        (node, task)
+        }
     }
 }
 

@@ -75,8 +75,45 @@ use crate::{
 /// the state machine's files are free for a restart. A stuck thread is left behind.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The callers' runtime, and either a relay to it or a host's pool.
-type Application<'a> = (&'a Handle, Option<Relay>, Option<Arc<Pool>>);
+/// Where a state machine runs. `application` is the callers' runtime, which is also the current one
+/// for the state machine's code.
+pub(crate) enum Executor {
+    /// A task on the driver's runtime.
+    Task,
+    /// A thread of its own, which wakes the callers through `relay`.
+    Thread { application: Handle, relay: Relay },
+    /// A host's threads.
+    Pool { application: Handle, pool: Arc<Pool> },
+}
+
+impl Executor {
+    /// The relay that takes the node's wake-ups to its callers, if it has one.
+    pub(crate) fn relay(&self) -> Option<Relay> {
+        match self {
+            Self::Thread { relay, .. } => Some(relay.clone()),
+            Self::Task | Self::Pool { .. } => None,
+        }
+    }
+
+    /// The setting of a state machine that leaves the driver's runtime, and the means to await its end.
+    fn into_own_thread(self) -> Option<(OwnThread, ExitWait)> {
+        let (runtime, pool) = match self {
+            Self::Task => return None,
+            Self::Thread { application, .. } => (application, None),
+            Self::Pool { application, pool } => (application, Some(pool)),
+        };
+        let (running, exit) = ExitWait::new(EXIT_TIMEOUT);
+        Some((OwnThread { runtime, subscriber: threads::subscriber(), pool, running }, exit))
+    }
+}
+
+/// A state machine, and how to run it.
+pub(crate) struct MachineSetup<'a> {
+    pub(crate) initial: Initial,
+    pub(crate) hooks: Hooks,
+    pub(crate) options: &'a Options,
+    pub(crate) executor: Executor,
+}
 
 /// The state machine that a node starts with.
 pub(crate) enum Initial {
@@ -154,28 +191,20 @@ pub(crate) struct MachineLane {
 }
 
 impl MachineLane {
-    /// With `application`, the state machine runs in that pool or on its own thread, and serves
-    /// callers on that runtime. Otherwise it is a task on the current runtime.
+    /// Starts the state machine's task, or the task that waits to open a deferred state machine.
     pub(crate) fn new(
-        (initial, hooks, options): (Initial, Hooks, &Options),
-        application: Option<Application<'_>>,
+        setup: MachineSetup<'_>,
         clock: Clock,
         storage: &Storage,
         mailbox: &Mailbox,
         events: Arc<EventBus>,
         metrics: &NodeMetrics,
     ) -> Self {
+        let MachineSetup { initial, hooks, options, executor } = setup;
         let machine_type = initial.machine_type();
         let (work, queue) = mpsc::unbounded_channel();
-        let own_thread = |(runtime, pool): (&Handle, _)| {
-            let (running, exit) = ExitWait::new(EXIT_TIMEOUT);
-            let runtime = runtime.clone();
-            let subscriber = threads::subscriber();
-            (OwnThread { runtime, subscriber, pool, running }, exit)
-        };
-        let (runtime, relay) =
-            application.map(|(runtime, relay, pool)| ((runtime, pool), relay)).unzip();
-        let (own_thread, thread) = runtime.map(own_thread).unzip();
+        let relay = executor.relay();
+        let (own_thread, thread) = executor.into_own_thread().unzip();
         let emits = machine_type.emits;
         let is_abandoned = Arc::default();
         let applied = Arc::new(AppliedLog::new(emits));
@@ -191,7 +220,7 @@ impl MachineLane {
             let interrupt = interrupt.clone();
             let files = Arc::clone(&files);
             let mailbox = mailbox.clone();
-            let wakeups = Wakeups::new(relay.flatten());
+            let wakeups = Wakeups::new(relay);
             let is_abandoned = Arc::clone(&is_abandoned);
             let applied = Arc::clone(&applied);
             let done = metrics.local.done.clone();

@@ -123,6 +123,12 @@ impl Hosting {
     }
 }
 
+/// A group that a builder is configuring.
+pub(crate) struct Group {
+    pub(crate) host: Arc<Hosting>,
+    pub(crate) number: u64,
+}
+
 /// The exclusive use of a group's number on a host.
 pub(crate) struct Reservation {
     pub(crate) host: Arc<Hosting>,

@@ -19,7 +19,7 @@ use super::{Node, events::Events};
 use crate::{
     driver::machine::{Hooks, MachineSource},
     error::StartError,
-    host::hosting::Hosting,
+    host::hosting::Group,
     options::{Options, OptionsError},
     startup::{Provider, Startup},
     telemetry::EventBus,
@@ -38,8 +38,8 @@ pub struct Builder<M: Snapshots = Stateless> {
     transport: Option<Arc<dyn Transport>>,
     persistence: Option<Provider>,
     hooks: Hooks,
-    /// The host and the number of a group.
-    host: Option<(Arc<Hosting>, u64)>,
+    /// `None` for a standalone node.
+    group: Option<Group>,
     typed: PhantomData<fn() -> M>,
 }
 
@@ -50,8 +50,8 @@ impl<M: Snapshots> fmt::Debug for Builder<M> {
 }
 
 impl Builder {
-    pub(crate) fn hosted(host: Arc<Hosting>, group: u64) -> Self {
-        Self { host: Some((host, group)), ..Self::new() }
+    pub(crate) fn hosted(group: Group) -> Self {
+        Self { group: Some(group), ..Self::new() }
     }
 
     pub(crate) fn new() -> Self {
@@ -61,7 +61,7 @@ impl Builder {
             machine: MachineSource::ready(Stateless),
             transport: None,
             persistence: None,
-            host: None,
+            group: None,
             hooks: Hooks::default(),
             typed: PhantomData,
         }
@@ -87,14 +87,14 @@ impl<M: Snapshots> Builder<M> {
     }
 
     fn with_machine<N: Snapshots>(self, machine: MachineSource) -> Builder<N> {
-        let Self { options, has_cluster, transport, persistence, host, .. } = self;
+        let Self { options, has_cluster, transport, persistence, group, .. } = self;
         Builder {
             options,
             has_cluster,
             machine,
             transport,
             persistence,
-            host,
+            group,
             hooks: Hooks::default(),
             typed: PhantomData,
         }
@@ -151,9 +151,9 @@ impl<M: Snapshots> Builder<M> {
     ///
     /// If an option is invalid, or two options conflict.
     pub fn build(mut self) -> Result<Idle<M>, OptionsError> {
-        if let Some((host, group)) = &self.host {
+        if let Some(Group { host, number }) = &self.group {
             host.check(&self.options, self.transport.is_some())?;
-            if *group == 0 {
+            if *number == 0 {
                 return Err(OptionsError::Zero("a group's number"));
             }
             // A group listens at its host's address.
@@ -199,7 +199,7 @@ impl<M: Snapshots> Builder<M> {
     /// [`StartError::AlreadyInitialised`] if the storage holds a cluster's data; otherwise as
     /// [`start`](Self::start).
     pub async fn init(self) -> Result<InstanceId, StartError> {
-        let has_journal = self.host.as_ref().is_some_and(|(host, _)| host.journal().is_some());
+        let has_journal = self.group.as_ref().is_some_and(|group| group.host.journal().is_some());
         if self.persistence.is_none() && self.options.data_dir.is_none() && !has_journal {
             return Err(OptionsError::InitWithoutStorage.into());
         }
@@ -276,7 +276,7 @@ impl<M: Snapshots> Idle<M> {
 
     fn into_startup(self) -> Startup {
         let Self { builder, events, joined } = self;
-        let Builder { options, machine, transport, persistence, hooks, host, .. } = builder;
+        let Builder { options, machine, transport, persistence, hooks, group, .. } = builder;
         let mut policy = Policy::new::<M>();
         policy.local_commands_checked = M::Command::ENCODE_CHECKS;
         Startup {
@@ -284,7 +284,7 @@ impl<M: Snapshots> Idle<M> {
             machine,
             transport,
             persistence,
-            host,
+            group,
             hooks,
             events,
             joined,
