@@ -110,7 +110,7 @@ use self::{
     network::Network,
     publisher::Publisher,
     storage::Storage,
-    ticks::TICK_INTERVAL,
+    ticks::{Activity, TICK_INTERVAL},
 };
 use crate::{
     clock::{Clock, nanos, unix_time},
@@ -153,10 +153,7 @@ pub(crate) struct Driver {
     interval: u64,
     /// The store has refused a write, and the free space has not been checked since one succeeded.
     was_refused: bool,
-    /// Whether the group was dormant at the last call of `tick`.
-    was_dormant: bool,
-    /// A dormant group has had its last tick, and only traffic that did not wake it since.
-    is_resting: bool,
+    activity: Activity,
     /// A batch that takes longer to apply is reported as slow.
     slow_apply: Duration,
     /// The size of the last batch of requests.
@@ -193,8 +190,7 @@ impl Driver {
             memory: Memory::default(),
             interval: nanos(TICK_INTERVAL),
             was_refused: false,
-            was_dormant: false,
-            is_resting: false,
+            activity: Activity::Active,
             mailbox,
             clock,
             now,
@@ -227,14 +223,14 @@ impl Driver {
             }
             let tick = self.tick();
             let deadline = self.replica.deadline().map_or(tick, |at| at.min(tick));
-            if self.is_resting {
+            if self.activity == Activity::Resting {
                 inbox.shrink();
             }
             // An early wake-up is harmless, and cheaper than resetting the timer for every message.
             // A resting group is the exception: it would wake for a tick that it does not need.
             if timer.is_elapsed()
                 || deadline < armed_for
-                || (self.is_resting && deadline > armed_for)
+                || (self.activity == Activity::Resting && deadline > armed_for)
             {
                 armed_for = deadline;
                 timer.as_mut().reset(self.clock.runtime_instant(deadline));
@@ -282,9 +278,9 @@ impl Driver {
         let can_wait = if inbox.is_empty() {
             is_replica_due && self.replica.only_lacks_leader()
         } else {
-            self.was_dormant
+            self.activity != Activity::Active
         };
-        if self.is_resting
+        if self.activity == Activity::Resting
             && inbox.is_empty()
             && !self.storage.is_busy()
             && self.replica.only_awaits_waking()
@@ -303,7 +299,9 @@ impl Driver {
         }
         // Traffic that does not wake the replica needs no tick. Anything else, such as a request or
         // a lost connection, may change the status, so the group ticks once more.
-        self.is_resting &= inbox.has_only_traffic();
+        if !inbox.has_only_traffic() {
+            self.activity.end_rest();
+        }
         // A `while_leader` task keeps its leader awake.
         self.replica.notify(self.now, Notice::PreventSleep(self.publisher.has_leader_task()));
     }
@@ -311,12 +309,12 @@ impl Driver {
     /// Passes the result of a disk lane job to the replica, and resumes what waited for the lane.
     fn disk_job_completed(&mut self, result: Option<Input>) {
         self.now = self.clock.now();
-        self.is_resting = false;
+        self.activity.end_rest();
         self.step_if(result);
         self.run_jobs();
         // A check of the free space is postponed while the lane is busy, and the ticks of a dormant
         // group do not make up for it.
-        if self.was_dormant {
+        if self.activity != Activity::Active {
             self.storage.check_space_if_due(self.now);
         }
         // If the lane has started another job, `handle` defers these again.

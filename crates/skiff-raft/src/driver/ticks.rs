@@ -1,6 +1,6 @@
 //! The driver's periodic work, and the status that it publishes then and with each event.
 
-use std::{mem, time::Duration};
+use std::time::Duration;
 
 use skiff_replica::{Event, Index, Instant, Notice};
 
@@ -17,6 +17,26 @@ pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
 const GROUP_TICK_INTERVAL: Duration = Duration::from_secs(1);
 const NEVER: Instant = Instant(u64::MAX);
 
+/// How much periodic work a node needed at the last call of `tick`. Only a group leaves `Active`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Activity {
+    /// The node ticks, and checks its free space.
+    Active,
+    /// The group has no work in flight, but its status may have changed, so another tick is due.
+    Dormant,
+    /// A dormant group has had its last tick, and since then only traffic that did not wake it.
+    Resting,
+}
+
+impl Activity {
+    /// Makes a resting group tick once more.
+    pub(super) fn end_rest(&mut self) {
+        if *self == Self::Resting {
+            *self = Self::Dormant;
+        }
+    }
+}
+
 impl Driver {
     /// Whether this is a group that needs no periodic work: its replica is asleep or takes no part
     /// in Raft, and no batch, request, response or backup is in flight.
@@ -32,19 +52,21 @@ impl Driver {
     /// Does the periodic work if it is due, and returns when the driver must call this again.
     ///
     /// The loop calls this after every batch. A group that falls dormant ticks once more, whatever
-    /// the interval, and then *rests*: it has no ticks until `is_resting` is cleared.
+    /// the interval, and then *rests*: it has no ticks until its rest is ended.
     pub(super) fn tick(&mut self) -> Instant {
         let is_dormant = self.is_dormant();
-        let falls_dormant = !mem::replace(&mut self.was_dormant, is_dormant) && is_dormant;
-        self.is_resting &= is_dormant;
-        if self.is_resting {
+        let falls_dormant = is_dormant && self.activity == Activity::Active;
+        if is_dormant && self.activity == Activity::Resting {
             return NEVER;
         }
+        self.activity = if is_dormant { Activity::Dormant } else { Activity::Active };
         // The last tick cannot wait for the interval. It returns the group's share of the memory to
         // the host, and leads to the status that stays visible during the rest.
         if falls_dormant || self.now.since(self.ticked_at) >= self.interval {
             self.ticked_at = self.now;
-            self.is_resting = is_dormant;
+            if is_dormant {
+                self.activity = Activity::Resting;
+            }
             self.network.transport().tick(self.now);
             self.report_wall_clock();
             if let Some(given) = self.machine.check_slow(self.now, self.slow_apply) {
@@ -63,19 +85,16 @@ impl Driver {
             }
             self.storage.remove_initial_if_obsolete(&self.replica);
         }
+        let is_resting = self.activity == Activity::Resting;
         // Events publish the status too, so it has a schedule of its own.
-        if self.is_resting || self.now.since(self.published_at) >= self.interval {
+        if is_resting || self.now.since(self.published_at) >= self.interval {
             self.publish_status();
         }
         // A dormant group skips this check, because the result would end its rest.
         if !is_dormant {
             self.storage.check_space_if_due(self.now);
         }
-        if self.is_resting {
-            NEVER
-        } else {
-            self.ticked_at.after(self.interval).min(self.network.due())
-        }
+        if is_resting { NEVER } else { self.ticked_at.after(self.interval).min(self.network.due()) }
     }
 
     /// Gives the replica a pair of readings from the node's clock and the wall clock.
