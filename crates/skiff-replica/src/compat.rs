@@ -14,6 +14,8 @@ pub use crate::machine::Checkpoint as Mark;
 pub use crate::machine::Stateless as KeepsNothing;
 /// The former name of [`TakenSnapshot`](crate::TakenSnapshot).
 pub use crate::taken_snapshot::TakenSnapshot as Taken;
+/// The former name of [`Chunk`](crate::Chunk).
+pub use crate::types::Chunk as Piece;
 use crate::{
     error::Refused,
     input::LocalRequest,
@@ -205,7 +207,7 @@ impl crate::Incoming {
     pub fn keep(
         &mut self,
         store: &dyn skiff_storage::SnapshotStore,
-        piece: &crate::Piece,
+        piece: &crate::Chunk,
     ) -> Result<(), crate::NotKept> {
         self.store(store, piece).1
     }

@@ -1,7 +1,7 @@
 //! Notifications for observers of a node.
 
 use skiff_core::{Index, NodeId, Position, Term, TransferFailure, WriteId};
-use skiff_storage::{Hole, InstanceId};
+use skiff_storage::{Gap, InstanceId};
 use skiff_transport::Cause;
 use thiserror::Error;
 
@@ -240,9 +240,9 @@ pub enum Event {
     /// Corruption left a gap in the log. Until it is repaired from peers, this node does not vote,
     /// lead or acknowledge entries.
     #[doc(alias("gap", "corruption"))]
-    Hole(Hole),
+    Hole(Gap),
     /// Every other voter reports that it also lost the entries in the gap. The node keeps waiting.
-    HoleStays(Hole),
+    HoleStays(Gap),
     /// This node quarantined its lost or stale data, after the cluster committed its replacement.
     /// It continues under the same name with a new node ID.
     #[doc(alias = "rejoined")]

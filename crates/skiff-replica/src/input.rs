@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, Instant, LoadError, LoadId, Position, Token, WriteId};
-use skiff_storage::{Recovered, Room, SnapshotInfo};
+use skiff_storage::{DiskSpace, Recovered, SnapshotInfo};
 use skiff_transport::{Consistency, MemberChange, SessionAsk, Signal};
 
 #[cfg(doc)]
@@ -78,7 +78,7 @@ pub enum Input {
     #[doc(alias = "free space")]
     Room {
         /// The log store's measurement; `None` if unknown.
-        room: Option<Room>,
+        room: Option<DiskSpace>,
     },
     /// Completes a [`Job::Load`].
     Loaded {
@@ -114,7 +114,7 @@ pub enum Input {
     },
     /// Completes a [`Job::KeepPiece`].
     PieceKept {
-        /// The chunk's [`reception`](crate::Piece::reception).
+        /// The chunk's [`reception`](crate::Chunk::reception).
         reception: u64,
         /// The offset of the end of the chunk, or of its start if the store refused it. An error at
         /// the end of the snapshot makes the sender suspect its own file.

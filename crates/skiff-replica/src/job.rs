@@ -9,7 +9,7 @@ use crate::{
     error::{Refused, ReplicaError},
     event::Event,
     machine::Checkpoint,
-    types::{LinkId, Piece},
+    types::{Chunk, LinkId},
 };
 
 /// A job and how to run it, from [`Replica::next_task`](crate::Replica::next_task). A task can be
@@ -165,7 +165,7 @@ pub enum Job {
     },
     /// [Store](crate::Incoming::store) a chunk of an incoming snapshot.
     #[doc(alias = "chunk")]
-    KeepPiece(Piece),
+    KeepPiece(Chunk),
     /// [Discard](crate::Incoming::forget) the partially received snapshot.
     ForgetPieces,
     /// [Read](crate::read_piece) a chunk of a stored snapshot.

@@ -42,7 +42,7 @@ pub use apply::{CopiedChunk, FeedResult, FeedTask, OtherHolds};
 pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};
 pub use comparison::Comparison;
-pub use compat::{Fate, KeepsNothing, Mark, Proposal, Taken, Why};
+pub use compat::{Fate, KeepsNothing, Mark, Piece, Proposal, Taken, Why};
 #[doc(hidden)]
 pub use data_fault::{DataFault, FinalState, RescueStatus};
 pub use error::{
@@ -84,4 +84,4 @@ pub use status::{
     Waiting,
 };
 pub use taken_snapshot::TakenSnapshot;
-pub use types::{LinkId, MachineError, MachineErrorKind, Malformed, Piece, is_remote};
+pub use types::{Chunk, LinkId, MachineError, MachineErrorKind, Malformed, is_remote};

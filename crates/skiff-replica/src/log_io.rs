@@ -7,7 +7,7 @@ mod space;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skiff_core::{Entry, Index, Instant, LoadId, Position, Run, Write, WriteId};
-use skiff_storage::Room;
+use skiff_storage::DiskSpace;
 
 pub(crate) use self::{lag::Growth, latency::Latency, space::Space};
 use crate::{error::ReplicaError, event::Event, local::Local};
@@ -142,7 +142,7 @@ impl LogIo {
     /// state machine has only cached. Returns whether the ability to accept commands changed.
     pub(crate) fn space_measured(
         &mut self,
-        mut room: Option<Room>,
+        mut room: Option<DiskSpace>,
         uncheckpointed: u64,
         local: &mut Local,
     ) -> bool {

@@ -16,7 +16,7 @@ pub use applier::{Applier, ApplyError, StartedQuery};
 pub(crate) use batch::Progress;
 pub use batch::{Answer, Batch, Step};
 pub(crate) use checkpoint::Stored;
-pub use checkpoint::{Mark as Checkpoint, Opened};
+pub use checkpoint::{Checkpoint, Opened};
 pub use chunks::{Incoming, read_piece, restore_snapshot, write_snapshot};
 pub(crate) use codec::is_extended;
 pub use command::encode_command;
@@ -27,7 +27,7 @@ use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
 pub(crate) use snapshots::SERDE_CODEC;
 pub use snapshots::{DeferredDigest, SnapshotWriter, Snapshots};
-pub use stateless::KeepsNothing as Stateless;
+pub use stateless::Stateless;
 
 /// A deterministic, replicated state machine (`applyLog` in the 2014 API).
 ///

@@ -45,7 +45,7 @@ mod server;
 use std::{collections::BTreeSet, mem};
 
 use skiff_core::{Entry, Index, Instant, Membership, NodeId, Position, Write, WriteId};
-use skiff_storage::{Hole, Recovered, SnapshotInfo};
+use skiff_storage::{Gap, Recovered, SnapshotInfo};
 use skiff_transport::{Body, Fetch, Fetched, Found};
 
 pub(crate) use self::server::{RepairServer, Source};
@@ -125,7 +125,7 @@ impl Repair {
             local.emit(Event::Remark(Waiting::State { index }.to_string()));
         }
         // A node without peers can still start if its own snapshot covers every gap.
-        let is_covered = |gap: &Hole| gap.last.index <= snapshot.meta.position.index;
+        let is_covered = |gap: &Gap| gap.last.index <= snapshot.meta.position.index;
         if let Some(gap) = log.holes.first().filter(|_| is_alone)
             && !log.holes.last().is_none_or(is_covered)
         {
@@ -173,7 +173,7 @@ impl Repair {
 
     pub(crate) fn waits(&self) -> Vec<Waiting> {
         let lost = self.is_unrepairable;
-        let waits = |gap: &Hole| Waiting::Entries { first: gap.first, last: gap.last.index, lost };
+        let waits = |gap: &Gap| Waiting::Entries { first: gap.first, last: gap.last.index, lost };
         let index = self.stored.snapshot.meta.position.index;
         let state = self.lacks_state.then_some(Waiting::State { index });
         self.stored.log.holes.iter().map(waits).chain(state).collect()
@@ -431,7 +431,7 @@ impl Repair {
 }
 
 /// Checks that an answer's entries are consecutive and fit the gap. `None` if they do not.
-fn validate(fetched: &Fetched, gap: &Hole, base: Index) -> Option<Found> {
+fn validate(fetched: &Fetched, gap: &Gap, base: Index) -> Option<Found> {
     let Fetched { found, prev, entries, .. } = fetched;
     let follows = |first: &Entry| first.index == prev.index.next() && first.term >= prev.term;
     let is_log = entries.first().is_some_and(follows)
@@ -465,7 +465,7 @@ mod tests {
         let first = Index(5);
         let last = Position::new(1, 5);
         let (path, reason) = Default::default();
-        stored.log.holes.push(Hole { first, last, path, offset: 0, reason });
+        stored.log.holes.push(Gap { first, last, path, offset: 0, reason });
         let mut repair = Repair::new(stored, &mut cx.local).unwrap();
         let _links = [2, 3].map(|node| connect(&mut cx, node));
         for (id, node, term, next) in [(1, 2, 2, Next::Request), (2, 3, 1, Next::Wait)] {

@@ -381,7 +381,7 @@ fn meta_at(point: core::SnapshotPoint, member: &Member, cx: &Context) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use skiff_storage::Room;
+    use skiff_storage::DiskSpace;
 
     use super::*;
     use crate::testing::{commit, context, jobs, member};
@@ -396,7 +396,7 @@ mod tests {
         member.checkpoint(&mut cx.local);
         commit(&mut member, &mut cx);
         jobs(&mut cx);
-        cx.log.space_measured(Some(Room::default()), 0, &mut cx.local);
+        cx.log.space_measured(Some(DiskSpace::default()), 0, &mut cx.local);
         Snapshots::default().take(false, &mut member, &mut cx);
         let mut jobs = jobs(&mut cx);
         jobs.retain(|job| matches!(job, Job::Checkpoint { .. } | Job::TakeSnapshot { .. }));

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use skiff_core::{self as core, Index, NodeId, Position, StateName, Term};
-use skiff_storage::{InstanceId, Room, Standing};
+use skiff_storage::{DiskSpace, InstanceId, Standing};
 
 use crate::{error::Leader, policy::Admission};
 
@@ -37,7 +37,7 @@ pub struct Status {
     /// The last index that the latest snapshot covers; zero if there is none.
     pub snapshot: Index,
     /// The last reported free space on the log's disk.
-    pub room: Option<Room>,
+    pub room: Option<DiskSpace>,
     /// All other known nodes.
     pub peers: Vec<PeerStatus>,
     /// The conditions that the node is waiting for.

@@ -3,13 +3,12 @@
 use bytes::{Buf, BufMut, Bytes};
 use skiff_core::{Index, Position, Term};
 
-pub use self::Taken as TakenSnapshot;
 use crate::types::Malformed;
 
 /// A snapshot that is durable on the node that handled the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Taken {
+pub struct TakenSnapshot {
     /// The last entry that the snapshot covers.
     pub index: Index,
     /// That entry's term.
@@ -20,7 +19,7 @@ pub struct Taken {
     pub was_there: bool,
 }
 
-impl Taken {
+impl TakenSnapshot {
     pub(crate) const fn new(position: Position, size: u64, was_there: bool) -> Self {
         Self { index: position.index, term: position.term, size, was_there }
     }
@@ -59,11 +58,11 @@ mod tests {
 
     #[test]
     fn taken_snapshot_round_trips_and_rejects_truncated_bytes() {
-        let taken = Taken::new(Position::new(3, 290), 1 << 40, true);
+        let taken = TakenSnapshot::new(Position::new(3, 290), 1 << 40, true);
         let bytes = taken.encode();
-        assert_eq!(Taken::decode(&bytes), Ok(taken));
+        assert_eq!(TakenSnapshot::decode(&bytes), Ok(taken));
         for length in 0..bytes.len() {
-            assert!(Taken::decode(&bytes[..length]).is_err(), "{length}");
+            assert!(TakenSnapshot::decode(&bytes[..length]).is_err(), "{length}");
         }
     }
 }

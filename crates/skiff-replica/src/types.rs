@@ -49,7 +49,7 @@ pub const fn is_remote(token: Token) -> bool {
 /// A chunk of an incoming snapshot.
 #[doc(alias = "chunk")]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct Chunk {
     /// Identifies the attempt to receive the snapshot, since a transfer can be restarted.
     pub reception: u64,
     /// The snapshot's description.
@@ -60,7 +60,7 @@ pub struct Piece {
     pub bytes: Bytes,
 }
 
-impl Piece {
+impl Chunk {
     /// Whether this chunk completes the snapshot.
     #[must_use]
     pub fn is_last(&self) -> bool {

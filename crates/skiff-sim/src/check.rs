@@ -28,7 +28,7 @@ use skiff_replica::{Encoded, Malformed, Snapshots};
 
 pub use self::{
     finding::{Cause, Finding},
-    rng::{Dice, Rng},
+    rng::Rng,
 };
 use crate::{
     campaign::{Campaign, Totals},
@@ -123,7 +123,7 @@ where
 }
 
 fn generate<T: Encoded>(command: impl Fn(&mut Rng) -> T, seed: u64) -> Result<Bytes, Malformed> {
-    command(&mut Dice(stream(seed, 30))).encode()
+    command(&mut Rng(stream(seed, 30))).encode()
 }
 
 impl<S, M, C> Workload for Check<M, C>

@@ -5,11 +5,15 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+/// The former name of [`Rng`](crate::Rng).
+pub use crate::check::Rng as Dice;
+/// The former name of [`PermanentFault`].
+pub use crate::plan::PermanentFault as Ailment;
 use crate::{
     campaign::Campaign,
     plan::{
-        Action, Ailment, ClientCall, Fault, Feature, Knobs, Limits, Mode, PlannedSession, Request,
-        Scenario, SimPlan,
+        Action, ClientCall, Fault, Feature, Knobs, Limits, Mode, PermanentFault, PlannedSession,
+        Request, Scenario, SimPlan,
     },
     registers::{command_seed, split_seed},
     report::Report,
@@ -58,7 +62,7 @@ pub struct Plan {
     pub sessions: Vec<PlannedSession>,
     /// The fault that persists after the fault phase.
     #[serde(default)]
-    pub ailment: Ailment,
+    pub ailment: PermanentFault,
     /// If `true`, disks report writes as durable without performing them. This tests the checkers.
     #[serde(default)]
     pub canary: bool,

@@ -27,8 +27,8 @@ mod workload;
 mod world;
 
 pub use campaign::{Campaign, Failed, Totals};
-pub use check::{Cause, Check, Dice, Finding, Rng};
-pub use compat::{Plan, run, run_with_trace, shrink};
+pub use check::{Cause, Check, Finding, Rng};
+pub use compat::{Dice, Plan, run, run_with_trace, shrink};
 pub use coverage::Coverage;
 pub use failure::Failure;
 pub use part::{InvalidPart, Part};

@@ -25,10 +25,10 @@ pub use self::{
     features::Feature,
     generator::Limits,
     knobs::{ClockKnobs, Forming, Knobs, MarkKnobs, SnapshotKnobs},
-    permanent_fault::Ailment,
+    permanent_fault::PermanentFault,
     scenarios::Scenario,
 };
-pub use crate::compat::{Plan, PlannedCall};
+pub use crate::compat::{Ailment, Plan, PlannedCall};
 
 /// A millisecond, in nanoseconds.
 pub const MS: u64 = 1_000_000;
@@ -89,7 +89,7 @@ pub struct SimPlan {
     /// The clients with sessions.
     pub sessions: Vec<PlannedSession>,
     /// The fault that persists after the fault phase.
-    pub permanent_fault: Ailment,
+    pub permanent_fault: PermanentFault,
     /// If `true`, disks report writes as durable without performing them. This tests the checkers.
     pub canary: bool,
 }
@@ -110,7 +110,7 @@ impl SimPlan {
             actions: Vec::new(),
             calls: Vec::new(),
             sessions: Vec::new(),
-            permanent_fault: Ailment::None,
+            permanent_fault: PermanentFault::None,
             canary: false,
         }
     }

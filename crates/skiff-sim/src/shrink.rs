@@ -4,7 +4,7 @@
 use crate::{
     compat::Plan,
     failure::Failure,
-    plan::{Ailment, Knobs, SimPlan},
+    plan::{Knobs, PermanentFault, SimPlan},
     report::Report,
     workload::Workload,
 };
@@ -69,7 +69,7 @@ impl<W: Workload> Search<'_, W> {
             self.attempt(|plan| plan.nanos = nanos)?;
         }
         let plain = Knobs::plain(self.best.plan.nodes);
-        self.attempt(|plan| plan.permanent_fault = Ailment::None)?;
+        self.attempt(|plan| plan.permanent_fault = PermanentFault::None)?;
         self.attempt(|plan| {
             plan.features.clear();
             plan.knobs.latency_min = plain.latency_min;

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
 
+mod compat;
 pub mod conformance;
 mod error;
 mod feed;
@@ -11,15 +12,16 @@ mod snapshot;
 mod span;
 mod store;
 
+pub use compat::{Hole, Room};
 pub use error::StoreError;
 pub use feed::FeedStore;
 pub use identity::{Identity, InstanceId, OnLostData, Opening, Standing, Successor};
 pub use memory::MemoryPersistence;
-pub use recovered::{Hole, Recovered};
+pub use recovered::{Gap, Recovered};
 pub use skiff_core::{Entry, Write};
 pub use snapshot::{
     SnapshotContent, SnapshotInfo, SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore,
     SnapshotStream, measure,
 };
 pub use span::Span;
-pub use store::{Done, LogReader, LogStore, MissingData, Persistence, Room, Store, Written};
+pub use store::{DiskSpace, Done, LogReader, LogStore, MissingData, Persistence, Store, Written};

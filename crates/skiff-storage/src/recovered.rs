@@ -28,7 +28,7 @@ pub struct Recovered {
     /// The gaps where durable entries were lost to corruption, in ascending order. While there is a
     /// gap, the node must not vote, campaign or acknowledge entries.
     #[doc(alias = "gaps")]
-    pub holes: Vec<Hole>,
+    pub holes: Vec<Gap>,
     /// Warnings for the operator, one sentence each, for example about a torn write.
     #[doc(alias = "warnings")]
     pub remarks: Vec<String>,
@@ -41,7 +41,7 @@ pub struct Recovered {
 /// them.
 #[doc(alias = "gap")]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hole {
+pub struct Gap {
     /// The index of the first missing entry.
     pub first: Index,
     /// The position of the last missing entry.
@@ -54,7 +54,7 @@ pub struct Hole {
     pub reason: String,
 }
 
-impl Hole {
+impl Gap {
     /// Converts the gap to [`StoreError::Corrupt`], for callers that do not repair it.
     #[must_use]
     pub fn to_error(&self) -> StoreError {
@@ -79,7 +79,7 @@ impl Recovered {
     }
 
     /// Discards the entries and gaps up to `base`, which a snapshot covers. If the log conflicts
-    /// with `base`, a write lost in a [gap](crate::Hole) replaced those entries, so the entries
+    /// with `base`, a write lost in a [gap](crate::Gap) replaced those entries, so the entries
     /// up to that gap are discarded too.
     pub fn compact_to(&mut self, base: Position) {
         if base.index >= self.last.index {
@@ -128,7 +128,7 @@ impl Recovered {
         if index == self.base.index {
             return Some(self.base.term);
         }
-        let is_lost = |hole: &Hole| hole.first <= index && index < hole.last.index;
+        let is_lost = |hole: &Gap| hole.first <= index && index < hole.last.index;
         if index < self.base.index || index > self.last.index || self.holes.iter().any(is_lost) {
             return None;
         }
@@ -137,7 +137,7 @@ impl Recovered {
     }
 
     /// Truncates the log at `hole.first` and appends the gap. The log then ends at `hole.last`.
-    pub fn open_hole(&mut self, mut hole: Hole) {
+    pub fn open_hole(&mut self, mut hole: Gap) {
         self.truncate_from(hole.first);
         // The truncation may have discarded an earlier gap, whose range this one must then include.
         hole.first = hole.first.min(self.last.index.next());

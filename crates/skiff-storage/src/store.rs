@@ -210,7 +210,7 @@ pub trait LogReader: Send + Sync {
     /// Returns the space available to the log; `None` if it is unknown or unlimited. May block.
     /// Called periodically, concurrently with all other methods.
     #[doc(alias = "free_space")]
-    fn room(&self) -> Option<Room> {
+    fn room(&self) -> Option<DiskSpace> {
         None
     }
 
@@ -271,7 +271,7 @@ impl MissingData {
 /// The disk space used by a log and available to it.
 #[doc(alias = "free space")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct DiskSpace {
     /// The log's location, for messages.
     pub path: PathBuf,
     /// The bytes that can still be written, including space preallocated for the log.

@@ -56,7 +56,8 @@ use std::{
 };
 
 use skiff_storage::{
-    Identity, LogReader, MissingData, OnLostData, Opening, Persistence, Room, Standing, StoreError,
+    DiskSpace, Identity, LogReader, MissingData, OnLostData, Opening, Persistence, Standing,
+    StoreError,
 };
 
 pub use self::extract::Inspection;
@@ -120,7 +121,7 @@ enum Usage {
 /// The results of the last [check](Journal::check).
 #[derive(Default)]
 struct Health {
-    room: Option<Room>,
+    room: Option<DiskSpace>,
     /// Set while files of the journal are missing.
     missing: Option<StoreError>,
 }
@@ -249,7 +250,7 @@ impl Journal {
     /// Internal. The result of the last [check](Self::check). Does not block.
     #[doc(hidden)]
     #[must_use]
-    pub fn room(&self) -> Option<Room> {
+    pub fn room(&self) -> Option<DiskSpace> {
         lock(&self.shared.health).room.clone()
     }
 
@@ -298,7 +299,7 @@ impl Journal {
     /// # Errors
     ///
     /// If the journal has failed, and so accepts no more writes.
-    pub fn check(&self) -> Result<Option<Room>, StoreError> {
+    pub fn check(&self) -> Result<Option<DiskSpace>, StoreError> {
         self.shared.measure();
         self.shared.queue.lock().check()?;
         Ok(self.room())

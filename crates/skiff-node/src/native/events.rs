@@ -1,7 +1,7 @@
 //! Translates the library's events into jobs for JavaScript.
 
 use serde_json::{Value, json};
-use skiff::{Event, Node, Waiting, core::NodeId, storage::Hole};
+use skiff::{Event, Node, Waiting, core::NodeId, storage::Gap};
 
 use super::{job::Job, machine::Machine, mirror::Mirror, profile::Profile, values::hex};
 
@@ -73,7 +73,7 @@ fn is_routine(waiting: &Waiting) -> bool {
 /// The name and the only argument of an informational event; see `Node.Events` in `index.d.ts`.
 fn notice(event: &Event, mirror: &Mirror) -> Option<(&'static str, Value)> {
     let member = |node: &NodeId| mirror.name_of(*node);
-    let gap = |Hole { first, last, path, reason, .. }: &Hole| {
+    let gap = |Gap { first, last, path, reason, .. }: &Gap| {
         let file = path.to_string_lossy();
         json!({ "from": first.0, "through": last.index.0, "file": file, "reason": reason })
     };

@@ -28,7 +28,7 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Histogram};
 use skiff_replica::{
-    Index, Input, Instant, Notice, Piece, Position, Replica, ReplicaError,
+    Chunk, Index, Input, Instant, Notice, Position, Replica, ReplicaError,
     core::{LoadError, LoadId, Run, Write, WriteId},
     read_piece,
     storage::{
@@ -292,7 +292,7 @@ impl Storage {
         });
     }
 
-    pub(super) fn store_chunk(&self, chunk: Piece) {
+    pub(super) fn store_chunk(&self, chunk: Chunk) {
         self.bytes_in.increment(chunk.bytes.len() as u64);
         let _ended = self.snapshot_task.sender().send(SnapshotWork::StoreChunk(chunk));
     }

@@ -13,7 +13,7 @@ use std::{
 use skiff_replica::{
     Input,
     core::WriteId,
-    storage::{Room, StoreError},
+    storage::{DiskSpace, StoreError},
 };
 
 use super::{hosting::Hosting, periodic, trim::Trimmer};
@@ -80,7 +80,7 @@ impl SpaceMonitor {
         if is_busy { BUSY_INTERVAL } else { INTERVAL }
     }
 
-    fn announce(&mut self, host: &Hosting, room: &Room) {
+    fn announce(&mut self, host: &Hosting, room: &DiskSpace) {
         let free = room.free.saturating_sub(room.own);
         let is_nearly_full = free < (room.total / NEARLY_FULL_DIVISOR).min(NEARLY_FULL_MAX);
         self.is_urgent |= is_nearly_full;

@@ -20,7 +20,7 @@ mod server;
 mod task;
 
 use skiff_core::{Index, NodeId, Raft, Run};
-use skiff_storage::Room;
+use skiff_storage::DiskSpace;
 use skiff_transport::{FeedChunk, FeedFetch, FeedProfile};
 
 pub use self::{
@@ -93,7 +93,7 @@ impl Retention {
     }
 
     /// Records the store's own measurement, before it is adjusted for a durable state machine.
-    pub(crate) fn space_measured(&mut self, room: &Room, member: &Member, cx: &Context) {
+    pub(crate) fn space_measured(&mut self, room: &DiskSpace, member: &Member, cx: &Context) {
         self.size.measured(member.raft.base().index, room, cx.space().is_unwritable());
         self.copy.space_measured();
         if self.kept.is_some() && cx.space().why_full().is_some() && cx.local.policy.copy_held_feed
@@ -395,7 +395,7 @@ mod tests {
             Self { retention, member, cx }
         }
 
-        fn keeps_hold_with(&mut self, room: Room) -> bool {
+        fn keeps_hold_with(&mut self, room: DiskSpace) -> bool {
             self.retention.space_measured(&room, &self.member, &self.cx);
             self.cx.log.space_measured(Some(room), 0, &mut self.cx.local);
             self.retention.update(&mut self.member, &mut self.cx);
@@ -404,8 +404,8 @@ mod tests {
     }
 
     /// A volume of 400 MiB, of which 20 MiB are reserved.
-    fn room(free: u64, own: u64, step: u64, log: u64) -> Room {
-        Room { path: "d".into(), free: free + own, own, total: 400 * MEBI, step, log }
+    fn room(free: u64, own: u64, step: u64, log: u64) -> DiskSpace {
+        DiskSpace { path: "d".into(), free: free + own, own, total: 400 * MEBI, step, log }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Errors that prevent a replica from starting or force it to stop.
 
 use skiff_core::{self as core, Index, Position};
-use skiff_storage::{Hole, InstanceId};
+use skiff_storage::{Gap, InstanceId};
 use thiserror::Error;
 
 use super::storage::NotMended;
@@ -36,7 +36,7 @@ pub enum StartError {
     )]
     Lost {
         /// The gap in the log.
-        hole: Hole,
+        hole: Gap,
     },
     /// The state machine has lost its data, the store has only a stub in place of a snapshot, and
     /// the node has no other voter or may not repair itself.

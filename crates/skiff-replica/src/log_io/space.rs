@@ -25,7 +25,7 @@
 //! the disk, so with one, each byte of log counts three times, and the watermark rises to hold the
 //! data that the state machine has yet to write.
 //!
-//! In a measurement (`Room`), `step` is the size of a segment, and `own` is the part of `free` that
+//! In a measurement (`DiskSpace`), `step` is the size of a segment, and `own` is the part of `free` that
 //! is preallocated for the log.
 //!
 //! # An example
@@ -42,7 +42,7 @@
 use std::fmt;
 
 use skiff_core::Entry;
-use skiff_storage::Room;
+use skiff_storage::DiskSpace;
 
 use crate::event::Event;
 
@@ -65,7 +65,7 @@ pub(crate) struct Space {
     /// The store's reason for refusing a write, until a write succeeds.
     refused: Option<String>,
     /// The latest measurement.
-    room: Option<Room>,
+    room: Option<DiskSpace>,
     /// An event has reported the disk as full, and none has reported its recovery.
     is_reported: bool,
     /// Why the store's files are no longer in its directory.
@@ -96,7 +96,7 @@ struct Budget {
 
 impl Budget {
     /// The log grows by whole segments, so it cannot use a remainder smaller than one.
-    fn of(room: &Room, watermark: u64) -> Self {
+    fn of(room: &DiskSpace, watermark: u64) -> Self {
         let remainder = room.free.saturating_sub(room.own).checked_rem(room.step);
         match remainder.filter(|_| room.own > 0) {
             Some(remainder) => {
@@ -159,14 +159,16 @@ impl Space {
 
     /// Whether a snapshot file of this size would leave the log its next segment and its reserve.
     pub(crate) fn holds_snapshot(&self, size: u64) -> bool {
-        let holds =
-            |room: &Room| room.free.saturating_sub(room.own) >= size.saturating_add(2 * room.step);
+        let holds = |room: &DiskSpace| {
+            room.free.saturating_sub(room.own) >= size.saturating_add(2 * room.step)
+        };
         self.why_full().is_none() && self.room.as_ref().is_none_or(holds)
     }
 
     /// The space that the log has or could have.
     pub(crate) fn available(&self) -> u64 {
-        let available = |room: &Room| room.free.saturating_sub(room.own).saturating_add(room.log);
+        let available =
+            |room: &DiskSpace| room.free.saturating_sub(room.own).saturating_add(room.log);
         self.room.as_ref().map_or(u64::MAX, available)
     }
 
@@ -211,7 +213,7 @@ impl Space {
 
     /// Notes that a durable state machine shares the disk. It cannot use the log's files, and may
     /// only have cached the last `uncheckpointed` bytes of entries.
-    pub(super) fn share_with_machine(&mut self, room: &mut Room, uncheckpointed: u64) {
+    pub(super) fn share_with_machine(&mut self, room: &mut DiskSpace, uncheckpointed: u64) {
         self.log_growth = room.step.saturating_mul(2).saturating_sub(room.own).min(room.step);
         room.free = room.free.saturating_sub(std::mem::take(&mut room.own));
         self.machine_cache = Some(uncheckpointed.saturating_mul(MACHINE_AMPLIFICATION));
@@ -219,7 +221,7 @@ impl Space {
 
     /// A durable state machine stalls or stops the node if it runs out of space. So even a small disk must
     /// hold its cache, after the log has taken another segment.
-    fn watermark(&self, room: &Room, reserve: u64) -> u64 {
+    fn watermark(&self, room: &DiskSpace, reserve: u64) -> u64 {
         let watermark = watermark(room, reserve);
         let margin = self.log_growth.saturating_add(watermark.min(room.step));
         self.machine_cache.map_or(watermark, |cache| watermark.max(cache.saturating_add(margin)))
@@ -247,7 +249,7 @@ impl Space {
         bytes / disk.checked_div(entries).unwrap_or(1)
     }
 
-    pub(crate) const fn room(&self) -> Option<&Room> {
+    pub(crate) const fn room(&self) -> Option<&DiskSpace> {
         self.room.as_ref()
     }
 
@@ -260,7 +262,7 @@ impl Space {
     ///
     /// `None` means that the free space is unknown, which does not count as full. Returns the event
     /// to emit, if the disk has become full or has recovered.
-    pub(super) fn measured(&mut self, room: Option<&Room>, reserve: u64) -> Option<Event> {
+    pub(super) fn measured(&mut self, room: Option<&DiskSpace>, reserve: u64) -> Option<Event> {
         // Writes that completed after the measurement began may be missing from it, so they stay
         // deducted.
         self.written -= self.covered.take().unwrap_or(self.written);
@@ -315,7 +317,7 @@ impl Space {
 }
 
 /// The space kept for entries already accepted, for votes and for compaction.
-fn watermark(room: &Room, reserve: u64) -> u64 {
+fn watermark(room: &DiskSpace, reserve: u64) -> u64 {
     room.step.saturating_mul(2).saturating_add(reserve).min(room.total / WATERMARK_DIVISOR).max(1)
 }
 
@@ -339,8 +341,8 @@ mod tests {
     const MEBI: u64 = 1 << 20;
     const RESERVE: u64 = 64 * MEBI;
 
-    fn room(free: u64, total: u64) -> Room {
-        Room { path: "/data".into(), free, own: 0, total, step: 16 * MEBI, log: 0 }
+    fn room(free: u64, total: u64) -> DiskSpace {
+        DiskSpace { path: "/data".into(), free, own: 0, total, step: 16 * MEBI, log: 0 }
     }
 
     #[test]
@@ -377,7 +379,7 @@ mod tests {
     fn writes_between_measurements_leave_the_reserve_for_deletes() {
         let mut space = Space::default();
         // The 15 MiB outside the log's files are too few for another segment.
-        let small = |own| Room { own, ..room(own + 15 * MEBI, 64 * MEBI) };
+        let small = |own| DiskSpace { own, ..room(own + 15 * MEBI, 64 * MEBI) };
         assert_eq!(space.measured(Some(&small(10 * MEBI)), RESERVE), None);
         let mut accepted = 0;
         while space.refuses(1 << 20).is_none() {

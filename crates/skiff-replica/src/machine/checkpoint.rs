@@ -9,10 +9,9 @@ use crate::types::Malformed;
 
 /// Checkpoint metadata. A persistent state machine stores the latest one, [encoded](Self::encode),
 /// in the same transaction as its data.
-#[doc(alias = "checkpoint")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Mark {
+pub struct Checkpoint {
     /// The cluster instance that owns the data.
     pub instance: InstanceId,
     /// The node that owns the data.
@@ -27,7 +26,7 @@ pub struct Mark {
     pub version: u32,
 }
 
-impl Mark {
+impl Checkpoint {
     /// The version of the encoding.
     const FORMAT: u8 = 1;
 
@@ -106,7 +105,7 @@ pub enum Opened {
     /// Persisted data.
     At {
         /// The last checkpoint.
-        mark: Box<Mark>,
+        mark: Box<Checkpoint>,
         /// The [record](super::Batch::stored) of each later batch, in order. None is reapplied.
         stored: Vec<Bytes>,
     },

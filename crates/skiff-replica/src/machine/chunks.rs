@@ -12,7 +12,7 @@ use skiff_storage::{
 use super::{Applier, Checkpoint, SnapshotWriter, Snapshots};
 use crate::{
     error::NotKept,
-    types::{GENESIS, MachineError, Piece, catch},
+    types::{Chunk, GENESIS, MachineError, catch},
 };
 
 /// Assembles an incoming snapshot from its chunks.
@@ -34,7 +34,7 @@ impl Incoming {
     pub fn store(
         &mut self,
         store: &dyn SnapshotStore,
-        piece: &Piece,
+        piece: &Chunk,
     ) -> (u64, Result<(), NotKept>) {
         use StoreError::{Busy, Detached, Full, TooManyFiles};
         let result = self.try_keep(store, piece);
@@ -47,7 +47,7 @@ impl Incoming {
     }
 
     /// Leaves no sink after an error.
-    fn try_keep(&mut self, store: &dyn SnapshotStore, piece: &Piece) -> Result<(), StoreError> {
+    fn try_keep(&mut self, store: &dyn SnapshotStore, piece: &Chunk) -> Result<(), StoreError> {
         let SnapshotInfo { meta, size, checksum } = &*piece.info;
         if piece.offset == 0 {
             self.sink = None;
@@ -187,7 +187,7 @@ mod tests {
         // The first has a wrong checksum. The second is refused, because its start is missing.
         for (offset, bytes, expected) in [(0, "abcd", 4), (2, "cd", 2)] {
             let piece =
-                Piece { reception: 1, info: snapshot(5, 4).into(), offset, bytes: bytes.into() };
+                Chunk { reception: 1, info: snapshot(5, 4).into(), offset, bytes: bytes.into() };
             let (upto, result) = Incoming::default().store(&*store, &piece);
             assert_eq!((upto, result.is_err()), (expected, true));
         }

@@ -6,11 +6,10 @@ use super::{At, Raw, StateMachine};
 
 /// A state machine with no state, which responds to each command with its index. A node uses it
 /// when none is configured, like the bare callback of the 2014 API.
-#[doc(alias = "stateless")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeepsNothing;
+pub struct Stateless;
 
-impl StateMachine for KeepsNothing {
+impl StateMachine for Stateless {
     type Command = Raw;
     type Response = u64;
 

@@ -16,7 +16,7 @@ use crate::{
     local::Local,
     log_io::store_failed,
     status::{TransferStatus, Waiting},
-    types::{LinkId, Piece},
+    types::{Chunk, LinkId},
 };
 
 /// At most this many send windows wait for the disk.
@@ -198,7 +198,7 @@ impl Reception {
         let info = Arc::clone(&self.info);
         let offset = self.submitted;
         self.submitted += bytes.len() as u64;
-        local.push(Job::KeepPiece(Piece { reception, info, offset, bytes }));
+        local.push(Job::KeepPiece(Chunk { reception, info, offset, bytes }));
     }
 }
 

@@ -241,7 +241,7 @@ fn log_per_snapshot(size: u64, (entries, bytes): (u64, u64), free: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use skiff_storage::Room;
+    use skiff_storage::DiskSpace;
 
     use super::*;
     use crate::testing::{context, snapshot};
@@ -252,7 +252,7 @@ mod tests {
         let limit = |size, cx: &Context| Schedule::new(snapshot(5, size)).retained_log_limit(cx);
         assert_eq!((limit(1, &cx), limit(1 << 30, &cx)), (128 << 20, 2 << 30));
         let room =
-            Room { path: "d".into(), free: 6 << 20, own: 0, total: 1 << 30, step: 1, log: 0 };
+            DiskSpace { path: "d".into(), free: 6 << 20, own: 0, total: 1 << 30, step: 1, log: 0 };
         cx.log.space_measured(Some(room), 0, &mut cx.local);
         assert_eq!(limit(1 << 30, &cx), 3 << 20);
     }

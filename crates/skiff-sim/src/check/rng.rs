@@ -1,13 +1,10 @@
 //! The random number generator for generating commands.
 
 /// A seeded random number generator: the same seed yields the same values.
-pub type Rng = Dice;
-
-/// The original name of [`Rng`].
 #[derive(Clone, Debug)]
-pub struct Dice(pub(super) fastrand::Rng);
+pub struct Rng(pub(super) fastrand::Rng);
 
-impl Dice {
+impl Rng {
     /// Returns a number in `0..end`, or zero if `end` is zero.
     pub fn below(&mut self, end: u64) -> u64 {
         if end == 0 { 0 } else { self.0.u64(0..end) }

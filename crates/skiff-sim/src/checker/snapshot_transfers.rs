@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use skiff_replica::{
-    Index, Instant, Piece, Replica,
+    Chunk, Index, Instant, Replica,
     core::{NodeId, PeerState},
     storage::measure,
     transport::{Got, Offer, SnapshotPiece},
@@ -96,7 +96,7 @@ impl SnapshotTransfers {
 
     /// Checks that stored chunks belong to one snapshot and are in order, without gaps or duplicates.
     /// The node would detect a mismatch only at the last chunk, wasting the transfer.
-    pub(crate) fn stores(&mut self, node: usize, chunk: &Piece) -> Verdict {
+    pub(crate) fn stores(&mut self, node: usize, chunk: &Chunk) -> Verdict {
         if chunk.offset == 0 {
             self.stored.clear();
         }

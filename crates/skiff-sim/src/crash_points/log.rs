@@ -16,7 +16,7 @@ use skiff_replica::{
 };
 use skiff_wal::{
     Log, LogId, Opened, Options,
-    disk::sim::{Fate, SimDisk},
+    disk::sim::{CrashOutcome, SimDisk},
     inspect::Inspection,
 };
 
@@ -290,7 +290,7 @@ impl Run<'_, '_> {
         }
         // A node acts on the recovered state, so recovery must have synced all of it.
         let again = self.disk.fork();
-        again.crash(|_| Fate::Drop);
+        again.crash(|_| CrashOutcome::Drop);
         let second = open(&again, self.segment_size).and_then(|opened| Model::of(&opened));
         let second = second.map_err(context)?;
         if second != found {

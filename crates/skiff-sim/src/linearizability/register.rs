@@ -9,7 +9,7 @@ pub struct Register;
 /// An operation on a register.
 #[doc(alias = "operation")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum RegisterOp {
     /// Returns the value, if any.
     Read,
     /// Sets the value.
@@ -28,7 +28,7 @@ pub enum Act {
 /// The response to a register operation.
 #[doc(alias = "response")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum RegisterOutput {
     /// The value that a read returned.
     Value(Option<u64>),
     /// A write completed.
@@ -42,10 +42,10 @@ pub enum Told {
 impl Model for Register {
     type Key = u64;
     type State = Option<u64>;
-    type Op = (u64, Act);
-    type Ret = Told;
+    type Op = (u64, RegisterOp);
+    type Ret = RegisterOutput;
 
-    fn key(&self, op: &(u64, Act)) -> u64 {
+    fn key(&self, op: &(u64, RegisterOp)) -> u64 {
         op.0
     }
 
@@ -56,48 +56,55 @@ impl Model for Register {
     fn step(
         &self,
         state: &Option<u64>,
-        op: &(u64, Act),
-        ret: Option<&Told>,
+        op: &(u64, RegisterOp),
+        ret: Option<&RegisterOutput>,
     ) -> Option<Option<u64>> {
         let (after, response) = match op.1 {
-            Act::Read => (*state, Told::Value(*state)),
-            Act::Write(value) => (Some(value), Told::Written),
-            Act::Cas { expected, new } if *state == expected => (Some(new), Told::Swapped(true)),
-            Act::Cas { .. } => (*state, Told::Swapped(false)),
-            Act::Add(number) => {
+            RegisterOp::Read => (*state, RegisterOutput::Value(*state)),
+            RegisterOp::Write(value) => (Some(value), RegisterOutput::Written),
+            RegisterOp::Cas { expected, new } if *state == expected => {
+                (Some(new), RegisterOutput::Swapped(true))
+            }
+            RegisterOp::Cas { .. } => (*state, RegisterOutput::Swapped(false)),
+            RegisterOp::Add(number) => {
                 let sum = state.unwrap_or_default().wrapping_add(number);
-                (Some(sum), Told::Sum(sum))
+                (Some(sum), RegisterOutput::Sum(sum))
             }
         };
         ret.is_none_or(|ret| *ret == response).then_some(after)
     }
 
-    fn needs(&self, op: &(u64, Act), ret: Option<&Told>) -> Needs<Option<u64>> {
+    fn needs(&self, op: &(u64, RegisterOp), ret: Option<&RegisterOutput>) -> Needs<Option<u64>> {
         match (op.1, ret) {
-            (Act::Write(_), _) => Needs::Nothing,
-            (Act::Read, Some(Told::Value(value))) => Needs::Exactly(*value),
-            (Act::Cas { expected, .. }, None | Some(Told::Swapped(true))) => {
+            (RegisterOp::Write(_), _) => Needs::Nothing,
+            (RegisterOp::Read, Some(RegisterOutput::Value(value))) => Needs::Exactly(*value),
+            (RegisterOp::Cas { expected, .. }, None | Some(RegisterOutput::Swapped(true))) => {
                 Needs::Exactly(expected)
             }
             // An empty register and zero give the same sum, so that case has no exact precondition.
-            (Act::Add(number), Some(Told::Sum(sum))) if *sum != number => {
+            (RegisterOp::Add(number), Some(RegisterOutput::Sum(sum))) if *sum != number => {
                 Needs::Exactly(Some(sum.wrapping_sub(number)))
             }
             _ => Needs::Something,
         }
     }
 
-    fn leaves(&self, op: &(u64, Act), ret: Option<&Told>) -> Leaves<Option<u64>> {
+    fn leaves(&self, op: &(u64, RegisterOp), ret: Option<&RegisterOutput>) -> Leaves<Option<u64>> {
         match (op.1, ret) {
-            (Act::Read, _) | (Act::Cas { .. }, Some(Told::Swapped(false))) => Leaves::AsItWas,
-            (Act::Write(value) | Act::Cas { new: value, .. }, _) => Leaves::Exactly(Some(value)),
-            (Act::Add(_), Some(Told::Sum(sum))) => Leaves::Exactly(Some(*sum)),
-            (Act::Add(_), _) => Leaves::Something,
+            (RegisterOp::Read, _)
+            | (RegisterOp::Cas { .. }, Some(RegisterOutput::Swapped(false))) => Leaves::AsItWas,
+            (RegisterOp::Write(value) | RegisterOp::Cas { new: value, .. }, _) => {
+                Leaves::Exactly(Some(value))
+            }
+            (RegisterOp::Add(_), Some(RegisterOutput::Sum(sum))) => Leaves::Exactly(Some(*sum)),
+            (RegisterOp::Add(_), _) => Leaves::Something,
         }
     }
 
-    fn leads<'a>(&'a self, through: &[&'a (u64, Act)]) -> Leads<'a, Option<u64>> {
-        let number = |op: &&(u64, Act)| if let Act::Add(number) = op.1 { number } else { u64::MAX };
+    fn leads<'a>(&'a self, through: &[&'a (u64, RegisterOp)]) -> Leads<'a, Option<u64>> {
+        let number = |op: &&(u64, RegisterOp)| {
+            if let RegisterOp::Add(number) = op.1 { number } else { u64::MAX }
+        };
         let sum = through.iter().map(number).try_fold(0_u64, u64::checked_add);
         // Unless the sum overflows, it bounds the distance between the two values.
         Box::new(move |from, to| {

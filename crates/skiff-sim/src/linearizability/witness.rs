@@ -38,14 +38,14 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::linearizability::{Act, Register, Told};
+    use crate::linearizability::{Register, RegisterOp, RegisterOutput};
 
     #[test]
     fn witness_must_respect_the_model_and_real_time_order() {
-        let write = Observed::answered((0, Act::Write(1)), 0, 10, Told::Written);
-        let read = Observed::answered((0, Act::Read), 5, 7, Told::Value(Some(1)));
-        let early = Observed::answered((0, Act::Read), 1, 2, Told::Value(None));
-        let late = Observed::answered((0, Act::Read), 20, 21, Told::Value(None));
+        let write = Observed::answered((0, RegisterOp::Write(1)), 0, 10, RegisterOutput::Written);
+        let read = Observed::answered((0, RegisterOp::Read), 5, 7, RegisterOutput::Value(Some(1)));
+        let early = Observed::answered((0, RegisterOp::Read), 1, 2, RegisterOutput::Value(None));
+        let late = Observed::answered((0, RegisterOp::Read), 20, 21, RegisterOutput::Value(None));
         assert!(is_witness(&Register, [&early, &write, &read]));
         assert!(!is_witness(&Register, [&early, &read, &write]), "read before it was written");
         assert!(!is_witness(&Register, [&late, &write]), "invoked after the write returned");
@@ -54,8 +54,8 @@ mod tests {
 
     #[test]
     fn witness_must_respect_real_time_order_across_keys() {
-        let first = Observed::answered((0, Act::Write(1)), 0, 10, Told::Written);
-        let second = Observed::answered((1, Act::Write(1)), 11, 12, Told::Written);
+        let first = Observed::answered((0, RegisterOp::Write(1)), 0, 10, RegisterOutput::Written);
+        let second = Observed::answered((1, RegisterOp::Write(1)), 11, 12, RegisterOutput::Written);
         assert!(is_witness(&Register, [&first, &second]));
         assert!(!is_witness(&Register, [&second, &first]));
     }

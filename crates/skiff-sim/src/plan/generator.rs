@@ -10,8 +10,8 @@ mod sleep;
 use fastrand::Rng;
 
 use super::{
-    Ailment, ClientCall, ClockKnobs, Forming, Knobs, MS, MarkKnobs, Mode, PlannedSession, Request,
-    SECOND, SessionCall, SimPlan, SnapshotKnobs, Who,
+    ClientCall, ClockKnobs, Forming, Knobs, MS, MarkKnobs, Mode, PermanentFault, PlannedSession,
+    Request, SECOND, SessionCall, SimPlan, SnapshotKnobs, Who,
 };
 use crate::random::{one_in, pick, stream};
 
@@ -190,16 +190,16 @@ fn session_call(random: &mut Rng) -> SessionCall {
 }
 
 /// None in three of eight cases; slow disks in two, as they come in three kinds.
-fn permanent_fault(random: &mut Rng, nodes: usize) -> Ailment {
+fn permanent_fault(random: &mut Rng, nodes: usize) -> PermanentFault {
     let target = match random.bool() {
         true => Who::Leader,
         false => Who::Node(random.usize(0..nodes)),
     };
     match random.u32(0..8) {
-        0 => Ailment::Deaf(target),
-        1 => Ailment::Away(target),
-        2 => Ailment::Stuck(target),
-        3 | 4 => Ailment::SlowDisks([60, 200, 400][random.usize(0..3)] * MS),
-        _ => Ailment::None,
+        0 => PermanentFault::Deaf(target),
+        1 => PermanentFault::Away(target),
+        2 => PermanentFault::Stuck(target),
+        3 | 4 => PermanentFault::SlowDisks([60, 200, 400][random.usize(0..3)] * MS),
+        _ => PermanentFault::None,
     }
 }

@@ -8,7 +8,7 @@ use super::faults::Who;
 /// Each variant exercises a liveness rule that a fault-free period would not.
 #[doc(alias = "permanent fault")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ailment {
+pub enum PermanentFault {
     /// No fault persists.
     #[default]
     None,

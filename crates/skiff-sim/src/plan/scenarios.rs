@@ -6,8 +6,8 @@
 use fastrand::Rng;
 
 use super::{
-    Action, Ailment, ClientCall, ClockKnobs, CommandKind, Cut, Fault, Feature, MS, MarkKnobs,
-    Request, Restriction, SECOND, SimPlan, SnapshotKnobs, Successor, Who,
+    Action, ClientCall, ClockKnobs, CommandKind, Cut, Fault, Feature, MS, MarkKnobs,
+    PermanentFault, Request, Restriction, SECOND, SimPlan, SnapshotKnobs, Successor, Who,
 };
 use crate::random::stream;
 
@@ -182,7 +182,7 @@ fn interrupted_demotion(mut draft: Draft) -> Draft {
 /// Without pre-vote, a follower that stops receiving messages campaigns in ever higher terms.
 fn deaf_candidate(mut draft: Draft) -> Draft {
     draft.plan.knobs.pre_vote = false;
-    draft.plan.permanent_fault = Ailment::Deaf(Who::Node(2));
+    draft.plan.permanent_fault = PermanentFault::Deaf(Who::Node(2));
     draft
 }
 

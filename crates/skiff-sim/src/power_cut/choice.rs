@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, fmt, iter, str::FromStr};
 
-use skiff_wal::disk::sim::{Fate, SECTOR, SimDisk, Unsynced};
+use skiff_wal::disk::sim::{CrashOutcome, SECTOR, SimDisk, Unsynced};
 
 /// The number of most recent operations whose outcomes are chosen independently.
 const INDEPENDENT_MAX: usize = 3;
@@ -121,11 +121,11 @@ impl Survival {
         Self::LETTERS[..count].iter().map(|(left, _)| *left).collect()
     }
 
-    fn fate(self, operation: &Unsynced) -> Fate {
+    fn fate(self, operation: &Unsynced) -> CrashOutcome {
         let last = operation.sectors().saturating_sub(1);
         match self {
-            Self::All => Fate::Keep,
-            Self::Nothing | Self::Destroyed => Fate::Drop,
+            Self::All => CrashOutcome::Keep,
+            Self::Nothing | Self::Destroyed => CrashOutcome::Drop,
             Self::FirstSector => operation.tear(SECTOR, |sector| sector == 0),
             Self::LastSector => operation.tear(SECTOR, |sector| sector == last),
             Self::EverySecond => operation.tear(SECTOR, |sector| sector % 2 == 0),

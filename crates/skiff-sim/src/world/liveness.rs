@@ -46,7 +46,7 @@ use super::{
 };
 use crate::{
     checker::{commit_delay::CommitDelay, snapshots::is_same_content},
-    plan::{Action, Ailment, Feature},
+    plan::{Action, Feature, PermanentFault},
     random::pick,
 };
 
@@ -238,7 +238,7 @@ impl Stages {
         let cx = &mut cluster.cx;
         cx.coverage.leaders_placed += u64::from(is_placed && cx.plan.has(Feature::Priorities));
         // The isolated node returns once the others have a leader.
-        if let Ailment::Away(_) = conditions.fault {
+        if let PermanentFault::Away(_) = conditions.fault {
             cx.network.end_partition(None);
         }
         if cx.plan.commit_interval > 0 && conditions.is_fault_free(cx) {

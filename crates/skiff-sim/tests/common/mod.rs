@@ -4,7 +4,7 @@
 
 use skiff_sim::{
     Limits, Mode, Plan, Reached, Registers,
-    plan::{Ailment, Knobs, MS, PlannedCall, SECOND},
+    plan::{Knobs, MS, PermanentFault, PlannedCall, SECOND},
     run,
 };
 
@@ -20,7 +20,7 @@ pub(crate) fn fault_free(seed: u64, nodes: usize) -> Plan {
         faults: Vec::new(),
         sessions: Vec::new(),
         calls: (0..500).map(call).collect(),
-        ailment: Ailment::None,
+        ailment: PermanentFault::None,
         ..Plan::of_seed(seed, limits)
     }
 }

@@ -20,11 +20,13 @@ use std::{
 };
 
 use self::state::{DirOp, Pending, State};
+/// The former name of [`CrashOutcome`].
+pub use self::unsynced::CrashOutcome as Fate;
 pub use self::{
     file::SimFile,
     image::Image,
     state::Counts,
-    unsynced::{Fate, Fate as CrashOutcome, PAGE, SECTOR, Unsynced, UnsyncedCount},
+    unsynced::{CrashOutcome, PAGE, SECTOR, Unsynced, UnsyncedCount},
 };
 use super::{Disk, LockError, Space};
 
@@ -53,7 +55,7 @@ impl SimDisk {
     /// Simulates a power failure. Synced data survives, and `fate` decides the outcome of each
     /// unsynced operation, in order. Open files become invalid, the lock is released and scheduled
     /// faults are cleared.
-    pub fn crash(&self, fate: impl FnMut(&Unsynced) -> Fate) {
+    pub fn crash(&self, fate: impl FnMut(&Unsynced) -> CrashOutcome) {
         self.crash_destroying_pages(fate, |_, _| None);
     }
 
@@ -62,7 +64,7 @@ impl SimDisk {
     /// returns a byte, the whole page is filled with it, including data that was synced earlier.
     pub fn crash_destroying_pages(
         &self,
-        mut fate: impl FnMut(&Unsynced) -> Fate,
+        mut fate: impl FnMut(&Unsynced) -> CrashOutcome,
         mut destroy: impl FnMut(&Unsynced, usize) -> Option<u8>,
     ) {
         let mut state = self.state();
@@ -84,7 +86,7 @@ impl SimDisk {
     pub fn crash_in_order(
         &self,
         order: impl FnOnce(&[Unsynced]) -> Vec<usize>,
-        mut fate: impl FnMut(&Unsynced) -> Fate,
+        mut fate: impl FnMut(&Unsynced) -> CrashOutcome,
     ) {
         let mut state = self.state();
         let pending = state.pending();

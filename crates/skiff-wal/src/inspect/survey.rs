@@ -6,7 +6,7 @@
 use std::{fmt, path::PathBuf, sync::Arc};
 
 use skiff_core::{Entry, Index, Position, Term};
-use skiff_storage::{Hole, LogReader, Recovered, StoreError};
+use skiff_storage::{Gap, LogReader, Recovered, StoreError};
 
 use super::{read_only::ReadOnlyDisk, salvage::Salvaged};
 use crate::{
@@ -146,7 +146,7 @@ impl<D: Disk> Survey<D> {
     /// Returns the gaps in the log.
     #[doc(alias = "gaps")]
     #[must_use]
-    pub fn holes(&self) -> &[Hole] {
+    pub fn holes(&self) -> &[Gap] {
         &self.recovered.holes
     }
 
@@ -182,7 +182,7 @@ impl<D: Disk> Survey<D> {
 
     /// Whether no data is missing after `index`, so that the entry cannot have been replaced.
     fn is_certain(&self, index: Index) -> bool {
-        let is_after = |gap: &Hole| index >= gap.last.index;
+        let is_after = |gap: &Gap| index >= gap.last.index;
         self.lost_end.is_none() && self.recovered.holes.last().is_none_or(is_after)
     }
 

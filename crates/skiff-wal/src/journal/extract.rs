@@ -15,7 +15,7 @@ use std::{
 
 use skiff_core::{Entry, Index, Write};
 use skiff_storage::{
-    Hole, Identity, LogReader, OnLostData, Opening, Recovered, Standing, StoreError,
+    Gap, Identity, LogReader, OnLostData, Opening, Recovered, Standing, StoreError,
 };
 
 use super::{
@@ -136,7 +136,7 @@ impl Inspection {
     /// # Errors
     ///
     /// If the group is unknown, `to` is not empty, or a disk fails.
-    pub fn extract(&self, group: u64, to: &Path) -> Result<Option<Hole>, StoreError> {
+    pub fn extract(&self, group: u64, to: &Path) -> Result<Option<Gap>, StoreError> {
         let dir = self.layout.root().display();
         if lock(&self.logs.table).state(group).phase == Phase::Deleted {
             return Err(StoreError::Other(format!("{dir} holds no group {group}")));
@@ -232,7 +232,7 @@ pub(super) fn write_log<D: Disk>(
     host: &Identity,
     group: u64,
     to: &Path,
-) -> Result<Option<Hole>, StoreError> {
+) -> Result<Option<Gap>, StoreError> {
     if !layout::list(to)?.is_empty() {
         return Err(StoreError::Other(format!("{} is not empty; move it away", to.display())));
     }

@@ -7,7 +7,7 @@
 use std::sync::Mutex;
 
 use skiff_core::{Entry, Index, Payload, Position};
-use skiff_storage::{Hole, Recovered, StoreError};
+use skiff_storage::{Gap, Recovered, StoreError};
 
 use super::{
     lock,
@@ -52,7 +52,7 @@ impl<D: Disk> Logs<D> {
                 Part::Run(run) => run,
                 Part::Gap(last) => {
                     let path = self.journal.path();
-                    log.open_hole(Hole { first, last, path, offset: 0, reason: LOST.to_owned() });
+                    log.open_hole(Gap { first, last, path, offset: 0, reason: LOST.to_owned() });
                     continue;
                 }
             };

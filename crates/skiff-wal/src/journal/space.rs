@@ -19,7 +19,7 @@
 use std::mem;
 
 use skiff_core::Payload;
-use skiff_storage::Room;
+use skiff_storage::DiskSpace;
 
 use super::{reserve::Reserve, writer::Change};
 use crate::{
@@ -52,7 +52,7 @@ pub(super) fn segment_size(volume: Option<disk::Space>) -> u64 {
 }
 
 /// The size to which the journal could grow before the groups refuse commands.
-pub(super) fn capacity(room: &Room) -> u64 {
+pub(super) fn capacity(room: &DiskSpace) -> u64 {
     let free = room.free.saturating_sub(room.own);
     (room.log + free).saturating_sub(HEALTHY_FLOORS * floor(room.total))
 }

@@ -4,8 +4,8 @@ use std::{panic::AssertUnwindSafe, sync::Arc};
 
 use skiff_core::{Entry, Index, Position, Write};
 use skiff_storage::{
-    Done, FeedStore, Identity, LogReader, LogStore, MissingData, OnLostData, Opening, Persistence,
-    Recovered, Room, Span, Standing, Store, StoreError, Successor, Written,
+    DiskSpace, Done, FeedStore, Identity, LogReader, LogStore, MissingData, OnLostData, Opening,
+    Persistence, Recovered, Span, Standing, Store, StoreError, Successor, Written,
 };
 
 use super::{
@@ -216,11 +216,11 @@ impl LogReader for GroupReader {
     }
 
     /// The space in the journal's files is not available to a group, which has none of its own.
-    fn room(&self) -> Option<Room> {
+    fn room(&self) -> Option<DiskSpace> {
         let room = lock(&self.shared.health).room.clone()?;
         let free = room.free.saturating_sub(room.own);
         let log = lock(&self.shared.logs.table).groups.get(&self.group)?.runs.bytes();
-        Some(Room { free, own: 0, step: 0, log, ..room })
+        Some(DiskSpace { free, own: 0, step: 0, log, ..room })
     }
 
     fn corrupt_through(&self) -> Option<Index> {

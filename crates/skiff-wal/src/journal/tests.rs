@@ -18,7 +18,7 @@ use crate::{
     Log, LogId, Options,
     disk::{
         Disk, DiskFile,
-        sim::{Fate, PAGE, SimDisk},
+        sim::{CrashOutcome, PAGE, SimDisk},
     },
 };
 
@@ -221,7 +221,9 @@ fn a_power_cut_at_any_point_keeps_every_acknowledged_write() {
             }
             for survival in [0, 1, 2] {
                 let disk = disk.fork();
-                disk.crash(|_| if run.rng.u8(..2) < survival { Fate::Keep } else { Fate::Drop });
+                disk.crash(|_| {
+                    if run.rng.u8(..2) < survival { CrashOutcome::Keep } else { CrashOutcome::Drop }
+                });
                 let found = Run::open(&disk, seed, &Model::new()).unwrap().model();
                 for group in 1..=GROUPS {
                     let allowed = [run.acknowledged.get(&group), run.attempted.get(&group)];
@@ -322,7 +324,7 @@ fn a_power_cut_during_the_start_after_corruption_forgets_no_lost_group() {
                 break;
             }
             let disk = disk.fork();
-            disk.crash(|_| Fate::Keep);
+            disk.crash(|_| CrashOutcome::Keep);
             assert_eq!(lost_groups(&disk).unwrap(), expected, "seed {seed}, point {point}");
         }
     }

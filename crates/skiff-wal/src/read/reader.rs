@@ -18,7 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index};
-use skiff_storage::{LogReader, MissingData, Room, Span, StoreError};
+use skiff_storage::{DiskSpace, LogReader, MissingData, Span, StoreError};
 
 use crate::{
     directory::file_watch::FileWatch,
@@ -109,7 +109,7 @@ impl<D: Disk> LogReader for Reader<D> {
     }
 
     /// Repeats a measurement that an allocation disturbed, since it may understate the space.
-    fn room(&self) -> Option<Room> {
+    fn room(&self) -> Option<DiskSpace> {
         const ATTEMPTS: usize = 4;
         const CHANGE_MAX: u64 = 256 << 10;
         let steady =
@@ -122,7 +122,7 @@ impl<D: Disk> Reader<D> {
     /// Counts the disk's free space. Unless an overwrite takes new blocks, also counts the rest of
     /// the current segment and the preallocated and recycled ones. Also returns by how much the
     /// disk's free space changed meanwhile.
-    fn measure(&self) -> Option<(Room, u64)> {
+    fn measure(&self) -> Option<(DiskSpace, u64)> {
         let space = self.disk.space().ok()??;
         let names = self.disk.list().unwrap_or_default();
         let (free_bytes, step, used, spare) = {
@@ -144,7 +144,7 @@ impl<D: Disk> Reader<D> {
         let after = self.disk.space().ok().flatten().unwrap_or(space).free;
         let free = space.free.min(after) + partial + own;
         let log = used + spare;
-        let room = Room { path: self.disk.path(""), free, own, total: space.total, step, log };
+        let room = DiskSpace { path: self.disk.path(""), free, own, total: space.total, step, log };
         Some((room, space.free.abs_diff(after)))
     }
 

@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use bytes::Bytes;
 use skiff_core::{Entry, HardState, Index, Malformed, Payload, Position};
-use skiff_storage::{Hole, Recovered};
+use skiff_storage::{Gap, Recovered};
 
 use crate::{
     disk::Disk,
@@ -232,7 +232,7 @@ impl<'a> Replay<'a> {
     fn compact_to(&mut self, place: Place, base: Position) {
         self.recovered.compact_to(base);
         self.extents.apply(place, Change::CompactTo(base));
-        let is_at_start = |gap: &&Hole| gap.first == base.index.next();
+        let is_at_start = |gap: &&Gap| gap.first == base.index.next();
         if let Some(gap) = self.recovered.holes.first().filter(is_at_start) {
             self.extents.start_with_gap(gap);
         }
@@ -241,7 +241,7 @@ impl<'a> Replay<'a> {
     /// Whether the log continues after `base`: either it holds that entry, or the entry was written
     /// in a gap, possibly replacing another.
     fn can_compact_to(&self, base: Position) -> bool {
-        let follows = |gap: &Hole| gap.last.index > base.index && gap.last.term >= base.term;
+        let follows = |gap: &Gap| gap.last.index > base.index && gap.last.term >= base.term;
         base.index > self.recovered.base.index
             && (self.holds(base) || self.recovered.holes.iter().any(follows))
     }
@@ -276,7 +276,7 @@ impl<'a> Replay<'a> {
                 return None;
             }
             let Corruption { path, offset, reason } = corruption;
-            self.recovered.open_hole(Hole { first, last: end, path, offset, reason });
+            self.recovered.open_hole(Gap { first, last: end, path, offset, reason });
             let first = self.recovered.holes.last().map_or(first, |gap| gap.first);
             self.extents.open_gap(first);
             self.needs_time = true;
@@ -340,7 +340,7 @@ impl<'a> Replay<'a> {
             Record::TruncateFrom(from) => {
                 // This truncation removes the only known position in a gap, or the whole gap. The
                 // log's end then stays open until the next entry or batch header reveals it.
-                let is_truncated = |gap: &&Hole| *from <= gap.last.index;
+                let is_truncated = |gap: &&Gap| *from <= gap.last.index;
                 let corruption = self.recovered.holes.iter().find(is_truncated).map(Corruption::of);
                 self.truncated_gap = corruption.or_else(|| self.truncated_gap.take());
                 self.needs_time |= *from <= self.recovered.last.index;
@@ -384,8 +384,8 @@ impl Corruption {
         Self { path: disk.path(&segment::name(end.place.segment)), offset: end.offset(), reason }
     }
 
-    fn of(gap: &Hole) -> Self {
-        let Hole { path, offset, reason, .. } = gap;
+    fn of(gap: &Gap) -> Self {
+        let Gap { path, offset, reason, .. } = gap;
         Self { path: path.clone(), offset: *offset, reason: reason.clone() }
     }
 }

@@ -8,7 +8,7 @@
 //! readers no longer reach the old entries 4 to 9, although those stay on the disk.
 
 use skiff_core::{Index, Position, Term};
-use skiff_storage::{Hole, Recovered, Span};
+use skiff_storage::{Gap, Recovered, Span};
 
 use crate::format::{
     location::{Place, SECTOR},
@@ -180,7 +180,7 @@ impl Extents {
     }
 
     /// Makes `gap` the start of the log, discarding the extents before it.
-    pub(crate) fn start_with_gap(&mut self, gap: &Hole) {
+    pub(crate) fn start_with_gap(&mut self, gap: &Gap) {
         let after = self.extents.partition_point(|extent| extent.first <= gap.last.index);
         self.extents.drain(..after.saturating_sub(1));
         if let Some(extent) = self.extents.first_mut() {

@@ -10,7 +10,7 @@ use skiff_wal::{
     backup::{Backup, BackupWriter, Restore, RestoreError, restore},
     disk::{
         Disk,
-        sim::{Fate, SimDisk},
+        sim::{CrashOutcome, SimDisk},
     },
 };
 
@@ -119,7 +119,7 @@ fn backup_creation_is_atomic_across_power_cuts() {
         let is_done = write(&disk).is_ok();
         for keeps in [false, true] {
             let after = disk.fork();
-            after.crash(|_| if keeps { Fate::Keep } else { Fate::Drop });
+            after.crash(|_| if keeps { CrashOutcome::Keep } else { CrashOutcome::Drop });
             let found = Backup::of(after.clone(), NAME).and_then(|backup| {
                 backup.verify()?;
                 backup.read_whole()
@@ -223,7 +223,7 @@ fn interrupted_restore_leaves_no_partial_member() {
             let mut nth = 0;
             after.crash(|_| {
                 nth += 1;
-                if choice >> (nth % 4) & 1 == 1 { Fate::Keep } else { Fate::Drop }
+                if choice >> (nth % 4) & 1 == 1 { CrashOutcome::Keep } else { CrashOutcome::Drop }
             });
             after.forget_faults();
             let opened = match open(&after) {

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use skiff_storage::{SnapshotStore, StoreError};
-use skiff_wal::disk::sim::{Fate, Image, SimDisk};
+use skiff_wal::disk::sim::{CrashOutcome, Image, SimDisk};
 
 use super::random_faults::Scenario;
 use crate::common::*;
@@ -60,7 +60,7 @@ fn check_stale(scenario: &Scenario, disk: &SimDisk) -> Detected {
     let opened = try_open(disk, scenario.size);
     let detected = if opened.is_ok() { Detected::No } else { Detected::Yes };
     drop(opened);
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     let opened = open(disk, scenario.size);
     assert_eq!(Model::of(&opened), scenario.current);
     assert!(opened.identity.boot > scenario.identity.boot);

@@ -3,7 +3,7 @@
 
 use skiff_core::Write;
 use skiff_storage::{Identity, Standing, StoreError};
-use skiff_wal::disk::sim::{Fate, SimDisk};
+use skiff_wal::disk::sim::{CrashOutcome, SimDisk};
 
 use crate::common::*;
 
@@ -132,7 +132,7 @@ fn outcomes(disk: &SimDisk, limit: usize) -> Vec<Vec<Vec<bool>>> {
 fn crashed(disk: &SimDisk, outcomes: &[Vec<bool>]) -> SimDisk {
     let disk = disk.fork();
     let mut outcomes = outcomes.iter().cloned();
-    disk.crash(|_| Fate::Tear(outcomes.next().unwrap_or_default()));
+    disk.crash(|_| CrashOutcome::Tear(outcomes.next().unwrap_or_default()));
     disk
 }
 
@@ -151,14 +151,14 @@ fn check(disk: &SimDisk, size: u64, run: &Run, context: &str) {
     let mut opened = opened;
     // The recovered state survives another power cut.
     let again = disk.fork();
-    again.crash(|_| Fate::Drop);
+    again.crash(|_| CrashOutcome::Drop);
     assert_eq!(Model::of(&open(&again, size)), found, "{context}: recovered data was lost");
     // Recovery does not confuse a new entry with the remnants of a torn write.
     let next = found.last().index.0 + 1;
     let term = found.last().term.0 + 10;
     let write = append(term, next, next + 1);
     put(&mut opened.log, write.clone());
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     assert_eq!(Model::of(&open(disk, size)), found.after(&write), "{context}: not as acknowledged");
 }
 

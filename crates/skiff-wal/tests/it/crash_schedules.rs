@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use skiff_core::Position;
 use skiff_storage::{SnapshotMeta, SnapshotStore, StoreError};
-use skiff_wal::disk::sim::{Fate, Image, SimDisk};
+use skiff_wal::disk::sim::{CrashOutcome, Image, SimDisk};
 
 use crate::common::*;
 
@@ -27,7 +27,7 @@ fn snapshot_is_not_loaded_after_a_failed_directory_sync() {
         opened.snapshots.newest().unwrap().map(|(meta, _)| meta.position.index.0)
     };
     let loaded = newest(&disk);
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     assert_eq!(newest(&disk), loaded);
     assert_eq!(loaded, Some(1));
 }
@@ -70,7 +70,7 @@ fn a_stale_read_while_opening_destroys_nothing() {
             break;
         }
         stale += 1;
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         assert_eq!(Model::of(&open(&disk, 64 << 10)), model, "read {nth}");
     }
     assert!(stale > 3, "{stale} reads");
@@ -119,7 +119,7 @@ fn segment_is_not_used_after_its_creation_fails() {
             put(&mut opened.log, append(2, index, index + 1));
             model = model.after(&append(2, index, index + 1));
             let image = disk.fork();
-            image.crash(|_| Fate::Drop);
+            image.crash(|_| CrashOutcome::Drop);
             assert_eq!(Model::of(&open(&image, TINY)), model, "{nth}, {halt}");
         }
     }

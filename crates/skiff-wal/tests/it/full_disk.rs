@@ -9,7 +9,7 @@ use skiff_wal::{
     DiskPersistence, Opened,
     disk::{
         Disk, DiskFile,
-        sim::{Fate, SimDisk},
+        sim::{CrashOutcome, SimDisk},
     },
 };
 
@@ -47,7 +47,7 @@ fn open_with_space(disk: &SimDisk, space: u64) -> (SimDisk, Opened<SimDisk>) {
 /// Checks the log's contents after a power cut, and after a restart without one.
 #[track_caller]
 fn assert_recovers(disk: &SimDisk, model: &Model, context: &str) {
-    for outcome in [Fate::Drop, Fate::Keep] {
+    for outcome in [CrashOutcome::Drop, CrashOutcome::Keep] {
         let image = disk.fork();
         image.crash(|_| outcome.clone());
         assert_eq!(Model::of(&open(&image, TINY)), *model, "{context}");
@@ -92,7 +92,7 @@ fn full_disk_during_segment_roll_is_recoverable() {
                 }
             }
         }
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         assert_eq!(Model::of(&open(&disk, TINY)), model, "{context}");
     }
     assert!(refused > 200 && accepted > 50, "{refused} refused, {accepted} taken");
@@ -112,12 +112,12 @@ fn full_disk_during_identity_write_keeps_the_old_identity() {
         refused += 1;
         assert_full(Err::<(), _>(error), &context);
         let image = disk.fork();
-        image.crash(|_| Fate::Keep);
+        image.crash(|_| CrashOutcome::Keep);
         assert_eq!(open(&image, TINY).identity, Identity { boot: old.boot + 1, ..old });
         disk.limit(None);
         put(&mut opened.log, append(1, 2, 3));
         opened.log.identify(&new).unwrap();
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         let opened = open(&disk, TINY);
         assert_eq!(opened.identity, Identity { boot: new.boot + 1, ..new });
         assert_eq!(Model::of(&opened), model.after(&append(1, 2, 3)));
@@ -147,12 +147,12 @@ fn full_disk_during_snapshot_save_is_recoverable() {
         assert_full(Err::<(), _>(error), &context);
         assert_eq!(newest(&opened).unwrap().0, old, "{context}");
         let image = disk.fork();
-        image.crash(|_| Fate::Keep);
+        image.crash(|_| CrashOutcome::Keep);
         assert_eq!(newest(&open(&image, TINY)).unwrap().0, old, "{context}");
         disk.limit(None);
         put(&mut opened.log, append(1, 2, 3));
         opened.snapshots.save(&new, &content).unwrap();
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         let opened = open(&disk, TINY);
         assert_eq!(newest(&opened).unwrap(), (new.clone(), content.to_vec().into()));
         assert_eq!(Model::of(&opened), model.after(&append(1, 2, 3)));
@@ -312,7 +312,7 @@ fn full_disk_during_log_creation_is_recoverable() {
         assert_full(Err::<(), _>(error), &context);
         assert_full(try_open(&disk, TINY), &context);
         let power_cut = disk.fork();
-        power_cut.crash(|_| if space % 2 == 0 { Fate::Keep } else { Fate::Drop });
+        power_cut.crash(|_| if space % 2 == 0 { CrashOutcome::Keep } else { CrashOutcome::Drop });
         for disk in [power_cut, disk] {
             disk.limit(None);
             let mut opened = open(&disk, TINY);

@@ -6,7 +6,7 @@ use skiff_wal::{
     Opened, Place,
     disk::{
         Disk,
-        sim::{Fate, SimDisk},
+        sim::{CrashOutcome, SimDisk},
     },
 };
 
@@ -367,7 +367,9 @@ fn repair_survives_a_power_cut_at_every_operation() {
         corrupt(&corrupted, place);
         for operations in 0.. {
             let mut is_done = false;
-            for outcome in [Fate::Keep, Fate::Drop, Fate::Tear(vec![true, false])] {
+            for outcome in
+                [CrashOutcome::Keep, CrashOutcome::Drop, CrashOutcome::Tear(vec![true, false])]
+            {
                 let disk = corrupted.fork();
                 disk.halt_after(operations);
                 if let Ok(mut opened) = try_open_with_gaps(&disk, TINY) {

@@ -4,7 +4,7 @@ use skiff_core::{HardState, Index, NodeId, Position, Term, Write};
 use skiff_storage::StoreError;
 use skiff_wal::{
     Opened,
-    disk::sim::{Fate, SimDisk},
+    disk::sim::{CrashOutcome, SimDisk},
 };
 
 use crate::common::*;
@@ -26,7 +26,7 @@ fn corrupt_before_torn(acknowledged: Write) -> SimDisk {
     drop(try_put(&mut opened.log, torn));
     drop(opened);
     // Only the first sector survives.
-    disk.crash(|unsynced| Fate::Tear((0..unsynced.sectors()).map(|one| one < 1).collect()));
+    disk.crash(|unsynced| CrashOutcome::Tear((0..unsynced.sectors()).map(|one| one < 1).collect()));
     flip(&disk, &segment(victim.segment), usize::try_from(victim.offset).unwrap() + 40);
     disk
 }
@@ -72,7 +72,7 @@ fn corrupt_vote_before_a_torn_tail_is_not_silently_lost() {
     let torn = Write { hard_state, entries: vec![entry(2, 7, 3_000)], ..Write::default() };
     drop(try_put(&mut opened.log, torn));
     drop(opened);
-    disk.crash(|unsynced| Fate::Tear((0..unsynced.sectors()).map(|one| one < 1).collect()));
+    disk.crash(|unsynced| CrashOutcome::Tear((0..unsynced.sectors()).map(|one| one < 1).collect()));
     flip(&disk, &segment(victim.segment), usize::try_from(victim.offset).unwrap() + 40);
     for open in [try_open, try_open_with_gaps] {
         match open(&disk.fork(), SIZE) {
@@ -120,7 +120,7 @@ fn log_opens_after_a_crash_while_ending_it_with_a_large_entry() {
         disk.halt_after(ops);
         let done = opened.log.end_with(&entry(4, 7, 40_000)).is_ok();
         drop(opened);
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         if let Err(error) = try_open_with_gaps(&disk, SIZE) {
             panic!("after {ops} operations (done: {done}): {error}");
         }

@@ -12,7 +12,7 @@ use skiff_wal::{
     DiskPersistence, Lost,
     disk::{
         Disk,
-        sim::{Fate, SimDisk},
+        sim::{CrashOutcome, SimDisk},
     },
 };
 
@@ -133,10 +133,10 @@ fn power_cut_during_quarantine_loses_no_files() {
                 let _halted = lost.begin_anew(&next, options(TINY));
                 drop(lost);
                 disk.crash(|_| match choice {
-                    0 => Fate::Keep,
-                    1 => Fate::Drop,
-                    _ if random(&mut state).is_multiple_of(2) => Fate::Keep,
-                    _ => Fate::Drop,
+                    0 => CrashOutcome::Keep,
+                    1 => CrashOutcome::Drop,
+                    _ if random(&mut state).is_multiple_of(2) => CrashOutcome::Keep,
+                    _ => CrashOutcome::Drop,
                 });
                 let at = format!("{case}, {operations} operations, choice {choice}");
                 match try_open_with_gaps(&disk, TINY) {

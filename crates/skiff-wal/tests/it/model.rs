@@ -11,7 +11,7 @@ use skiff_core::{Entry, HardState, Index, NodeId, Position, Term, Write};
 use skiff_storage::LogReader;
 use skiff_wal::{
     Opened,
-    disk::sim::{Fate, SimDisk},
+    disk::sim::{CrashOutcome, SimDisk},
 };
 
 use crate::common::*;
@@ -153,7 +153,7 @@ impl Run {
                 let mut state = *seed;
                 self.disk.crash(|unsynced| {
                     let sectors = 0..unsynced.sectors();
-                    Fate::Tear(sectors.map(|_| random(&mut state) & 1 == 1).collect())
+                    CrashOutcome::Tear(sectors.map(|_| random(&mut state) & 1 == 1).collect())
                 });
                 self.reopen(&possible);
             }
@@ -163,7 +163,7 @@ impl Run {
                 let durable = self.opened().log.append(&writes).durable;
                 let possible = self.possible_states(&writes, durable);
                 if *power {
-                    self.disk.crash(|_| Fate::Drop);
+                    self.disk.crash(|_| CrashOutcome::Drop);
                 } else {
                     self.disk.kill();
                 }
@@ -237,7 +237,7 @@ proptest! {
         for op in &ops {
             run.execute(op);
         }
-        run.disk.crash(|_| Fate::Drop);
+        run.disk.crash(|_| CrashOutcome::Drop);
         run.reopen_unchanged();
     }
 }

@@ -3,7 +3,7 @@
 use skiff_core::Write;
 use skiff_storage::StoreError;
 use skiff_wal::{
-    disk::sim::{Fate, PAGE, SimDisk},
+    disk::sim::{CrashOutcome, PAGE, SimDisk},
     inspect::Inspection,
 };
 
@@ -23,7 +23,11 @@ pub(crate) fn crash_at_each_step<T>(
         let halted = disk.fork();
         halted.halt_after(halt);
         let result = work(&halted);
-        let outcomes = [(Fate::Drop, None), (Fate::Keep, None), (Fate::Drop, Some(0xa5))];
+        let outcomes = [
+            (CrashOutcome::Drop, None),
+            (CrashOutcome::Keep, None),
+            (CrashOutcome::Drop, Some(0xa5)),
+        ];
         let count = if halted.unsynced().is_empty() { 1 } else { outcomes.len() };
         for (outcome, byte) in &outcomes[..count] {
             let crashed = halted.fork();
@@ -165,7 +169,7 @@ fn a_kill_and_a_power_cut_never_destroy_both_copies_of_the_synced_position() {
         opened.log.record_synced().unwrap_err();
         disk.kill();
     }
-    disk.crash_destroying_pages(|_| Fate::Drop, |_, _| Some(0));
+    disk.crash_destroying_pages(|_| CrashOutcome::Drop, |_, _| Some(0));
     assert_eq!(open(&disk, SIZE).recovered.remarks, [""; 0]);
 }
 

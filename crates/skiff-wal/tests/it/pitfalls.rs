@@ -7,7 +7,7 @@ use skiff_wal::{
     Opened,
     disk::{
         Disk,
-        sim::{Fate, SimDisk, Unsynced},
+        sim::{CrashOutcome, SimDisk, Unsynced},
     },
 };
 
@@ -51,9 +51,9 @@ fn crash_at_each_step(steps: &[Step], check: impl Fn(usize, &Opened<SimDisk>, &s
                 nth += 1;
                 let keeps = choice(nth - 1);
                 if one.sectors() == 0 && !keeps {
-                    Fate::Drop
+                    CrashOutcome::Drop
                 } else {
-                    Fate::Tear(vec![keeps; one.sectors().max(1)])
+                    CrashOutcome::Tear(vec![keeps; one.sectors().max(1)])
                 }
             });
             let context = format!("after {halt} operations, {done} steps done");

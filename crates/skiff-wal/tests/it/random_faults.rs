@@ -13,7 +13,7 @@ use skiff_storage::{
 };
 use skiff_wal::{
     Opened,
-    disk::sim::{Fate, PAGE, SECTOR, SimDisk, Unsynced},
+    disk::sim::{CrashOutcome, PAGE, SECTOR, SimDisk, Unsynced},
 };
 
 use self::coverage::Coverage;
@@ -450,16 +450,16 @@ impl Scenario {
         cut_power(&self.disk, outcomes);
     }
 
-    fn outcomes(&mut self) -> Vec<(usize, Fate)> {
+    fn outcomes(&mut self) -> Vec<(usize, CrashOutcome)> {
         let operations = self.disk.unsynced();
         let mode = self.below(7);
         let mut outcomes = Vec::new();
         for (nth, operation) in operations.iter().enumerate() {
             let outcome = match mode {
-                0 => Fate::Drop,
-                1 => Fate::Keep,
-                2 if self.chance(2) => Fate::Keep,
-                2 => Fate::Drop,
+                0 => CrashOutcome::Drop,
+                1 => CrashOutcome::Keep,
+                2 if self.chance(2) => CrashOutcome::Keep,
+                2 => CrashOutcome::Drop,
                 3 => {
                     let whole = usize::try_from(self.below(operation.sectors() as u64)).unwrap();
                     operation.tear(SECTOR, |part| part < whole)
@@ -572,8 +572,8 @@ fn key(position: Position) -> (Index, Term) {
     (position.index, position.term)
 }
 
-fn is_torn(outcome: &Fate) -> bool {
-    matches!(outcome, Fate::Tear(kept) if kept.contains(&true) && kept.contains(&false))
+fn is_torn(outcome: &CrashOutcome) -> bool {
+    matches!(outcome, CrashOutcome::Tear(kept) if kept.contains(&true) && kept.contains(&false))
 }
 
 fn describe(writes: &[Write]) -> String {
@@ -590,9 +590,9 @@ fn describe(writes: &[Write]) -> String {
 
 /// Cuts the power. `outcomes` lists the unsynced operations in the order in which they reach the
 /// disk.
-fn cut_power(disk: &SimDisk, outcomes: Vec<(usize, Fate)>) {
+fn cut_power(disk: &SimDisk, outcomes: Vec<(usize, CrashOutcome)>) {
     let order: Vec<usize> = outcomes.iter().map(|(nth, _)| *nth).collect();
     let mut outcomes = outcomes.into_iter();
-    let outcome = |_: &Unsynced| outcomes.next().map_or(Fate::Drop, |(_, outcome)| outcome);
+    let outcome = |_: &Unsynced| outcomes.next().map_or(CrashOutcome::Drop, |(_, outcome)| outcome);
     disk.crash_in_order(|_| order, outcome);
 }

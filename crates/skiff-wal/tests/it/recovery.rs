@@ -10,7 +10,7 @@ use skiff_storage::{
 };
 use skiff_wal::{
     Log, LogId, Options, Place, Record,
-    disk::sim::{Fate, SimDisk, Unsynced},
+    disk::sim::{CrashOutcome, SimDisk, Unsynced},
     inspect::{Finding, Inspection},
 };
 
@@ -111,13 +111,13 @@ fn torn_and_zeroed_tails() {
     let sectors = disk.unsynced()[0].sectors();
     let at = usize::try_from(*at).unwrap();
     let whole = disk.fork();
-    whole.crash(|_| Fate::Keep);
+    whole.crash(|_| CrashOutcome::Keep);
     assert_recovers(&whole.fork(), 64 << 10, &model.after(&last));
     for sector in 0..sectors {
         let zeroed = disk.fork();
-        zeroed.crash(|_| Fate::Tear((0..sectors).map(|one| one != sector).collect()));
+        zeroed.crash(|_| CrashOutcome::Tear((0..sectors).map(|one| one != sector).collect()));
         let torn = disk.fork();
-        torn.crash(|_| Fate::Tear((0..sectors).map(|one| one < sector).collect()));
+        torn.crash(|_| CrashOutcome::Tear((0..sectors).map(|one| one < sector).collect()));
         // A segment's length is synced before use, so a shorter file means data loss.
         let truncated = whole.fork();
         let mut content = truncated.content(name).unwrap();
@@ -148,7 +148,7 @@ fn empty_or_partly_created_next_segment_is_tolerated() {
         let write = append(2, 11, 30);
         put(&mut opened.log, write.clone());
         drop(opened);
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         assert_recovers(&disk, TINY, &model.after(&write));
     }
 }
@@ -243,7 +243,7 @@ fn cross_segment_truncation_crash() {
     }
     write(&mut opened.log, truncate(15, append(2, 15, 16)));
     drop(opened);
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     assert_eq!(model.last(), Position::new(2, 15));
     assert_recovers(&disk, TINY, &model);
     assert_recovers(&disk, TINY, &model);
@@ -306,7 +306,7 @@ fn failed_sync_is_final() {
         disk.kill();
         let seen = Model::of(&open(&disk, TINY));
         assert!(Model::default().states_during(&write).contains(&seen), "sync {nth}: {seen:?}");
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         assert_eq!(Model::of(&open(&disk, TINY)), seen, "sync {nth}");
     }
 }
@@ -317,7 +317,7 @@ fn vote_on_disk_before_reply() {
     let mut opened = open(&disk, TINY);
     put(&mut opened.log, vote(5, 1));
     let image = disk.fork();
-    image.crash(|_| Fate::Drop);
+    image.crash(|_| CrashOutcome::Drop);
     let found = open(&image, TINY).recovered.hard_state;
     assert_eq!(found, HardState { term: Term(5), vote: Some(NodeId(1)) });
     disk.fail_write(1);
@@ -355,7 +355,7 @@ fn restored_without_hard_state() {
     put(&mut opened.log, vote(5, 1));
     disk.halt_after(total / 2);
     assert!(try_put(&mut opened.log, append(7, 1, 30)).is_err());
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     let opened = open(&disk, TINY);
     assert_eq!(opened.recovered.last.term, Term(7));
     assert_eq!(opened.recovered.hard_state, HardState { term: Term(7), vote: None });
@@ -369,12 +369,12 @@ fn torn_batch_is_not_corruption() {
     let page = 4_096 / 512;
     assert!(sectors > 3 * page);
     let torn = disk.fork();
-    torn.crash(|_| Fate::Tear((0..sectors).map(|sector| sector >= page).collect()));
+    torn.crash(|_| CrashOutcome::Tear((0..sectors).map(|sector| sector >= page).collect()));
     let opened = open(&torn, 64 << 10);
     assert_eq!(Model::of(&opened), model);
     assert_eq!(opened.recovered.remarks.len(), 1);
     // The same zeroed page counts as corruption if a later batch follows it.
-    disk.crash(|_| Fate::Keep);
+    disk.crash(|_| CrashOutcome::Keep);
     let mut opened = open(&disk, 64 << 10);
     put(&mut opened.log, append(1, 5, 6));
     drop(opened);
@@ -393,7 +393,7 @@ fn sectors_of_a_dropped_batch_never_complete_a_later_torn_batch() {
     let (disk, model) = with_unsynced(large.clone());
     let sectors = disk.unsynced()[0].sectors();
     let torn = disk.fork();
-    torn.crash(|_| Fate::Tear((0..sectors).map(|sector| sector != 1).collect()));
+    torn.crash(|_| CrashOutcome::Tear((0..sectors).map(|sector| sector != 1).collect()));
     let mut opened = open(&torn, 64 << 10);
     assert_eq!(Model::of(&opened), model);
     // The same entry is written and torn again, so the disk holds sectors of both attempts.
@@ -405,7 +405,9 @@ fn sectors_of_a_dropped_batch_never_complete_a_later_torn_batch() {
             continue;
         }
         let torn = torn.fork();
-        torn.crash(|_| Fate::Tear((0..sectors).map(|sector| mask >> sector & 1 == 1).collect()));
+        torn.crash(|_| {
+            CrashOutcome::Tear((0..sectors).map(|sector| mask >> sector & 1 == 1).collect())
+        });
         assert_recovers(&torn, 64 << 10, &model);
     }
 }
@@ -491,7 +493,7 @@ fn interrupted_bootstrap_leaves_a_fresh_store() {
         opened.snapshots.save(&meta, b"genesis").unwrap();
         put(&mut opened.log, begin_after(1, 1, append(1, 2, 2)));
         drop(opened);
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         let opened = open(&disk, TINY);
         assert_eq!(opened.snapshots.newest().unwrap().unwrap().0.instance, instance);
         assert_eq!(opened.recovered.last, Position::new(1, 1));
@@ -514,7 +516,7 @@ fn corrupt_batch_recorded_as_synced_is_not_treated_as_torn() {
 #[test]
 fn the_number_of_a_dropped_batch_is_not_used_again() {
     let (disk, _) = with_unsynced(Write { entries: vec![entry(1, 4, 3_800)], ..append(1, 4, 4) });
-    disk.crash(|_| Fate::Tear(vec![true]));
+    disk.crash(|_| CrashOutcome::Tear(vec![true]));
     drop(open(&disk, 64 << 10));
     let mut numbers = Vec::new();
     let inspection = Inspection::of(disk).unwrap();

@@ -5,7 +5,7 @@
 use skiff_core::{Entry, Index, Position, Write};
 use skiff_wal::{
     Place, Record,
-    disk::sim::{Fate, SimDisk},
+    disk::sim::{CrashOutcome, SimDisk},
     inspect::{Finding, Inspection},
 };
 
@@ -56,7 +56,7 @@ fn stale_read_of_a_repair_file_during_open_loses_nothing() {
             break;
         }
         stale += 1;
-        disk.crash(|_| Fate::Keep);
+        disk.crash(|_| CrashOutcome::Keep);
         if disk.content(&name).is_none() {
             bad.push(nth);
             continue;
@@ -255,7 +255,7 @@ fn run_seed(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
                 disk.crash(|unsynced| match style {
                     0 => unsynced.tear(unit, |one| one < 1),
                     1 => unsynced.tear(unit, |_| random(&mut rng.0).is_multiple_of(2)),
-                    _ => Fate::Drop,
+                    _ => CrashOutcome::Drop,
                 });
                 disk.forget_faults();
             }

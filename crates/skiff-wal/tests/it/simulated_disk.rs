@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use skiff_wal::disk::{
     Disk, DiskFile, LockError,
-    sim::{Fate, PAGE, SECTOR, SimDisk, SimFile, Unsynced, UnsyncedCount},
+    sim::{CrashOutcome, PAGE, SECTOR, SimDisk, SimFile, Unsynced, UnsyncedCount},
 };
 
 /// Returns a disk with one synced file, `a`, each sector of which is filled with its own number.
@@ -56,11 +56,11 @@ fn sync_persists_only_its_own_file_or_directory() {
     a.write_at(b"other", 0).unwrap();
     b.sync().unwrap();
     let dropped = disk.fork();
-    dropped.crash(|_| Fate::Drop);
+    dropped.crash(|_| CrashOutcome::Drop);
     assert_eq!(names(&dropped), ["a"]);
     assert_eq!(read(&dropped, "a").unwrap(), content(1));
     disk.sync_dir().unwrap();
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     assert_eq!(read(&disk, "a").unwrap(), content(1));
     assert_eq!(read(&disk, "b").unwrap(), b"new");
 }
@@ -76,7 +76,13 @@ fn crash_keeps_or_drops_each_unsynced_operation_independently() {
     for kept in 0..16_u32 {
         let disk = disk.fork();
         let mut nth = 0..;
-        disk.crash(|_| if kept >> nth.next().unwrap() & 1 == 1 { Fate::Keep } else { Fate::Drop });
+        disk.crash(|_| {
+            if kept >> nth.next().unwrap() & 1 == 1 {
+                CrashOutcome::Keep
+            } else {
+                CrashOutcome::Drop
+            }
+        });
         let mut a = content(2);
         if kept & 1 == 1 {
             a[..3].copy_from_slice(b"one");
@@ -128,7 +134,7 @@ fn crash_can_reorder_unsynced_operations() {
                 assert_eq!(operations.len(), 3);
                 order
             },
-            |_| Fate::Keep,
+            |_| CrashOutcome::Keep,
         );
         read(&disk, "a").unwrap()[..6].to_vec()
     };
@@ -149,7 +155,7 @@ fn directory_operations_survive_a_crash_independently() {
     disk.remove("a").unwrap();
     let only = |order: &'static [usize]| {
         let disk = disk.fork();
-        disk.crash_in_order(|_| order.to_vec(), |_| Fate::Keep);
+        disk.crash_in_order(|_| order.to_vec(), |_| CrashOutcome::Keep);
         let found = names(&disk);
         found.into_iter().map(|name| (read(&disk, &name).unwrap().len(), name)).collect::<Vec<_>>()
     };
@@ -172,10 +178,10 @@ fn a_file_never_has_two_names() {
     assert!(disk.sync_dir().is_err());
     disk.rename("b", "c").unwrap();
     let dropped = disk.fork();
-    dropped.crash(|_| Fate::Drop);
+    dropped.crash(|_| CrashOutcome::Drop);
     assert_eq!(names(&dropped), ["a"]);
     disk.sync_dir().unwrap();
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     assert_eq!(names(&disk), ["c"]);
 }
 
@@ -184,7 +190,7 @@ fn reordered_removal_does_not_delete_a_recreated_file() {
     let (disk, _) = numbered(1);
     disk.remove("a").unwrap();
     create_file(&disk, "a", b"new").sync().unwrap();
-    disk.crash_in_order(|_| vec![1, 0], |_| Fate::Keep);
+    disk.crash_in_order(|_| vec![1, 0], |_| CrashOutcome::Keep);
     assert_eq!(read(&disk, "a").unwrap(), b"new");
 }
 
@@ -208,7 +214,7 @@ fn unsynced_operations_are_counted() {
     drop(b);
     disk.remove("c").unwrap();
     disk.sync_dir().unwrap();
-    disk.crash(|_| Fate::Keep);
+    disk.crash(|_| CrashOutcome::Keep);
     assert_eq!(disk.unsynced_count(), count(0, 0));
     assert_eq!(names(&disk), ["a"]);
 }
@@ -252,9 +258,9 @@ fn bit_flip_corrupts_the_durable_byte() {
     assert!(disk.flip_bit("a", 105, 0));
     assert_eq!(read(&disk, "a").unwrap()[105], 7);
     let kept = disk.fork();
-    kept.crash(|_| Fate::Keep);
+    kept.crash(|_| CrashOutcome::Keep);
     assert_eq!(read(&kept, "a").unwrap()[105], 7);
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     assert_eq!(read(&disk, "a").unwrap()[100..106], [8, 0, 0, 0, 0, 1]);
 }
 
@@ -278,7 +284,7 @@ fn zeroed_sector_stays_zero_after_a_crash() {
     expected[1_024..1_536].fill(0);
     assert_eq!(read(&disk, "a").unwrap(), expected);
     assert!(!disk.zero_sector("a", 4 * 512));
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     assert_eq!(read(&disk, "a").unwrap(), expected);
 }
 
@@ -293,7 +299,7 @@ fn bad_sector_is_unreadable_until_rewritten() {
     assert!(a.read_at(&mut byte, 512).is_err() && a.read_at(&mut byte, 1_023).is_err());
     assert!(a.read_at(&mut [0; 2], 511).is_err(), "it begins before the sector");
     let fork = disk.fork();
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     for disk in [disk, fork] {
         let a = disk.open("a").unwrap();
         assert!(read(&a, 512).is_err(), "the sector stays unreadable");
@@ -317,7 +323,7 @@ fn misdirected_write_lands_in_another_file() {
     // Until a crash, the page cache shows the write at its intended location.
     assert_eq!(&read(&disk, "a").unwrap()[100..106], b"astray");
     assert_eq!(read(&disk, "b").unwrap(), [9; 20]);
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     let found = read(&disk, "a").unwrap();
     assert_eq!((&found[..8], &found[200..208]), (&b"straight"[..], &b"straight"[..]));
     assert_eq!(found[100..106], [0; 6]);
@@ -332,7 +338,7 @@ fn misdirected_write_lands_at_another_offset_or_is_lost() {
         disk.misdirect_write(1, name, 512);
         a.write_at(b"astray", 0).unwrap();
         a.sync().unwrap();
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         let found = read(&disk, "a").unwrap();
         assert_eq!(found[..512], [0; 512]);
         assert_eq!(&found[512..518] == b"astray", lands);
@@ -354,7 +360,7 @@ fn scheduled_stale_reads_return_old_content() {
         a.read_at(&mut bytes, 511).unwrap();
         assert_eq!(bytes, expected);
     }
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     assert_eq!(read(&disk, "a").unwrap(), [9; 1_024], "the durable data is intact");
 }
 
@@ -395,7 +401,7 @@ fn writes_of_a_failed_sync_are_not_persisted_by_a_later_sync() {
     a.write_at(b"y", 1).unwrap();
     a.sync().unwrap();
     assert_eq!(&read(&disk, "a").unwrap()[..2], b"xy");
-    disk.crash(|_| Fate::Keep);
+    disk.crash(|_| CrashOutcome::Keep);
     assert_eq!(read(&disk, "a").unwrap()[..2], [0, b'y']);
 }
 
@@ -411,7 +417,7 @@ fn lying_sync_succeeds_without_persisting() {
     a.write_at(b"y", 1).unwrap();
     a.sync().unwrap();
     assert_eq!(names(&disk), ["a", "b"]);
-    disk.crash(|_| Fate::Keep);
+    disk.crash(|_| CrashOutcome::Keep);
     assert_eq!(names(&disk), ["a"]);
     assert_eq!(read(&disk, "a").unwrap()[..2], [0, b'y']);
 }
@@ -445,7 +451,7 @@ fn removed_directory_rejects_file_operations_until_locked_again() {
     a.write_at(b"open", 0).unwrap();
     a.sync().unwrap();
     let fork = disk.fork();
-    fork.crash(|_| Fate::Keep);
+    fork.crash(|_| CrashOutcome::Keep);
     assert!(gone(fork.create("c").map(drop)));
     // Locking creates a new directory, even while the removed one is still locked.
     let next = disk.lock().unwrap();
@@ -475,7 +481,7 @@ fn restoring_an_image_rolls_back_the_directory() {
     let b = create_file(&disk, "b", b"another");
     b.sync().unwrap();
     disk.sync_dir().unwrap();
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     assert_eq!(read(&disk, "b").unwrap(), b"another");
     assert_eq!(read(&disk, "a").unwrap(), content(2));
     let other = SimDisk::new();
@@ -508,8 +514,8 @@ fn forked_disk_is_independent_of_the_original() {
     assert_eq!(operations, ["a".into()]);
     fork.open("a").unwrap().write_at(b"fork", 100).unwrap();
     a.write_at(b"disk", 200).unwrap();
-    disk.crash(|_| Fate::Keep);
-    fork.crash(|_| Fate::Keep);
+    disk.crash(|_| CrashOutcome::Keep);
+    fork.crash(|_| CrashOutcome::Keep);
     let disk = read(&disk, "a").unwrap();
     let fork = read(&fork, "a").unwrap();
     assert_eq!((&disk[..8], &fork[..8]), (&b"unsynced"[..], &b"unsynced"[..]));

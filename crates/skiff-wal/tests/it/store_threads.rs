@@ -18,7 +18,7 @@ use skiff_wal::{
     DiskPersistence,
     disk::{
         Disk, DiskFile, LockError,
-        sim::{Fate, SimDisk, SimFile, SimLock},
+        sim::{CrashOutcome, SimDisk, SimFile, SimLock},
     },
 };
 
@@ -70,7 +70,7 @@ fn dropping_a_store_completes_all_accepted_writes() {
         let order: Vec<usize> = results.iter().map(|(nth, _)| *nth).collect();
         assert_eq!(order, (0..writes.len()).collect::<Vec<_>>(), "each once, in order");
         assert!(results.iter().all(|(_, result)| result.is_ok()));
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         let model = writes.iter().fold(Model::default(), |model, write| model.after(write));
         assert_eq!(Model::of(&open(&disk, 4_096)), model);
     }
@@ -97,7 +97,7 @@ fn writes_acknowledged_before_a_store_failure_are_durable() {
             results[succeeded..].iter().all(|(_, result)| result.is_err()),
             "none after a failed one"
         );
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         let mut states = vec![Model::default()];
         for write in &writes[..succeeded] {
             states = vec![states.pop().unwrap().after(write)];

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use skiff::{
     Encoded, Index, SessionEntry,
     core::Payload,
-    storage::{Hole, Identity},
+    storage::{Gap, Identity},
 };
 use skiff_kv::Command;
 
@@ -55,7 +55,7 @@ pub(super) fn entries(first: Index, last: Index) -> String {
 }
 
 /// Describes a gap: the lost entries, their location, and the evidence that they were durable.
-pub(super) fn gap(gap: &Hole) -> String {
+pub(super) fn gap(gap: &Gap) -> String {
     let path = gap.path.display();
     let offset = gap.offset;
     let reason = &gap.reason;
@@ -68,7 +68,7 @@ pub(super) fn standing(identity: &Identity) -> String {
     format!("{:?}", identity.standing).to_lowercase()
 }
 
-pub(super) fn gap_json(gap: &Hole) -> Value {
+pub(super) fn gap_json(gap: &Gap) -> Value {
     json!({
         "first": gap.first.0, "last": gap.last.index.0, "last_term": gap.last.term.0,
         "path": gap.path.display().to_string(), "offset": gap.offset, "reason": gap.reason,

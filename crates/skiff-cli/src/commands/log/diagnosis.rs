@@ -9,7 +9,7 @@ use std::{
 use skiff::{
     core::{Membership, NodeId},
     recover::RecoverError,
-    storage::{Hole, Standing, StoreError},
+    storage::{Gap, Standing, StoreError},
 };
 use skiff_wal::{
     backup::is_recovery_interrupted,
@@ -124,7 +124,7 @@ impl Diagnosis {
         self.other_files = member.check();
     }
 
-    pub(super) fn gaps(&self) -> &[Hole] {
+    pub(super) fn gaps(&self) -> &[Gap] {
         self.examined.as_ref().map_or(&[], |found| &found.recovered.holes)
     }
 

@@ -16,7 +16,7 @@ use std::{
 
 use skiff_replica::{
     SnapshotWriter,
-    storage::{LogReader, Room},
+    storage::{DiskSpace, LogReader},
 };
 
 use crate::driver::mailbox::Mailbox;
@@ -161,11 +161,11 @@ impl Write for Guard<'_> {
 }
 
 /// The free space without the part that is preallocated for the log.
-const fn available(room: &Room) -> u64 {
+const fn available(room: &DiskSpace) -> u64 {
     room.free.saturating_sub(room.own)
 }
 
-fn is_low(room: &Room) -> bool {
+fn is_low(room: &DiskSpace) -> bool {
     available(room) < FLOOR.min(room.total / FLOOR_DIVISOR)
 }
 
@@ -188,8 +188,8 @@ mod tests {
             unreachable!("the guard only measures")
         }
 
-        fn room(&self) -> Option<Room> {
-            Some(Room { free: self.0.load(Relaxed), total: 1 << 30, ..Room::default() })
+        fn room(&self) -> Option<DiskSpace> {
+            Some(DiskSpace { free: self.0.load(Relaxed), total: 1 << 30, ..DiskSpace::default() })
         }
     }
 

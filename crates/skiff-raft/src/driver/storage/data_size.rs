@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use skiff_replica::storage::Room;
+use skiff_replica::storage::DiskSpace;
 use skiff_wal::START_SPACE;
 
 /// The latest measurement. Clones share it.
@@ -19,7 +19,7 @@ impl DataSize {
 
     /// Adds up the files in the log's directory, which also holds the snapshots and the files of a
     /// durable state machine. Subdirectories are not the node's. Blocks.
-    pub(super) fn measure(&self, room: &Room) {
+    pub(super) fn measure(&self, room: &DiskSpace) {
         let bytes = fs::read_dir(&room.path).ok().map(|entries| {
             let with_data = entries.flatten().filter(|entry| entry.file_name() != START_SPACE);
             let files = with_data.filter_map(|entry| entry.metadata().ok());

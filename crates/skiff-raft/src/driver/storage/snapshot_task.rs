@@ -7,7 +7,7 @@ use std::sync::{
 };
 
 use skiff_replica::{
-    Incoming, Input, Piece, SnapshotWriter,
+    Chunk, Incoming, Input, SnapshotWriter,
     storage::{SnapshotMeta, SnapshotStore},
     write_snapshot,
 };
@@ -20,7 +20,7 @@ use crate::driver::{mailbox::Mailbox, workers::Workers};
 
 /// A job for the snapshot task.
 pub(crate) enum SnapshotWork {
-    StoreChunk(Piece),
+    StoreChunk(Chunk),
     DiscardChunks,
     Write {
         meta: Box<SnapshotMeta>,

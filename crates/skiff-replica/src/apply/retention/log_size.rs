@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use skiff_core::Index;
-use skiff_storage::Room;
+use skiff_storage::DiskSpace;
 
 /// The bytes of log between two samples of its size.
 const SAMPLE_BYTES: u64 = 64 << 10;
@@ -56,7 +56,7 @@ impl LogSize {
     }
 
     /// Derives the size of the inherited entries from that of the log after `base`.
-    pub(super) fn measured(&mut self, base: Index, room: &Room, is_unwritable: bool) {
+    pub(super) fn measured(&mut self, base: Index, room: &DiskSpace, is_unwritable: bool) {
         // A compaction reaches the disk with a write, which the next measurement may still precede.
         let is_written = std::mem::replace(&mut self.measured_base, base) == base && !is_unwritable;
         if base == self.inherited.after || is_written {
@@ -98,7 +98,7 @@ impl Span {
 /// A lower bound of the space that the log's entries take. Its first segment may be filled with
 /// compacted entries. A store that reports no preallocated space also counts the rest of its last
 /// segment, and a spare one.
-const fn entry_bytes(room: &Room) -> u64 {
+const fn entry_bytes(room: &DiskSpace) -> u64 {
     let segments = if room.own == 0 { 3 } else { 1 };
     room.log.saturating_sub(room.own).saturating_sub(room.step.saturating_mul(segments))
 }
@@ -109,7 +109,7 @@ mod tests {
 
     fn measure(size: &mut LogSize, base: u64, log: u64) {
         size.compacted(Index(base));
-        size.measured(Index(base), &Room { log, ..Room::default() }, false);
+        size.measured(Index(base), &DiskSpace { log, ..DiskSpace::default() }, false);
     }
 
     #[test]

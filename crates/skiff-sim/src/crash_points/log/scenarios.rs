@@ -9,7 +9,7 @@ use skiff_wal::{
     Opened,
     disk::{
         Disk,
-        sim::{Fate, PAGE, SimDisk},
+        sim::{CrashOutcome, PAGE, SimDisk},
     },
 };
 
@@ -161,7 +161,7 @@ fn corruption_before_torn_tail() -> Result<(), String> {
         let _torn = opened.log.append(std::slice::from_ref(&torn));
         drop(opened);
         disk.crash(|unsynced| {
-            Fate::Tear((0..unsynced.sectors()).map(|sector| sector < sectors).collect())
+            CrashOutcome::Tear((0..unsynced.sectors()).map(|sector| sector < sectors).collect())
         });
         flip_bit(&disk, at + 100);
         if let Ok(opened) = open(&disk, LARGE_SEGMENT) {

@@ -4,7 +4,7 @@ use fastrand::Rng;
 
 use crate::{
     plan::{
-        Action, Ailment, Cut, Damage, Fault, Lie, MS, Mode, Point, Reading, SECOND, SimPlan,
+        Action, Cut, Damage, Fault, Lie, MS, Mode, PermanentFault, Point, Reading, SECOND, SimPlan,
         Successor, Who,
     },
     random::{one_in, pick, stream},
@@ -24,7 +24,7 @@ pub(super) fn add_to(plan: &mut SimPlan) {
     if members.wipe() || members.diverge() {
         members.keep_three_voters();
         // The lost node can be replaced only if all other nodes are healthy.
-        plan.permanent_fault = Ailment::None;
+        plan.permanent_fault = PermanentFault::None;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Gives half of the plans with durable state machines snapshots on demand.
 
 use crate::{
-    plan::{Action, Ailment, Fault, Feature, MS, Mode, SECOND, SimPlan, Who},
+    plan::{Action, Fault, Feature, MS, Mode, PermanentFault, SECOND, SimPlan, Who},
     random::{pick, stream},
 };
 
@@ -16,7 +16,7 @@ impl SimPlan {
         // A node without its state does not vote, so the others must be a healthy majority.
         let can_spare_one = self.nodes > 2
             && self.mode == Mode::Crash
-            && self.permanent_fault == Ailment::None
+            && self.permanent_fault == PermanentFault::None
             && !self.has_fault(|fault| matches!(fault, Fault::Damage { .. }))
             && !self.actions.iter().any(|(_, action)| action.changes_membership());
         if can_spare_one {

@@ -3,7 +3,7 @@
 use skiff_replica::Standing;
 
 use crate::{
-    plan::{Ailment, ClientCall, Cut, MS, Mode, Request, SECOND, Who},
+    plan::{ClientCall, Cut, MS, Mode, PermanentFault, Request, SECOND, Who},
     random::pick,
     world::{
         clients::{Clients, Sent},
@@ -27,7 +27,7 @@ pub(super) struct Conditions {
     /// The nodes that must make progress.
     pub(super) healthy: Vec<usize>,
     /// The permanent fault, and the node that it affects.
-    pub(super) fault: Ailment,
+    pub(super) fault: PermanentFault,
     pub(super) faulty: Option<usize>,
 }
 
@@ -57,13 +57,13 @@ impl Conditions {
 
     /// Whether no fault persists, and no disk was corrupted.
     pub(super) fn is_fault_free(&self, cx: &Context<'_>) -> bool {
-        self.fault == Ailment::None && cx.plan.mode == Mode::Crash
+        self.fault == PermanentFault::None && cx.plan.mode == Mode::Crash
     }
 
     /// How long a command may take.
     pub(super) const fn request_timeout(&self) -> u64 {
         match self.fault {
-            Ailment::SlowDisks(delay) => SECOND + WRITES_PER_COMMAND * delay,
+            PermanentFault::SlowDisks(delay) => SECOND + WRITES_PER_COMMAND * delay,
             _ => SECOND,
         }
     }
@@ -71,7 +71,7 @@ impl Conditions {
     /// Whether every log write takes over a third of `max_election_timeout`. A node withdraws its
     /// priority after two such writes.
     pub(super) const fn are_disks_unfit(&self) -> bool {
-        matches!(self.fault, Ailment::SlowDisks(delay) if delay > ELECTION_TIMEOUT / 3)
+        matches!(self.fault, PermanentFault::SlowDisks(delay) if delay > ELECTION_TIMEOUT / 3)
     }
 
     /// The healthy voters in the leader's membership, except the leader.
@@ -133,7 +133,7 @@ impl Conditions {
         let plan = cluster.cx.plan;
         let count = cluster.nodes.len();
         let unharmed =
-            || Self { healthy: (0..count).collect(), fault: Ailment::None, faulty: None };
+            || Self { healthy: (0..count).collect(), fault: PermanentFault::None, faulty: None };
         let mut chosen = unharmed();
         // A majority of the nodes is certain to be a quorum only if all are members with intact
         // data.
@@ -143,14 +143,18 @@ impl Conditions {
         }
         let knobs = &plan.knobs;
         let (is_tolerated, target) = match plan.permanent_fault {
-            Ailment::None => (false, None),
+            PermanentFault::None => (false, None),
             // A deaf leader steps down only with check-quorum. The other options keep a node that
             // campaigns in vain from deposing a healthy leader.
-            Ailment::Deaf(target) => (knobs.check_quorum && knobs.refuse_while_led, Some(target)),
-            Ailment::Away(target) => (knobs.pre_vote && knobs.refuse_while_led, Some(target)),
-            Ailment::Stuck(target) => (true, Some(target)),
+            PermanentFault::Deaf(target) => {
+                (knobs.check_quorum && knobs.refuse_while_led, Some(target))
+            }
+            PermanentFault::Away(target) => {
+                (knobs.pre_vote && knobs.refuse_while_led, Some(target))
+            }
+            PermanentFault::Stuck(target) => (true, Some(target)),
             // Without batching, catching up could take arbitrarily long.
-            Ailment::SlowDisks(_) => {
+            PermanentFault::SlowDisks(_) => {
                 (knobs.write_bytes.min(knobs.append_bytes) >= BATCH_BYTES, None)
             }
         };
@@ -179,20 +183,20 @@ impl Conditions {
         cluster.cx.trace(node, || format!("permanent fault: {:?}", self.fault));
         let mut partition = |cut| cluster.cx.network.partition(None, blocked_routes(cluster, cut));
         match self.fault {
-            Ailment::None => {}
-            Ailment::Deaf(_) => {
+            PermanentFault::None => {}
+            PermanentFault::Deaf(_) => {
                 partition(Cut::Inbound(Who::Node(node)));
                 cluster.cx.reached.deaf += 1;
             }
-            Ailment::Away(_) => {
+            PermanentFault::Away(_) => {
                 partition(Cut::Isolate(Who::Node(node)));
                 cluster.cx.reached.away += 1;
             }
-            Ailment::Stuck(_) => {
+            PermanentFault::Stuck(_) => {
                 cluster.nodes[node].disk.slow_down(3600 * SECOND, u64::MAX);
                 cluster.cx.reached.stuck += 1;
             }
-            Ailment::SlowDisks(delay) => {
+            PermanentFault::SlowDisks(delay) => {
                 cluster.nodes.iter_mut().for_each(|node| node.disk.slow_down(delay, u64::MAX));
                 cluster.cx.reached.slow_clusters += 1;
             }

@@ -4,7 +4,7 @@ use skiff_replica::{Call, Index, Standing};
 
 use super::conditions::{Conditions, Subject};
 use crate::{
-    plan::{Ailment, Mode, Request, SECOND},
+    plan::{Mode, PermanentFault, Request, SECOND},
     world::{
         clients::{ADMIN_TIMEOUT, State},
         cluster::Cluster,
@@ -47,10 +47,10 @@ impl Progress {
     /// which the fault phase can have no more effects.
     pub(super) fn new(cluster: &Cluster<'_>, conditions: &Conditions) -> Self {
         let timeout = match conditions.fault {
-            Ailment::None if cluster.is_complete() => TIMEOUT,
+            PermanentFault::None if cluster.is_complete() => TIMEOUT,
             // If a write takes longer than an election timeout, so does each step of an election. It
             // also takes long to distinguish a dead disk from a slow one.
-            Ailment::SlowDisks(ELECTION_TIMEOUT..) | Ailment::Stuck(_) => 5 * TIMEOUT,
+            PermanentFault::SlowDisks(ELECTION_TIMEOUT..) | PermanentFault::Stuck(_) => 5 * TIMEOUT,
             // A faulty leader must step down first. Bootstrap first waits ten election timeouts for
             // the peer lists to close.
             _ => 2 * TIMEOUT,

@@ -6,7 +6,7 @@ use skiff_replica::{Refused, Term, core::Raft};
 use super::conditions::Subject;
 use crate::{
     failure::must,
-    plan::{Ailment, ClientCall, Feature, MS, Request, SECOND},
+    plan::{ClientCall, Feature, MS, PermanentFault, Request, SECOND},
     world::{
         clients::State,
         cluster::Cluster,
@@ -73,7 +73,7 @@ impl Stability {
         let term = highest_term(cluster);
         let stays = leader == Some(self.leader);
         // A node that returns from a partition may cost one election, but no more.
-        let has_returned = matches!(conditions.fault, Ailment::Away(_));
+        let has_returned = matches!(conditions.fault, PermanentFault::Away(_));
         cluster.require(
             "liveness",
             if has_returned { term <= self.term.next() } else { stays },
@@ -133,7 +133,7 @@ impl Stability {
     /// Every request must have been served, not merely rejected in time. Only `Busy` is acceptable,
     /// because earlier requests may remain in flight for a while.
     fn check_served(&self, subject: &Subject<'_, '_>) -> Step {
-        if matches!(subject.conditions.fault, Ailment::SlowDisks(_)) {
+        if matches!(subject.conditions.fault, PermanentFault::SlowDisks(_)) {
             return Ok(()); // The clients would time out first.
         }
         self.attempts.iter().map(|it| subject.clients.attempt(*it)).try_for_each(|attempt| {

@@ -1,7 +1,7 @@
 //! A node's disk: its files, its latency, and the faults that were injected into it.
 
 use fastrand::Rng;
-use skiff_wal::disk::sim::{Fate, SimDisk, Unsynced};
+use skiff_wal::disk::sim::{CrashOutcome, SimDisk, Unsynced};
 
 use crate::{
     plan::{Damage, Fault, Mode},
@@ -167,15 +167,15 @@ impl Disk {
     }
 }
 
-fn sample_outcome(random: &mut Rng, operation: &Unsynced) -> Fate {
+fn sample_outcome(random: &mut Rng, operation: &Unsynced) -> CrashOutcome {
     match random.u32(0..4) {
-        0 => Fate::Keep,
-        1 => Fate::Drop,
+        0 => CrashOutcome::Keep,
+        1 => CrashOutcome::Drop,
         // Torn in sectors, or in pages.
-        2 => Fate::Tear((0..operation.sectors()).map(|_| random.bool()).collect()),
+        2 => CrashOutcome::Tear((0..operation.sectors()).map(|_| random.bool()).collect()),
         _ => {
             let pages: Vec<bool> = (0..=operation.sectors() / 8).map(|_| random.bool()).collect();
-            Fate::Tear((0..operation.sectors()).map(|sector| pages[sector / 8]).collect())
+            CrashOutcome::Tear((0..operation.sectors()).map(|sector| pages[sector / 8]).collect())
         }
     }
 }

@@ -3,7 +3,7 @@
 use skiff_replica::{
     Input, Job, Replica,
     core::{Entry, LoadError, LoadId, Write},
-    storage::{LogReader, Room},
+    storage::{DiskSpace, LogReader},
 };
 
 use super::{
@@ -296,12 +296,12 @@ impl Node {
     }
 
     /// The disk is modelled as large and filled by other programs.
-    pub(super) fn measure_free_space(&self) -> Option<Room> {
+    pub(super) fn measure_free_space(&self) -> Option<DiskSpace> {
         let room = self.process.as_ref()?.log.reader().room()?;
-        Some(Room { total: u64::MAX, ..room })
+        Some(DiskSpace { total: u64::MAX, ..room })
     }
 
-    pub(super) fn report_free_space(&mut self, cx: &Context<'_>, room: Option<Room>) {
+    pub(super) fn report_free_space(&mut self, cx: &Context<'_>, room: Option<DiskSpace>) {
         let Some(process) = &mut self.process else { return };
         process.free_bytes = room.as_ref().map(|room| room.free);
         self.step(cx, Input::Room { room });

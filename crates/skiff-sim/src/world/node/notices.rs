@@ -1,6 +1,6 @@
 //! Turns the plan's restrictions into the notices that a real driver would send.
 
-use skiff_replica::{Input, Notice, OtherHolds, storage::Room};
+use skiff_replica::{Input, Notice, OtherHolds, storage::DiskSpace};
 
 use super::Node;
 use crate::{
@@ -95,8 +95,12 @@ impl Node {
             self.history.was_reported_full = true;
             // The reserve of so small a volume is a twentieth of its size. The measured space is
             // twice that, so it does not count as full by itself.
-            let room =
-                Room { free: written, total: 10 * written, step: written, ..Room::default() };
+            let room = DiskSpace {
+                free: written,
+                total: 10 * written,
+                step: written,
+                ..DiskSpace::default()
+            };
             self.step(cx, Input::Room { room: Some(room) });
             if let Some(replica) = self.replica().filter(|replica| replica.raft().is_some()) {
                 cx.check("notices", notices::measured(replica, written))?;

@@ -10,7 +10,7 @@ use skiff_wal::{
     Opened,
     disk::{
         Disk as _,
-        sim::{Fate, PAGE, SimDisk},
+        sim::{CrashOutcome, PAGE, SimDisk},
     },
 };
 
@@ -113,7 +113,7 @@ pub(super) fn check_idempotence(launcher: &Launcher<'_>, disk: &Disk, cuts_power
     let Ok((first, boot)) = recover() else { return Ok(()) };
     let before = contents(&files);
     if cuts_power {
-        files.crash(|_| Fate::Drop);
+        files.crash(|_| CrashOutcome::Drop);
     } else {
         files.kill();
     }

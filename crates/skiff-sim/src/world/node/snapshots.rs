@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use skiff_replica::{
-    Incoming, Input, NotKept, Piece, Position, read_piece,
+    Chunk, Incoming, Input, NotKept, Position, read_piece,
     storage::{SnapshotMeta, SnapshotStore},
     write_snapshot,
 };
@@ -15,7 +15,7 @@ use crate::world::{context::Context, queue::ProcessEvent};
 const WRITE_BYTES: usize = 700;
 
 pub(super) enum SnapshotJob {
-    StoreChunk(Piece),
+    StoreChunk(Chunk),
     DiscardChunks,
     Write { meta: Box<SnapshotMeta>, content: Vec<u8> },
 }

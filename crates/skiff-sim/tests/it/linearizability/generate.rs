@@ -1,7 +1,7 @@
 //! Generates linearizable histories, and perturbs them so that they may become invalid.
 
 use fastrand::Rng;
-use skiff_sim::linearizability::{Act, Model, Observed, Register, Told};
+use skiff_sim::linearizability::{Model, Observed, Register, RegisterOp, RegisterOutput};
 
 /// The parameters of a generated register history.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +75,10 @@ pub(crate) fn history<Op, Ret>(
 }
 
 /// A history of registers that is linearizable.
-pub(crate) fn registers(rng: &mut Rng, params: Params) -> Vec<Observed<(u64, Act), Told>> {
+pub(crate) fn registers(
+    rng: &mut Rng,
+    params: Params,
+) -> Vec<Observed<(u64, RegisterOp), RegisterOutput>> {
     let ops = (0..params.ops).map(|_| (rng.u64(0..params.keys), act(rng, params))).collect();
     let keys = usize::try_from(params.keys).unwrap();
     let mut states = vec![None; keys];
@@ -87,25 +90,27 @@ pub(crate) fn registers(rng: &mut Rng, params: Params) -> Vec<Observed<(u64, Act
     })
 }
 
-fn act(rng: &mut Rng, params: Params) -> Act {
+fn act(rng: &mut Rng, params: Params) -> RegisterOp {
     if rng.u32(0..100) < params.reads {
-        Act::Read
+        RegisterOp::Read
     } else if rng.u32(0..100) < params.writes {
-        Act::Write(rng.u64(0..params.values))
+        RegisterOp::Write(rng.u64(0..params.values))
     } else if rng.bool() {
         let expected = rng.u64(0..=params.values).checked_sub(1);
-        Act::Cas { expected, new: rng.u64(0..params.values) }
+        RegisterOp::Cas { expected, new: rng.u64(0..params.values) }
     } else {
-        Act::Add(rng.u64(1..=params.values.min(100)))
+        RegisterOp::Add(rng.u64(1..=params.values.min(100)))
     }
 }
 
-fn execute(state: Option<u64>, act: Act) -> Told {
+fn execute(state: Option<u64>, act: RegisterOp) -> RegisterOutput {
     match act {
-        Act::Read => Told::Value(state),
-        Act::Write(_) => Told::Written,
-        Act::Cas { expected, .. } => Told::Swapped(state == expected),
-        Act::Add(number) => Told::Sum(state.unwrap_or_default().wrapping_add(number)),
+        RegisterOp::Read => RegisterOutput::Value(state),
+        RegisterOp::Write(_) => RegisterOutput::Written,
+        RegisterOp::Cas { expected, .. } => RegisterOutput::Swapped(state == expected),
+        RegisterOp::Add(number) => {
+            RegisterOutput::Sum(state.unwrap_or_default().wrapping_add(number))
+        }
     }
 }
 
@@ -134,11 +139,15 @@ pub(crate) fn perturb<Op: Clone, Ret: Clone>(
 }
 
 /// Returns a random response of the same kind.
-pub(crate) fn random_response(rng: &mut Rng, values: u64, response: &Told) -> Told {
+pub(crate) fn random_response(
+    rng: &mut Rng,
+    values: u64,
+    response: &RegisterOutput,
+) -> RegisterOutput {
     match response {
-        Told::Value(_) => Told::Value(rng.u64(0..=values).checked_sub(1)),
-        Told::Written => Told::Written,
-        Told::Swapped(done) => Told::Swapped(!done),
-        Told::Sum(_) => Told::Sum(rng.u64(0..=2 * values)),
+        RegisterOutput::Value(_) => RegisterOutput::Value(rng.u64(0..=values).checked_sub(1)),
+        RegisterOutput::Written => RegisterOutput::Written,
+        RegisterOutput::Swapped(done) => RegisterOutput::Swapped(!done),
+        RegisterOutput::Sum(_) => RegisterOutput::Sum(rng.u64(0..=2 * values)),
     }
 }

@@ -1,27 +1,30 @@
 //! Checks the register model's pruning hints against `step`, exhaustively for small values.
 
-use skiff_sim::linearizability::{Act, Leaves, Model, Needs, Register, Told};
+use skiff_sim::linearizability::{Leaves, Model, Needs, Register, RegisterOp, RegisterOutput};
 
-type Op = (u64, Act);
+type Op = (u64, RegisterOp);
 
 const STATES: [Option<u64>; 6] = [None, Some(0), Some(1), Some(2), Some(3), Some(4)];
 
 /// Every pair of operation and response over a few small values.
-fn all() -> Vec<(Op, Option<Told>)> {
+fn all() -> Vec<(Op, Option<RegisterOutput>)> {
     let values = || (0..3).map(Some).chain([None]);
-    let mut all = vec![(Act::Read, None)];
+    let mut all = vec![(RegisterOp::Read, None)];
     for value in values() {
-        all.push((Act::Read, Some(Told::Value(value))));
+        all.push((RegisterOp::Read, Some(RegisterOutput::Value(value))));
         for new in 0..3 {
-            let act = Act::Cas { expected: value, new };
-            all.extend([true, false].map(|done| (act, Some(Told::Swapped(done)))));
+            let act = RegisterOp::Cas { expected: value, new };
+            all.extend([true, false].map(|done| (act, Some(RegisterOutput::Swapped(done)))));
             all.push((act, None));
         }
     }
     for value in 0..3 {
-        all.extend([Some(Told::Written), None].map(|response| (Act::Write(value), response)));
-        all.extend((0..4).map(|sum| (Act::Add(value), Some(Told::Sum(sum)))));
-        all.push((Act::Add(value), None));
+        all.extend(
+            [Some(RegisterOutput::Written), None]
+                .map(|response| (RegisterOp::Write(value), response)),
+        );
+        all.extend((0..4).map(|sum| (RegisterOp::Add(value), Some(RegisterOutput::Sum(sum)))));
+        all.push((RegisterOp::Add(value), None));
     }
     all.into_iter().map(|(act, response)| ((0, act), response)).collect()
 }
@@ -80,7 +83,7 @@ fn register_reachability_covers_every_subset_of_additions() {
     let numbers = [0, 1, 4, u64::MAX - 2];
     for choice in 0_usize..16 {
         let chosen = (0..4).filter(|bit| choice >> bit & 1 == 1).map(|bit| numbers[bit]);
-        let ops: Vec<Op> = chosen.map(|number| (0, Act::Add(number))).collect();
+        let ops: Vec<Op> = chosen.map(|number| (0, RegisterOp::Add(number))).collect();
         let through: Vec<&Op> = ops.iter().collect();
         let leads = Register.leads(&through);
         for from in STATES {
@@ -92,7 +95,7 @@ fn register_reachability_covers_every_subset_of_additions() {
             }
         }
     }
-    let op = (0, Act::Add(5));
+    let op = (0, RegisterOp::Add(5));
     let leads = Register.leads(&[&op]);
     assert!(!leads(&Some(1), &Some(7)) && !leads(&Some(1), &Some(0)) && !leads(&Some(1), &None));
 }

@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 
-use skiff_sim::linearizability::{Act, Leads, Leaves, Model, Needs, Register, Told};
+use skiff_sim::linearizability::{
+    Leads, Leaves, Model, Needs, Register, RegisterOp, RegisterOutput,
+};
 
 /// The register model, with each pruning hint enabled or disabled.
 #[derive(Clone, Copy, Debug)]
@@ -15,10 +17,10 @@ pub(crate) struct PartialHints {
 impl Model for PartialHints {
     type Key = u64;
     type State = Option<u64>;
-    type Op = (u64, Act);
-    type Ret = Told;
+    type Op = (u64, RegisterOp);
+    type Ret = RegisterOutput;
 
-    fn key(&self, op: &(u64, Act)) -> u64 {
+    fn key(&self, op: &(u64, RegisterOp)) -> u64 {
         Register.key(op)
     }
 
@@ -29,21 +31,29 @@ impl Model for PartialHints {
     fn step(
         &self,
         state: &Option<u64>,
-        op: &(u64, Act),
-        response: Option<&Told>,
+        op: &(u64, RegisterOp),
+        response: Option<&RegisterOutput>,
     ) -> Option<Option<u64>> {
         Register.step(state, op, response)
     }
 
-    fn needs(&self, op: &(u64, Act), response: Option<&Told>) -> Needs<Option<u64>> {
+    fn needs(
+        &self,
+        op: &(u64, RegisterOp),
+        response: Option<&RegisterOutput>,
+    ) -> Needs<Option<u64>> {
         if self.needs { Register.needs(op, response) } else { Needs::Something }
     }
 
-    fn leaves(&self, op: &(u64, Act), response: Option<&Told>) -> Leaves<Option<u64>> {
+    fn leaves(
+        &self,
+        op: &(u64, RegisterOp),
+        response: Option<&RegisterOutput>,
+    ) -> Leaves<Option<u64>> {
         if self.leaves { Register.leaves(op, response) } else { Leaves::Something }
     }
 
-    fn leads<'a>(&'a self, through: &[&'a (u64, Act)]) -> Leads<'a, Option<u64>> {
+    fn leads<'a>(&'a self, through: &[&'a (u64, RegisterOp)]) -> Leads<'a, Option<u64>> {
         if self.leads && self.leaves { Register.leads(through) } else { Box::new(|_, _| true) }
     }
 }

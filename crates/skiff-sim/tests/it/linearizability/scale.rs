@@ -1,7 +1,9 @@
 //! Histories as long as those of a simulation, and histories that exceed the state limit.
 
 use fastrand::Rng;
-use skiff_sim::linearizability::{Act, Observed, Register, Told, Verdict, check, check_within};
+use skiff_sim::linearizability::{
+    Observed, Register, RegisterOp, RegisterOutput, Verdict, check, check_within,
+};
 
 use super::{
     generate::{Params, registers},
@@ -36,7 +38,9 @@ fn one_stale_read_in_a_long_history_is_found() {
         let mut history = registers(rng, LONG);
         // Gives a late read the response of a much earlier one.
         let mut reads: Vec<_> = (0..history.len())
-            .filter(|op| history[*op].op == (1, Act::Read) && history[*op].returned.is_some())
+            .filter(|op| {
+                history[*op].op == (1, RegisterOp::Read) && history[*op].returned.is_some()
+            })
             .collect();
         reads.sort_by_key(|op| history[*op].invoked);
         let old = reads[reads.len() / 4];
@@ -53,7 +57,7 @@ fn one_stale_read_in_a_long_history_is_found() {
 }
 
 /// No subset of even numbers has an odd sum, but the search must try every subset to find that out.
-fn too_hard() -> Vec<Observed<(u64, Act), Told>> {
+fn too_hard() -> Vec<Observed<(u64, RegisterOp), RegisterOutput>> {
     let numbers = (0..40).map(|number| unknown_add(1_000 + 2 * number, 0));
     numbers.chain([read(20_001, 10, 20)]).collect()
 }

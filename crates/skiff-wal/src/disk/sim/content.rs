@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use super::unsynced::{Fate, PAGE, SECTOR, sectors_of};
+use super::unsynced::{CrashOutcome, PAGE, SECTOR, sectors_of};
 
 /// A file. Both images are copy-on-write, so a fork, an image or a crash copies no data of a file
 /// that is only read.
@@ -72,12 +72,12 @@ impl Content {
     }
 
     /// Applies the sectors of a write that `fate` keeps to the durable image.
-    pub(super) fn persist(&mut self, bytes: &[u8], at: u64, fate: &Fate) {
+    pub(super) fn persist(&mut self, bytes: &[u8], at: u64, fate: &CrashOutcome) {
         let synced = Arc::make_mut(&mut self.synced);
         match fate {
-            Fate::Keep => write(synced, at, bytes),
-            Fate::Drop => {}
-            Fate::Tear(_) => {
+            CrashOutcome::Keep => write(synced, at, bytes),
+            CrashOutcome::Drop => {}
+            CrashOutcome::Tear(_) => {
                 for (sector, range) in sectors_of(at, bytes.len()).enumerate() {
                     if fate.keeps(sector) {
                         write(synced, at + range.start as u64, &bytes[range]);

@@ -9,7 +9,7 @@ use std::{
 use super::{
     content::{Content, Destination, WriteOp},
     faults::Faults,
-    unsynced::{Fate, Unsynced, UnsyncedCount},
+    unsynced::{CrashOutcome, Unsynced, UnsyncedCount},
 };
 
 /// Maps names to file numbers.
@@ -136,7 +136,7 @@ impl State {
         self.dir_ops.push((number, op));
     }
 
-    fn persist(&mut self, file: u64, written: &WriteOp, fate: &Fate) {
+    fn persist(&mut self, file: u64, written: &WriteOp, fate: &CrashOutcome) {
         let intended = Destination { file: Some(file), at: written.at };
         let Destination { file, at } = written.misdirected.unwrap_or(intended);
         if let Some(content) = file.and_then(|file| self.files.get_mut(&file)) {
@@ -175,13 +175,15 @@ impl State {
         let mut unsynced = mem::take(&mut content.unsynced);
         for written in unsynced.drain(..) {
             match (&outcome, written.misdirected) {
-                (Ok(true), None) => content.persist(&written.bytes, written.at, &Fate::Keep),
+                (Ok(true), None) => {
+                    content.persist(&written.bytes, written.at, &CrashOutcome::Keep)
+                }
                 (Ok(true), Some(_)) => misdirected.push(written),
                 (Ok(false) | Err(_), _) => {}
             }
         }
         content.unsynced = unsynced;
-        misdirected.iter().for_each(|written| self.persist(file, written, &Fate::Keep));
+        misdirected.iter().for_each(|written| self.persist(file, written, &CrashOutcome::Keep));
         outcome.map(drop)
     }
 
@@ -233,7 +235,7 @@ impl State {
     }
 
     /// Applies the part of an operation that survives a crash to the durable image.
-    pub(super) fn persist_surviving(&mut self, pending: &Pending, fate: &Fate) {
+    pub(super) fn persist_surviving(&mut self, pending: &Pending, fate: &CrashOutcome) {
         match pending {
             Pending::WriteOp(file, written) => self.persist(*file, written, fate),
             Pending::DirOp(op) if fate.keeps(0) => self.persist_name(op),

@@ -52,7 +52,7 @@ impl Unsynced {
     /// `keeps` receives the index of each part and returns `true` if that part becomes durable. An
     /// operation other than a write has one part.
     #[must_use]
-    pub fn tear(&self, unit: usize, mut keeps: impl FnMut(usize) -> bool) -> Fate {
+    pub fn tear(&self, unit: usize, mut keeps: impl FnMut(usize) -> bool) -> CrashOutcome {
         let per_part = (unit / SECTOR).max(1);
         let skew = match self {
             Self::Write { at, .. } => (at / SECTOR as u64) % per_part as u64,
@@ -61,7 +61,7 @@ impl Unsynced {
         let skew = usize::try_from(skew).unwrap_or(0);
         let parts = (skew + self.sectors()).div_ceil(per_part);
         let kept = (0..parts).flat_map(|part| vec![keeps(part); per_part]);
-        Fate::Tear(kept.skip(skew).take(self.sectors()).collect())
+        CrashOutcome::Tear(kept.skip(skew).take(self.sectors()).collect())
     }
 }
 
@@ -77,7 +77,7 @@ pub struct UnsyncedCount {
 /// The outcome of an unsynced operation in a crash.
 #[doc(alias = "crash outcome")]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum CrashOutcome {
     /// The operation becomes durable.
     Keep,
     /// The operation is lost.
@@ -87,7 +87,7 @@ pub enum Fate {
     Tear(Vec<bool>),
 }
 
-impl Fate {
+impl CrashOutcome {
     pub(super) fn keeps(&self, sector: usize) -> bool {
         match self {
             Self::Keep => true,
@@ -127,21 +127,21 @@ mod tests {
         });
         assert_eq!(visited, [0, 1, 2]);
         let kept: Vec<bool> = (6..18).map(|sector| !(8..16).contains(&sector)).collect();
-        assert_eq!(fate, Fate::Tear(kept));
+        assert_eq!(fate, CrashOutcome::Tear(kept));
     }
 
     #[test]
     fn sectors_are_torn_one_by_one() {
         let fate = write(1_000, 1_000).tear(SECTOR, |part| part == 2);
-        assert_eq!(fate, Fate::Tear(vec![false, false, true]));
-        assert_eq!(write(0, 0).tear(SECTOR, |_| true), Fate::Tear(Vec::new()));
+        assert_eq!(fate, CrashOutcome::Tear(vec![false, false, true]));
+        assert_eq!(write(0, 0).tear(SECTOR, |_| true), CrashOutcome::Tear(Vec::new()));
     }
 
     #[test]
     fn non_write_operation_tears_as_one_unit() {
         let create = Unsynced::Create { name: "a".into() };
         for unit in [SECTOR, PAGE] {
-            assert_eq!(create.tear(unit, |part| part == 0), Fate::Tear(vec![true]));
+            assert_eq!(create.tear(unit, |part| part == 0), CrashOutcome::Tear(vec![true]));
         }
     }
 }

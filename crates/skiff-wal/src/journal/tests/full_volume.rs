@@ -7,7 +7,7 @@ use super::{GROUPS, Model, Replica, Run};
 use crate::{
     disk::{
         Disk, DiskFile,
-        sim::{Fate, SimDisk},
+        sim::{CrashOutcome, SimDisk},
     },
     journal::{record::State, writer::Change},
 };
@@ -163,7 +163,7 @@ fn a_power_cut_on_a_full_volume_loses_nothing_and_leaves_it_recoverable() {
             Err(error) => assert!(!matches!(error, StoreError::Full { .. }), "{error}"),
         }
         let disk = disk.fork();
-        disk.crash(|_| if run.rng.bool() { Fate::Keep } else { Fate::Drop });
+        disk.crash(|_| if run.rng.bool() { CrashOutcome::Keep } else { CrashOutcome::Drop });
         // Opening needs a few small files, for which a host deletes its ballast.
         disk.limit(Some(used(&disk) + SEGMENT));
         let mut again = Run::with_segments(SEGMENT, &disk, 1, &run.acknowledged).unwrap();

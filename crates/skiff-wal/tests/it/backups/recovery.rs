@@ -9,7 +9,7 @@ use skiff_wal::{
     backup::{LockedDirectory, Survivor, is_recovery_interrupted},
     disk::{
         Disk, DiskFile,
-        sim::{Fate, SimDisk},
+        sim::{CrashOutcome, SimDisk},
     },
     inspect::Inspection,
 };
@@ -73,7 +73,7 @@ fn a_recovery_survives_a_power_cut_at_every_step() {
             let mut nth = 0;
             disk.crash(|_| {
                 nth += 1;
-                if kept >> (nth % 3) & 1 == 1 { Fate::Keep } else { Fate::Drop }
+                if kept >> (nth % 3) & 1 == 1 { CrashOutcome::Keep } else { CrashOutcome::Drop }
             });
             disk.forget_faults();
             if is_recovery_interrupted(&disk) {

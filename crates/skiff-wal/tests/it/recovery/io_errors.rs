@@ -35,13 +35,13 @@ fn log_keeps_entries_on_a_full_disk_and_resumes_when_space_is_freed() {
     let error = try_put(&mut opened.log, append(1, next, next + 1)).unwrap_err();
     assert!(matches!(error, StoreError::Full { .. }), "{error}");
     let image = disk.fork();
-    image.crash(|_| Fate::Drop);
+    image.crash(|_| CrashOutcome::Drop);
     assert_recovers(&image, TINY, &model);
     disk.limit(None);
     let write = append(1, next, next + 5);
     put(&mut opened.log, write.clone());
     drop(opened);
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     assert_recovers(&disk, TINY, &model.after(&write));
 }
 
@@ -53,7 +53,7 @@ fn partial_write_on_a_full_disk_poisons_the_log() {
     let error = try_put(&mut opened.log, append(1, 1, 100)).unwrap_err();
     assert!(matches!(error, StoreError::Poisoned { .. }), "{error}");
     drop(opened);
-    disk.crash(|_| Fate::Drop);
+    disk.crash(|_| CrashOutcome::Drop);
     let found = Model::of(&open(&disk, TINY));
     assert!(Model::default().states_during(&append(1, 1, 100)).contains(&found));
 }

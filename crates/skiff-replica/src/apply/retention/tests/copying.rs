@@ -175,7 +175,7 @@ fn a_copy_does_not_stall_while_its_source_is_unreachable_or_busy() {
 #[test]
 fn a_chunk_that_does_not_fit_is_not_written_and_causes_no_stall() {
     let mut node = Node::copying(&[2]);
-    let room = Room { free: 2500, own: 2000, total: 4000, ..Room::default() };
+    let room = DiskSpace { free: 2500, own: 2000, total: 4000, ..DiskSpace::default() };
     node.cx.log.space_measured(Some(room), 0, &mut node.cx.local);
     for _ in 0..MANY {
         node.receive(FeedChunk { first: Index(3), last: BASE, content: vec![0; 600].into() });
