@@ -36,7 +36,7 @@ async fn three(network: &MemoryNetwork) -> Vec<Node<Kv>> {
 }
 
 fn client(transport: MemoryTransport) -> Client<Kv> {
-    Client::over(transport, "skiff", NAMES).unwrap().with_timeout(PATIENCE)
+    Client::with_transport(transport, "skiff", NAMES).unwrap().with_timeout(PATIENCE)
 }
 
 #[tokio::test]
@@ -85,7 +85,7 @@ async fn a_client_finds_the_next_leader() {
     let nodes = three(&network).await;
     let client = client(network.transport());
     assert!(client.command(Command::put("before", "1")).await.unwrap().is_done());
-    let leader = nodes.iter().find(|node| node.state() == "leader").unwrap();
+    let leader = nodes.iter().find(|node| node.role() == skiff::Role::Leader).unwrap();
     leader.stop().await.unwrap();
     // Without an answer nothing is known of a command; this one can be sent again.
     let put = || Command::put("after", "2");
@@ -107,7 +107,7 @@ async fn node_rejects_client_queries_unless_enabled() {
     let builder = Node::builder().state_machine(Kv::new()).id("a").bootstrap();
     let node = builder.transport(network.transport()).start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
-    let client = Client::<Kv>::over(network.transport(), "skiff", ["a"]).unwrap();
+    let client = Client::<Kv>::with_transport(network.transport(), "skiff", ["a"]).unwrap();
     let error = client.query(Consistency::Local, Query::Len).await.unwrap_err();
     assert!(matches!(error, ReadError::Unsupported { .. }), "{error}");
 }

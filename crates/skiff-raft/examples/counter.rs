@@ -40,7 +40,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     for node in &nodes {
         let value = node.read(Consistency::Linearizable, |counter| counter.value).await?;
-        println!("{} ({}) holds {value}", node.id(), node.state());
+        println!("{} ({}) holds {value}", node.id(), node.role());
     }
     Ok(())
 }

@@ -147,7 +147,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Node::builder().state_machine(counter).answer_queries().id(&address).listen(&address);
     let builder = builder.data_dir(Path::new(&directory).join("raft")).peers(args);
     // Low thresholds, so that checkpoints, snapshots and compaction happen within a short run.
-    let builder = builder.checkpoint_after(200, 1 << 20, Duration::from_secs(1));
+    let builder = builder
+        .checkpoint_after_entries(200)
+        .checkpoint_after_bytes(1 << 20)
+        .checkpoint_when_idle(Duration::from_secs(1));
     let builder = builder.snapshot_after(Some(1000), None).log_keep(100, 1 << 20);
     let node = builder.start().await?;
     node.ready().await?;

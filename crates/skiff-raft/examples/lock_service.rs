@@ -15,9 +15,10 @@ use std::{collections::BTreeMap, error::Error, time::Duration};
 
 use axum::extract::{Json, Path, State};
 use axum::{Router, body::Body, http::StatusCode, routing::get};
+use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use skiff::{At, Consistency, FeedError, FeedItem, Index, Leadership, LogTime, Node, StateMachine};
+use skiff::{At, Consistency, Cursor, FeedItem, Index, Leadership, LogTime, Node, StateMachine};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Locks(BTreeMap<String, Lock>);
@@ -106,14 +107,14 @@ async fn inspect(node: App, Path(name): Path<String>) -> Reply {
 
 /// Streams one JSON line per command. To resume, ask any node for the index after the last line's.
 async fn feed(node: App, Path(from): Path<Index>) -> Result<Body, Failure> {
-    let feed = node.feed(from).await.map_err(|e| (StatusCode::GONE, e.to_string()))?;
-    Ok(Body::from_stream(futures_util::stream::try_unfold(feed, async |mut feed| {
-        // After a gap the stream ends, and the attempt to resume gets a 410.
-        let Some(FeedItem::Command { command, at, .. }) = feed.next().await? else {
-            return Ok::<_, FeedError>(None);
-        };
+    // A cursor names the last entry that the consumer has already passed.
+    let cursor = Cursor::new(node.instance().unwrap_or_default(), Index(from.0.saturating_sub(1)));
+    let feed = node.feed_from(cursor).await.map_err(|e| (StatusCode::GONE, e.to_string()))?;
+    // At a gap the stream fails, and the attempt to resume gets a 410.
+    Ok(Body::from_stream(feed.into_stream().try_filter_map(async |(item, _)| {
+        let FeedItem::Command { command, at, .. } = item else { return Ok(None) };
         let line = json!({ "index": at.index, "time": at.time, "command": command });
-        Ok(Some((format!("{line}\n"), feed)))
+        Ok(Some(format!("{line}\n")))
     })))
 }
 

@@ -33,7 +33,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     loop {
         if let Ok(total) = node.read(Consistency::Linearizable, |counter| counter.0).await {
-            println!("{} {total}", node.state());
+            println!("{} {total}", node.role());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

@@ -1,11 +1,26 @@
 //! Errors that prevent a node from starting, or stop it.
 
 use skiff_replica::{
-    MachineErrorKind, ReplicaError, storage::StoreError, transport::TransportError,
+    MachineErrorKind, ReadError, ReplicaError, storage::StoreError, transport::TransportError,
 };
 use thiserror::Error;
 
-use crate::options::OptionsError;
+use crate::{condition::Condition, options::OptionsError};
+
+/// Why a node should receive no traffic now, from [`Node::readiness`](crate::Node::readiness).
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum ReadinessError {
+    /// The node has this [unready](crate::Impact::Unready) condition.
+    #[error("{0}")]
+    Condition(Condition),
+    /// The linearizable read failed, for example because the node knows no leader.
+    #[error("linearizable read failed: {0}")]
+    Read(ReadError),
+    /// The check did not complete within this timeout.
+    #[error("linearizable read timed out after {0:?}")]
+    Timeout(std::time::Duration),
+}
 
 /// Why a node failed to start.
 #[derive(Clone, Debug, Error)]

@@ -52,6 +52,7 @@ mod reader;
 
 use std::{fmt, marker::PhantomData, panic::catch_unwind, sync::Arc};
 
+use futures_util::stream::{self, FusedStream, StreamExt};
 use skiff_replica::{Encoded, Index, InstanceId, Snapshots, StateMachine};
 
 use self::reader::GENESIS;
@@ -92,19 +93,16 @@ impl<M: Snapshots> Node<M> {
     #[doc(alias("subscribe", "change data capture", "outbox"))]
     pub async fn feed_from(&self, cursor: Cursor) -> Result<Feed<M>, FeedError> {
         let from = Index(cursor.index().0.saturating_add(1));
-        let reader = Reader::open(&self.shared, from, Some(cursor)).await?;
-        Ok(Feed { reader, typed: PhantomData })
+        self.open_feed(from, Some(cursor)).await
     }
 
-    /// Opens a feed from the index `from` on. Unlike [`feed_from`](Self::feed_from), it cannot
-    /// check the [instance](Self::instance), reports no progress, and continues after a gap, for
-    /// which it yields [`FeedItem::Skipped`].
-    ///
-    /// # Errors
-    ///
-    /// [`FeedError::Compacted`] if a command from `from` on may be missing from the log.
-    pub async fn feed(&self, from: Index) -> Result<Feed<M>, FeedError> {
-        let reader = Reader::open(&self.shared, from, None).await?;
+    /// Opens a feed at the index `from`. With a `cursor`, the feed is strict.
+    pub(crate) async fn open_feed(
+        &self,
+        from: Index,
+        cursor: Option<Cursor>,
+    ) -> Result<Feed<M>, FeedError> {
+        let reader = Reader::open(&self.shared, from, cursor).await?;
         Ok(Feed { reader, typed: PhantomData })
     }
 
@@ -183,6 +181,39 @@ impl<M: StateMachine> Feed<M> {
     pub fn cursor(&self) -> Cursor {
         self.reader.cursor()
     }
+
+    /// Converts the feed into a [`Stream`](futures_util::Stream) of its items, each with the [cursor](Self::cursor) after
+    /// it. The stream ends after its first error, or once the node has stopped.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use futures_util::TryStreamExt;
+    /// use skiff::{Cursor, FeedItem, Node};
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder().start().await?;
+    /// node.command("hello").await?;
+    /// let mut items = node.feed_from(Cursor::START).await?.into_stream();
+    /// while let Some((item, cursor)) = items.try_next().await? {
+    ///     if let FeedItem::Command { command, .. } = item {
+    ///         println!("{command:?}; resume at {cursor}");
+    ///         break;
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn into_stream(
+        self,
+    ) -> impl FusedStream<Item = Result<(FeedItem<M::Command>, Cursor), FeedError>> + Send + Unpin
+    {
+        let items = stream::try_unfold(self, |mut feed| async move {
+            let Some(item) = feed.next().await? else { return Ok(None) };
+            Ok(Some(((item, feed.cursor()), feed)))
+        });
+        Box::pin(items.fuse())
+    }
 }
 
 /// Wake-ups for changes of a node's state, from [`Node::changes`]. They carry no data: read the
@@ -202,5 +233,13 @@ impl Changes {
             self.log.wait_for(|log| Some(log.index()).filter(|now| Some(*now) != seen)).await?;
         self.seen = Some(index);
         Some(index)
+    }
+
+    /// Converts this into a [`Stream`](futures_util::Stream) of the indexes that [`next`](Self::next)
+    /// would return.
+    pub fn into_stream(self) -> impl FusedStream<Item = Index> + Send + Unpin {
+        let items =
+            stream::unfold(self, |mut rest| async move { Some((rest.next().await?, rest)) });
+        Box::pin(items.fuse())
     }
 }

@@ -27,9 +27,8 @@ mod view_stream;
 
 pub use bytes::Bytes;
 pub use client::Client;
-pub use compat::{Fate, KeepsNothing, Mark, Taken, Why};
 pub use condition::{Condition, Impact};
-pub use error::{HostError, NodeError, StartError};
+pub use error::{HostError, NodeError, ReadinessError, StartError};
 pub use feed::{Changes, Cursor, Feed, FeedError, FeedItem};
 pub use host::{Host, HostBuilder};
 #[doc(hidden)]
@@ -43,14 +42,20 @@ pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
     Admission, At, Batch, ChangeError, ChangeRejection, Checkpoint, CommandError, CommitStatus,
     Comparison, Consistency, DeferredAnswer, DeferredDigest, Emitted, Emitter, Encoded,
-    EntryPosition, Event, FEATURE_LEVEL, HoldChange, Index, InstanceId, Leader, LogTime,
-    MachineError, MachineErrorKind, Malformed, MemberChange, NoSnapshot, Opened, Outcome, Queries,
-    Raw, ReadError, Refusal, ReplicaError, SessionAsk, SessionEntry, SessionId, Sessions,
-    SnapshotError, SnapshotWriter, Snapshots, Standing, State, StateMachine, Stateless,
-    TakenSnapshot, Term, TransferError, Waiting,
+    EntryPosition, Event, FEATURE_LEVEL, Index, InstanceId, Leader, LogTime, MachineError,
+    MachineErrorKind, Malformed, MemberChange, NoSnapshot, Opened, Outcome, Queries, Raw,
+    ReadError, Refusal, ReplicaError, SessionId, SnapshotError, SnapshotWriter, Snapshots, State,
+    StateMachine, Stateless, TakenSnapshot, Term, TransferError, Waiting,
 };
 #[doc(hidden)]
 pub use skiff_replica::{Environment, StartError as ReplicaStartError, Step, check_machine};
+// The compiler ignores `deprecated` on a re-export, so the former names are only left out of the
+// documentation. The glossary gives their successors.
+#[doc(hidden)]
+pub use skiff_replica::{Fate, KeepsNothing, Mark, Taken, Why};
+// These are parts of the log's and the store's formats, which `skiff-replica` documents.
+#[doc(hidden)]
+pub use skiff_replica::{HoldChange, SessionAsk, SessionEntry, Sessions, Standing};
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;
 #[cfg(feature = "tls")]

@@ -33,7 +33,7 @@ use crate::{
         mailbox::{Message, Request},
         reply,
     },
-    error::NodeError,
+    error::{NodeError, ReadinessError},
     options::Options,
     response::{decode_commit_status, decode_comparison, decode_taken},
     startup::RunningNode,
@@ -98,21 +98,13 @@ impl<M: Snapshots> Node<M> {
     /// The node's ID. A node that rejoins gets a new one.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
-        NodeId(u128::from_str_radix(&self.shared.status.borrow().node, 16).unwrap_or(0))
+        self.shared.status.borrow().node_id()
     }
 
     /// The cluster's instance, once the node is a member.
     #[must_use]
     pub fn instance(&self) -> Option<InstanceId> {
-        let status = self.shared.status.borrow();
-        status.instance.is_some().then(|| status.instance_id())
-    }
-
-    /// `idle`, `follower`, `candidate` or `leader`. See [`role`](Self::role) for a typed value.
-    #[doc(alias = "state.name")]
-    #[must_use]
-    pub fn state(&self) -> String {
-        self.shared.status.borrow().state.clone()
+        self.shared.status.borrow().instance()
     }
 
     /// The current term.
@@ -125,9 +117,7 @@ impl<M: Snapshots> Node<M> {
     /// The current leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
-        let status = self.shared.status.borrow();
-        let name = status.leader.clone()?;
-        Some(Leader { name, address: status.leader_address.clone().unwrap_or_default() })
+        self.shared.status.borrow().leader()
     }
 
     /// The other nodes that this node knows of.
@@ -317,19 +307,21 @@ impl<M: Snapshots> Node<M> {
     ///
     /// # Errors
     ///
-    /// The reason, if a condition is [unready](Impact::Unready) or the read fails within `timeout`.
-    pub async fn probe(&self, timeout: Duration) -> Result<Vec<Condition>, String> {
-        let read = self.read_within(Consistency::Linearizable, timeout, |_| ());
-        let probe = async {
+    /// If a condition is [unready](Impact::Unready), or the read does not succeed within `timeout`.
+    #[doc(alias = "health check")]
+    pub async fn readiness(&self, timeout: Duration) -> Result<Vec<Condition>, ReadinessError> {
+        let check = async {
             let conditions = self.status().await.conditions;
+            // The conditions are sorted, with the most severe first.
             if let Some(first) = conditions.first().filter(|one| one.impact == Impact::Unready) {
-                return Err(first.to_string());
+                return Err(ReadinessError::Condition(first.clone()));
             }
-            read.await.map_err(|error| format!("linearizable read failed: {error}"))?;
+            let read = self.read_within(Consistency::Linearizable, timeout, |_| ()).await;
+            read.map_err(ReadinessError::Read)?;
             Ok(conditions)
         };
-        let probed = tokio::time::timeout(timeout, probe).await;
-        probed.unwrap_or_else(|_| Err(format!("linearizable read timed out after {timeout:?}")))
+        let checked = tokio::time::timeout(timeout, check).await;
+        checked.unwrap_or(Err(ReadinessError::Timeout(timeout)))
     }
 
     /// Watches the status. The watch yields the current status at once, then every change of state,

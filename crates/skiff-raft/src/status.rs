@@ -5,7 +5,7 @@ mod roles;
 
 use serde::{Deserialize, Serialize};
 use skiff_replica::{
-    self as replica, Comparison,
+    self as replica, Comparison, Index, InstanceId, Leader, Term,
     transport::{ConnectionError, TlsStatus},
 };
 
@@ -348,9 +348,46 @@ impl Status {
         }
     }
 
-    pub(crate) fn instance_id(&self) -> replica::InstanceId {
+    pub(crate) fn instance_id(&self) -> InstanceId {
         let digits = self.instance.as_deref().unwrap_or_default();
-        replica::InstanceId(u128::from_str_radix(digits, 16).unwrap_or(0))
+        InstanceId(u128::from_str_radix(digits, 16).unwrap_or(0))
+    }
+
+    /// The [node ID](Self#structfield.node) as its type.
+    #[must_use]
+    pub fn node_id(&self) -> replica::core::NodeId {
+        replica::core::NodeId(u128::from_str_radix(&self.node, 16).unwrap_or(0))
+    }
+
+    /// The cluster's instance, once the node is a member. A [`Cursor`](crate::Cursor) names it too.
+    #[must_use]
+    pub fn instance(&self) -> Option<InstanceId> {
+        self.instance.is_some().then(|| self.instance_id())
+    }
+
+    /// The leader's name and address, if known.
+    #[must_use]
+    pub fn leader(&self) -> Option<Leader> {
+        let name = self.leader.clone()?;
+        Some(Leader { name, address: self.leader_address.clone().unwrap_or_default() })
+    }
+
+    /// The current term, as the type that a [`Leadership`](crate::Leadership) has.
+    #[must_use]
+    pub const fn term(&self) -> Term {
+        Term(self.term)
+    }
+
+    /// The commit index, as the type that reads and feeds take.
+    #[must_use]
+    pub const fn committed(&self) -> Index {
+        Index(self.committed)
+    }
+
+    /// The applied index, as the type that reads and feeds take.
+    #[must_use]
+    pub const fn applied(&self) -> Index {
+        Index(self.applied)
     }
 
     /// The node's role: its [`state`](Self::state), with learners distinguished from followers.
@@ -382,7 +419,7 @@ impl From<replica::Status> for Status {
     fn from(from: replica::Status) -> Self {
         let core = from.core.as_ref();
         let transfers: Vec<_> = from.sending.into_iter().chain(from.receiving).collect();
-        let index = |of: fn(&replica::core::Status) -> replica::Index| core.map_or(0, |c| of(c).0);
+        let index = |of: fn(&replica::core::Status) -> Index| core.map_or(0, |c| of(c).0);
         Self {
             node: format!("{:032x}", from.node.0),
             instance: from.instance.map(|instance| format!("{:032x}", instance.0)),

@@ -28,6 +28,7 @@ use crate::{
 
 impl Replica {
     /// Calls [`request`](Self::request) with the equivalent of `ask`, or refuses it if it has none.
+    #[deprecated(since = "0.1.2", note = "use `request`")]
     pub fn ask(&mut self, now: Instant, token: Token, ask: Ask, deadline: Instant) {
         match LocalRequest::from_ask(ask, &self.cx.local) {
             Some(request) => self.request(now, token, request, deadline),
@@ -41,29 +42,34 @@ impl Replica {
     }
 
     /// Calls [`request`](Self::request) with a [`LocalRequest::OrderedCommand`].
+    #[deprecated(since = "0.1.2", note = "use `request`")]
     pub fn submit(&mut self, now: Instant, token: Token, command: Bytes, deadline: Instant) {
         self.request(now, token, LocalRequest::OrderedCommand(command), deadline);
     }
 
     /// Like [`next_task`](Self::next_task), but returns only the job.
+    #[deprecated(since = "0.1.2", note = "use `next_task`")]
     pub fn poll(&mut self) -> Option<Job> {
         self.next_task().map(|task| task.job)
     }
 
     /// The former name of [`is_repairing`](Self::is_repairing).
     #[must_use]
+    #[deprecated(since = "0.1.2", note = "use `is_repairing`")]
     pub const fn is_mending(&self) -> bool {
         self.is_repairing()
     }
 
     /// [`Task::is_stream`](crate::Task::is_stream) of the [`Job::TakeSnapshot`] in progress.
     #[must_use]
+    #[deprecated(since = "0.1.2", note = "use `Task::is_stream`")]
     pub const fn is_streaming(&self) -> bool {
         self.snapshots.is_streaming()
     }
 
     /// [`Task::is_stream`](crate::Task::is_stream) of the [`Job::ReadPiece`] with this ID.
     #[must_use]
+    #[deprecated(since = "0.1.2", note = "use `Task::is_stream`")]
     pub fn reads_stream(&self, transfer: u64) -> bool {
         self.snapshots.reads_stream(transfer)
     }
@@ -204,6 +210,7 @@ impl crate::Incoming {
     /// # Errors
     ///
     /// If the store or the verification fails.
+    #[deprecated(since = "0.1.2", note = "use `store`")]
     pub fn keep(
         &mut self,
         store: &dyn skiff_storage::SnapshotStore,

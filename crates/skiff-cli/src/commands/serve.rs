@@ -235,7 +235,7 @@ async fn supervise<M: Snapshots>(
             return node.stop().await.map(|()| true).map_err(Failure::node);
         }
         result = report_changes(node) => return match result {
-            Err(error) if error.may_begin_anew() => {
+            Err(error) if error.may_rejoin() => {
                 logging::status(error);
                 Ok(true)
             }

@@ -156,5 +156,5 @@ fn bad_input_gets_a_client_error() {
         skiff(&["snapshot", "take", "--nodes", &service.nodes.addresses[0], "--timeout", "25s"]);
     assert!(snapshot.status.success(), "{}", said(&snapshot));
     let (status, reason) = call("/feed/0", None);
-    assert!(status == 410 && reason.contains("index 0 is compacted"), "{status}: {reason}");
+    assert!(status == 410 && reason.contains("is compacted"), "{status}: {reason}");
 }

@@ -56,7 +56,10 @@ async fn a_redb_group_waits_for_the_space_of_its_checkpoint() {
     let host = host.start().await.unwrap();
     let file = host.group_dir(1).unwrap().join("machine-kv.redb");
     let group = host.group(1).state_machine_with(|| RedbKv::open(file));
-    let group = group.checkpoint_after(u64::MAX, u64::MAX, Duration::from_secs(3600));
+    let group = group
+        .checkpoint_after_entries(u64::MAX)
+        .checkpoint_after_bytes(u64::MAX)
+        .checkpoint_when_idle(Duration::from_secs(3600));
     let node = group.bootstrap().start().await.unwrap();
     let put = async |key: u8| {
         let put = async || node.command(Command::put(key.to_string(), vec![key; 500_000])).await;

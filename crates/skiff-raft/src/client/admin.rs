@@ -60,6 +60,46 @@ impl<M> Client<M> {
         self.change_within(Ask::Change(change), self.timeout).await
     }
 
+    /// Invites a new node as a learner, like [`Node::add_learner`](crate::Node::add_learner).
+    ///
+    /// # Errors
+    ///
+    /// If the change is rejected or does not complete in time.
+    pub async fn add_learner(&self, address: impl Into<String>) -> Result<(), ChangeError> {
+        self.change(MemberChange::AddLearner { address: address.into() }).await
+    }
+
+    /// Invites a new node as a voter, like [`Node::add_voter`](crate::Node::add_voter).
+    ///
+    /// # Errors
+    ///
+    /// If the change is rejected or does not complete in time.
+    pub async fn add_voter(&self, address: impl Into<String>) -> Result<(), ChangeError> {
+        self.change(MemberChange::AddVoter { address: address.into() }).await
+    }
+
+    /// Removes the named member, like [`Node::remove`](crate::Node::remove).
+    ///
+    /// # Errors
+    ///
+    /// If the change is rejected or does not complete in time.
+    pub async fn remove(&self, name: impl Into<String>) -> Result<(), ChangeError> {
+        self.change(MemberChange::Remove { name: name.into() }).await
+    }
+
+    /// Replaces a member with a new node, like [`Node::replace`](crate::Node::replace).
+    ///
+    /// # Errors
+    ///
+    /// If the change is rejected or does not complete in time.
+    pub async fn replace(
+        &self,
+        name: impl Into<String>,
+        address: impl Into<String>,
+    ) -> Result<(), ChangeError> {
+        self.change(MemberChange::Replace { name: name.into(), address: address.into() }).await
+    }
+
     /// Promotes the named learner to a voter, like [`Node::promote`](crate::Node::promote).
     ///
     /// # Errors

@@ -87,7 +87,14 @@ impl<M: Snapshots> Builder<M> {
     }
 
     fn with_machine<N: Snapshots>(self, machine: MachineSource) -> Builder<N> {
-        let Self { options, has_cluster, transport, persistence, group, .. } = self;
+        let Self { options, has_cluster, transport, persistence, group, hooks, .. } = self;
+        // These hooks were made for the type of the previous state machine.
+        if hooks.query.is_some() || hooks.offload.is_some() {
+            tracing::warn!(
+                "`answer_queries` or `offload` was called before the state machine was set, and has \
+                 no effect; call it afterwards"
+            );
+        }
         Builder {
             options,
             has_cluster,

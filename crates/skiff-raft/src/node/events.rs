@@ -1,5 +1,6 @@
 //! Subscriptions to a node's events and status.
 
+use futures_util::stream::{self, FusedStream, StreamExt};
 use skiff_replica::Event;
 use tokio::sync::{broadcast, watch};
 
@@ -25,6 +26,14 @@ impl Events {
             Err(broadcast::error::RecvError::Lagged(missed)) => Some(Event::Lagged(missed)),
             Err(broadcast::error::RecvError::Closed) => None,
         }
+    }
+
+    /// Converts this into a [`Stream`](futures_util::Stream) of the events that [`next`](Self::next)
+    /// would return.
+    pub fn into_stream(self) -> impl FusedStream<Item = Event> + Send + Unpin {
+        let items =
+            stream::unfold(self, |mut rest| async move { Some((rest.next().await?, rest)) });
+        Box::pin(items.fuse())
     }
 }
 
@@ -57,5 +66,13 @@ impl Watch {
             }
             self.0.changed().await.ok()?;
         }
+    }
+
+    /// Converts this into a [`Stream`](futures_util::Stream) of the statuses that [`next`](Self::next)
+    /// would return.
+    pub fn into_stream(self) -> impl FusedStream<Item = Status> + Send + Unpin {
+        let items =
+            stream::unfold(self, |mut rest| async move { Some((rest.next().await?, rest)) });
+        Box::pin(items.fuse())
     }
 }

@@ -7,6 +7,7 @@ mod leadership;
 mod placement;
 mod reads;
 mod setup;
+mod streams;
 mod timers;
 
 use std::{

@@ -83,7 +83,7 @@ async fn session_resumes_after_restore_from_backup() {
     assert_eq!((made.index, made.backed_up), (done.index, done.instance));
     assert_ne!(made.instance, done.instance);
     let node = serve(&MemoryNetwork::new(), &dir, "r").await;
-    session.through(&node);
+    session.switch_to(&node);
     assert_eq!(soon("an answer", session.retry()).await.unwrap(), 42, "it is not executed again");
     assert_eq!(soon("an answer", session.command(1)).await.unwrap(), 43);
     node.stop().await.unwrap();
@@ -173,7 +173,8 @@ async fn client_backs_up_from_any_reachable_node() {
     let rest: Vec<Node<Counter>> = nodes[1..].to_vec();
     let leads = soon("a leader", leader(&rest)).await;
     leads.command(7).await.unwrap();
-    let client = Client::<Counter>::over(network.transport(), "skiff", ["a", "b", "c"]).unwrap();
+    let client =
+        Client::<Counter>::with_transport(network.transport(), "skiff", ["a", "b", "c"]).unwrap();
     let client = client.with_timeout(Duration::from_millis(500));
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("backup");

@@ -51,7 +51,8 @@ async fn client_is_pinned_to_the_first_cluster_instance() {
     for node in &nodes {
         soon("ready", node.ready()).await.unwrap();
     }
-    let client = Client::<Counter>::over(network.transport(), "skiff", ["a", "b"]).unwrap();
+    let client =
+        Client::<Counter>::with_transport(network.transport(), "skiff", ["a", "b"]).unwrap();
     // A command dials both nodes, and either may finish its handshake first, so this request pins
     // the client to `a`.
     soon("a status", client.status("a")).await.unwrap();
@@ -73,7 +74,7 @@ async fn a_client_may_wait_for_ever() {
     let node = Node::builder().state_machine(Counter::default()).id("a").bootstrap();
     let node = node.transport(network.transport()).start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
-    let client = Client::<Counter>::over(network.transport(), "skiff", ["a"]).unwrap();
+    let client = Client::<Counter>::with_transport(network.transport(), "skiff", ["a"]).unwrap();
     let client = client.with_timeout(Duration::MAX);
     assert_eq!(soon("a response", client.command(1)).await.unwrap(), 1);
     assert_eq!(soon("a status", client.status("a")).await.unwrap().id, "a");

@@ -1,6 +1,8 @@
 //! A durable state machine and its log must stay consistent with each other. A failed checkpoint
 //! stops the node with an error, and loses no data.
 
+#![expect(deprecated, reason = "`Node::feed` must keep working")]
+
 use std::{
     io::Read,
     sync::{Arc, Mutex, MutexGuard},
@@ -132,7 +134,12 @@ async fn start(disk: &SimDisk, medium: &Medium, every: u64) -> Result<Node<Count
     let builder = Node::builder().state_machine(Counter { medium: medium.clone() });
     // Each node has its own network, because a copy of a running node has the same name.
     let builder = builder.transport(MemoryNetwork::new().transport());
-    let builder = builder.id("a").bootstrap().checkpoint_after(every, u64::MAX, NEVER);
+    let builder = builder
+        .id("a")
+        .bootstrap()
+        .checkpoint_after_entries(every)
+        .checkpoint_after_bytes(u64::MAX)
+        .checkpoint_when_idle(NEVER);
     let builder = builder.persistence(DiskPersistence::on(disk.clone()).segment_size(SEGMENT));
     let node = builder.start().await?;
     soon("ready", node.ready()).await.unwrap();

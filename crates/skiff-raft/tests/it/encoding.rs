@@ -54,7 +54,7 @@ async fn command_is_applied_even_if_its_response_cannot_be_serialized() {
     let node = Node::builder().state_machine(Echo::default()).id("a").bootstrap();
     let node = node.transport(network.transport()).start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
-    let client = Client::<Echo>::over(network.transport(), "skiff", ["a"]).unwrap();
+    let client = Client::<Echo>::with_transport(network.transport(), "skiff", ["a"]).unwrap();
     assert_eq!(soon("a response", client.command(2_u64)).await.unwrap(), Even(2));
     let error = soon("an answer", client.command(3_u64)).await.unwrap_err();
     let applied = node.read(Consistency::Local, |machine| machine.applied).await.unwrap();
@@ -99,7 +99,8 @@ async fn bytes_that_make_decoding_panic_are_refused() {
     let node = Node::builder().state_machine(Fours::default()).id("a").bootstrap();
     let node = node.transport(network.transport()).start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
-    let client = Client::<KeepsNothing>::over(network.transport(), "skiff", ["a"]).unwrap();
+    let client =
+        Client::<KeepsNothing>::with_transport(network.transport(), "skiff", ["a"]).unwrap();
     let error = soon("an answer", client.command("five!")).await.unwrap_err();
     assert_eq!((error.code(), error.outcome()), ("EUNDECODABLE", Outcome::NotApplied), "{error}");
     assert_eq!(soon("a response", node.command(Four)).await.unwrap(), 1);

@@ -177,7 +177,10 @@ async fn stop_waits_for_a_scrub() {
 async fn stop_waits_until_a_durable_engine_is_dropped() {
     for name in ["checkpoint", "read"] {
         let gate = Arc::default();
-        let node = builder::<true>(&gate).checkpoint_after(100, 1 << 20, PATIENCE);
+        let node = builder::<true>(&gate)
+            .checkpoint_after_entries(100)
+            .checkpoint_after_bytes(1 << 20)
+            .checkpoint_when_idle(PATIENCE);
         let node = node.start().await.unwrap();
         node.command(1_u64).await.unwrap();
         gate.close(name);
@@ -201,7 +204,7 @@ async fn deferred_queries_are_bounded_and_delay_only_each_other_and_the_stop() {
         let network = MemoryNetwork::new();
         let node = builder::<false>(&gate).transport(network.transport()).isolated(isolated);
         let node = node.answer_queries().max_deferred_queries(2).start().await.unwrap();
-        let client = Client::<Engine>::over(network.transport(), "skiff", ["a"]).unwrap();
+        let client = Client::<Engine>::with_transport(network.transport(), "skiff", ["a"]).unwrap();
         let query = |divisor, timeout| {
             let client = client.clone().with_timeout(timeout);
             tokio::spawn(async move { client.query(Consistency::Linearizable, divisor).await })

@@ -69,7 +69,7 @@ async fn with_short_frames<M: Snapshots>(machine: M) -> (Node<M>, Client<M>) {
     let node = Node::builder().state_machine(machine).id("a").bootstrap();
     let node = node.transport(Listening(tcp(), address.clone())).start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
-    let client = Client::over(tcp(), "skiff", [address]).unwrap();
+    let client = Client::with_transport(tcp(), "skiff", [address]).unwrap();
     (node, client.with_timeout(Duration::from_secs(600)))
 }
 

@@ -86,7 +86,9 @@ async fn client_finds_leader_through_its_configured_addresses() {
     let first = soon("a leader", leader(&nodes)).await;
     let others = nodes.iter().filter(|node| node.id() != first.id());
     let addresses = others.chain([&first]).map(|node| format!("outside-{}", node.id()));
-    let client = Client::<Counter>::over(Outside(network.transport()), "skiff", addresses).unwrap();
+    let client =
+        Client::<Counter>::with_transport(Outside(network.transport()), "skiff", addresses)
+            .unwrap();
     let client = client.with_timeout(PATIENCE / 2);
     assert_eq!(soon("a response", client.command(1)).await.unwrap(), 1);
     first.stop().await.unwrap();

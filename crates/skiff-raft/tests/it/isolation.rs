@@ -92,7 +92,7 @@ impl Cluster {
             if nodes.iter().all(|node| node.leader().is_some_and(|leader| leader.name == "n0")) {
                 return true;
             }
-            for node in nodes.iter().filter(|node| node.state() == "leader") {
+            for node in nodes.iter().filter(|node| node.role() == skiff::Role::Leader) {
                 let _retried = node.transfer_leadership(Some("n0")).await;
             }
             false
@@ -223,7 +223,7 @@ fn a_stalled_leader_transfers_leadership_only_if_others_progress() {
         until(node, |status| status.stalled_ms.is_some()).await;
         let term = node.term();
         tokio::time::sleep(LONG).await;
-        assert_eq!((node.term(), node.state().as_str()), (term, "leader"));
+        assert_eq!((node.term(), node.role()), (term, skiff::Role::Leader));
         result.await.unwrap();
     };
     cluster.runtime.block_on(slow_everywhere(&cluster.nodes[0]));
@@ -260,7 +260,9 @@ fn a_node_ends_with_its_runtime_and_frees_its_directory_and_port() {
         });
         drop(application);
         assert!(matches!(runtime(0).block_on(node.stopped()), Err(NodeError::Gone)));
-        assert_eq!(node.state(), "idle");
+        #[expect(deprecated, reason = "a stopped node has a different role, but this state")]
+        let state = node.state();
+        assert_eq!(state, "idle");
     }
 }
 

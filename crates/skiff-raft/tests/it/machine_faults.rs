@@ -172,7 +172,7 @@ async fn command_that_fails_in_state_machine_has_unknown_outcome() {
     let node = Node::builder().state_machine(Torn::default()).id("a").bootstrap();
     let node = node.transport(network.transport()).start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
-    let client = Client::<Torn>::over(network.transport(), "skiff", ["a"]).unwrap();
+    let client = Client::<Torn>::with_transport(network.transport(), "skiff", ["a"]).unwrap();
     let error = soon("an answer", client.command(3_u64)).await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
 }

@@ -95,7 +95,7 @@ async fn a_learner_is_promoted_by_name_through_any_node() {
     soon("the leader", founder.promote("a")).await.unwrap();
     soon("added", founder.add_learner("c")).await.unwrap();
     soon("added", founder.add_learner("d")).await.unwrap();
-    let client = Client::<Counter>::over(network.transport(), "skiff", ["b"]).unwrap();
+    let client = Client::<Counter>::with_transport(network.transport(), "skiff", ["b"]).unwrap();
     soon("promoted", client.with_timeout(Duration::MAX).promote("c")).await.unwrap();
     let mut status = others[1].watch();
     soon("a voter", status.wait_for(|status| status.voter)).await.unwrap();

@@ -1,5 +1,7 @@
 //! The feed's commands and items after restarts, crashes and disk faults.
 
+#![expect(deprecated, reason = "`Node::feed` must keep working")]
+
 mod holds;
 mod items;
 mod machines;
@@ -31,7 +33,10 @@ async fn start_with<M: Subject>(
 ) -> Node<M> {
     let builder = Node::builder().state_machine(M::open(disk)).id("a").bootstrap();
     let builder = builder.transport(MemoryNetwork::new().transport());
-    let builder = builder.checkpoint_after(u64::MAX, u64::MAX, Duration::from_secs(3600));
+    let builder = builder
+        .checkpoint_after_entries(u64::MAX)
+        .checkpoint_after_bytes(u64::MAX)
+        .checkpoint_when_idle(Duration::from_secs(3600));
     let builder = builder.persistence(DiskPersistence::on(disk.clone()).segment_size(256 << 10));
     let node = configure(builder).start().await.unwrap();
     let replayed = tokio::time::timeout(PATIENCE, node.replayed()).await;

@@ -179,7 +179,7 @@ async fn outcome_query_returns_undecided_even_if_nodes_stop_meanwhile() {
     let leading = leader(&nodes).await;
     leading.command(1_u64).await.unwrap();
     let status = leading.status().await;
-    let client = Client::<Seen>::over(network.transport(), "skiff", NAMES).unwrap();
+    let client = Client::<Seen>::with_transport(network.transport(), "skiff", NAMES).unwrap();
     let instance = u128::from_str_radix(&status.instance.unwrap(), 16).unwrap();
     // No leader in this test reaches this term.
     let position =

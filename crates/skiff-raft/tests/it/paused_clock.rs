@@ -34,7 +34,7 @@ async fn timeouts_pass_in_virtual_time() {
     assert!(old.command_within(1, Duration::from_millis(100)).await.is_err());
     assert!((100..=102).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
     sleep(Duration::from_secs(10)).await;
-    assert!(others.iter().any(|node| node.state() == "leader"));
+    assert!(others.iter().any(|node| node.role() == skiff::Role::Leader));
 }
 
 #[tokio::test(start_paused = true)]

@@ -68,7 +68,7 @@ async fn the_order_holds_through_a_follower_with_mixed_sizes_and_transfers() {
     let mut transfers = JoinSet::new();
     for number in 0..3_000 {
         if number % 300 == 0 {
-            for node in nodes.iter().filter(|node| node.state() == "leader") {
+            for node in nodes.iter().filter(|node| node.role() == skiff::Role::Leader) {
                 let node = node.clone();
                 let to = format!("n{}", number / 300 % 3);
                 transfers.spawn(async move { node.transfer_leadership(Some(&to)).await });

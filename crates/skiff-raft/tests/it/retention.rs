@@ -73,7 +73,7 @@ async fn the_log_retained_for_a_slow_learner_is_capped() {
 async fn a_client_reads_elsewhere_while_a_node_lags() {
     let network = MemoryNetwork::new();
     let _nodes = with_slow_learner(&network).await;
-    let client = Client::<Blob>::over(network.transport(), "skiff", ["b", "a"]).unwrap();
+    let client = Client::<Blob>::with_transport(network.transport(), "skiff", ["b", "a"]).unwrap();
     let client = client.with_timeout(PATIENCE / 2);
     client.status("b").await.unwrap();
     assert_eq!(soon("a read", client.query(Consistency::Linearizable, ())).await, Ok(1 << 20));

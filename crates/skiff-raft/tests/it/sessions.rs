@@ -30,7 +30,7 @@ async fn session_executes_commands_and_resumes_through_another_node() {
     assert_eq!(error.outcome(), Outcome::NotApplied, "{error}");
     nodes.retain(|node| node.id() != first.id());
     let next = soon("another leader", leader(&nodes)).await;
-    session.through(&next);
+    session.switch_to(&next);
     assert_eq!(soon("an answer", session.command(10)).await.unwrap(), 15);
     assert_eq!(first.command(1).await.unwrap_err().code(), "ESTOPPED");
     session.end().await.unwrap();
@@ -58,7 +58,7 @@ async fn retry_after_unknown_outcome_executes_once() {
     }
     let sum = loop {
         let next = soon("a leader", leader(&nodes)).await;
-        session.through(&next);
+        session.switch_to(&next);
         match soon("an answer", session.retry()).await {
             Ok(sum) => break sum,
             Err(error) => assert_ne!(error.outcome(), Outcome::AppliedResponseLost, "{error}"),
@@ -118,7 +118,7 @@ async fn client_sends_each_command_in_a_pooled_session() {
     let network = MemoryNetwork::new();
     let nodes = three(&network).await;
     let names = ["a", "b", "c"];
-    let client: Client<Counter> = Client::over(network.transport(), "skiff", names)
+    let client: Client<Counter> = Client::with_transport(network.transport(), "skiff", names)
         .unwrap()
         .exactly_once(Duration::from_secs(60));
     let mut adding = tokio::task::JoinSet::new();
@@ -142,9 +142,10 @@ async fn client_sends_each_command_in_a_pooled_session() {
 async fn cancelled_commands_do_not_leak_sessions() {
     let network = MemoryNetwork::new();
     let _nodes = start(&network, &["a", "b", "c"], |builder| builder.max_sessions(1)).await;
-    let client: Client<Counter> = Client::over(network.transport(), "skiff", ["a", "b", "c"])
-        .unwrap()
-        .exactly_once(Duration::from_secs(60));
+    let client: Client<Counter> =
+        Client::with_transport(network.transport(), "skiff", ["a", "b", "c"])
+            .unwrap()
+            .exactly_once(Duration::from_secs(60));
     soon("a sum", client.command(1)).await.unwrap();
     for _ in 0..10 {
         begin(pin!(client.command(1))).await;
@@ -157,7 +158,7 @@ async fn command_once_appends_one_entry() {
     let network = MemoryNetwork::new();
     let nodes = three(&network).await;
     let client: Client<Counter> =
-        Client::over(network.transport(), "skiff", ["a", "b", "c"]).unwrap();
+        Client::with_transport(network.transport(), "skiff", ["a", "b", "c"]).unwrap();
     let first = soon("a leader", leader(&nodes)).await;
     let before = first.status().await.last;
     for sum in 1..=3 {
@@ -173,7 +174,7 @@ async fn command_once_retries_across_failover_and_applies_once() {
     let network = MemoryNetwork::new();
     let nodes = three(&network).await;
     let client: Client<Counter> =
-        Client::over(network.transport(), "skiff", ["a", "b", "c"]).unwrap();
+        Client::with_transport(network.transport(), "skiff", ["a", "b", "c"]).unwrap();
     let client = client.with_timeout(common::PATIENCE);
     let first = soon("a leader", leader(&nodes)).await;
     let others: Vec<&Node<Counter>> = nodes.iter().filter(|n| n.id() != first.id()).collect();

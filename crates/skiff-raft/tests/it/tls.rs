@@ -176,7 +176,7 @@ async fn a_client_finds_the_leader_behind_a_load_balancer() {
     let (nodes, addresses) = cluster(|at, builder| builder.id(NAMES[at])).await;
     let balancer = Relay::to(&addresses.each_ref().map(String::as_str));
     let transport = Only(skiff::tcp::TcpTransport::new().unwrap(), balancer.address.clone());
-    let client = Client::<Counter>::over(transport, "skiff", [&balancer.address])
+    let client = Client::<Counter>::with_transport(transport, "skiff", [&balancer.address])
         .unwrap()
         .with_timeout(PATIENCE);
     for (name, count) in ["c", "b", "a"].into_iter().zip(1..) {

@@ -48,7 +48,8 @@ async fn a_command_is_refused_while_a_member_is_older() {
     let b = cluster.start::<1>(1).await;
     let c = cluster.start::<1>(2).await;
     soon("members", async { tokio::try_join!(old.ready(), b.ready(), c.ready()) }).await.unwrap();
-    let client = Client::<Account<1>>::over(cluster.0.transport(), "skiff", NAMES).unwrap();
+    let client =
+        Client::<Account<1>>::with_transport(cluster.0.transport(), "skiff", NAMES).unwrap();
     let client = client.with_timeout(PATIENCE);
     for leader in ["a", "b"] {
         eventually("a transfer", async || client.transfer_leadership(Some(leader)).await).await;
@@ -110,7 +111,8 @@ async fn a_command_that_requires_more_than_the_declared_version_is_refused() {
     let network = MemoryNetwork::new();
     let node = Node::builder().state_machine(Unversioned { has_timer: false }).id("a").bootstrap();
     let node = node.transport(network.transport()).start().await.unwrap();
-    let client = Client::<Unversioned>::over(network.transport(), "skiff", ["a"]).unwrap();
+    let client =
+        Client::<Unversioned>::with_transport(network.transport(), "skiff", ["a"]).unwrap();
     let results = [
         node.command(1_u32).await,
         node.submit(1_u32).map(drop),

@@ -110,7 +110,7 @@ fn jobs(replica: &mut Replica) -> Vec<Job> {
         let task = replica.next_task()?;
         let is_write = matches!(task.job, Job::Write(_));
         assert_eq!(task.is_repair, is_write && replica.raft().is_none(), "{task:?}");
-        assert_eq!(task.is_repair, is_write && replica.is_mending());
+        assert_eq!(task.is_repair, is_write && replica.is_repairing());
         Some(task.job)
     };
     std::iter::from_fn(next).collect()

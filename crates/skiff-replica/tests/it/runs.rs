@@ -59,7 +59,7 @@ fn outcomes(case: &Case, is_run: bool) -> (bool, Vec<Job>) {
     let mut jobs = Vec::new();
     for input in [Input::Timeout, Input::Stop] {
         replica.step(now.after(2 * MS), input);
-        jobs.extend(iter::from_fn(|| replica.poll()));
+        jobs.extend(iter::from_fn(|| replica.next_task().map(|task| task.job)));
     }
     jobs.retain(|job| matches!(job, Job::Write(_) | Job::Refuse { .. }));
     (is_appended, jobs)

@@ -112,7 +112,7 @@ impl Node {
         let limit = JOBS + 4 * (self.links.len() + self.replica.status().waiting_calls + log);
         for count in 0.. {
             assert!(count < limit, "more than {limit} jobs at once");
-            let Some(job) = self.replica.poll() else { return };
+            let Some(job) = self.replica.next_task().map(|task| task.job) else { return };
             let is_rejection = matches!(job, Job::Refuse { .. });
             assert!(!self.stopped || is_rejection, "job after the stop: {job:?}");
             self.take(job);

@@ -27,11 +27,9 @@ pub(super) fn builder<M: Snapshots>(
             args.log_keep.entries.unwrap_or(u64::MAX),
             args.log_keep.bytes.map_or(usize::MAX, |b| usize::try_from(b).unwrap_or(usize::MAX)),
         )
-        .checkpoint_after(
-            checkpoint.entries.unwrap_or(u64::MAX),
-            checkpoint.bytes.unwrap_or(u64::MAX),
-            millis(args.checkpoint_idle_ms),
-        )
+        .checkpoint_after_entries(checkpoint.entries.unwrap_or(u64::MAX))
+        .checkpoint_after_bytes(checkpoint.bytes.unwrap_or(u64::MAX))
+        .checkpoint_when_idle(millis(args.checkpoint_idle_ms))
         .max_client_queue_bytes(args.max_client_queue.try_into().unwrap_or(usize::MAX))
         .compare_after(args.compare_after.entries)
         .priority(args.priority)

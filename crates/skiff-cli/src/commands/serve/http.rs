@@ -148,7 +148,8 @@ async fn check_readiness<M: Snapshots>(
     node: Option<Node<M>>,
     etcd: Option<&Server>,
 ) -> Result<String, String> {
-    let conditions = node.ok_or("the node is starting")?.probe(PROBE_TIMEOUT).await?;
+    let node = node.ok_or("the node is starting")?;
+    let conditions = node.readiness(PROBE_TIMEOUT).await.map_err(|error| error.to_string())?;
     if let Some(etcd) = etcd
         && let Some(probe) = etcd.probe("/readyz/serializable_read", None).await
         && !probe.is_ok

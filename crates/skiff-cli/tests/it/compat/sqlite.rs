@@ -110,7 +110,10 @@ async fn start(dir: &Path) -> Node<Sqlite<Rows>> {
     let node = Node::builder().state_machine_with(|| Sqlite::<Rows>::open(file));
     let node = node.id("a").data_dir(dir).listen(free_address()).command_timeout(PATIENCE);
     // No checkpoint may change the files while `write_fixture` copies them.
-    let node = node.checkpoint_after(1_000, 1 << 20, Duration::from_secs(3_600));
+    let node = node
+        .checkpoint_after_entries(1_000)
+        .checkpoint_after_bytes(1 << 20)
+        .checkpoint_when_idle(Duration::from_secs(3_600));
     let node = node.bootstrap().start().await.unwrap();
     node.ready_within(PATIENCE).await.unwrap();
     node

@@ -120,7 +120,7 @@ fn a_diverged_replica_is_named_after_it_has_stopped_and_until_it_is_replaced() {
     healthy(&cluster.flags());
     cluster.runtime.block_on(async {
         eventually_async("the diverged node to stop", async || {
-            if diverged.state() == "idle" {
+            if matches!(diverged.role(), skiff::Role::Idle | skiff::Role::Stopped) {
                 return true;
             }
             let _may_lose_its_leader = cluster.sound[0].command(1_u64).await;

@@ -1,7 +1,7 @@
 //! Successful and failed leadership transfers.
 
 use skiff_core::{
-    Append, Change, Event, Fate, Input, Message, NodeId, Position, Reject, Term, Token,
+    Append, Change, CommitStatus, Event, Input, Message, NodeId, Position, Reject, Term, Token,
     TransferFailure,
 };
 
@@ -180,18 +180,28 @@ fn outcome_on_an_idle_cluster() {
     }
     let lost = cluster.raft(A).last();
     assert_eq!(lost, Position::new(1, 10));
-    assert_eq!(cluster.raft(A).fate(lost), Fate::Undecided);
+    assert_eq!(cluster.raft(A).commit_status(lost), CommitStatus::Undecided);
     assert!(cluster.run_until(2_000, |c| c.raft(B).is_leader() || c.raft(C).is_leader()));
     let leader = cluster.leader().unwrap();
     cluster.settle();
     assert!(cluster.raft(leader).last().index < lost.index, "nothing stands where it stood");
-    assert_eq!(cluster.raft(leader).fate(lost), Fate::Never);
-    assert_eq!(cluster.raft(leader).fate(Position::new(1, 1)), Fate::Applied);
+    assert_eq!(cluster.raft(leader).commit_status(lost), CommitStatus::Never);
+    assert_eq!(cluster.raft(leader).commit_status(Position::new(1, 1)), CommitStatus::Applied);
     cluster.heal();
-    let knows = |c: &Cluster| c.ids().iter().all(|id| c.raft(*id).fate(lost) == Fate::Never);
+    let knows = |c: &Cluster| {
+        c.ids().iter().all(|id| c.raft(*id).commit_status(lost) == CommitStatus::Never)
+    };
     assert!(cluster.run_until(1_000, knows), "without another write");
-    assert_eq!(cluster.raft(A).fate(Position::new(7, 1)), Fate::Never, "another term's entry");
-    assert_eq!(cluster.raft(A).fate(Position::new(7, 0)), Fate::Never, "nothing stood there");
+    assert_eq!(
+        cluster.raft(A).commit_status(Position::new(7, 1)),
+        CommitStatus::Never,
+        "another term's entry"
+    );
+    assert_eq!(
+        cluster.raft(A).commit_status(Position::new(7, 0)),
+        CommitStatus::Never,
+        "nothing stood there"
+    );
     let carries = |flight: &Flight| matches!(&flight.message, Message::Append(Append { entries, .. }) if !entries.is_empty());
     assert!(!cluster.flights.iter().any(carries));
 }

@@ -376,12 +376,22 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// When a durable state machine [checkpoints](Snapshots::checkpoint): after this many entries,
-    /// this many bytes of entries, or this idle time. After a crash, later entries are reapplied
-    /// from the log. In-memory state machines ignore this. Default: 65,536 entries, 16 MiB, 1 s.
-    pub const fn checkpoint_after(mut self, entries: u64, bytes: u64, idle: Duration) -> Self {
+    /// Makes a durable state machine [checkpoint](Snapshots::checkpoint) after this many entries.
+    /// After a crash, later entries are reapplied from the log. In-memory state machines ignore
+    /// this. Default: 65,536.
+    pub const fn checkpoint_after_entries(mut self, entries: u64) -> Self {
         self.options.checkpoint_after_entries = entries;
+        self
+    }
+
+    /// Makes a durable state machine checkpoint after this many bytes of entries. Default: 16 MiB.
+    pub const fn checkpoint_after_bytes(mut self, bytes: u64) -> Self {
         self.options.checkpoint_after_bytes = bytes;
+        self
+    }
+
+    /// Makes a durable state machine checkpoint once it has had no entry for this long. Default: 1 s.
+    pub const fn checkpoint_when_idle(mut self, idle: Duration) -> Self {
         self.options.checkpoint_when_idle = idle;
         self
     }

@@ -1,5 +1,7 @@
 //! Feeds that are opened at a cursor.
 
+#![expect(deprecated, reason = "`Node::feed` must keep working")]
+
 use skiff::{Consistency, Cursor, Feed, FeedError, FeedItem, Index, InstanceId, Node};
 use tokio::time::{sleep, timeout};
 

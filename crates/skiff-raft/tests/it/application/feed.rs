@@ -1,5 +1,7 @@
 //! The change feed, wake-ups and local fields.
 
+#![expect(deprecated, reason = "`Node::feed` must keep working")]
+
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use skiff::{Consistency, Feed, FeedError, FeedItem, Index, Node, transport::Body};

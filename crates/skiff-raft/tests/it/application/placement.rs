@@ -51,7 +51,8 @@ async fn a_demoted_voter_counts_towards_no_quorum_until_it_is_promoted() {
 async fn an_impossible_demotion_is_refused() {
     let cluster = Cluster::start(|_, builder| builder).await;
     let [leader, down, up] = cluster.by_role().await;
-    let client = Client::<Clockwork>::over(cluster.network.transport(), "skiff", NAMES).unwrap();
+    let client =
+        Client::<Clockwork>::with_transport(cluster.network.transport(), "skiff", NAMES).unwrap();
     let why = async |name: &str| match client.demote(name).await {
         Err(ChangeError::Refused { why, .. }) => Some(why),
         other => other.map(|()| None).unwrap(),

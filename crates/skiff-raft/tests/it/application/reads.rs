@@ -158,7 +158,8 @@ async fn a_read_that_waits_for_an_entry_needs_no_timer() {
 #[tokio::test(start_paused = true)]
 async fn a_client_can_use_every_consistency() {
     let (cluster, [leader, follower, _]) = leased().await;
-    let client = Client::<Clockwork>::over(cluster.network.transport(), "skiff", NAMES).unwrap();
+    let client =
+        Client::<Clockwork>::with_transport(cluster.network.transport(), "skiff", NAMES).unwrap();
     let (_, index) = leader.command_indexed(Op::Add(1)).await.unwrap();
     for consistency in
         [Consistency::AtLeast(index), Consistency::Lease, Consistency::BoundedStale(0)]

@@ -194,7 +194,8 @@ async fn an_old_member_receives_plain_snapshots_and_blocks_extended_commands() {
 #[tokio::test]
 async fn old_and_new_callers_decode_the_same_response() {
     let cluster = Cluster::new(PLAIN).await;
-    let client = Client::<Undecoded>::over(cluster.network.transport(), "skiff", ["a"]).unwrap();
+    let client =
+        Client::<Undecoded>::with_transport(cluster.network.transport(), "skiff", ["a"]).unwrap();
     let client = client.with_timeout(PATIENCE);
     let scoped = (None, "[fe80::1%3]:80".parse().ok());
     for (exact, lossy) in [(EXTENDED, PLAIN), (scoped, (None, "[fe80::1]:80".parse().ok()))] {

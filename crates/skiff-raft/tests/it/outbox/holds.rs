@@ -241,7 +241,10 @@ async fn a_small_hold_survives_a_disk_that_another_program_fills() {
 async fn the_history_is_saved_when_space_returns() {
     let disk = SimDisk::new();
     let node = start_with::<Engine>(&disk, |builder| {
-        builder.checkpoint_after(u64::MAX, u64::MAX, Duration::from_secs(1))
+        builder
+            .checkpoint_after_entries(u64::MAX)
+            .checkpoint_after_bytes(u64::MAX)
+            .checkpoint_when_idle(Duration::from_secs(1))
     })
     .await;
     send(&node, 1..=4).await.unwrap();
@@ -265,7 +268,11 @@ async fn a_held_history_survives_a_restart_while_the_disk_is_full() {
     let disk = SimDisk::new();
     let node = start_with::<Engine>(&disk, |builder| {
         let idle = Duration::from_secs(1);
-        builder.snapshots_on_demand(true).checkpoint_after(u64::MAX, u64::MAX, idle)
+        builder
+            .snapshots_on_demand(true)
+            .checkpoint_after_entries(u64::MAX)
+            .checkpoint_after_bytes(u64::MAX)
+            .checkpoint_when_idle(idle)
     })
     .await;
     node.hold_feed("outbox", Cursor::START).await.unwrap();

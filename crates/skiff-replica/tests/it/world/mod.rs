@@ -1,6 +1,7 @@
 //! A simulation of whole nodes, with virtual time, in-memory connections and stores, and crashes at
 //! any job. One queue orders all events, so every run is deterministic.
 
+#![expect(deprecated, reason = "a driver of the released interface must keep working")]
 #![allow(dead_code, unused_imports, reason = "each test uses a part of it")]
 
 mod calls;
