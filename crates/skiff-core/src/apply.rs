@@ -22,15 +22,44 @@ pub(crate) struct ApplyQueue {
     pub(crate) dispatched: Index,
     /// The last index that a durable state machine keeps across a crash.
     pub(crate) checkpoint: Option<Index>,
-    /// Last index and size of each batch that is dispatched but not yet applied.
-    pub(crate) batches: VecDeque<(Index, usize)>,
+    /// The batches that are dispatched but not yet applied.
+    pub(crate) batches: VecDeque<Batch>,
     batch_bytes: usize,
-    /// Index, token and size of each unanswered local proposal, in ascending order.
-    pub(crate) proposals: VecDeque<(Index, Token, usize)>,
+    /// The unanswered local proposals, by ascending index.
+    pub(crate) proposals: VecDeque<Proposal>,
     pub(crate) proposal_bytes: usize,
     pub(crate) restore: Option<Restore>,
-    /// Confirmed reads with their read index, in ascending order.
-    pub(crate) reads: VecDeque<(Index, Token)>,
+    /// The confirmed reads, by ascending read index.
+    pub(crate) reads: VecDeque<ConfirmedRead>,
+}
+
+/// Entries that were sent to the state machine together.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(crate) struct Batch {
+    /// The index of the last entry.
+    last: Index,
+    /// The total size of the entries.
+    bytes: usize,
+}
+
+/// A local proposal that is in the log.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(crate) struct Proposal {
+    /// The index of its entry.
+    pub(crate) index: Index,
+    /// Identifies the request.
+    token: Token,
+    /// The size of its entry, including [`Entry::OVERHEAD`].
+    bytes: usize,
+}
+
+/// A read that waits only for the state machine.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(crate) struct ConfirmedRead {
+    /// The read is ready once this index is applied.
+    pub(crate) index: Index,
+    /// Identifies the request.
+    pub(crate) token: Token,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -50,51 +79,53 @@ impl ApplyQueue {
     }
 
     pub(crate) fn track_proposal(&mut self, index: Index, token: Token, size: usize) {
-        self.proposals.push_back((index, token, size));
+        self.proposals.push_back(Proposal { index, token, bytes: size });
         self.proposal_bytes += size;
     }
 
     /// Tracks a proposal for each entry, with the tokens from `first` on.
     pub(crate) fn track_run(&mut self, run: &Run, first: Token) {
-        let proposal =
-            |(at, entry): (usize, &Entry)| (entry.index, Token(first.0 + at as u64), entry.size());
+        let proposal = |(at, entry): (usize, &Entry)| Proposal {
+            index: entry.index,
+            token: Token(first.0 + at as u64),
+            bytes: entry.size(),
+        };
         self.proposals.extend(run.iter().enumerate().map(proposal));
         self.proposal_bytes += run.size();
     }
 
     /// Queues a confirmed read until `index` is applied.
     pub(crate) fn read_at(&mut self, index: Index, token: Token) {
-        let place = self.reads.partition_point(|(earlier, _)| *earlier <= index);
-        self.reads.insert(place, (index, token));
+        let place = self.reads.partition_point(|read| read.index <= index);
+        self.reads.insert(place, ConfirmedRead { index, token });
     }
 
     /// Drops a read or proposal. Returns whether the token was found.
     pub(crate) fn cancel(&mut self, token: Token) -> bool {
-        if remove_first(&mut self.reads, |(_, one)| *one == token).is_some() {
+        if remove_first(&mut self.reads, |read| read.token == token).is_some() {
             return true;
         }
-        let proposal = remove_first(&mut self.proposals, |(_, one, _)| *one == token);
-        self.proposal_bytes -= proposal.map_or(0, |(.., size)| size);
+        let proposal = remove_first(&mut self.proposals, |proposal| proposal.token == token);
+        self.proposal_bytes -= proposal.map_or(0, |proposal| proposal.bytes);
         proposal.is_some()
     }
 
     /// Removes and returns the proposals with an index in `after + 1..=last`.
     pub(crate) fn take_proposals(&mut self, after: Index, last: Index) -> Vec<(Index, Token)> {
-        let place = |index| self.proposals.partition_point(|(one, ..)| *one <= index);
+        let place = |index| self.proposals.partition_point(|proposal| proposal.index <= index);
         let from = place(after);
         let to = place(last);
         let taken = self.proposals.range(from..to);
-        self.proposal_bytes -= taken.clone().map(|(.., size)| size).sum::<usize>();
-        let taken = taken.map(|(index, token, _)| (*index, *token)).collect();
+        self.proposal_bytes -= taken.clone().map(|proposal| proposal.bytes).sum::<usize>();
+        let taken = taken.map(|proposal| (proposal.index, proposal.token)).collect();
         self.proposals.drain(from..to);
         taken
     }
 
     pub(crate) fn applied_to(&mut self, index: Index) {
         self.applied = self.applied.max(index.min(self.dispatched));
-        while let Some((_, bytes)) = self.batches.front().filter(|(last, _)| *last <= self.applied)
-        {
-            self.batch_bytes -= bytes;
+        while let Some(batch) = self.batches.front().filter(|batch| batch.last <= self.applied) {
+            self.batch_bytes -= batch.bytes;
             self.batches.pop_front();
         }
     }
@@ -129,7 +160,9 @@ impl ApplyQueue {
         window: usize,
         entries: &mut Run,
     ) -> Result<Option<Output>, Fatal> {
-        if let Some((index, token)) = self.reads.front().copied().filter(|r| r.0 <= self.applied) {
+        if let Some(&ConfirmedRead { index, token }) = self.reads.front()
+            && index <= self.applied
+        {
             self.reads.pop_front();
             return Ok(Some(Output::ReadReady { token, index }));
         }
@@ -181,7 +214,7 @@ impl ApplyQueue {
         let bytes = entries.size();
         let tokens = self.take_proposals(self.dispatched, last);
         self.dispatched = last;
-        self.batches.push_back((last, bytes));
+        self.batches.push_back(Batch { last, bytes });
         self.batch_bytes += bytes;
         Ok((entries, tokens))
     }

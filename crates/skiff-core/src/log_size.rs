@@ -12,15 +12,24 @@ const STEP: u64 = 64 << 10;
 pub(crate) struct LogSize {
     total: u64,
     /// Samples of `total` by index, in ascending order.
-    points: VecDeque<(Index, u64)>,
+    points: VecDeque<Point>,
     /// The last sample at or before the start of the log.
     floor: u64,
+}
+
+/// A sample of the running total.
+#[derive(Clone, Copy, Debug, Default)]
+struct Point {
+    /// The entry at which the sample was taken.
+    index: Index,
+    /// The bytes counted up to and including that entry.
+    total: u64,
 }
 
 impl LogSize {
     /// Counts entries of `size` bytes in all.
     pub(crate) fn add_all(&mut self, entries: &[Entry], size: usize) {
-        let mut due = self.points.back().map_or(self.floor, |point| point.1) + STEP;
+        let mut due = self.points.back().map_or(self.floor, |point| point.total) + STEP;
         let mut total = self.total;
         self.total += size as u64;
         let mut entries = entries.iter();
@@ -29,22 +38,22 @@ impl LogSize {
         {
             total += entry.size() as u64;
             if due <= total {
-                self.points.push_back((entry.index, total));
+                self.points.push_back(Point { index: entry.index, total });
                 due = total + STEP;
             }
         }
     }
 
     pub(crate) fn truncate(&mut self, from: Index) {
-        while self.points.back().is_some_and(|(index, _)| *index >= from) {
+        while self.points.back().is_some_and(|point| point.index >= from) {
             self.points.pop_back();
         }
-        self.total = self.points.back().map_or(self.floor, |point| point.1);
+        self.total = self.points.back().map_or(self.floor, |point| point.total);
     }
 
     pub(crate) fn compact(&mut self, index: Index) {
-        while let Some((_, bytes)) = self.points.front().filter(|point| point.0 <= index) {
-            self.floor = *bytes;
+        while let Some(point) = self.points.front().filter(|point| point.index <= index) {
+            self.floor = point.total;
             self.points.pop_front();
         }
     }
@@ -54,9 +63,10 @@ impl LogSize {
         if self.total - self.floor <= bytes as u64 {
             return Index::ZERO;
         }
-        let exceeds = |point: &(Index, u64)| self.total - point.1 > bytes as u64;
+        let exceeds = |point: &Point| self.total - point.total > bytes as u64;
         let first = self.points.partition_point(exceeds);
-        self.points.get(first).or_else(|| self.points.back()).map_or(Index::ZERO, |point| point.0)
+        let start = self.points.get(first).or_else(|| self.points.back());
+        start.map_or(Index::ZERO, |point| point.index)
     }
 }
 

@@ -122,11 +122,11 @@ impl Local {
         // The driver may retry a rejected read as a linearizable one. That sees every committed entry,
         // but not a later index that its caller has named, so such a read keeps waiting.
         let committed = self.log.committed.max(stored);
-        let from = self.apply.reads.partition_point(|(index, _)| *index <= stored);
-        let to = self.apply.reads.partition_point(|(index, _)| *index <= committed);
+        let from = self.apply.reads.partition_point(|read| read.index <= stored);
+        let to = self.apply.reads.partition_point(|read| read.index <= committed);
         let released: Vec<_> = self.apply.reads.drain(from..to).collect();
-        for (_, token) in released {
-            self.reject(token, Reject::NotLeader { leader });
+        for read in released {
+            self.reject(read.token, Reject::NotLeader { leader });
         }
     }
 

@@ -90,7 +90,16 @@ pub(crate) struct SnapshotProgress {
     /// The log after this index is retained until the peer has caught up.
     pub(crate) retain_after: Option<Index>,
     /// The match index and when it last advanced, to detect a stalled peer.
-    pub(crate) reached: (Index, Instant),
+    pub(crate) reached: Reached,
+}
+
+/// A peer's match index, as last recorded to detect a stall.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Reached {
+    /// The match index.
+    pub(crate) index: Index,
+    /// When it was recorded.
+    pub(crate) at: Instant,
 }
 
 impl Progress {

@@ -544,8 +544,8 @@ impl Raft {
             let position = local.log.position_at(index);
             local.reject(token, Reject::Stopped { position });
         }
-        for (_, token) in core::mem::take(&mut local.apply.reads) {
-            local.reject(token, Reject::Stopped { position: None });
+        for read in core::mem::take(&mut local.apply.reads) {
+            local.reject(read.token, Reject::Stopped { position: None });
         }
         let old = core::mem::replace(&mut self.role, Role::Follower(Follower::default()));
         old.retire(local, None);

@@ -114,9 +114,9 @@ fn follower(role: &Follower, local: &Local, to: &mut impl Hasher) {
 fn leader(role: &Leader, local: &Local, members: &[NodeId], to: &mut impl Hasher) {
     (role.round, role.seq_floor, role.term_start).hash(to);
     let timeout = 2 * local.config.max_election_timeout;
-    role.behind_commit.map(|(index, since)| (index, age(since, local, timeout))).hash(to);
+    role.behind_commit.map(|lag| (lag.index, age(lag.since, local, timeout))).hash(to);
     let dead = DEAD_DISK_TIMEOUTS * local.config.max_election_timeout;
-    role.behind_voter.map(|(index, since)| (index, age(since, local, dead))).hash(to);
+    role.behind_voter.map(|lag| (lag.index, age(lag.since, local, dead))).hash(to);
     role.reads.hash(to);
     transfer(role.transfer, local, to);
     (role.tried_disk_transfer, role.released).hash(to);
@@ -134,7 +134,7 @@ fn transfer(transfer: Option<Transfer>, local: &Local, to: &mut impl Hasher) {
 fn changes(changes: &Changes, local: &Local, to: &mut impl Hasher) {
     let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
     let waiting = changes.waiting.as_ref();
-    waiting.map(|(token, change, since)| (token, change, age(*since, local, timeout))).hash(to);
+    waiting.map(|one| (one.token, &one.goal, age(one.since, local, timeout))).hash(to);
     (&changes.started, &changes.active).hash(to);
     let left = |one: &Leaving| (age(one.since, local, timeout), one.round, one.timeout_now_sent);
     changes.leaving.as_ref().map(left).hash(to);

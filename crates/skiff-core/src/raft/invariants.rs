@@ -38,7 +38,7 @@ pub(crate) fn check(raft: &Raft) -> Checked {
     must(apply.dispatched <= log.committed, "only committed entries are applied")?;
     must(local.disk.durable.term <= hard.term, "the durable term is at most the current term")?;
     must(log.cached_from() <= last.index.next(), "the cache ends where the log ends")?;
-    let awaits_disk = apply.proposals.back().is_some_and(|(index, ..)| *index > log.durable);
+    let awaits_disk = apply.proposals.back().is_some_and(|proposal| proposal.index > log.durable);
     must(
         raft.is_leader() || !(awaits_disk && local.is_disk_reported_stuck()),
         "a deposed leader keeps no command waiting for a stuck disk",

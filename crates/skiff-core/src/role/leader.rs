@@ -46,9 +46,9 @@ pub(crate) struct Leader {
     heartbeat_at: Instant,
     quorum_check_at: Instant,
     /// A committed index that is not yet durable locally, and since when.
-    pub(crate) behind_commit: Option<(Index, Instant)>,
+    pub(crate) behind_commit: Option<DiskLag>,
     /// An index that another voter holds but is not yet durable locally, and since when.
-    pub(crate) behind_voter: Option<(Index, Instant)>,
+    pub(crate) behind_voter: Option<DiskLag>,
     pub(crate) reads: VecDeque<Read>,
     pub(crate) lease: LeaseTracker,
     pub(crate) transfer: Option<Transfer>,
@@ -58,6 +58,15 @@ pub(crate) struct Leader {
     pub(crate) changes: Changes,
     /// Entries up to this index are not retained for slow members.
     pub(crate) released: Index,
+}
+
+/// An index that the leader's own disk has yet to reach.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DiskLag {
+    /// The lag ends once this index is durable locally.
+    pub(crate) index: Index,
+    /// When the leader noticed the lag.
+    pub(crate) since: Instant,
 }
 
 impl Leader {
@@ -255,7 +264,7 @@ impl Leader {
     /// entries from it. It applies only if the other voters can elect a leader among themselves.
     fn has_failing_disk(&self, local: &Local) -> bool {
         let timeout = local.config.max_election_timeout;
-        let since = |behind: Option<(Index, Instant)>| behind.map_or(local.now, |(_, since)| since);
+        let since = |behind: Option<DiskLag>| behind.map_or(local.now, |lag| lag.since);
         let is_active = |id| self.peers.get(&id).is_some_and(|progress| progress.is_active(local));
         let is_slow = local.now.since(since(self.behind_commit)) >= SLOW_DISK_TIMEOUTS * timeout;
         let is_dead = local.now.since(since(self.behind_voter)) >= DEAD_DISK_TIMEOUTS * timeout;
@@ -264,9 +273,9 @@ impl Leader {
 
     /// Whether the local disk is within `max_election_timeout` of counting as failing.
     pub(crate) fn has_lagging_disk(&self, local: &Local) -> bool {
-        let lags = |behind: Option<(Index, Instant)>, timeouts: u64| {
+        let lags = |behind: Option<DiskLag>, timeouts: u64| {
             let limit = (timeouts - 1) * local.config.max_election_timeout;
-            behind.is_some_and(|(_, since)| local.now.since(since) >= limit)
+            behind.is_some_and(|lag| local.now.since(lag.since) >= limit)
         };
         lags(self.behind_commit, SLOW_DISK_TIMEOUTS) || lags(self.behind_voter, DEAD_DISK_TIMEOUTS)
     }
@@ -274,7 +283,7 @@ impl Leader {
     pub(crate) fn deadline(&self, local: &Local) -> Option<Instant> {
         let timeout = local.config.max_election_timeout;
         let quorum_check = local.config.options.check_quorum.then_some(self.quorum_check_at);
-        let disk = self.behind_commit.map(|(_, since)| since.after(SLOW_DISK_TIMEOUTS * timeout));
+        let disk = self.behind_commit.map(|lag| lag.since.after(SLOW_DISK_TIMEOUTS * timeout));
         // During a transfer, the transfer's deadline replaces the disk's.
         let ends = self.transfer.map(|transfer| transfer.deadline).or(disk);
         // A commit index that is due already goes out with the next poll.

@@ -1,11 +1,7 @@
 //! The commit rule (dissertation 3.6.2).
 
-use super::Leader;
-use crate::{
-    local::Local,
-    progress::Progress,
-    types::{Index, Instant},
-};
+use super::{DiskLag, Leader};
+use crate::{local::Local, progress::Progress, types::Index};
 
 impl Leader {
     /// Commits the highest index that a quorum holds durably. The leader counts only if it is a
@@ -34,9 +30,10 @@ impl Leader {
     fn watch_own_disk(&mut self, local: &Local) {
         let voters = self.peers.iter().filter(|(id, _)| local.membership().is_voter(**id));
         let best = voters.map(|(_, progress)| progress.matched).max().unwrap_or_default();
-        let behind = |before: Option<(Index, Instant)>, reached: Index| {
-            let still = before.filter(|(index, _)| local.log.durable < *index);
-            still.or_else(|| (local.log.durable < reached).then_some((reached, local.now)))
+        let behind = |before: Option<DiskLag>, reached: Index| {
+            let still = before.filter(|lag| local.log.durable < lag.index);
+            let new = DiskLag { index: reached, since: local.now };
+            still.or_else(|| (local.log.durable < reached).then_some(new))
         };
         self.behind_commit = behind(self.behind_commit, local.log.committed);
         self.behind_voter = behind(self.behind_voter, best);

@@ -16,9 +16,18 @@ const MILLION: u128 = 1_000_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseTracker {
     /// When the recent rounds began, in ascending order.
-    rounds: VecDeque<(Round, Instant)>,
+    rounds: VecDeque<RoundStart>,
     until: Option<Instant>,
     is_forfeited: bool,
+}
+
+/// The start of a heartbeat round.
+#[derive(Clone, Copy, Debug, Default)]
+struct RoundStart {
+    /// The round's number.
+    round: Round,
+    /// When the round began, by the leader's clock.
+    at: Instant,
 }
 
 impl LeaseTracker {
@@ -37,17 +46,17 @@ impl LeaseTracker {
             return;
         }
         let is_old =
-            |(_, at): &(_, Instant)| local.now.since(*at) > local.config.max_election_timeout;
+            |start: &RoundStart| local.now.since(start.at) > local.config.max_election_timeout;
         while self.rounds.front().is_some_and(is_old) {
             self.rounds.pop_front();
         }
-        self.rounds.push_back((round, local.now));
+        self.rounds.push_back(RoundStart { round, at: local.now });
     }
 
     /// An instant at or before the start of `round`.
     fn start_of(&self, round: Round) -> Option<Instant> {
-        let later = self.rounds.partition_point(|(one, _)| *one <= round);
-        Some(self.rounds.get(later.checked_sub(1)?)?.1)
+        let later = self.rounds.partition_point(|start| start.round <= round);
+        Some(self.rounds.get(later.checked_sub(1)?)?.at)
     }
 }
 

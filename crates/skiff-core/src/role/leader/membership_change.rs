@@ -25,14 +25,25 @@ const LEAVE_TIMEOUTS: u64 = 2;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
-    /// A change that has not started, and when it was requested.
-    pub(crate) waiting: Option<(Token, Goal, Instant)>,
+    /// A change that has not started.
+    pub(crate) waiting: Option<Waiting>,
     /// Requests whose change has started.
     pub(crate) started: Vec<Started>,
     /// The change in progress, if it was requested through this leader.
     pub(crate) active: Option<Goal>,
     pub(crate) leaving: Option<Leaving>,
     pub(crate) catch_up: CatchUp,
+}
+
+/// A request whose change has not started.
+#[derive(Clone, Debug)]
+pub(crate) struct Waiting {
+    /// Identifies the request. Zero if no caller waits for the result.
+    pub(crate) token: Token,
+    /// The requested change.
+    pub(crate) goal: Goal,
+    /// When the change was requested.
+    pub(crate) since: Instant,
 }
 
 /// A request whose change has started.
@@ -78,7 +89,7 @@ impl Leader {
     /// Accepts a change request. It waits for any change that no local caller requested.
     pub(crate) fn change(&mut self, local: &mut Local, token: Token, change: Goal) {
         let is_other = |active: &Goal| *active != change;
-        let has_caller = |(one, ..): &(Token, Goal, Instant)| *one != Token::ZERO;
+        let has_caller = |request: &Waiting| request.token != Token::ZERO;
         let Changes { waiting, started, active, leaving, .. } = &mut self.changes;
         if local.config.options.fixed_membership {
             return local.respond(token, Err(Reject::FixedMembership));
@@ -95,7 +106,7 @@ impl Leader {
             }
             return;
         }
-        self.changes.waiting = Some((token, change, local.now));
+        self.changes.waiting = Some(Waiting { token, goal: change, since: local.now });
         self.advance_changes(local);
     }
 
@@ -179,7 +190,7 @@ impl Leader {
 
     /// Starts the waiting change if possible, and returns the membership to append.
     fn begin_waiting(&mut self, local: &mut Local, members: &Membership) -> Option<Membership> {
-        let (token, change, since) = self.changes.waiting.take()?;
+        let Waiting { token, goal: change, since } = self.changes.waiting.take()?;
         let removed = change.added_node().filter(|id| local.members.was_removed(*id));
         let next = match removed {
             Some(node) => Err(Reject::WasRemoved { node }),
@@ -195,7 +206,7 @@ impl Leader {
             return None;
         }
         if next.is_joint() && self.first_unready(local, &next.voters).is_some() {
-            self.changes.waiting = Some((token, change, since));
+            self.changes.waiting = Some(Waiting { token, goal: change, since });
             return None;
         }
         if has_caller {
@@ -211,10 +222,11 @@ impl Leader {
     /// Rejects the waiting change after `CHANGE_TIMEOUTS`.
     pub(super) fn expire_waiting(&mut self, local: &mut Local) {
         let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
-        let overdue =
-            |(_, _, since): &mut (Token, Goal, Instant)| local.now >= since.after(timeout);
-        let Some((token, change, _)) = self.changes.waiting.take_if(overdue) else { return };
-        let next = change.begin(local.membership());
+        let overdue = |request: &mut Waiting| local.now >= request.since.after(timeout);
+        let Some(Waiting { token, goal, .. }) = self.changes.waiting.take_if(overdue) else {
+            return;
+        };
+        let next = goal.begin(local.membership());
         let node = next.ok().and_then(|next| self.first_unready(local, &next.voters));
         let reason = node.map_or(Reject::ChangeInProgress, |node| Reject::Unready { node });
         local.respond(token, Err(reason));
@@ -269,7 +281,7 @@ impl Leader {
     /// Transfers leadership after this leader's removal or demotion is committed (4.2.2). The
     /// successor must hold the whole log and know that it is committed.
     fn leave(&mut self, local: &mut Local, membership: &Membership) {
-        if let Some((token, ..)) = self.changes.waiting.take() {
+        if let Some(Waiting { token, .. }) = self.changes.waiting.take() {
             local.respond(token, Err(Reject::NotLeader { leader: None }));
         }
         let start = Leaving { since: local.now, round: None, timeout_now_sent: false };
@@ -307,13 +319,13 @@ impl Leader {
     }
 
     pub(super) fn cancel_change(&mut self, token: Token) {
-        self.changes.waiting.take_if(|(one, ..)| *one == token);
+        self.changes.waiting.take_if(|request| request.token == token);
         self.changes.started.retain(|request| request.token != token);
     }
 
     /// Rejects pending changes on stepping down. The next leader may complete those that started.
     pub(super) fn retire_changes(&mut self, local: &mut Local, leader: Option<NodeId>) {
-        if let Some((token, ..)) = self.changes.waiting.take() {
+        if let Some(Waiting { token, .. }) = self.changes.waiting.take() {
             local.respond(token, Err(Reject::NotLeader { leader }));
         }
         let index = local.members.latest().0;

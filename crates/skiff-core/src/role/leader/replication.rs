@@ -59,7 +59,7 @@ impl Leader {
                 }
             }
             AppendOutcome::Mismatch { prev, hint } => {
-                progress.handle_mismatch(local, from, reply, (prev, hint));
+                progress.handle_mismatch(local, from, reply, prev, hint);
             }
         }
         self.extend_lease(local, from, reply.round);
@@ -219,7 +219,8 @@ impl Progress {
         local: &mut Local,
         node: NodeId,
         reply: &AppendReply,
-        (prev, hint): (Index, Position),
+        prev: Index,
+        hint: Position,
     ) {
         if prev <= self.matched && !self.reverted {
             // The rejection proves data loss only if its Append was sent after the match was

@@ -6,7 +6,7 @@ use crate::{
     inflights::Inflights,
     local::Local,
     output::{Event, Output},
-    progress::{PeerState, Progress},
+    progress::{PeerState, Progress, Reached},
     types::{Index, NodeId, Position},
 };
 
@@ -64,10 +64,10 @@ impl Leader {
 impl Progress {
     /// Whether the peer has made no progress for `RETAIN_TIMEOUTS`, as with a hung disk.
     fn is_stalled(&mut self, local: &Local) -> bool {
-        if self.reverted || self.matched > self.snapshot.reached.0 {
-            self.snapshot.reached = (self.matched, local.now);
+        if self.reverted || self.matched > self.snapshot.reached.index {
+            self.snapshot.reached = Reached { index: self.matched, at: local.now };
         }
-        local.now.since(self.snapshot.reached.1)
+        local.now.since(self.snapshot.reached.at)
             > RETAIN_TIMEOUTS * local.config.max_election_timeout
     }
 
@@ -84,7 +84,7 @@ impl Progress {
             snapshot.retain_after = None;
         } else if self.state == PeerState::NeedsSnapshot {
             snapshot.failures = 0;
-            snapshot.reached = (self.matched, local.now);
+            snapshot.reached = Reached { index: self.matched, at: local.now };
             self.become_probe(position.index.next(), local);
         }
     }
