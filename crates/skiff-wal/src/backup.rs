@@ -72,7 +72,7 @@ impl BackupWriter {
         let random = getrandom::u32().map_err(|error| StoreError::Other(error.to_string()))?;
         let unfinished = format!("{name}.{random:08x}{UNFINISHED}");
         remove_abandoned(&disk, &name);
-        let mut writer = Self::begin(disk, (&name, unfinished), cluster, info)?;
+        let mut writer = Self::begin(disk, &name, unfinished, cluster, info)?;
         writer.lock = platform::try_lock_file(&writer.unfinished());
         Ok(writer)
     }
@@ -104,12 +104,13 @@ impl<D: Disk> BackupWriter<D> {
     ///
     /// If the temporary file cannot be created.
     pub fn on(disk: D, name: &str, cluster: &str, info: &SnapshotInfo) -> Result<Self, StoreError> {
-        Self::begin(disk, (name, format!("{name}{UNFINISHED}")), cluster, info)
+        Self::begin(disk, name, format!("{name}{UNFINISHED}"), cluster, info)
     }
 
     fn begin(
         disk: D,
-        (name, unfinished): (&str, String),
+        name: &str,
+        unfinished: String,
         cluster: &str,
         info: &SnapshotInfo,
     ) -> Result<Self, StoreError> {

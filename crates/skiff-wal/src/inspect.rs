@@ -33,6 +33,15 @@ use crate::{
     snapshot,
 };
 
+/// Where a scan of the log begins.
+#[derive(Clone, Copy, Debug)]
+struct Start {
+    /// The log's ID.
+    log: LogId,
+    /// The location of its first batch.
+    place: Place,
+}
+
 /// A read-only view of a data directory.
 #[derive(Debug)]
 pub struct Inspection<D: Disk = FileDisk> {
@@ -293,7 +302,7 @@ impl<D: Disk> Inspection<D> {
     ///
     /// If a file cannot be read.
     pub fn walk(&self, mut visit: impl FnMut(Finding<'_>)) -> Result<(), StoreError> {
-        let Some((log, place)) = self.start()? else { return Ok(()) };
+        let Some(Start { log, place }) = self.start()? else { return Ok(()) };
         let disk = self.disk.lenient();
         let mut walk = Walk::from(&disk, &self.files.segments, log, place);
         let mut newest = 0;
@@ -338,7 +347,7 @@ impl<D: Disk> Inspection<D> {
     }
 
     /// Returns the log's ID and the location of its first batch.
-    fn start(&self) -> Result<Option<(LogId, Place)>, StoreError> {
+    fn start(&self) -> Result<Option<Start>, StoreError> {
         let logs = || {
             let headers = self.files.segments.values().filter_map(|found| found.header.ok());
             headers.map(|header| header.log)
@@ -357,7 +366,7 @@ impl<D: Disk> Inspection<D> {
             // No intact batch names the first segment, so everything that remains is shown.
             Err(_) => *oldest,
         };
-        Ok(Some((log, files::first_batch(&self.files.segments, first))))
+        Ok(Some(Start { log, place: files::first_batch(&self.files.segments, first) }))
     }
 
     fn visit_batch(&self, batch: &walk::Batch<'_>, visit: &mut impl FnMut(Finding<'_>)) {

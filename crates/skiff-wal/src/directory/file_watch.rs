@@ -39,17 +39,32 @@ pub(crate) struct FileWatch<D: Disk> {
 struct State<D: Disk> {
     log: Weak<Shared>,
     synced: Weak<D::File>,
-    /// The number, size and file of the segment being written.
-    current: (u64, u64, Weak<D::File>),
+    current: CurrentSegment<D::File>,
     is_member: bool,
     /// Describes the missing data found by the last probe.
     missing: Option<String>,
 }
 
+/// The segment being written.
+struct CurrentSegment<F> {
+    /// The segment's number.
+    number: u64,
+    /// The segment's size in bytes. A shorter file was truncated.
+    size: u64,
+    /// The file that the log writes to.
+    file: Weak<F>,
+}
+
 impl<D: Disk> FileWatch<D> {
     pub(crate) fn new(disk: D) -> Self {
-        let (log, synced, current) = Default::default();
-        let state = State { log, synced, current, is_member: false, missing: None };
+        let current = CurrentSegment { number: 0, size: 0, file: Weak::new() };
+        let state = State {
+            log: Weak::new(),
+            synced: Weak::new(),
+            current,
+            is_member: false,
+            missing: None,
+        };
         Self { disk, state: Mutex::new(state), probing: Mutex::default() }
     }
 
@@ -61,7 +76,8 @@ impl<D: Disk> FileWatch<D> {
     }
 
     pub(crate) fn watch_segment(&self, current: &Segment<D::File>) {
-        self.state().current = (current.number, current.size, Arc::downgrade(&current.file));
+        let file = Arc::downgrade(&current.file);
+        self.state().current = CurrentSegment { number: current.number, size: current.size, file };
     }
 
     /// A member needs a snapshot that reaches the start of its log.
@@ -121,9 +137,10 @@ impl<D: Disk> FileWatch<D> {
             return Ok(Some("the directory was deleted, moved or replaced".to_owned()));
         }
         let state = self.state();
-        let (number, size, current) = state.current.clone();
+        let number = state.current.number;
+        let size = state.current.size;
         let is_member = state.is_member;
-        let open = (state.log.upgrade(), state.synced.upgrade(), current.upgrade());
+        let open = (state.log.upgrade(), state.synced.upgrade(), state.current.file.upgrade());
         drop(state);
         // No log is open, so no write depends on the files.
         let (Some(log), Some(synced), Some(current)) = open else { return Ok(None) };

@@ -24,9 +24,19 @@ const SCAN_BYTES_MAX: usize = 64 << 20;
 /// The locations of entries that may survive only in corrupt batches.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Salvaged {
-    /// For each index, the entry's position, and the location and length of its record. The entry
-    /// that was found last replaces any earlier one.
-    entries: BTreeMap<Index, (Position, Place, usize)>,
+    /// For each index, the entry that was found last.
+    entries: BTreeMap<Index, Found>,
+}
+
+/// An intact entry in a corrupt batch.
+#[derive(Clone, Copy, Debug)]
+struct Found {
+    /// The entry's index and term.
+    position: Position,
+    /// Where its record begins.
+    place: Place,
+    /// The length of its record in bytes, including the head.
+    size: usize,
 }
 
 impl Salvaged {
@@ -55,7 +65,8 @@ impl Salvaged {
                 && let Some(raw) = record::salvage_entry(body, seed)
             {
                 let at = Place { offset, ..place };
-                self.entries.insert(raw.position.index, (raw.position, at, size));
+                let position = raw.position;
+                self.entries.insert(position.index, Found { position, place: at, size });
             }
             offset += size as u64;
             rest = after;
@@ -81,10 +92,10 @@ impl Salvaged {
                 position.term <= to.term
             }
         };
-        let within = self.entries.range(from..=to.index);
-        within.filter(|(_, (position, ..))| fits(*position)).find_map(|(_, (_, place, size))| {
-            let mut buffer = ReadBuffer::for_reading(disk.clone(), *size);
-            let bytes = buffer.get(*place, place.offset + *size as u64, *size).ok()?;
+        let within = self.entries.range(from..=to.index).map(|(_, found)| *found);
+        within.filter(|found| fits(found.position)).find_map(|Found { place, size, .. }| {
+            let mut buffer = ReadBuffer::for_reading(disk.clone(), size);
+            let bytes = buffer.get(place, place.offset + size as u64, size).ok()?;
             let (body, _) = next(bytes)?;
             record::salvage_entry(body, record::entry_seed(log, place.segment))?.to_entry().ok()
         })
@@ -92,7 +103,7 @@ impl Salvaged {
 
     /// Returns the position of the salvaged entry with the highest index.
     pub(super) fn last(&self) -> Option<Position> {
-        self.entries.values().next_back().map(|(position, ..)| *position)
+        self.entries.values().next_back().map(|found| found.position)
     }
 }
 

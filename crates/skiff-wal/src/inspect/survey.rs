@@ -8,7 +8,7 @@ use std::{fmt, path::PathBuf, sync::Arc};
 use skiff_core::{Entry, Index, Position, Term};
 use skiff_storage::{Gap, LogReader, Recovered, StoreError};
 
-use super::{read_only::ReadOnlyDisk, salvage::Salvaged};
+use super::{Start, read_only::ReadOnlyDisk, salvage::Salvaged};
 use crate::{
     directory::files::Files,
     disk::Disk,
@@ -97,15 +97,15 @@ impl<D: Disk> Survey<D> {
     pub(super) fn scan(
         disk: &ReadOnlyDisk<D>,
         files: &Files,
-        start: Option<(LogId, Place)>,
+        start: Option<Start>,
         failure: Option<&StoreError>,
     ) -> Self {
-        let log = start.map(|(log, _)| log).unwrap_or_default();
+        let log = start.map(|start| start.log).unwrap_or_default();
         let repairs = RepairFiles::load(disk, log, files).unwrap_or_default();
         let replay = Replay::new(&repairs);
         let salvaged = Salvaged::default();
         let mut scan = Scan { disk, log, files, replay, salvaged, newest: 0 };
-        let end = start.and_then(|(_, place)| scan.replay_batches(place));
+        let end = start.and_then(|start| scan.replay_batches(start.place));
         // If the log has lost its end, the invalid last batch may hold acknowledged entries.
         let mut salvaged_tail = Salvaged::default();
         end.iter().for_each(|end| salvaged_tail.scan(disk, log, files, end));

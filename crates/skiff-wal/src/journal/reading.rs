@@ -15,10 +15,10 @@ use super::{
     runs::{Part, Run},
     table::Table,
 };
-use crate::{disk::Disk, read::reader::Reader};
-
-/// The segment that was read last.
-pub(super) type OpenSegment<D> = Option<(u64, <D as Disk>::File)>;
+use crate::{
+    disk::Disk,
+    read::{read_buffer::OpenSegment, reader::Reader},
+};
 
 const LOST: &str = "the journal record with these entries is corrupt";
 
@@ -133,7 +133,7 @@ impl<D: Disk> Logs<D> {
         &self,
         group: u64,
         run: Run,
-        file: &mut OpenSegment<D>,
+        file: &mut Option<OpenSegment<D::File>>,
     ) -> Result<Option<Vec<Entry>>, StoreError> {
         let mut read =
             || self.journal.read_payload(file, run.at.place, run.at.record, run.at.length);

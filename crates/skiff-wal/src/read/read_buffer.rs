@@ -10,12 +10,20 @@ use crate::{
     format::{location::Place, segment},
 };
 
+/// A segment that is kept open between reads.
+pub(crate) struct OpenSegment<F> {
+    /// The segment's number.
+    pub(super) number: u64,
+    /// The segment's file.
+    pub(super) file: F,
+}
+
 pub(crate) struct ReadBuffer<D: Disk> {
     disk: D,
     /// The read-ahead size, limited by the length of the file.
     read_ahead: usize,
-    /// The open segment, with its number.
-    file: Option<(u64, D::File)>,
+    /// The segment that was read last.
+    open: Option<OpenSegment<D::File>>,
     /// The most recently read bytes, beginning at offset `start`.
     bytes: Vec<u8>,
     start: u64,
@@ -40,7 +48,7 @@ impl<D: Disk> ReadBuffer<D> {
         Self {
             disk,
             read_ahead,
-            file: None,
+            open: None,
             bytes: Vec::new(),
             start: 0,
             skips_errors: false,
@@ -64,7 +72,7 @@ impl<D: Disk> ReadBuffer<D> {
         let at = place.offset;
         let left = usize::try_from(size.saturating_sub(at)).unwrap_or(usize::MAX);
         let len = len.min(left);
-        let is_open = self.file.as_ref().is_some_and(|(segment, _)| *segment == place.segment);
+        let is_open = self.open.as_ref().is_some_and(|open| open.number == place.segment);
         let end = self.start + self.bytes.len() as u64;
         if !is_open || at < self.start || at + len as u64 > end {
             let ahead = len.max(self.read_ahead).min(left);
@@ -84,8 +92,8 @@ impl<D: Disk> ReadBuffer<D> {
     fn load(&mut self, place: Place, len: usize) -> io::Result<()> {
         self.bytes.clear();
         self.start = place.offset;
-        let file = match self.file.take() {
-            Some((segment, file)) if segment == place.segment => file,
+        let file = match self.open.take() {
+            Some(OpenSegment { number, file }) if number == place.segment => file,
             _ => match self.disk.open(&segment::name(place.segment)) {
                 // A leftover file that has since been removed.
                 Err(error) if self.skips_errors && error.kind() == io::ErrorKind::NotFound => {
@@ -103,7 +111,7 @@ impl<D: Disk> ReadBuffer<D> {
             }
             read => read,
         };
-        self.file = Some((place.segment, file));
+        self.open = Some(OpenSegment { number: place.segment, file });
         self.bytes.truncate(*read.as_ref().unwrap_or(&0));
         read.map(drop)
     }

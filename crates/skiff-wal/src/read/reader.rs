@@ -29,7 +29,7 @@ use crate::{
         record::{self, Record},
         segment,
     },
-    read::read_buffer::ReadBuffer,
+    read::read_buffer::{OpenSegment, ReadBuffer},
     write::tail::{Extent, Extents, GAP_SEGMENT},
 };
 
@@ -175,17 +175,19 @@ impl<D: Disk> Reader<D> {
     /// Reads and verifies one entry's payload without its batch. `open` caches the segment's file.
     pub(crate) fn read_payload(
         &self,
-        open: &mut Option<(u64, D::File)>,
+        open: &mut Option<OpenSegment<D::File>>,
         place: Place,
         index: Index,
         length: usize,
     ) -> Result<Bytes, StoreError> {
         let name = || segment::name(place.segment);
         let failed = |action, error| disk::failed(action, self.disk.path(&name()), error);
-        let (_, file) = match open {
-            Some(open) if open.0 == place.segment => open,
-            _ => open
-                .insert((place.segment, self.disk.open(&name()).map_err(|it| failed("open", it))?)),
+        let OpenSegment { file, .. } = match open {
+            Some(open) if open.number == place.segment => open,
+            _ => {
+                let file = self.disk.open(&name()).map_err(|it| failed("open", it))?;
+                open.insert(OpenSegment { number: place.segment, file })
+            }
         };
         let mut bytes = vec![0; record::entry_len(length)];
         disk::read_at(file, &mut bytes, place.offset).map_err(|it| failed("read", it))?;

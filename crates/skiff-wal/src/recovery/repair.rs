@@ -37,8 +37,17 @@ pub(crate) struct RepairFile {
     pub(crate) place: Place,
     /// The position that precedes its first entry.
     pub(crate) prev: Position,
-    /// Its entries, without command bytes, each with its offset in the batch's payload.
-    pub(crate) entries: Vec<(u32, Entry)>,
+    /// Its entries, in log order.
+    pub(crate) entries: Vec<RepairEntry>,
+}
+
+/// An entry of a repair file.
+#[derive(Debug)]
+pub(crate) struct RepairEntry {
+    /// The byte offset of its record in the batch's payload.
+    pub(crate) offset: u32,
+    /// The entry, without command bytes.
+    pub(crate) entry: Entry,
 }
 
 /// All valid repair files, keyed by last position.
@@ -64,7 +73,7 @@ impl RepairFiles {
             let last = read.as_ref().and_then(|file| file.entries.last());
             // A corrupt repair file is skipped, so its entries are requested again.
             if let (Some(Position { index, term }), Some(file)) =
-                (last.map(|(_, entry)| entry.position()), read)
+                (last.map(|last| last.entry.position()), read)
             {
                 repairs.files.insert((index, term), file);
             }
@@ -82,7 +91,7 @@ impl RepairFiles {
 fn read_file<D: Disk>(walk: &mut Walk<'_, D>) -> io::Result<Option<RepairFile>> {
     let Step::Batch(batch) = walk.step()? else { return Ok(None) };
     let entries = batch.records.iter().map(|(at, record)| match record {
-        Record::Entry(raw) => without_command(raw).map(|entry| (*at, entry)),
+        Record::Entry(raw) => without_command(raw).map(|entry| RepairEntry { offset: *at, entry }),
         _ => Err(Malformed { what: "piece" }),
     });
     let entries: Result<Vec<_>, _> = entries.collect();

@@ -23,7 +23,7 @@ use crate::{
         segment,
     },
     recovery::{
-        repair::{RepairFile, RepairFiles},
+        repair::{RepairEntry, RepairFile, RepairFiles},
         walk::{Batch, End},
     },
     write::{
@@ -300,9 +300,9 @@ impl<'a> Replay<'a> {
     /// Appends the entries of a repair file, which must follow the last entry.
     fn append(&mut self, repair: &RepairFile) {
         self.used.insert(repair.place.segment);
-        for (at, entry) in &repair.entries {
+        for RepairEntry { offset, entry } in &repair.entries {
             self.recovered.append(entry);
-            self.extents.apply(repair.place, Change::Append(entry.position(), *at));
+            self.extents.apply(repair.place, Change::Append(entry.position(), *offset));
             self.needs_time = false;
         }
     }

@@ -39,8 +39,8 @@ pub(super) struct State {
     pub(super) durable_names: Names,
     /// Keyed by file number.
     pub(super) files: BTreeMap<u64, Content>,
-    /// Unsynced directory operations, each with its sequence number among all operations.
-    pub(super) dir_ops: Vec<(u64, DirOp)>,
+    /// Unsynced directory operations, oldest first.
+    pub(super) dir_ops: Vec<NumberedDirOp>,
     /// The number of unsynced writes across all files.
     unsynced_writes: usize,
     operations: u64,
@@ -67,6 +67,15 @@ pub(super) enum DirOp {
     Create { name: Arc<str>, file: u64 },
     Rename { from: Arc<str>, to: Arc<str>, file: u64 },
     Remove { name: Arc<str>, file: u64 },
+}
+
+/// A directory operation, with its place in the order of all operations.
+#[derive(Clone)]
+pub(super) struct NumberedDirOp {
+    /// Its sequence number among all writes and directory operations.
+    number: u64,
+    /// The change to the directory.
+    op: DirOp,
 }
 
 /// An operation that was not synced.
@@ -133,7 +142,7 @@ impl State {
         self.dirty_names.extend(op.names().cloned());
         op.apply(&mut self.names);
         let number = self.operation();
-        self.dir_ops.push((number, op));
+        self.dir_ops.push(NumberedDirOp { number, op });
     }
 
     fn persist(&mut self, file: u64, written: &WriteOp, fate: &CrashOutcome) {
@@ -192,7 +201,7 @@ impl State {
         let outcome = self.faults.sync();
         let ops = mem::take(&mut self.dir_ops);
         if matches!(outcome, Ok(true)) {
-            ops.iter().for_each(|(_, op)| self.persist_name(op));
+            ops.iter().for_each(|one| self.persist_name(&one.op));
         }
         self.drop_unlinked();
         outcome.map(drop)
@@ -207,7 +216,7 @@ impl State {
         self.dir_ops_since_scan = 0;
         let mut named: BTreeSet<u64> = self.names.values().copied().collect();
         named.extend(self.durable_names.values());
-        named.extend(self.dir_ops.iter().map(|(_, op)| op.file()));
+        named.extend(self.dir_ops.iter().map(|one| one.op.file()));
         let unsynced = &mut self.unsynced_writes;
         self.files.retain(|file, content| {
             let is_live = named.contains(file) || content.is_open();
@@ -224,7 +233,7 @@ impl State {
             each.map(|written| (written.number, Pending::WriteOp(*file, written.clone())))
         });
         let ops = self.dir_ops.iter();
-        let ops = ops.map(|(number, op)| (*number, Pending::DirOp(op.clone())));
+        let ops = ops.map(|one| (one.number, Pending::DirOp(one.op.clone())));
         let mut all: Vec<(u64, Pending)> = written.chain(ops).collect();
         all.sort_unstable_by_key(|(number, _)| *number);
         all.into_iter().map(|(_, pending)| pending).collect()
