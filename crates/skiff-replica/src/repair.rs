@@ -84,8 +84,8 @@ pub(crate) struct Repair {
     lacks_state: bool,
     /// The newest membership that is still readable.
     members: Membership,
-    /// The request in flight: its peer and its deadline.
-    pending: Option<(NodeId, Instant)>,
+    /// The request in flight.
+    pending: Option<Pending>,
     /// The ID of the latest request, and its peer.
     request_id: u64,
     last_asked: NodeId,
@@ -105,6 +105,15 @@ pub(crate) struct Repair {
     /// The number of entries before the gap to request as well. It doubles each time one of them
     /// turns out to conflict.
     overlap: u64,
+}
+
+/// A request that awaits its answer.
+#[derive(Clone, Copy, Debug)]
+struct Pending {
+    /// The peer that was asked.
+    peer: NodeId,
+    /// Without an answer by then, the peer is skipped for the rest of the round.
+    deadline: Instant,
 }
 
 impl Repair {
@@ -163,7 +172,7 @@ impl Repair {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.pending.map(|(_, until)| until).or(self.retry_at).filter(|_| !self.is_busy)
+        self.pending.map(|pending| pending.deadline).or(self.retry_at).filter(|_| !self.is_busy)
     }
 
     pub(crate) const fn durable(&self) -> Durable {
@@ -192,7 +201,9 @@ impl Repair {
             return self.submit(Job::Reload, &mut cx.local);
         }
         // A peer that has not answered in time is skipped for the rest of the round.
-        self.asked.extend(self.pending.take_if(|(_, until)| *until <= now).map(|(node, _)| node));
+        if let Some(overdue) = self.pending.take_if(|pending| pending.deadline <= now) {
+            self.asked.insert(overdue.peer);
+        }
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             self.asked.clear();
         }
@@ -211,7 +222,7 @@ impl Repair {
         let Some((link, peer)) = next.filter(|_| !is_receiving) else { return self.end_round(cx) };
         let Some((from, last)) = self.next_range() else { return };
         self.request_id += 1;
-        self.pending = Some((peer.node, now.after(timeout)));
+        self.pending = Some(Pending { peer: peer.node, deadline: now.after(timeout) });
         self.last_asked = peer.node;
         cx.send(link, Body::Fetch(Box::new(Fetch { id: self.request_id, from, last })));
     }
@@ -257,10 +268,10 @@ impl Repair {
         let is_current = fetched.id == self.request_id;
         // Only the answer to the latest request counts, since the gap may have changed after
         // earlier ones.
-        let pending = self.pending.take_if(|(node, _)| is_current && *node == from);
+        let pending = self.pending.take_if(|pending| is_current && pending.peer == from);
         if self.lacks_state {
             // The answer has no entries. The peer offers its snapshot once it has one.
-            self.asked.extend(pending.map(|(node, _)| node));
+            self.asked.extend(pending.map(|pending| pending.peer));
             return Next::Request;
         }
         let Some(gap) = pending.and_then(|_| self.stored.log.holes.last()) else {

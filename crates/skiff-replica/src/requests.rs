@@ -38,6 +38,7 @@ use self::{
     stage::OVERHEAD,
 };
 pub(crate) use self::{
+    order::Path,
     replay::Replay,
     stage::{BackupRead, ChangeRequest, Operation, Stage},
 };
@@ -71,6 +72,15 @@ pub(crate) enum Reply {
     Remote(LinkId, Answer),
 }
 
+/// Committed local commands with consecutive indexes and tokens.
+#[derive(Debug)]
+struct CommittedRun {
+    /// The index of the first command that is not yet applied.
+    first: Index,
+    /// The tokens of that command and the later ones.
+    tokens: Range<u64>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     local: Ring,
@@ -80,8 +90,8 @@ pub(crate) struct Requests {
     /// The sender of each open remote request.
     origins: BTreeMap<Token, Origin>,
     deadlines: Deadlines,
-    /// Local commands in the state machine: the first index of each run, and its tokens.
-    committed: VecDeque<(Index, Range<u64>)>,
+    /// Local commands in the state machine.
+    committed: VecDeque<CommittedRun>,
     /// Requests that wait for a leader, and when to look for one again.
     held: VecDeque<Token>,
     retry_at: Option<Instant>,
@@ -143,7 +153,9 @@ impl Requests {
     pub(crate) fn open_remote(
         &mut self,
         link: LinkId,
-        (id, hops, timeout_ms): (u64, u32, u64),
+        id: u64,
+        hops: u32,
+        timeout_ms: u64,
         operation: &Operation,
         local: &Local,
     ) -> (Token, Result<Instant, Refused>) {
@@ -215,7 +227,9 @@ impl Requests {
             waiting += self.ring_mut(first).commit(tokens.clone());
             // The driver answers local commands itself, so `applied` must close them. A remote
             // command is closed when its response is sent.
-            self.committed.extend((!is_remote(first)).then_some((index, tokens)));
+            if !is_remote(first) {
+                self.committed.push_back(CommittedRun { first: index, tokens });
+            }
         }
         if waiting < commands.len() {
             commands.retain(|(_, token)| matches!(self.stage(*token), Some(Stage::Committed(_))));
@@ -224,7 +238,9 @@ impl Requests {
 
     /// Finishes the local commands up to `index`. The state machine's task has answered them.
     pub(crate) fn applied(&mut self, index: Index) {
-        while let Some((first, tokens)) = self.committed.front_mut().filter(|run| run.0 <= index) {
+        while let Some(CommittedRun { first, tokens }) =
+            self.committed.front_mut().filter(|run| run.first <= index)
+        {
             // The state machine may have applied only the start of this range.
             let done =
                 tokens.start..tokens.end.min(tokens.start.saturating_add(index.next().0 - first.0));

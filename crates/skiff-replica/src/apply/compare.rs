@@ -125,7 +125,7 @@ impl Member {
 
     /// The last index at which this node agreed with a majority, and how long ago that was found.
     pub(crate) fn last_agreement(&self, cx: &Context) -> Option<(Index, u64)> {
-        self.digests.agreed().map(|(index, at)| (index, cx.local.now.since(at)))
+        self.digests.agreed().map(|agreed| (agreed.index, cx.local.now.since(agreed.found_at)))
     }
 
     /// Records the digest in a member's hello. Returns whether it is new.
@@ -159,7 +159,7 @@ impl Member {
             }
         }
         let Some(index) = diverged else { return Ok(()) };
-        let agreed = self.digests.agreed().map(|(agreed, _)| agreed);
+        let agreed = self.digests.agreed().map(|agreed| agreed.index);
         let error = ReplicaError::Differs { agreed, index };
         cx.local.push(Job::CloseMachine { index, reason: error.to_string() });
         Err(error)

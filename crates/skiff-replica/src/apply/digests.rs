@@ -23,10 +23,10 @@ pub(super) struct Digests {
     pub(super) is_unsupported: bool,
     /// This node's digests, by ascending index.
     own: VecDeque<Own>,
-    /// The other nodes' digests, newest last, each with its state machine version.
-    received: BTreeMap<NodeId, VecDeque<(u32, Digest)>>,
-    /// The newest index at which this node agreed with a majority, and when that was found.
-    agreed: Option<(Index, Instant)>,
+    /// The other nodes' digests, newest last.
+    received: BTreeMap<NodeId, VecDeque<Received>>,
+    /// This node's newest agreement with a majority.
+    agreed: Option<Agreement>,
 }
 
 /// This node's digest at one entry.
@@ -40,6 +40,24 @@ struct Own {
     since: Instant,
     /// The number of diverged members already reported.
     reported: usize,
+}
+
+/// Another node's digest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Received {
+    /// That node's state machine version.
+    version: u32,
+    /// The hash, and the index at which it was computed.
+    digest: Digest,
+}
+
+/// An entry at which this node had the same digest as a majority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Agreement {
+    /// The entry's index.
+    pub(super) index: Index,
+    /// When the agreement was found.
+    pub(super) found_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,11 +97,11 @@ impl Digests {
     /// Records another node's digest. Returns whether it is new.
     pub(super) fn receive(&mut self, node: NodeId, version: u32, digest: Digest) -> bool {
         let received = self.received.entry(node).or_default();
-        if received.back() == Some(&(version, digest)) {
+        if received.back() == Some(&Received { version, digest }) {
             return false;
         }
-        received.retain(|(_, earlier)| earlier.index != digest.index);
-        received.push_back((version, digest));
+        received.retain(|earlier| earlier.digest.index != digest.index);
+        received.push_back(Received { version, digest });
         if received.len() > KEPT {
             received.pop_front();
         }
@@ -95,7 +113,7 @@ impl Digests {
         self.own.iter().rev().find_map(known)
     }
 
-    pub(super) const fn agreed(&self) -> Option<(Index, Instant)> {
+    pub(super) const fn agreed(&self) -> Option<Agreement> {
         self.agreed
     }
 
@@ -110,8 +128,8 @@ impl Digests {
         if verdict == Verdict::Diverged {
             return Some(index);
         }
-        if self.agreed.is_none_or(|(known, _)| known < index) {
-            self.agreed = Some((index, now));
+        if self.agreed.is_none_or(|known| known.index < index) {
+            self.agreed = Some(Agreement { index, found_at: now });
         }
         None
     }
@@ -140,9 +158,8 @@ impl Digests {
             return own.value;
         }
         let all = self.received.get(&id)?.iter();
-        let mut same =
-            all.filter(|(version, digest)| (*version, digest.index) == (me.version, own.index));
-        same.next().map(|(_, digest)| digest.value)
+        let mut same = all.filter(|one| one.version == me.version && one.digest.index == own.index);
+        same.next().map(|one| one.digest.value)
     }
 
     /// The comparison at this entry, and the members without a digest. `None` if this node has no
@@ -237,7 +254,7 @@ mod tests {
         assert_eq!(digests.check(ME, NOW), Some(Index(10)));
         hear(&mut digests, 3, 10, 7);
         assert_eq!(digests.check(ME, NOW), None, "the newest word of each counts");
-        assert_eq!(digests.agreed(), Some((Index(10), NOW)));
+        assert_eq!(digests.agreed(), Some(Agreement { index: Index(10), found_at: NOW }));
     }
 
     #[test]
@@ -291,7 +308,7 @@ mod tests {
             hear(&mut digests, node, 11, 5);
         }
         assert_eq!(digests.check(ME, NOW), None);
-        assert_eq!(digests.agreed(), Some((Index(11), NOW)));
+        assert_eq!(digests.agreed(), Some(Agreement { index: Index(11), found_at: NOW }));
     }
 
     #[test]

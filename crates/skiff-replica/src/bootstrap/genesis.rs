@@ -24,7 +24,8 @@ impl Bootstrap {
         &self,
         link: LinkId,
         members: &Membership,
-        (snapshots, member): (&mut Snapshots, &mut Member),
+        snapshots: &mut Snapshots,
+        member: &mut Member,
         cx: &mut Context,
     ) {
         let (Some(genesis), Some(peer)) = (self.genesis.clone(), cx.links().peer(link)) else {
@@ -39,8 +40,8 @@ impl Bootstrap {
         }
         // Any other position marks a genesis whose content is not in memory.
         if genesis.position != GENESIS {
-            let initial = (snapshots.newest().clone(), Some(members.clone()));
-            snapshots.supply(node, initial, Some(member), cx);
+            let newest = snapshots.newest().clone();
+            snapshots.supply(node, newest, Some(members.clone()), Some(member), cx);
         } else if let Some(reason) = too_old
             && genesis.codec == SERDE_CODEC
             && is_extended(&genesis.content)

@@ -91,7 +91,8 @@ impl Bootstrap {
     /// changed.
     pub(crate) fn quarantined(
         &mut self,
-        (remarks, machine): (Vec<String>, Opened),
+        remarks: Vec<String>,
+        machine: Opened,
         local: &mut Local,
     ) -> Result<bool, ReplicaError> {
         if self.lost.take().is_none() {

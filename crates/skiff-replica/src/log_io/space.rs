@@ -79,12 +79,20 @@ pub(crate) struct Space {
     written: u64,
     /// The part of `written` that the measurement in flight covers.
     covered: Option<u64>,
-    /// Recent writes: the bytes of their entries, and the bytes that they took on disk.
-    recent: (u64, u64),
+    recent: RecentWrites,
     /// With a durable state machine: the space that its cache needed at the last measurement.
     machine_cache: Option<u64>,
     /// The space that the log may take soon: a segment, less if it has spare ones.
     log_growth: u64,
+}
+
+/// Sums over the writes to the log, in which older writes count less.
+#[derive(Clone, Copy, Debug, Default)]
+struct RecentWrites {
+    /// The size of their entries.
+    entry_bytes: u64,
+    /// Their estimated size on disk, including padding.
+    disk_bytes: u64,
 }
 
 /// The bytes that the log could use at the last measurement, including the reserve.
@@ -238,15 +246,15 @@ impl Space {
         let is_paged = self.room.as_ref().is_some_and(|room| room.step >= SEGMENT_MIN);
         self.writing = if is_paged { bytes.next_multiple_of(PAGE) } else { bytes };
         // Halving both sums makes older writes count less.
-        let shift = u32::from(self.recent.1 > RECENT_BYTES);
-        self.recent = ((self.recent.0 >> shift) + bytes, (self.recent.1 >> shift) + self.writing);
+        let shift = u32::from(self.recent.disk_bytes > RECENT_BYTES);
+        self.recent.entry_bytes = (self.recent.entry_bytes >> shift) + bytes;
+        self.recent.disk_bytes = (self.recent.disk_bytes >> shift) + self.writing;
         self.writing - bytes
     }
 
     /// The bytes of entries that take this much disk space, judging by recent writes.
     pub(crate) fn without_padding(&self, bytes: u64) -> u64 {
-        let (entries, disk) = self.recent;
-        bytes / disk.checked_div(entries).unwrap_or(1)
+        bytes / self.recent.disk_bytes.checked_div(self.recent.entry_bytes).unwrap_or(1)
     }
 
     pub(crate) const fn room(&self) -> Option<&DiskSpace> {

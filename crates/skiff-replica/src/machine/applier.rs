@@ -313,8 +313,8 @@ impl<M: Snapshots> Applier<M> {
         let emitted = mem::take(progress.seal_items());
         let Progress { current, pending, answers, failed, .. } = progress;
         // The batch's own error comes first, because the state machine may have ignored it.
-        if let Some((index, MachineError { reason })) = failed {
-            return Err(ApplyError { index, reason });
+        if let Some(failure) = failed {
+            return Err(ApplyError { index: failure.index, reason: failure.error.reason });
         }
         done.map_err(|error| ApplyError { index: current, reason: error.reason })?;
         // A skipped command would make this node diverge silently.

@@ -63,19 +63,37 @@ pub(crate) struct Progress {
     /// The command taken last; zero before the first.
     pub(crate) current: Index,
     /// A session command that was taken and still needs a response.
-    pub(crate) pending: Option<(SessionId, u64)>,
+    pub(crate) pending: Option<PendingCommand>,
     /// The results of the session entries.
     pub(crate) answers: Vec<Answer>,
     /// The responses to the session commands that were executed.
     pub(crate) executed: Vec<(Index, Bytes)>,
     /// The entry that could not be taken. It fails the batch even if the engine ignores the error.
-    pub(crate) failed: Option<(Index, MachineError)>,
+    pub(crate) failed: Option<Failure>,
     /// The commands taken so far, if the state machine emits items.
     pub(crate) taken: Vec<Index>,
     /// The items so far, by command.
     pub(crate) emitting: BTreeMap<Index, ItemWriter>,
     /// The items, once the state machine has seen the end of the batch.
     pub(crate) emitted: Option<Vec<(Index, Emitted)>>,
+}
+
+/// Identifies a session command, so that its response can be cached.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingCommand {
+    /// The command's session.
+    session: SessionId,
+    /// Its sequence number in that session.
+    number: u64,
+}
+
+/// An error that fails the batch.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    /// The entry at which it occurred.
+    pub(crate) index: Index,
+    /// The cause.
+    pub(crate) error: MachineError,
 }
 
 impl Progress {
@@ -156,7 +174,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     /// If it cannot be decoded, or the previous session command still needs a response. Later calls
     /// return the same error, and the node stops.
     pub fn next_command(&mut self) -> Result<Option<(M::Command, At)>, MachineError> {
-        if let Some((_, error)) = &self.progress.failed {
+        if let Some(Failure { error, .. }) = &self.progress.failed {
             return Err(error.clone());
         }
         self.take_command().map_err(|error| self.fail(error))
@@ -227,7 +245,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             emitting.entry(index).or_default().push::<M>(item);
         } else {
             let error = MachineError::new("the state machine emitted an item outside a command");
-            failed.get_or_insert((*current, error));
+            failed.get_or_insert(Failure { index: *current, error });
         }
     }
 
@@ -267,7 +285,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
 
     #[cold]
     fn fail(&mut self, error: MachineError) -> MachineError {
-        self.progress.failed = Some((self.progress.current, error.clone()));
+        self.progress.failed = Some(Failure { index: self.progress.current, error: error.clone() });
         error
     }
 
@@ -281,7 +299,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     pub fn respond(&mut self, response: M::Response) {
         // Every node encodes and caches a session's response, even without a waiting request,
         // because the client may retry at any node.
-        if let Some((session, number)) = self.progress.pending.take() {
+        if let Some(PendingCommand { session, number }) = self.progress.pending.take() {
             let result = response.encode_as_response(M::VERIFY_RESPONSES);
             let result = result.map_err(|error| Refused::Undecodable {
                 reason: error.reason,
@@ -355,7 +373,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         if verdict != Verdict::Execute {
             return Ok(self.answer_unexecuted(verdict.into()));
         }
-        self.progress.pending = Some((session, number));
+        self.progress.pending = Some(PendingCommand { session, number });
         Ok(Some(command))
     }
 

@@ -18,12 +18,21 @@ use crate::{
 /// Assembles an incoming snapshot from its chunks.
 #[derive(Default)]
 pub struct Incoming {
-    sink: Option<(Position, Box<dyn SnapshotSink>)>,
+    partial: Option<Partial>,
+}
+
+/// A snapshot whose last chunk has not been stored.
+struct Partial {
+    /// The last entry that the snapshot covers.
+    position: Position,
+    /// Holds the chunks so far, and takes the next.
+    sink: Box<dyn SnapshotSink>,
 }
 
 impl std::fmt::Debug for Incoming {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Incoming").field("of", &self.sink.as_ref().map(|sink| sink.0)).finish()
+        let position = self.partial.as_ref().map(|partial| partial.position);
+        f.debug_struct("Incoming").field("of", &position).finish()
     }
 }
 
@@ -50,24 +59,24 @@ impl Incoming {
     fn try_keep(&mut self, store: &dyn SnapshotStore, piece: &Chunk) -> Result<(), StoreError> {
         let SnapshotInfo { meta, size, checksum } = &*piece.info;
         if piece.offset == 0 {
-            self.sink = None;
-            self.sink = Some((meta.position, store.create(meta)?));
+            self.partial = None;
+            self.partial = Some(Partial { position: meta.position, sink: store.create(meta)? });
         }
-        let begun = self.sink.take().filter(|(position, _)| *position == meta.position);
-        let Some((position, mut sink)) = begun else {
+        let begun = self.partial.take().filter(|partial| partial.position == meta.position);
+        let Some(Partial { position, mut sink }) = begun else {
             return Err(StoreError::Busy(format!("a snapshot other than {}", meta.position)));
         };
         sink.write(&piece.bytes)?;
         if piece.is_last() {
             return sink.finish(Some((*size, *checksum))).map(drop);
         }
-        self.sink = Some((position, sink));
+        self.partial = Some(Partial { position, sink });
         Ok(())
     }
 
     /// Discards the partial snapshot.
     pub fn forget(&mut self) {
-        self.sink = None;
+        self.partial = None;
     }
 }
 

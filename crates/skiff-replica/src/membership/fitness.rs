@@ -24,8 +24,17 @@ const DOUBLINGS_MAX: u32 = 6;
 #[derive(Debug, Default)]
 pub(crate) struct Application {
     is_unavailable: bool,
-    /// When the latest penalty ends, and how often it was doubled.
-    penalty: Option<(Instant, u32)>,
+    /// The latest penalty, which may have ended.
+    penalty: Option<Penalty>,
+}
+
+/// The time for which a failed leader task impairs its node.
+#[derive(Clone, Copy, Debug)]
+struct Penalty {
+    /// When the penalty ends.
+    end: Instant,
+    /// How often its length was doubled.
+    doublings: u32,
 }
 
 impl Application {
@@ -40,9 +49,9 @@ impl Application {
     pub(crate) fn leader_task_failed(&mut self, local: &Local) {
         let length =
             |doublings| local.timeouts.election.saturating_mul(PENALTY_TIMEOUTS << doublings);
-        let recent = self.penalty.filter(|(end, _)| local.now.since(*end) < length(DOUBLINGS_MAX));
-        let doublings = recent.map_or(0, |(_, doublings)| DOUBLINGS_MAX.min(doublings + 1));
-        self.penalty = Some((local.now.after(length(doublings)), doublings));
+        let recent = self.penalty.filter(|last| local.now.since(last.end) < length(DOUBLINGS_MAX));
+        let doublings = recent.map_or(0, |last| DOUBLINGS_MAX.min(last.doublings + 1));
+        self.penalty = Some(Penalty { end: local.now.after(length(doublings)), doublings });
     }
 }
 
@@ -60,7 +69,7 @@ pub(crate) fn of(member: &Member, application: &Application, cx: &Context) -> Fi
             || cx.links().of_node(id).any(|(_, link)| now.since(link.heard_at) < silence)
     };
     let is_fit = latency <= timeout / TRANSFER_WRITES
-        && application.penalty.is_none_or(|(end, _)| end <= now)
+        && application.penalty.is_none_or(|penalty| penalty.end <= now)
         && member.raft.membership().has_quorum(is_reached);
     if is_fit { Fitness::Fit } else { Fitness::Impaired }
 }

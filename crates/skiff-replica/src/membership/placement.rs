@@ -30,10 +30,19 @@ struct Attempts {
     latest_at: Instant,
 }
 
+/// The voter that should lead instead of this node.
+#[derive(Clone, Copy, Debug)]
+struct Preferred {
+    /// The voter's ID.
+    id: NodeId,
+    /// Since when every check has chosen this voter.
+    since: Instant,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Placement {
-    /// The preferred voter, and since when it has been eligible.
-    candidate: Option<(NodeId, Instant)>,
+    /// The choice of the last check, until a transfer is attempted.
+    candidate: Option<Preferred>,
     /// The leader's last index at the previous check. A voter without it is lagging.
     previous_last: Index,
     attempts: BTreeMap<NodeId, Attempts>,
@@ -54,15 +63,16 @@ impl Placement {
         let best = best.filter(|_| !raft.holds_proposals() && !raft.membership().is_joint());
         self.previous_last = raft.last().index;
         // The wait continues only while the same voter stays the best one.
-        self.candidate =
-            best.map(|id| self.candidate.filter(|one| one.0 == id).unwrap_or((id, now)));
-        let (to, since) = self.candidate?;
+        self.candidate = best.map(|id| {
+            self.candidate.filter(|one| one.id == id).unwrap_or(Preferred { id, since: now })
+        });
+        let Preferred { id: to, since } = self.candidate?;
         (now.since(since) >= self.delay(to, cx)).then_some(to)
     }
 
     /// When the preferred voter of the last check will have been eligible for long enough.
     pub(super) fn due_at(&self, cx: &Context) -> Option<Instant> {
-        self.candidate.map(|(to, since)| since.after(self.delay(to, cx)))
+        self.candidate.map(|one| one.since.after(self.delay(one.id, cx)))
     }
 
     pub(super) fn record_attempt(&mut self, to: NodeId, cx: &Context) {

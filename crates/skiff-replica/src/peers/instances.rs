@@ -77,7 +77,8 @@ impl Peers {
     pub(crate) fn member_contested(
         &mut self,
         member: NodeId,
-        (link, theirs): (LinkId, InstanceId),
+        link: LinkId,
+        theirs: InstanceId,
         view: View<'_>,
         local: &mut Local,
     ) -> bool {

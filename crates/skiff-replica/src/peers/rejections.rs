@@ -14,7 +14,17 @@ const ADDRESSES: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Rejections {
     count: u64,
-    reported: BTreeMap<String, (Refusal, Instant)>,
+    /// The latest report, by the address of the peer.
+    reported: BTreeMap<String, Report>,
+}
+
+/// A rejection that was reported.
+#[derive(Debug)]
+struct Report {
+    /// Why the peer was rejected.
+    reason: Refusal,
+    /// When the rejection was reported.
+    at: Instant,
 }
 
 impl Rejections {
@@ -30,16 +40,16 @@ impl Rejections {
     pub(super) fn record(&mut self, now: Instant, address: &str, reason: &Refusal) -> bool {
         self.count += 1;
         let known = self.reported.get(address);
-        if known.is_some_and(|(last, at)| last == reason && now.since(*at) < INTERVAL) {
+        if known.is_some_and(|last| last.reason == *reason && now.since(last.at) < INTERVAL) {
             return false;
         }
         if known.is_none() && self.reported.len() >= ADDRESSES {
-            self.reported.retain(|_, (_, at)| now.since(*at) < INTERVAL);
+            self.reported.retain(|_, report| now.since(report.at) < INTERVAL);
             if self.reported.len() >= ADDRESSES {
                 return false;
             }
         }
-        self.reported.insert(address.to_owned(), (reason.clone(), now));
+        self.reported.insert(address.to_owned(), Report { reason: reason.clone(), at: now });
         true
     }
 }

@@ -85,12 +85,12 @@ impl Replica {
                 }
             }
             Input::PieceRead { transfer, offset, result } => {
-                self.snapshots.chunk_read((transfer, offset), result, self.phase.member(), cx);
+                self.snapshots.chunk_read(transfer, offset, result, self.phase.member(), cx);
             }
             Input::PieceKept { reception, upto, result } => {
                 let receiver = &mut self.snapshots.receiver;
                 if let Some(stored) =
-                    receiver.chunk_stored((reception, upto), result, &mut cx.local)?
+                    receiver.chunk_stored(reception, upto, result, &mut cx.local)?
                 {
                     // The final acknowledgement lets the leader resume replication after the
                     // snapshot, so the core gets the snapshot first.
@@ -100,7 +100,8 @@ impl Replica {
             }
             // The store has quarantined the files of a node that rejoins under a new ID.
             Input::BegunAnew { result } => {
-                if self.bootstrap.quarantined(result?, &mut cx.local)? {
+                let (remarks, machine) = result?;
+                if self.bootstrap.quarantined(remarks, machine, &mut cx.local)? {
                     self.broadcast_hello();
                 }
             }

@@ -181,7 +181,8 @@ impl Replica {
                     if needed.is_none_or(|index| index <= newest.meta.position.index) {
                         self.snapshots.supply(
                             from,
-                            (newest, None),
+                            newest,
+                            None,
                             self.phase.member(),
                             &mut self.cx,
                         );
@@ -231,7 +232,7 @@ impl Replica {
             Phase::Joining(_) | Phase::Exiting(..) | Phase::Stopped => false,
         };
         let leader = self.raft().and_then(core::Raft::leader);
-        self.snapshots.receiver.offered((link, from), offer, is_needed, leader, &mut self.cx);
+        self.snapshots.receiver.offered(link, from, offer, is_needed, leader, &mut self.cx);
     }
 
     /// Verifies a peer's hello, and accepts or rejects the peer.
@@ -325,7 +326,8 @@ impl Replica {
             self.bootstrap.send_initial_state(
                 link,
                 members,
-                (&mut self.snapshots, member),
+                &mut self.snapshots,
+                member,
                 &mut self.cx,
             );
         }
@@ -352,7 +354,7 @@ impl Replica {
                     view.raft.iter().for_each(|raft| {
                         self.bootstrap.show_membership(link, raft.membership(), cx)
                     });
-                    if cx.peers.member_contested(id, (link, theirs), view, &mut cx.local) {
+                    if cx.peers.member_contested(id, link, theirs, view, &mut cx.local) {
                         cx.local.emit(Event::Superseded { instance: theirs });
                         return self.exit_superseded(theirs);
                     }

@@ -21,7 +21,7 @@ use crate::{
     job::Job,
     membership::{changes, shutdown::Shutdown},
     peers::supersession,
-    requests::{Operation, Stage, validation},
+    requests::{Operation, Path, Stage, validation},
     sessions::Proposal,
     types::{LinkId, is_remote},
 };
@@ -49,7 +49,7 @@ impl Replica {
         let is_unwanted =
             hops > 0 && matches!(operation, Operation::Command(_)) && self.is_being_removed(link);
         let cx = &mut self.cx;
-        match cx.requests.open_remote(link, (id, hops, timeout_ms), &operation, &cx.local) {
+        match cx.requests.open_remote(link, id, hops, timeout_ms, &operation, &cx.local) {
             (token, Ok(_)) if is_unwanted => cx.refuse(token, Refused::NotLeader { leader: None }),
             (token, Ok(deadline)) => {
                 if is_indexed {
@@ -289,7 +289,7 @@ impl Replica {
                 // one link an ordered command could overtake another.
                 let is_bulk = Envelope::is_bulk_content(proposal.size());
                 if let Some(link) = self.link_to_leader(leader)
-                    && !self.cx.requests.would_overtake(token, Some((link, is_bulk)))
+                    && !self.cx.requests.would_overtake(token, Some(Path { link, is_bulk }))
                 {
                     return match self.cx.requests.forward(token, link, proposal, &self.cx.local) {
                         Ok(request) => self.cx.send(link, request),
@@ -326,8 +326,9 @@ impl Replica {
             return Some(full);
         } else if let (Phase::Member(member), Some(_)) = (&self.phase, cx.local.policy.quota_bytes)
             && !validation::awaits_quota_usage(raft, &cx.local)
-            && let usage = (self.quota_usage, cx.log.bytes_after(member.applied()))
-            && let Some(full) = validation::check_quota(proposal, usage, &cx.local)
+            && let pending = cx.log.bytes_after(member.applied())
+            && let Some(full) =
+                validation::check_quota(proposal, self.quota_usage, pending, &cx.local)
         {
             return Some(full);
         }

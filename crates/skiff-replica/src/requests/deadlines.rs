@@ -17,9 +17,18 @@ const IDLE: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    /// Consecutive requests with the same deadline share an element.
-    queues: [VecDeque<(Instant, Range<u64>)>; QUEUES],
+    /// Each queue is in ascending order of deadline.
+    queues: [VecDeque<Group>; QUEUES],
     others: BTreeSet<(Instant, Token)>,
+}
+
+/// Consecutive requests with the same deadline.
+#[derive(Debug)]
+struct Group {
+    /// When the requests time out.
+    deadline: Instant,
+    /// Their tokens. Some of the requests may have finished.
+    tokens: Range<u64>,
 }
 
 impl Deadlines {
@@ -28,11 +37,11 @@ impl Deadlines {
     }
 
     pub(super) fn add_all(&mut self, deadline: Instant, tokens: Range<u64>) {
-        let fits = |queue: &&mut VecDeque<(Instant, Range<u64>)>| {
-            queue.back().is_none_or(|(last, _)| *last <= deadline)
+        let fits = |queue: &&mut VecDeque<Group>| {
+            queue.back().is_none_or(|last| last.deadline <= deadline)
         };
         match self.queues.iter_mut().find(fits) {
-            Some(queue) => queue.push_back((deadline, tokens)),
+            Some(queue) => queue.push_back(Group { deadline, tokens }),
             None => self.others.extend(tokens.map(|token| (deadline, Token(token)))),
         }
     }
@@ -41,7 +50,7 @@ impl Deadlines {
     /// outnumber the `waiting` requests.
     pub(super) fn trim(&mut self, waiting: usize, waits: impl Fn(Token) -> bool) {
         // Requests mostly finish in order, so the last of a range is the likeliest to wait.
-        let any_waits = |(_, tokens): &mut (Instant, Range<u64>)| {
+        let any_waits = |Group { tokens, .. }: &mut Group| {
             let last = tokens.clone().rfind(|token| waits(Token(*token)));
             last.map(|last| tokens.end = last + 1).is_some()
         };
@@ -62,14 +71,16 @@ impl Deadlines {
     }
 
     pub(super) fn next(&self) -> Option<Instant> {
-        let fronts = self.queues.iter().filter_map(|queue| Some(queue.front()?.0));
+        let fronts = self.queues.iter().filter_map(|queue| Some(queue.front()?.deadline));
         fronts.chain(self.others.first().map(|first| first.0)).min()
     }
 
     /// Removes and returns a request whose deadline has passed.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<Token> {
         for queue in &mut self.queues {
-            if let Some((_, tokens)) = queue.front_mut().filter(|first| first.0 <= now) {
+            if let Some(Group { tokens, .. }) =
+                queue.front_mut().filter(|first| first.deadline <= now)
+            {
                 let token = tokens.next().map(Token);
                 if tokens.is_empty() {
                     queue.pop_front();

@@ -6,7 +6,7 @@ use skiff_core::{Instant, Token};
 use skiff_transport::{Ask, Body, Envelope, Request};
 
 use super::{
-    Requests,
+    Path, Requests,
     stage::{ChangeRequest, Operation, Stage},
 };
 use crate::{
@@ -60,7 +60,8 @@ impl Requests {
         self.advance(token, Stage::Forwarded { link, command: command.clone() });
         let mut hops = self.hops(token) + 1;
         if self.is_ordered(token) {
-            self.forwarded_in_order(token, (link, Envelope::is_bulk_content(command.size())));
+            let is_bulk = Envelope::is_bulk_content(command.size());
+            self.forwarded_in_order(token, Path { link, is_bulk });
             // The receiver must not pass an ordered command on, since a later one could overtake
             // it.
             hops = local.settings.hops_max;

@@ -10,8 +10,14 @@ use skiff_core::Token;
 use super::{Requests, Stage};
 use crate::types::{LinkId, is_remote};
 
-/// A connection, and whether the message is bulk data, which other messages may overtake.
-pub(crate) type Path = (LinkId, bool);
+/// The way that a forwarded command takes. Only commands on the same path stay in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Path {
+    /// The connection to the leader.
+    pub(crate) link: LinkId,
+    /// Whether the message is bulk data, which other messages may overtake.
+    pub(crate) is_bulk: bool,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Order {

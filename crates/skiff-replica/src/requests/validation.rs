@@ -187,7 +187,8 @@ pub(crate) fn awaits_quota_usage(raft: &Raft, local: &Local) -> bool {
 /// Refuses a command that may add data, if `used` and the `pending` bytes reach the quota.
 pub(crate) fn check_quota(
     proposal: &Proposal,
-    (used, pending): (u64, u64),
+    used: u64,
+    pending: u64,
     local: &Local,
 ) -> Option<Refused> {
     let quota = local.policy.quota_bytes.filter(|quota| used.saturating_add(pending) >= *quota)?;

@@ -107,8 +107,17 @@ impl HoldChange {
 pub(super) struct Holds {
     /// In order of name.
     list: Vec<FeedHold>,
-    /// The latest run of entries that only changed holds: the index before it, and its last.
-    run: (Index, Index),
+    /// The latest run of entries that only changed holds.
+    run: HoldRun,
+}
+
+/// Consecutive entries that only changed holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct HoldRun {
+    /// The index before the first entry.
+    before: Index,
+    /// The index of the last entry.
+    last: Index,
 }
 
 impl Holds {
@@ -135,15 +144,15 @@ impl Holds {
         }
         self.run = match self.run {
             // A table without holds does not store the run.
-            _ if self.list.is_empty() => Default::default(),
-            (before, last) if last.next() == index => (before, index),
-            _ => (index.prev(), index),
+            _ if self.list.is_empty() => HoldRun::default(),
+            HoldRun { before, last } if last.next() == index => HoldRun { before, last: index },
+            _ => HoldRun { before: index.prev(), last: index },
         };
         Ok(())
     }
 
     pub(super) fn covers(&self, hold: &FeedHold) -> bool {
-        let (before, last) = self.run;
+        let HoldRun { before, last } = self.run;
         self.find(&hold.name).map(|at| &self.list[at]).is_ok_and(|held| {
             held.instance == hold.instance
                 && (hold.index <= held.index || (before <= held.index && hold.index <= last))
@@ -154,7 +163,7 @@ impl Holds {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         if !self.list.is_empty() {
-            for number in [self.run.0.0, self.run.1.0, self.list.len() as u64] {
+            for number in [self.run.before.0, self.run.last.0, self.list.len() as u64] {
                 out.put_u64_le(number);
             }
             self.list.iter().for_each(|hold| hold.put(&mut out));
@@ -164,7 +173,7 @@ impl Holds {
 
     pub(super) fn take(from: &mut &[u8]) -> Option<Self> {
         let mut number = || from.try_get_u64_le().ok();
-        let run = (Index(number()?), Index(number()?));
+        let run = HoldRun { before: Index(number()?), last: Index(number()?) };
         let count = number()?;
         let list: Vec<_> = (0..count).map(|_| FeedHold::take(from)).collect::<Option<_>>()?;
         let is_valid = count > 0 && list.is_sorted_by(|one, next| one.name < next.name);

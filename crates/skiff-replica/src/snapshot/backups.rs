@@ -31,9 +31,9 @@ pub(super) struct Backups {
     /// The snapshots that backups are reading, whose files must stay.
     pins: BTreeMap<Index, Pin>,
     /// The chunks being read, by the ID of the read.
-    reads: BTreeMap<u64, (Token, Position)>,
+    reads: BTreeMap<u64, ChunkRead>,
     /// The requests that wait for the rate limit.
-    throttled: Vec<(Token, BackupRead)>,
+    throttled: Vec<Throttled>,
     /// The snapshot being taken is streamed to a backup instead of stored.
     is_streaming: bool,
 }
@@ -55,6 +55,24 @@ struct Pin {
     chunk_at: Instant,
     /// The content comes from the driver's stream, not from a file.
     is_stream: bool,
+}
+
+/// The read of a backup's chunk, in flight.
+#[derive(Clone, Copy, Debug)]
+struct ChunkRead {
+    /// The request that gets the chunk.
+    token: Token,
+    /// The snapshot being read.
+    position: Position,
+}
+
+/// A request for a chunk that the rate limit does not allow yet.
+#[derive(Clone, Copy, Debug)]
+struct Throttled {
+    /// Identifies the request.
+    token: Token,
+    /// The requested chunk.
+    read: BackupRead,
 }
 
 impl Backups {
@@ -81,7 +99,7 @@ impl Backups {
     }
 
     pub(super) fn reads_stream(&self, id: u64) -> bool {
-        let pin = self.reads.get(&id).and_then(|(_, position)| self.pins.get(&position.index));
+        let pin = self.reads.get(&id).and_then(|read| self.pins.get(&read.position.index));
         pin.is_some_and(|pin| pin.is_stream)
     }
 
@@ -92,8 +110,7 @@ impl Backups {
         }
         let pin =
             self.pins.values().map(|pin| pin.until).min().filter(|_| !self.waiters.is_empty());
-        let chunk_at =
-            |(_, read): &(_, BackupRead)| Some(self.pins.get(&read.position?.index)?.chunk_at);
+        let chunk_at = |one: &Throttled| Some(self.pins.get(&one.read.position?.index)?.chunk_at);
         self.throttled.iter().filter_map(chunk_at).chain(pin).min()
     }
 
@@ -194,7 +211,7 @@ impl Backups {
         last_id: &mut u64,
         cx: &mut Context,
     ) -> bool {
-        for (token, read) in mem::take(&mut self.throttled) {
+        for Throttled { token, read } in mem::take(&mut self.throttled) {
             if let Some(newest) = newest.filter(|_| is_waiting(token, cx)) {
                 self.read_chunk(token, read, newest, last_id, cx);
             }
@@ -233,7 +250,7 @@ impl Backups {
         }
         if cx.local.now < pin.chunk_at {
             cx.requests.advance(token, Stage::Snapshot);
-            return self.throttled.push((token, read));
+            return self.throttled.push(Throttled { token, read });
         }
         let mut bytes_max = read.limit().max(1);
         if let Some(rate) = cx.local.settings.snapshots.rate.map(|rate| rate.max(1)) {
@@ -243,7 +260,7 @@ impl Backups {
                 pin.chunk_at.after(left.min(bytes_max as u64).saturating_mul(SECOND) / rate);
         }
         *last_id += 1;
-        self.reads.insert(*last_id, (token, position));
+        self.reads.insert(*last_id, ChunkRead { token, position });
         cx.requests.advance(token, Stage::Responding);
         cx.local.push(Job::ReadPiece { transfer: *last_id, position, offset, bytes_max });
     }
@@ -256,7 +273,7 @@ impl Backups {
         newest: Option<Position>,
         cx: &mut Context,
     ) -> Option<Position> {
-        let (token, position) = self.reads.remove(&id)?;
+        let ChunkRead { token, position } = self.reads.remove(&id)?;
         if let Some(bytes) = result.as_ref().ok().filter(|bytes| !bytes.is_empty()) {
             cx.respond(token, bytes.clone());
         } else {

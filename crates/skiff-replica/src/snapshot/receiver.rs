@@ -27,8 +27,8 @@ pub(crate) struct Receiver {
     current: Option<Reception>,
     /// Identifies the current reception, so that the store's results for earlier ones are ignored.
     id: u64,
-    /// The last offered snapshot that the state machine is too old to read, and the reason.
-    incompatible: Option<(Index, String)>,
+    /// The last offered snapshot that the state machine is too old to read.
+    incompatible: Option<Incompatible>,
 }
 
 #[derive(Debug)]
@@ -42,6 +42,15 @@ struct Reception {
     /// The offset at which a gap was last reported to the sender.
     gap: Option<u64>,
     heard_at: Instant,
+}
+
+/// A snapshot that was refused because of its state machine version or codec.
+#[derive(Debug)]
+struct Incompatible {
+    /// The last index that the snapshot covers.
+    index: Index,
+    /// Why the state machine cannot read it.
+    reason: String,
 }
 
 /// The result of storing a chunk.
@@ -68,7 +77,7 @@ impl Receiver {
 
     /// Reports that the node needs a snapshot which it is too old to read.
     pub(crate) fn waits_for_upgrade(&self, raft: Option<&Raft>) -> Option<Waiting> {
-        let (index, reason) = self.incompatible.as_ref()?;
+        let Incompatible { index, reason } = self.incompatible.as_ref()?;
         let is_needed = raft.is_none_or(|raft| raft.committed() < *index);
         is_needed.then(|| Waiting::Snapshot { reason: reason.clone() })
     }
@@ -79,7 +88,8 @@ impl Receiver {
     /// received at a time.
     pub(crate) fn offered(
         &mut self,
-        (link, from): (LinkId, NodeId),
+        link: LinkId,
+        from: NodeId,
         offer: Offer,
         is_needed: bool,
         leader: Option<NodeId>,
@@ -110,7 +120,8 @@ impl Receiver {
             return cx.send(link, ack(transfer, 0, Progress::Refused));
         }
         if let Err(reason) = cx.local.check_format(info.meta.machine_version, &info.meta.codec) {
-            self.incompatible = Some((position.index, reason.clone()));
+            self.incompatible =
+                Some(Incompatible { index: position.index, reason: reason.clone() });
             cx.local.emit(Event::SnapshotAborted { position, reason });
             return cx.send(link, ack(transfer, 0, Progress::Refused));
         }
@@ -159,7 +170,8 @@ impl Receiver {
     /// Handles the store's result for the chunk that ends at `end`. `None` if it is stale.
     pub(crate) fn chunk_stored(
         &mut self,
-        (id, end): (u64, u64),
+        id: u64,
+        end: u64,
         result: Result<(), NotKept>,
         local: &mut Local,
     ) -> Result<Option<Stored>, ReplicaError> {
@@ -234,14 +246,14 @@ mod tests {
         let link = connect(&mut cx, 2);
         let codec = cx.local.settings.machine.codec.clone();
         let offer = Offer { transfer: 7, size: 4, codec, ..Offer::default() };
-        receiver.offered((link, from), offer, true, None, &mut cx);
+        receiver.offered(link, from, offer, true, None, &mut cx);
         for offset in [2, 2, 0, 2] {
             let chunk = SnapshotPiece { transfer: 7, offset, bytes: "ab".into() };
             receiver.chunk(link, from, chunk, &mut cx);
         }
         assert_eq!(sent(&mut cx), [ack(7, 0, Progress::Going), ack(7, 0, Progress::Gap)]);
         let mut is_complete = |id, end| {
-            let stored = receiver.chunk_stored((id, end), Ok(()), &mut cx.local).unwrap();
+            let stored = receiver.chunk_stored(id, end, Ok(()), &mut cx.local).unwrap();
             stored.map(|stored| stored.complete.is_some())
         };
         let results = [is_complete(0, 4), is_complete(1, 2), is_complete(1, 4)];

@@ -42,8 +42,8 @@ pub(super) struct Schedule {
     is_stubbing: bool,
     /// Snapshots are full, and cost as much, even if they are on demand.
     are_stubs_suspended: bool,
-    /// The snapshot in progress, and the value of `bytes` at its start.
-    running: Option<(Position, u64)>,
+    /// The snapshot in progress.
+    running: Option<Running>,
     /// The size of the entries submitted since the newest snapshot, and their padding in the log.
     bytes: u64,
     padding: u64,
@@ -53,8 +53,26 @@ pub(super) struct Schedule {
     retry_at: Option<Instant>,
     /// The number of snapshots that have failed in a row.
     failures: u32,
-    /// While the disk is full: the index and time of the last attempt to reclaim space.
-    reclaimed: Option<(Index, Instant)>,
+    /// While the disk is full: the last attempt to reclaim space.
+    reclaimed: Option<Attempt>,
+}
+
+/// A snapshot that is being taken.
+#[derive(Clone, Copy, Debug)]
+struct Running {
+    /// The last entry that it covers.
+    position: Position,
+    /// The value of `Schedule::bytes` at its start.
+    bytes: u64,
+}
+
+/// An attempt to reclaim space by a snapshot. Before the first, the newest snapshot counts as one.
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    /// The last index that the snapshot covers.
+    index: Index,
+    /// When the attempt started. Before the first, when the lack of space was noticed.
+    at: Instant,
 }
 
 impl Schedule {
@@ -67,7 +85,7 @@ impl Schedule {
     }
 
     pub(super) fn running(&self) -> Option<Position> {
-        self.running.map(|(position, _)| position)
+        self.running.map(|running| running.position)
     }
 
     pub(super) const fn count_entries(&mut self, entries: &Run) {
@@ -111,7 +129,7 @@ impl Schedule {
         // stub writes nothing.
         let cost = if self.uses_stubs(&cx.local) { 0 } else { self.newest.size };
         let free = cx.space().room().map_or(0, |room| room.free);
-        let cost = log_per_snapshot(cost, (count, self.bytes), free);
+        let cost = log_per_snapshot(cost, count, self.bytes, free);
         count > 0 && (is_wasteful || cx.local.settings.snapshots.is_due(count, self.bytes, cost))
     }
 
@@ -143,7 +161,8 @@ impl Schedule {
             return false;
         }
         let now = cx.local.now;
-        let (index, at) = *self.reclaimed.get_or_insert((self.newest.meta.position.index, now));
+        let initial = Attempt { index: self.newest.meta.position.index, at: now };
+        let Attempt { index, at } = *self.reclaimed.get_or_insert(initial);
         let is_due = now.since(at) >= cx.local.timeouts.snapshot_retry
             && submitted > index
             && self.running.is_none();
@@ -162,16 +181,16 @@ impl Schedule {
     }
 
     pub(super) fn started(&mut self, position: Position, is_stored: bool, now: Instant) {
-        self.running = Some((position, self.bytes));
+        self.running = Some(Running { position, bytes: self.bytes });
         self.is_stubbing = false;
         if is_stored {
-            self.reclaimed = self.reclaimed.map(|_| (position.index, now));
+            self.reclaimed = self.reclaimed.map(|_| Attempt { index: position.index, at: now });
         }
     }
 
     /// Ends the snapshot in progress, and returns the size of the entries that it covers.
     pub(super) fn finish(&mut self, position: Position) -> Option<u64> {
-        self.running.take_if(|(running, _)| *running == position).map(|(_, bytes)| bytes)
+        self.running.take_if(|running| running.position == position).map(|running| running.bytes)
     }
 
     /// Returns the number of entries that the log should keep before the new snapshot.
@@ -234,7 +253,7 @@ fn is_automatic(local: &Local) -> bool {
 }
 
 /// The bytes of log that justify a snapshot of `size`, given the log's growth and the free space.
-fn log_per_snapshot(size: u64, (entries, bytes): (u64, u64), free: u64) -> u64 {
+fn log_per_snapshot(size: u64, entries: u64, bytes: u64, free: u64) -> u64 {
     let is_bulk = BULK_LOG.contains(&bytes) && bytes / BULK_ENTRY >= entries && free >= BULK_SPACE;
     if is_bulk { size.saturating_mul(BULK_FACTOR) } else { size }
 }
@@ -260,7 +279,7 @@ mod tests {
     #[test]
     fn large_entries_postpone_a_snapshot_only_on_a_large_disk() {
         let needed = |entries, mebibytes: u64, free| {
-            log_per_snapshot(40 << 20, (entries, mebibytes << 20), free) >> 20
+            log_per_snapshot(40 << 20, entries, mebibytes << 20, free) >> 20
         };
         assert_eq!([63, 64, 255, 256].map(|log| needed(100, log, 4 << 30)), [40, 320, 320, 40]);
         assert_eq!(needed(513, 64, 4 << 30), 40);

@@ -38,7 +38,8 @@ impl Snapshots {
     pub(crate) fn supply(
         &mut self,
         to: NodeId,
-        (info, admits): (SnapshotInfo, Option<Membership>),
+        info: SnapshotInfo,
+        admits: Option<Membership>,
         member: Option<&mut Member>,
         cx: &mut Context,
     ) {
@@ -95,7 +96,8 @@ impl Snapshots {
 
     pub(crate) fn chunk_read(
         &mut self,
-        (id, offset): (u64, u64),
+        id: u64,
+        offset: u64,
         result: Result<Bytes, String>,
         member: Option<&mut Member>,
         cx: &mut Context,

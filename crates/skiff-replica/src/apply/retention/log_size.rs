@@ -16,11 +16,20 @@ const SAMPLE_BYTES: u64 = 64 << 10;
 pub(super) struct LogSize {
     /// The bytes written since start-up, by last index. The first is at or before the log's base,
     /// and the last is the log's end.
-    samples: VecDeque<(Index, u64)>,
+    samples: VecDeque<Sample>,
     /// The entries of earlier runs that the log had when it was last measured.
     inherited: Span,
     /// The log's base at the previous measurement.
     measured_base: Index,
+}
+
+/// The running total after a write.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    /// The log's last index at that time.
+    last: Index,
+    /// The bytes written since start-up.
+    total: u64,
 }
 
 /// The entries after `after` up to `last`, and their size.
@@ -34,23 +43,24 @@ struct Span {
 impl LogSize {
     pub(super) fn new(base: Index, last: Index) -> Self {
         let inherited = Span { after: base, last, bytes: 0 };
-        Self { samples: [(last, 0)].into(), inherited, measured_base: base }
+        Self { samples: [Sample { last, total: 0 }].into(), inherited, measured_base: base }
     }
 
     pub(super) fn add(&mut self, last: Index, bytes: u64) {
         let total = self.total() + bytes;
-        if self.samples.iter().nth_back(1).is_some_and(|sample| total - sample.1 < SAMPLE_BYTES) {
+        if self.samples.iter().nth_back(1).is_some_and(|sample| total - sample.total < SAMPLE_BYTES)
+        {
             self.samples.pop_back();
         }
         // The write may replace entries.
-        while self.samples.back().is_some_and(|(index, _)| *index >= last) {
+        while self.samples.back().is_some_and(|sample| sample.last >= last) {
             self.samples.pop_back();
         }
-        self.samples.push_back((last, total));
+        self.samples.push_back(Sample { last, total });
     }
 
     pub(super) fn compacted(&mut self, base: Index) {
-        while self.samples.get(1).is_some_and(|(index, _)| *index <= base) {
+        while self.samples.get(1).is_some_and(|sample| sample.last <= base) {
             self.samples.pop_front();
         }
     }
@@ -77,14 +87,14 @@ impl LogSize {
 
     /// The entries between two samples count as equally large.
     fn written_after(&self, index: Index) -> u64 {
-        let next = self.samples.partition_point(|sample| sample.0 <= index);
-        let Some((last, upper)) = self.samples.get(next).copied() else { return 0 };
-        let (after, lower) = self.samples[next.saturating_sub(1)];
+        let next = self.samples.partition_point(|sample| sample.last <= index);
+        let Some(Sample { last, total: upper }) = self.samples.get(next).copied() else { return 0 };
+        let Sample { last: after, total: lower } = self.samples[next.saturating_sub(1)];
         self.total() - upper + Span { after, last, bytes: upper - lower }.bytes_after(index)
     }
 
     fn total(&self) -> u64 {
-        self.samples.back().map_or(0, |(_, total)| *total)
+        self.samples.back().map_or(0, |sample| sample.total)
     }
 }
 

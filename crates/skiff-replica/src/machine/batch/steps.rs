@@ -26,8 +26,8 @@ impl<M: StateMachine> Batch<'_, M> {
     /// Like [`next_command`](Self::next_command), but also returns environment entries.
     #[doc(hidden)]
     pub fn next_step(&mut self) -> Result<Option<Step>, MachineError> {
-        if let Some((_, error)) = &self.progress.failed {
-            return Err(error.clone());
+        if let Some(failure) = &self.progress.failed {
+            return Err(failure.error.clone());
         }
         self.take_step().map_err(|error| self.fail(error))
     }

@@ -52,8 +52,16 @@ pub(super) struct Compound<'w, 'a> {
     /// The hash of the type and name of the struct or variant, if fields are tracked.
     name: u64,
     key_start: usize,
-    /// The field being hashed, and the hash of the shape before it.
-    open_field: Option<(FieldId, u64)>,
+    /// The field being hashed.
+    open_field: Option<OpenField>,
+}
+
+/// A field whose value is being added to the shape's hash.
+struct OpenField {
+    /// Identifies the field.
+    id: FieldId,
+    /// The hash of the shape before the field's value.
+    hash_before: u64,
 }
 
 impl<'a> Compound<'_, 'a> {
@@ -86,7 +94,9 @@ impl<'a> Compound<'_, 'a> {
         let field = mix(mix(self.name, self.writer.last_text.to_le_bytes()), value_type);
         match &mut self.writer.output {
             Output::Shape { ignored, .. } if ignored.contains(&field) => return false,
-            Output::Shape { shape, .. } => self.open_field = Some((field, shape.hash)),
+            Output::Shape { shape, .. } => {
+                self.open_field = Some(OpenField { id: field, hash_before: shape.hash });
+            }
             Output::Bytes(bytes) if self.writer.probed == Some(field) => {
                 bytes.as_mut_vec().extend(PROBE);
                 bytes.as_mut_vec().extend_from_within(self.key_start..);
@@ -106,9 +116,9 @@ impl<'a> Compound<'_, 'a> {
 
     fn close_field(&mut self) {
         if let Output::Shape { shape, .. } = &mut self.writer.output
-            && let Some((field, before)) = self.open_field.take()
+            && let Some(field) = self.open_field.take()
         {
-            shape.attribute(field, self.depth.levels, before);
+            shape.attribute(field.id, self.depth.levels, field.hash_before);
         }
     }
 
