@@ -2,6 +2,24 @@
 //!
 //! The names, types and conflicts of the options all come from their clap definition. The merged
 //! values are parsed by that definition as one command line.
+//!
+//! Clap alone cannot do this. It reads no file, and its errors name a flag even if the value came
+//! from a variable. So the options are parsed twice:
+//!
+//! 1. `parse_command_line` parses the real command line without variables and without required
+//!    options, and keeps the options that were typed as `Flags`.
+//! 2. `Config::load` adds the variables, and then the file's keys, for the options that are still
+//!    missing. Each value is kept as text, together with its `Source`.
+//! 3. It turns the values into flags, and parses those with the full definition.
+//!
+//! For example, with `SKIFF_PRIORITY=2`, and a file that has `priority = 1` and `data-dir = "n1"`,
+//! `skiff serve --config /etc/skiff.toml` is parsed as:
+//!
+//! ```text
+//! --config=/etc/skiff.toml --data-dir=/etc/n1 --priority=2
+//! ```
+//!
+//! On SIGHUP, `Config::load` runs again with the same `Flags`.
 
 mod environment;
 mod etcd;
@@ -51,11 +69,14 @@ impl Config {
         let definition = options::definition();
         let mut settings = flags.0.clone();
         environment::add_missing(&definition, &mut settings)?;
+        // The file comes last: it has the lowest precedence, and a variable may name it.
         if let Some(path) = settings.get("config") {
             for (key, setting) in ConfigFile::read(Path::new(&path.value))?.settings(&definition)? {
                 settings.entry(key).or_insert(setting);
             }
         }
+        // A switch that is `false`, or an empty list, overrides a lower source but has no flag. An
+        // empty list that was typed as a flag is passed on, so that it is not silently ignored.
         let is_set = |arg: &&Arg| {
             flags.0.contains_key(key(arg))
                 || settings.get(key(arg)).is_some_and(|found| !Kind::of(arg).is_off(&found.value))
@@ -64,6 +85,8 @@ impl Config {
         check_conflicts(&definition, &set, &settings)?;
         let words = set.iter().map(|arg| options::word(arg, &settings[key(arg)].value));
         let matches = definition.clone().try_get_matches_from(words).map_err(usage)?;
+        // Record the defaults too, so that `describe` prints them and `changes` compares effective
+        // values.
         for arg in definition.get_arguments() {
             if let Some(value) = joined(arg, &matches) {
                 let default = Setting { value, source: Source::Default };
@@ -112,6 +135,8 @@ pub(crate) struct Flags(Settings);
 
 impl Flags {
     fn new(matches: &ArgMatches) -> Self {
+        // Clap's defaults must not count as flags, or they would override the variables and the
+        // file.
         let setting = |arg: &Arg| {
             matches
                 .value_source(arg.get_id().as_str())

@@ -71,6 +71,7 @@ impl FromArgMatches for Nodes {
         }
         Ok(Self {
             nodes: nodes.into_iter().map(Into::into).collect(),
+            // An empty variable, as a template leaves it, counts as unset.
             cluster: cluster.filter(|name| !name.is_empty()),
             tls: tls.filter(|dir| !dir.is_empty()).map(Into::into),
             group,
@@ -94,6 +95,7 @@ impl Nodes {
         Ok(self.group.map(|group| client.group(group)).unwrap_or(client))
     }
 
+    /// Loads the client's certificate, and refuses one that contradicts `--cluster`.
     fn credentials(&self, dir: &std::path::Path) -> Result<Tls, Failure> {
         let tls = Tls::from_dir(dir).map_err(Failure::usage)?;
         match self.cluster.as_ref().filter(|name| **name != tls.identity().cluster) {
@@ -133,6 +135,7 @@ impl Nodes {
         format!(
             "--nodes {}{}{group}",
             quoted(self.addresses()),
+            // A certificate already names its cluster.
             tls.or(cluster).unwrap_or_default()
         )
     }
@@ -211,6 +214,7 @@ pub(crate) async fn query_statuses(client: &Client<Kv>, nodes: &[String]) -> Vec
         });
     }
     let mut replies = requests.join_all().await;
+    // The tasks finish in any order, but callers rely on the order of `nodes`.
     replies.sort_by_key(|(position, _)| *position);
     replies.into_iter().map(|(_, reply)| reply).collect()
 }

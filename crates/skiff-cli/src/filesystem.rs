@@ -53,6 +53,7 @@ pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
             "cannot use {dir} as a data directory: {file} is not a directory; choose another path"
         )));
     }
+    // A node would ignore etcd's files and start empty, which looks like the loss of all keys.
     let is_etcds = ["member/wal", "member/snap"].iter().any(|name| dir.join(name).exists());
     if is_etcds && !dir.join("IDENTITY").exists() {
         return Err(Failure::failed(format!(

@@ -1,4 +1,11 @@
 //! Lets the commands for a node's data directory work on one group of a host.
+//!
+//! The groups of a host share one journal, but `skiff log`, `backup` and `recover` read the layout
+//! of a single node. A `GroupCopy` extracts one group into a temporary directory with that layout,
+//! and the command runs on the copy.
+//!
+//! For example, `skiff recover DIR --group 7` recovers the copy, and then imports the result into
+//! the host's journal. The other commands only read the copy.
 
 use std::path::{Path, PathBuf};
 
@@ -51,6 +58,8 @@ impl GroupCopy {
                 gap.first
             ));
         }
+        // No lock is held, so a host that started meanwhile may have changed the files during the
+        // copy.
         require_stopped(dir)?;
         Ok(Self { dir: copy, is_partial: is_lost || gap.is_some(), host })
     }
@@ -60,6 +69,7 @@ impl GroupCopy {
         #[cfg(unix)]
         {
             use std::os::unix::fs::MetadataExt;
+            // This process created the temporary directory, so its owner is the current user.
             let owner = dir.join("journal").metadata()?.uid();
             if owner != self.dir.path().metadata()?.uid() {
                 let dir = dir.display();

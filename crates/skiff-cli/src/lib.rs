@@ -65,6 +65,7 @@ fn run() -> Result<(), Failure> {
     }
     match cli.command {
         Command::Serve(_) => {
+            // `serve` is not the first word if a global option such as `--log` precedes it.
             let reloads = reloads.unwrap_or_else(ReloadRequests::catch)?;
             block_on_command(serve::run(flags, reloads))
         }

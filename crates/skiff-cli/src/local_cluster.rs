@@ -1,4 +1,19 @@
 //! A cluster of three child processes, for the demo and the benchmarks.
+//!
+//! The demo must kill a leader the way a crash does, and the benchmarks must include real sockets
+//! and syncs. So each node is a `skiff serve` process of the running executable, with its own data
+//! directory and output file.
+//!
+//! No node may outlive this process. Dropping the cluster kills the nodes. If this process is
+//! itself killed, the pipe to each node's stdin closes, and `--stop-with-stdin` stops the node.
+//!
+//! The nodes need each other's addresses before they start, so the ports are chosen in advance, and
+//! another process can take one meanwhile. The node then exits with `Exit::Listen`. At the first
+//! start, the whole cluster tries again with other ports. After a kill, the node retries its own
+//! port, which its peers know.
+//!
+//! For example, a failover is `leader`, `kill`, `leader` again, `restart`, and then `wait_for`
+//! until the restarted node has caught up.
 
 mod child;
 
@@ -158,6 +173,7 @@ impl LocalCluster {
         mut condition: impl FnMut(&Status) -> bool,
     ) -> Result<Status, Failure> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
+        // Short requests let the loop notice soon that the process has exited.
         let client = self.client.clone().with_timeout(Duration::from_millis(500));
         loop {
             let answer = client.status(&self.nodes[index].address).await;
@@ -192,6 +208,7 @@ impl LocalCluster {
                     leaders.push((index, status));
                 }
             }
+            // A deposed leader reports itself as leader until it learns of the newer term.
             if let Some(newest) = leaders.into_iter().max_by_key(|(_, status)| status.term) {
                 return Ok(newest);
             }
@@ -245,6 +262,7 @@ fn create_certificates(dir: &Path, cluster: &str) -> Result<PathBuf, Failure> {
 
 /// Loopback addresses that are currently unused.
 fn free_addresses(count: usize) -> Result<Vec<String>, Failure> {
+    // Hold all listeners at once, or the system could return the same port twice.
     let listeners: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
     let addresses = listeners.iter().map(|one| one.local_addr().map(|address| address.to_string()));

@@ -58,6 +58,7 @@ pub(crate) fn set_format(format: Format) {
         Format::Auto => Format::Plain,
         format => format,
     });
+    // The default hook prints plain text, which would break a stream of JSON lines.
     if format == Format::Json {
         std::panic::set_hook(Box::new(|panic| {
             // Not queued for the printer thread, because the process may be about to abort.
@@ -119,6 +120,8 @@ struct TextWriter {
 }
 
 impl TextWriter {
+    /// Escapes the control characters in `event`, which may quote a peer's text. Only colour codes
+    /// are kept, and only if `has_colour` is set.
     fn line(&self, event: &str) -> String {
         let mut parts = event.strip_suffix('\n').unwrap_or(event).split('\x1b');
         let mut line = escaped(parts.next().unwrap_or_default());

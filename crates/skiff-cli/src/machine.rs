@@ -1,4 +1,8 @@
 //! Which state machine a data directory or a backup belongs to.
+//!
+//! A node with snapshots on demand stores a *stub* in place of a snapshot: a header without the
+//! state. Its database is then the only copy of the state in the directory, so `backup` and
+//! `recover` must read the database as well.
 
 use std::{
     fs::{self, File},
@@ -43,6 +47,7 @@ pub(crate) fn database_file(dir: &Path) -> PathBuf {
 /// A function that opens the database, if `dir` has a snapshot that is, or may have been, a stub.
 pub(crate) fn only_copy(dir: &Path) -> Option<impl FnOnce() -> Result<RedbKv, MachineError>> {
     let file = database_file(dir);
+    // A snapshot with an unreadable header may have been a stub.
     let is_needed = file.exists() && snapshots(dir).any(|meta| meta.is_none_or(|it| it.is_stub()));
     is_needed.then_some(move || RedbKv::open(file))
 }
@@ -72,6 +77,7 @@ pub(crate) fn missing_state(dir: &Path) -> Option<String> {
     Some(format!("{}, the only copy of the state in this directory, {problem}", file.display()))
 }
 
+/// Whether `dir` has any `machine-*.redb` file, which may be another program's database.
 fn has_other_database(dir: &Path) -> bool {
     let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.any(|entry| {

@@ -31,5 +31,6 @@ pub(crate) struct MemoryLimit {
 pub(crate) fn lock_holder(dir: &Path) -> Option<u32> {
     let lock = dir.join("LOCK");
     let pid = fs::read_to_string(&lock).ok()?.trim().parse().ok()?;
+    // The file keeps its process ID after a crash, so the ID alone proves nothing.
     holds_lock(pid, &lock).then_some(pid)
 }

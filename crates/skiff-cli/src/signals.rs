@@ -81,6 +81,8 @@ pub(crate) fn interrupted() -> Result<impl Fn() -> bool + Sync, Failure> {
     let flag = Arc::new(AtomicBool::new(false));
     let raised = Arc::clone(&flag);
     let runtime = Builder::new_current_thread().enable_all().build()?;
+    // Install the handlers before returning, so that no signal can end the process before the
+    // thread runs.
     let signal = runtime.block_on(async { terminated() })?;
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         runtime.block_on(signal);

@@ -44,6 +44,7 @@ fn sum_of_terms(mut text: &str) -> Result<Duration, &'static str> {
         let rest = unit.trim_start_matches(char::is_alphabetic);
         match &unit[..unit.len() - rest.len()] {
             "" => return Err(FORMS),
+            // `humantime` reads `5M` as five months.
             "M" => return Err("`M` is ambiguous; use `m` for minutes, or `months`"),
             _ => {}
         }

@@ -53,6 +53,7 @@ pub fn directives(text: &str, profile: Profile) -> Result<Vec<String>, String> {
     let mut general = None;
     let mut directives = Vec::new();
     for directive in text.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
+        // In `[span{field=value}]`, the `=` does not introduce a level.
         match directive.rsplit_once('=').filter(|_| !directive.ends_with(']')) {
             Some((target, name)) => {
                 let level = level(name.trim()).ok_or_else(String::new)?;
@@ -63,9 +64,12 @@ pub fn directives(text: &str, profile: Profile) -> Result<Vec<String>, String> {
         }
     }
     let general = match profile {
+        // Clap supplies `DEFAULT_LOG` if there is no `--log`, so that text counts as unset.
         Profile::Simulator if general.is_none() || text == DEFAULT_LOG => LevelFilter::OFF,
         _ => general.unwrap_or(LevelFilter::WARN),
     };
+    // The default level would hide the audit log. A lower or a higher level, or a directive for
+    // that target, is the operator's choice.
     let mentions_audit = directives.iter().any(|directive| directive.starts_with(AUDIT_TARGET));
     if profile == Profile::Server && general == LevelFilter::WARN && !mentions_audit {
         directives.push(format!("{AUDIT_TARGET}=info"));

@@ -1,5 +1,14 @@
 //! Results go to stdout, everything else to stderr. A closed pipe, as with `head`, is not an error.
 //! Control characters are escaped on a terminal.
+//!
+//! Commands print through these functions, because `println!` panics on a closed pipe. The
+//! functions return no error. The first failed write to stdout is remembered instead, and
+//! `check_written` turns it into the exit code. For example, `skiff list | head -1` succeeds, but
+//! `skiff list > /dev/full` fails.
+//!
+//! A server must not block on its output. While a `BackgroundPrinter` exists, each stream has a
+//! bounded queue and a thread. Lines are dropped if the queue is full, and write errors are
+//! ignored.
 
 mod escape;
 
@@ -56,6 +65,7 @@ impl BackgroundPrinter {
 impl Drop for BackgroundPrinter {
     fn drop(&mut self) {
         for (stream, finished) in [Stream::Stdout, Stream::Stderr].into_iter().zip(&self.finished) {
+            // Closing the queue ends the thread once it has written the queued lines.
             set_printer(stream, None);
             if finished.recv_timeout(FLUSH_TIMEOUT).is_err() {
                 // The printer is stuck and later writes would block behind it, so discard them.
@@ -90,6 +100,7 @@ fn print_text(stream: Stream, bytes: Vec<u8>) {
 }
 
 fn print(stream: Stream, bytes: Vec<u8>) {
+    // Clone the sender, so that the lock is not held during a write that may block.
     let printer = PRINTERS[stream as usize].lock().unwrap_or_else(PoisonError::into_inner).clone();
     match printer {
         Some(printer) => {

@@ -1,4 +1,21 @@
 //! `skiff serve`: runs one node until shutdown is requested.
+//!
+//! The process outlives its node. In three cases the node stops but no operator is needed, and
+//! the process then starts another node with the same options:
+//!
+//! - The data directory is stale, so the node must rejoin as a new node.
+//! - With `--rejoin`, the node learns that it was removed while it was down.
+//! - The state machine failed on a full disk, and space is free again.
+//!
+//! The work therefore has three levels. `run` checks the configuration before anything is written,
+//! and chooses the state machine. `serve` owns what lasts as long as the process: the signal
+//! handlers, the HTTP server and the restart loop. `run_node` runs one node together with its
+//! *front end*, which is the etcd API or nothing. The HTTP server, the monitors and the reloader
+//! find the current node in a watch channel, which holds `None` between two nodes.
+//!
+//! For example, when the disk of a redb engine fills up, the node stops and `run_node` fails.
+//! `/livez` still succeeds, so the process is not killed, while `/readyz` fails.
+//! `wait_for_free_space` polls the disk, and the loop then starts a new node.
 
 mod builder;
 mod changes;
@@ -47,6 +64,7 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const REJOIN_WINDOW: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Failure> {
+    // A log collector that expects JSON must also get an invalid configuration's error as JSON.
     let config = Config::load(&flags).inspect_err(|_| logging::set_format(flags.log_format()))?;
     logging::set_format(config.args.log_format);
     let filter = logging::init(&config.log, Profile::Server)?;
@@ -124,6 +142,7 @@ async fn serve<M: Snapshots>(
     let args = &config.args;
     let signal = signals::shutdown_requested()?;
     let orphaned = stdin_closed(args.stop_with_stdin);
+    // Records that `shutdown` has completed, because polling that future again would panic.
     let is_shutting_down = Cell::new(false);
     let shutdown = async {
         tokio::select! {
@@ -134,9 +153,12 @@ async fn serve<M: Snapshots>(
     };
     let mut shutdown = pin!(shutdown);
     platform::raise_open_file_limit();
+    // The node shares this thread, so a write to a stalled stdout would stop its heartbeats.
     let _printer = output::BackgroundPrinter::start()?;
+    // The etcd port serves the metrics too.
     let has_metrics = args.metrics.is_some() || etcd.is_some();
     let metrics = has_metrics.then(|| recorder::install(etcd.is_some())).transpose()?;
+    // Bind before the node starts, so that the probes are answered while it loads its data.
     let http_server = match args.metrics.as_ref().zip(metrics) {
         Some((address, metrics)) => {
             Some(HttpServer::bind(address, args.allows_public_metrics(), metrics, etcd).await?)
@@ -155,6 +177,7 @@ async fn serve<M: Snapshots>(
             match restart {
                 Ok(false) => return Ok(()),
                 Ok(true) => has_run = true,
+                // After a request to shut down, no failure may lead to a restart.
                 Err(failure) if is_shutting_down.get() => return Err(failure),
                 // The previous node is still reading a snapshot into its state machine.
                 Err(failure) if has_run && is_locked_by_this_process(&failure) => {
@@ -191,6 +214,7 @@ async fn run_node<M: Snapshots>(
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<bool, Failure> {
     let location = check::describe_storage(args)?;
+    // Loading a large state takes long, and a signal must not wait for that.
     let started = tokio::select! {
         started = builder.build()?.start() => started,
         () = shutdown.as_mut() => {
@@ -207,6 +231,8 @@ async fn run_node<M: Snapshots>(
         node.address().unwrap_or_default(),
         describe_tls(tls),
     ));
+    // Each of these channels signals by being closed. At shutdown the front end finishes its
+    // requests first, because they need the node.
     let (request_drain, drain) = oneshot::channel();
     let (report_drained, drained) = oneshot::channel::<()>();
     let served = async { front_end(node.clone(), drain).await.map(|()| drop(report_drained)) };
@@ -214,6 +240,7 @@ async fn run_node<M: Snapshots>(
         drop(request_drain);
         let _closed = drained.await;
     };
+    // With `--bootstrap`, a node whose data was quarantined would create a second cluster.
     let may_rejoin = args.rejoin && !args.bootstrap;
     let (restart, ()) = tokio::try_join!(supervise(&node, may_rejoin, shutdown, drain), served)?;
     Ok(restart)
@@ -228,6 +255,7 @@ async fn supervise<M: Snapshots>(
     drain: impl Future<Output = ()>,
 ) -> Result<bool, Failure> {
     tokio::select! {
+        // A pending shutdown takes precedence over a restart.
         biased;
         () = shutdown => {}
         true = was_removed_before(node), if may_rejoin => {
@@ -282,6 +310,8 @@ async fn wait_for_free_space(
         "no space left in {}; free some space and the node will restart automatically",
         dir.display()
     ));
+    // Always wait once, or a node that fails despite enough free space would restart in a tight
+    // loop.
     let space_available = async {
         sleep(FREE_SPACE_INTERVAL).await;
         while !filesystem::has_free_space(dir) {
@@ -308,6 +338,8 @@ fn is_engine_full(failure: &Failure) -> bool {
     }
 }
 
+/// Whether a start failed only because an earlier node of this process still holds the data
+/// directory's lock.
 fn is_locked_by_this_process(failure: &Failure) -> bool {
     let Some(StartError::Store(error)) = failure.error.downcast_ref() else { return false };
     error.is_locked_by_this_process()
@@ -357,6 +389,7 @@ async fn report_changes<M: Snapshots>(node: &Node<M>) -> Result<(), NodeError> {
     let mut tracker = ChangeTracker::default();
     loop {
         tokio::select! {
+            // Print the pending changes before reporting that the node has stopped.
             biased;
             Some(status) = watch.next() => tracker.update(&status).iter().for_each(logging::status),
             ended = node.stopped() => return ended,

@@ -33,6 +33,7 @@ pub(super) fn add_missing(definition: &Command, settings: &mut Settings) -> Resu
     Ok(())
 }
 
+/// Normalises the usual spellings of a boolean to `true` or `false`.
 fn switch(text: &str) -> Result<&'static str, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "1" | "yes" | "on" => Ok("true"),

@@ -38,6 +38,8 @@ impl ConfigFile {
             ))
         };
         let mut bytes = Vec::new();
+        // A wrong path may name a huge or endless file. One further byte shows that it exceeds the
+        // limit.
         File::open(path)
             .and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes))
             .map_err(|error| unreadable(error.to_string()))?;
@@ -56,12 +58,15 @@ impl ConfigFile {
             self.source(start).error(format_args!("invalid TOML: {}{hint}", error.message()))
         })?;
         let mut entries: Vec<_> = table.get_ref().iter().collect();
+        // In file order, the first error reported is the earliest, and a duplicate is reported at
+        // its second line.
         entries.sort_by_key(|(name, _)| name.span().start);
         let mut settings = Settings::new();
         for (name, value) in entries {
             let source = self.source(name.span().start);
             let name = name.get_ref();
             let arg = find(definition, name, value.get_ref()).map_err(|why| source.error(why))?;
+            // TOML rejects a repeated key, but not two spellings such as `data-dir` and `data_dir`.
             if let Some(first) = settings.get(key(arg)) {
                 let first = &first.source;
                 return Err(source.error(format_args!("`{name}` is already set at {first}")));
@@ -138,6 +143,7 @@ impl ConfigFile {
 
     /// Makes a path relative to the file's directory. A pipe has none.
     fn resolve(&self, path: &str) -> Result<OsString, String> {
+        // In double quotation marks, TOML reads the `\n` of `C:\node` as a line break.
         if path.contains(char::is_control) {
             return Err(format!(
                 "contains a control character: {path:?}; put a path with backslashes in single \
@@ -155,6 +161,8 @@ impl ConfigFile {
                 "contains a variable, which only a shell expands; write the full path".into()
             );
         }
+        // `/dev/stdin` is a regular file if stdin is redirected, but `/dev` is not that file's
+        // directory.
         let has_directory = self.path.is_file() && self.path != Path::new("/dev/stdin");
         Ok(match self.path.parent().filter(|_| has_directory && !path.is_empty()) {
             Some(directory) => directory.join(path).into(),
@@ -179,6 +187,8 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
             format!("line {line} is not valid UTF-8; save the file as UTF-8")
         })?,
     };
+    // ASCII text in UTF-16 without a byte-order mark is also valid UTF-8, with a NUL beside each
+    // letter.
     if text.contains('\0') {
         return Err("it is binary, UTF-32, or UTF-16 without a byte-order mark; save it as UTF-8"
             .to_owned());
@@ -189,6 +199,7 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
 /// The option that the key `name` sets.
 fn find<'a>(definition: &'a Command, name: &str, value: &DeValue<'_>) -> Result<&'a Arg, String> {
     let dashed = name.replace('_', "-");
+    // From here on the name is only quoted in errors, so it must be short and safe to print.
     let name: String = name.escape_debug().take(100).collect();
     if value.is_table() {
         return Err(format!(
@@ -212,6 +223,7 @@ fn find<'a>(definition: &'a Command, name: &str, value: &DeValue<'_>) -> Result<
     }
 }
 
+/// The key that is most similar to the unknown key `name`, if any is similar enough.
 fn suggestion<'a>(definition: &'a Command, name: &str) -> Option<&'a str> {
     let name: String = name.trim_start_matches('-').chars().take(100).collect();
     let name = name.strip_prefix("skiff-").unwrap_or(&name);

@@ -10,6 +10,8 @@ use crate::error::Failure;
 /// Makes the values of the file that `--config` names the defaults of `command`. They replace the
 /// environment too, because an operator's shell has a client's variables.
 pub(super) fn with_defaults(command: Command) -> Result<Command, Failure> {
+    // This first parse only finds the file. It ignores errors, because the required options may be
+    // in that file.
     let given = command.clone().ignore_errors(true).try_get_matches().unwrap_or_default();
     let Some((name @ ("init" | "restore" | "recover"), given)) = given.subcommand() else {
         return Ok(command);

@@ -109,6 +109,7 @@ pub(super) fn definition() -> Command {
     let command = Command::new("serve").no_binary_name(true).disable_help_flag(true);
     let mut command = Logging::augment_args(Serve::augment_args(command))
         .mut_args(|arg| arg.env(None))
+        // Give `--log` a parser, so that an invalid filter is reported with its source.
         .mut_arg("log", |arg| arg.value_parser(logging::check_filter));
     command.build();
     command
@@ -136,6 +137,7 @@ pub(super) fn is_key(arg: &Arg) -> bool {
 /// The command-line word that sets the option to `value`.
 pub(super) fn word(arg: &Arg, value: &OsStr) -> OsString {
     let mut word = OsString::from(format!("--{}", key(arg)));
+    // With `=`, a value that starts with a dash is not taken for another flag.
     if Kind::of(arg) != Kind::Switch {
         word.extend([OsStr::new("="), value]);
     }
@@ -145,9 +147,11 @@ pub(super) fn word(arg: &Arg, value: &OsStr) -> OsString {
 /// Checks a value with the option's own parser, so that an error can name the source.
 pub(super) fn setting(arg: &Arg, mut value: OsString, source: Source) -> Result<Setting, Failure> {
     let kind = Kind::of(arg);
+    // A flag needs a unit, but a plain number in a variable or a file means bytes.
     if kind == Kind::Size && value.to_str().is_some_and(|text| text.parse::<u64>().is_ok()) {
         value.push("B");
     }
+    // Parse the option alone: the full definition would also demand the required options.
     if kind != Kind::Switch && !kind.is_off(&value) {
         let alone = Arg::new("value")
             .long(key(arg).to_owned())

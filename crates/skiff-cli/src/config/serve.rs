@@ -211,6 +211,8 @@ fn parse_peers(text: &str) -> Result<Peers, AddressError> {
 
 /// Parses a number of milliseconds, or a duration with a unit.
 fn parse_millis(text: &str) -> Result<u64, String> {
+    // `duration::parse` would read `1.5` as seconds, so require a unit. A duration below one
+    // millisecond would become 0, which can mean "disabled".
     let with_unit = || {
         let duration =
             duration::parse(text).ok().filter(|_| text.ends_with(char::is_alphabetic))?;

@@ -59,6 +59,8 @@ impl Child {
 
     /// Spawns the process.
     pub(crate) fn restart(&mut self) -> Result<(), Failure> {
+        // Appending keeps the output of earlier runs, and lets `trim_output` shorten the file while
+        // the node writes to it.
         let log = File::options().create(true).append(true).open(&self.log)?;
         let program = std::env::current_exe().context("cannot locate the skiff executable")?;
         let mut command = Command::new(program);
@@ -86,6 +88,7 @@ impl Child {
         if let Some(mut process) = self.process.take() {
             self.was_killed = true;
             process.kill()?;
+            // The data directory's lock and the port are free only once the process has exited.
             process.wait()?;
         }
         Ok(())

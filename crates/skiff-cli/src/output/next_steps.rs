@@ -32,6 +32,8 @@ impl fmt::Display for NextSteps<'_> {
             "skiff" => String::new(),
             name => format!(" --cluster {}", quoted(name)),
         };
+        // Without TLS, `skiff serve` refuses an address other than loopback unless it has
+        // `--insecure`.
         let is_insecure = self.tls.is_none() && self.listen.is_some_and(|at| !is_loopback(at));
         let tls = self.tls.map(|dir| format!(" --tls {}", quoted(dir)));
         let (own, others) = match &tls {

@@ -22,6 +22,8 @@ impl Progress {
 
     /// Reports the bytes that were processed, and their total.
     pub(crate) fn update(&self, activity: &'static str, done: u64, total: u64) {
+        // The first update turns the spinner into a bar. The time spent waiting must not count
+        // towards the estimate.
         if self.0.length().is_none() {
             let template = "{msg} {bar:20} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
             self.0.set_style(style(template));

@@ -45,6 +45,7 @@ pub(crate) fn parse_amount(text: &str) -> Result<Amount, String> {
             let number = parse(part).map_err(|error| {
                 format!("{error}; an entry count is also accepted, or both, as in 100000,64MiB")
             })?;
+            // `100k` parses as a size, but its author may have meant 100,000 entries.
             if !part.ends_with(['b', 'B', 'i', 'I']) {
                 return Err(format!(
                     "`{}` could be a count or a size: write a count in digits, as in 100000, and \

@@ -48,6 +48,8 @@ pub(crate) fn holds_lock(pid: u32, lock: &Path) -> bool {
     locks.lines().any(|line| is_held(line, pid, file.ino()))
 }
 
+/// Whether this line of `/proc/locks` shows that `pid` holds an `flock` on the file with this
+/// inode.
 fn is_held(line: &str, pid: u32, inode: u64) -> bool {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let [_, "FLOCK", _, _, holder, file, ..] = fields[..] else { return false };
@@ -91,6 +93,7 @@ fn kibibytes(status: &str, name: &str) -> Option<u64> {
 pub(super) fn may_ignore_hangup() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = field(&status, "SigIgn:").and_then(|mask| u64::from_str_radix(mask, 16).ok());
+    // SIGHUP is signal 1, which is the mask's lowest bit.
     ignored.is_none_or(|mask| mask & 1 != 0)
 }
 
@@ -106,6 +109,8 @@ pub(crate) fn memory_limit() -> Option<MemoryLimit> {
     let status = read("/proc/self/status");
     let memory = read("/proc/meminfo");
     let of_cgroup = cgroup_limit(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup"));
+    // Each limit is paired with the field of `status` that counts towards it. `RssAnon` leaves out
+    // mapped files, which the kernel can evict.
     let limits = [
         ("the host's memory", "RssAnon:", kibibytes(&memory, "MemTotal:")),
         ("the memory limit of the container or service", "RssAnon:", of_cgroup),
@@ -122,11 +127,13 @@ pub(crate) fn memory_limit() -> Option<MemoryLimit> {
 fn cgroup_limit(groups: &str, root: &Path) -> Option<u64> {
     let groups =
         groups.lines().filter_map(|line| match line.split_once(':')?.1.split_once(":/")? {
+            // A line is `ID:CONTROLLERS:PATH`, and version 2 names no controllers.
             ("", path) => Some((root.join(path), "memory.max")),
             ("memory", path) => Some((root.join("memory").join(path), "memory.limit_in_bytes")),
             _ => None,
         });
     let limits = groups.filter_map(|(group, file)| {
+        // The value `max` means no limit, and does not parse.
         let limit = |dir: &Path| fs::read_to_string(dir.join(file)).ok()?.trim().parse().ok();
         group.ancestors().take_while(|dir| dir.starts_with(root)).filter_map(limit).min()
     });

@@ -11,6 +11,7 @@ pub(crate) fn file_system(path: &Path) -> io::Result<String> {
     let mounts =
         disks.iter().filter_map(|disk| Some((disk.mount_point().canonicalize().ok()?, disk)));
     let above = mounts.filter(|(mount, _)| path.starts_with(mount));
+    // Mounts nest, and the deepest one holds the path.
     Ok(match above.max_by_key(|(mount, _)| mount.components().count()) {
         Some((_, disk)) => disk.file_system().to_string_lossy().to_lowercase(),
         None => "an unknown file system".to_owned(),

@@ -90,6 +90,7 @@ pub(crate) fn give_files_to_owner(
     since: SystemTime,
     foreign: impl FnOnce() -> io::Result<Vec<String>>,
 ) -> io::Result<()> {
+    // Without `NONBLOCK`, opening a named pipe in the directory would hang.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let Ok(handle) = open(dir, flags | OFlags::DIRECTORY, Mode::empty()).map(File::from) else {
         return Ok(());

@@ -151,6 +151,7 @@ impl EventLog {
             changes.push((kind, tone, Sentence::new(template, names)));
         };
         match (&before.leader, &now.leader) {
+            // Every node reports the new leader, but only the first report counts as the election.
             (_, Some(leader)) if term > self.term => {
                 self.term = term;
                 log(Kind::Election, Tone::Accent, &format!("{{}} leads in term {term}"), &[leader]);
@@ -186,6 +187,8 @@ fn diff_snapshots(before: &Status, now: &Status, changes: &mut Changes) {
             log(action, &[&now.id, &started.0]);
         }
     }
+    // A node's first status is compared with an empty one, and its existing snapshot is not an
+    // event.
     if now.snapshot > before.snapshot && before.snapshot > 0 {
         log(&format!("{{}} stored a snapshot at index {}", now.snapshot), &[&now.id]);
     }

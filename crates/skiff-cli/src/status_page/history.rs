@@ -46,9 +46,11 @@ impl History {
     pub(super) fn record(&mut self, at_ms: u64, measured: &Measurement<'_>) {
         let Measurement { committed, has_leader, lag, leader_commit_us, increase } = *measured;
         let previous = self.previous.replace((at_ms, committed));
+        // A rate needs an earlier measurement, and an interval that is not zero.
         let Some((since, before)) = previous.filter(|(since, _)| *since < at_ms) else { return };
         let rate = |count: f64| round(count * 1000.0 / (at_ms - since) as f64);
         let millis = |seconds: f64| round(seconds * 1000.0);
+        // The commit index can fall after a restart, and that interval has no rate.
         let commits = committed.zip(before).and_then(|(now, before)| now.checked_sub(before));
         self.samples.push_back(Sample {
             at_ms,

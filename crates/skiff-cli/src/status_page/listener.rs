@@ -55,6 +55,8 @@ pub(crate) async fn serve<F: Future<Output = Response> + Send>(
             open.sort_by_key(|(_, activity)| *activity.borrow());
             let (displaced, _) = open.remove(0);
             displaced.abort();
+            // Wait until the task has closed its socket, so that a burst of connections cannot
+            // exceed the limit.
             let _cancelled = displaced.await;
         }
         let handler = handler.clone();

@@ -92,7 +92,10 @@ impl Monitor {
     pub(crate) fn sample(&self, increase: &Readings) {
         let mut state = self.state();
         let is_leaderless = state.is_leaderless();
+        // A failover is often shorter than an interval, and must still show in the charts.
         let has_leader = !std::mem::replace(&mut state.was_leaderless, is_leaderless);
+        // A node without a leader learns of no commits. Its later jump must not be shown as
+        // throughput.
         let committed = match state.source {
             Source::Node if is_leaderless || state.is_unresponsive => None,
             _ => state.watched.values().map(|status| status.committed).max(),
@@ -168,6 +171,7 @@ impl Monitor {
 }
 
 impl State {
+    /// The most up-to-date watched status: by term, then the leader's, then by commit index.
     fn reference(&self) -> Option<&Status> {
         self.watched
             .values()
@@ -179,6 +183,7 @@ impl State {
         // A watched status comes first, because it is more recent than a surveyed one.
         let mut statuses: Vec<&Status> = self.watched.values().collect();
         if let (Source::Node, Some(Ok((survey, _)))) = (self.source, &self.diagnosis) {
+            // Terms and indexes of another instance are not comparable with this one's.
             let is_peer =
                 |one: &&Status| one.instance == reference.instance && one.node != reference.node;
             statuses.extend(survey.statuses().filter(is_peer));
@@ -190,6 +195,7 @@ impl State {
         self.view().is_none_or(|view| view.leader().is_none())
     }
 
+    /// Remembers how far a member has come, so that its lag is still known once it is down.
     fn note_progress(&mut self, status: &Status) {
         if !status.members.is_empty() {
             let index = self.progress.entry(status.node.clone()).or_default();

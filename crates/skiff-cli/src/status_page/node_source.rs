@@ -40,6 +40,8 @@ pub(crate) async fn run<M: Snapshots>(
             never = following => return never,
             Ok(()) = current.changed() => {}
         }
+        // The next node may have another name and membership, so the old node's data must not stay
+        // on the page.
         if let Some(node) = node {
             monitor.forget(node.id());
             monitor.set_diagnosis(None);
@@ -77,6 +79,7 @@ async fn sample<M: Snapshots>(
     let mut previous = Readings::parse(&metrics.render());
     loop {
         ticks.tick().await;
+        // A node that hangs sends no status to `watch_status`, so only a request can detect that.
         let status = timeout(STATUS_TIMEOUT, node.status()).await;
         monitor.set_unresponsive(status.is_err());
         if let Ok(status) = status {

@@ -33,6 +33,8 @@ impl Readings {
     /// The increase over earlier readings of the same node.
     pub(crate) fn since(&self, earlier: &Self) -> Self {
         let mut increase = self.clone();
+        // Counters fall only at a restart. They then count from zero, so the new readings are the
+        // increase.
         let has_restarted =
             self.requests < earlier.requests || self.disk.count < earlier.disk.count;
         if !has_restarted {

@@ -43,6 +43,7 @@ pub(crate) async fn run(
             },
             None => sleep(SURVEY_INTERVAL).await,
         }
+        // A later viewer must not see the findings of an old survey.
         monitor.set_diagnosis(None);
     }
 }
@@ -65,6 +66,7 @@ impl Target {
         let mut addresses: Vec<_> = members.into_iter().map(|member| member.address).collect();
         addresses.push(address);
         addresses.retain(|address| !address.is_empty());
+        // The same addresses must give an equal target, or `follow` would reconnect needlessly.
         addresses.sort();
         addresses.dedup();
         Some(Self { cluster, instance, addresses })

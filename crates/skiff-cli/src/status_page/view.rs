@@ -129,6 +129,7 @@ impl<'a> View<'a> {
             _ if self.leader() == Some(&member.name) => MemberState::Leader,
             None => MemberState::Unknown,
             Some(status) => match status.role() {
+                // A leader of an earlier term is deposed, even if it does not know that yet.
                 Role::Leader if status.term >= self.reference.term => MemberState::Leader,
                 Role::Follower | Role::Learner => MemberState::Follower,
                 Role::Candidate => MemberState::Candidate,

@@ -17,6 +17,7 @@ pub fn quoted(word: impl AsRef<OsStr>) -> String {
     if !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "_-.,/:@+".contains(c)) {
         word.into_owned()
     } else if escaped(&word) != word {
+        // Only the shell's `$'...'` form can express a control character as an escape.
         format!("$'{}'", word.as_bytes().escape_ascii())
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))

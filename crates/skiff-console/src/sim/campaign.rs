@@ -68,6 +68,8 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     if args.all_states && !unreached.is_empty() {
         return Err(Failure::failed(format!("states never reached: {}", unreached.join(", "))));
     }
+    // This test comes last, so that an interrupted campaign still exits with the code of its
+    // failures.
     if stop() { Err(Failure::interrupted()) } else { Ok(()) }
 }
 

@@ -40,11 +40,13 @@ pub(super) fn plan(args: &Sim, file: &Path) -> Result<(), Failure> {
 /// Reads a plan in either format.
 fn parse(text: &str) -> serde_json::Result<SimPlan> {
     let json: serde_json::Value = serde_json::from_str(text)?;
+    // Only the older format has the field `faults`.
     if json.get("faults").is_some() {
         return Ok(SimPlan::from(&serde_json::from_str::<Plan>(text)?));
     }
     let plan: SimPlan = serde_json::from_str(text)?;
     let knobs = &plan.knobs;
+    // `Knobs` accepts unknown fields, so a misspelt knob would silently run a different plan.
     let known = serde_json::to_value(&plan.knobs)?;
     let mut names = json["knobs"].as_object().into_iter().flat_map(|knobs| knobs.keys());
     let problem = if let Some(name) = names.find(|name| known.get(name).is_none()) {
@@ -114,6 +116,7 @@ pub(super) fn shrink(args: &Sim, plan: &SimPlan, name: &str) -> Result<(), Failu
 pub(super) fn save(args: &Sim, dir: &Path, plan: &SimPlan, name: &str) -> Result<PathBuf, Failure> {
     fs::create_dir_all(dir)?;
     let file = dir.join(format!("{name}.json"));
+    // Use the older format only if the plan survives the round trip through it.
     let old =
         Some(Plan::from(plan)).filter(|old| !args.named_fields && SimPlan::from(old) == *plan);
     let json = old.as_ref().map_or_else(|| to_vec_pretty(plan), to_vec_pretty);

@@ -37,6 +37,8 @@ impl ChangeTracker {
     fn diff_waiting(&mut self, status: &Status, lines: &mut Vec<String>) {
         if status.waiting_for != self.waiting_for {
             let new = status.waiting_for.iter().filter(|reason| !self.waiting_for.contains(reason));
+            // The library names the other state machine's codec, but does not know the flag that
+            // selects it.
             lines.extend(new.map(|reason| match reason.contains(skiff_etcd::Store::CODEC) {
                 true => format!("waiting: {reason}; set --etcd on all nodes or on none"),
                 false => format!("waiting: {reason}"),

@@ -81,6 +81,8 @@ pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Fa
     Ok(())
 }
 
+/// Refuses two listeners with the same address. Port 0 is exempt, because the system then chooses a
+/// different port for each.
 fn check_ports(args: &Serve) -> Result<(), Failure> {
     let mut ports = vec![("listen", &args.listen)];
     ports.extend(args.metrics.iter().map(|address| ("metrics", address)));
@@ -160,6 +162,8 @@ pub(super) fn describe_storage(args: &Serve) -> Result<String, Failure> {
     };
     filesystem::check_directory(dir)?;
     let alone = args.peers().is_none();
+    // An empty directory may be a volume that is not mounted, so creating a cluster in it needs an
+    // explicit request.
     if alone && !args.bootstrap && !args.wait && !args.no_bootstrap && is_empty(dir) {
         let etcd = if args.etcd.etcd.is_some() { " --etcd" } else { "" };
         return Err(Failure::usage(format!(

@@ -20,8 +20,10 @@ pub(crate) fn memory() -> Builder<Kv> {
 pub(crate) fn etcd() -> Builder<skiff_etcd::Store> {
     let builder = Node::builder().state_machine(skiff_etcd::Store::new());
     builder
+        // The node is not isolated, so a slow command would otherwise delay its heartbeats.
         .offload_encoded(skiff_etcd::Store::is_slow_encoded)
         .max_command_bytes(skiff_etcd::Config::MAX_COMMAND_BYTES)
+        // An etcd client may send a write to any member.
         .forward_commands(true)
         .max_connections(ETCD_PEER_CONNECTIONS)
         .command_timeout(ETCD_REQUEST_TIMEOUT)

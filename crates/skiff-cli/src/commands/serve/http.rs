@@ -49,6 +49,7 @@ impl HttpServer {
             address.as_str().to_socket_addrs().map_err(|error| listen_error(error.to_string()))?;
         let at =
             resolved.next().ok_or_else(|| listen_error("the host name has no address".into()))?;
+        // `check_exposure` has tested this too, but a host name may now resolve differently.
         if !at.ip().is_loopback() && !consent {
             return Err(listen_error(
                 "other machines could read the metrics and the status page without authentication; \
@@ -76,6 +77,7 @@ impl HttpServer {
             let node = node.clone();
             let etcd = self.etcd.clone();
             move |request| {
+                // Look the node up for each request, because a restart replaces it.
                 let node = node.borrow().clone();
                 handle(request, metrics.clone(), Arc::clone(&monitor), node, etcd.clone())
             }
@@ -131,6 +133,7 @@ fn health(result: Result<String, String>) -> Response {
 async fn check_liveness<M: Snapshots>(node: Option<Node<M>>) -> Result<(), String> {
     let Some(node) = node else { return Ok(()) };
     tokio::select! {
+        // A stopped node still returns its last status, so test for the stop first.
         biased;
         ended = node.stopped() => Err(match ended {
             Ok(()) => "the node has stopped".to_owned(),

@@ -31,6 +31,7 @@ pub(super) async fn monitor<M: Snapshots>(node: CurrentNode<M>) -> Infallible {
         let resident = || platform::resident_memory(std::process::id());
         let measure =
             move || (resident(), platform::memory_limit(), platform::open_files().unzip());
+        // Reading `/proc` blocks, and the node's heartbeats share this thread.
         let (resident, memory, (open, max)) = spawn_blocking(measure).await.unwrap_or_default();
         set("process_resident_memory_bytes", "Resident memory", Some(resident));
         set(
@@ -40,6 +41,7 @@ pub(super) async fn monitor<M: Snapshots>(node: CurrentNode<M>) -> Infallible {
         );
         set("process_open_fds", "Open files and sockets", open);
         set("process_max_fds", "The limit on open files and sockets", max);
+        // Report an empty list too: it clears the condition once the shortage is over.
         if let Some(node) = &*node.borrow() {
             node.report("process", memory.as_ref().and_then(shortage).into_iter().collect());
         }
@@ -61,6 +63,7 @@ fn shortage(&MemoryLimit { name, used, limit }: &MemoryLimit) -> Option<Conditio
     })
 }
 
+/// Warns if the process would run out of memory before the etcd store reaches its quota.
 pub(super) fn check_etcd_quota(quota: u64) {
     if let Some(MemoryLimit { name, limit, .. }) =
         platform::memory_limit().filter(|it| it.limit < quota)
@@ -84,6 +87,7 @@ pub(super) async fn monitor_backups<M: Snapshots>(
     const NAME: &str = "skiff_backup_timestamp_seconds";
     let Some(dir) = dir else { return pending().await };
     describe_gauge!(NAME, "Unix time of the newest backup in --backup-dir, or 0 if there is none");
+    // Poll quickly until the node knows its instance, which selects the backups that count.
     let mut interval = INTERVAL;
     let mut has_warned = false;
     loop {

@@ -28,6 +28,7 @@ const ETCD_SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
 
 static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 
+/// Installs the global recorder, which a process can do only once.
 pub(super) fn install(is_etcd: bool) -> Result<PrometheusHandle, Failure> {
     let recorder = build().map_err(Failure::failed)?;
     let handle = HANDLE.get_or_init(|| recorder.handle());
@@ -44,11 +45,13 @@ pub(super) fn install(is_etcd: bool) -> Result<PrometheusHandle, Failure> {
     Ok(handle.clone())
 }
 
+/// The metrics as Prometheus text; empty before `install`.
 pub(super) fn render() -> String {
     HANDLE.get().map(PrometheusHandle::render).unwrap_or_default()
 }
 
 fn build() -> Result<PrometheusRecorder, BuildError> {
+    // etcd's own buckets for this metric: 1 ms, doubling up to about 8 s.
     let syncs: Vec<f64> = (0..14).map(|power| f64::from(1 << power) / 1000.0).collect();
     Ok(PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), BUCKETS)?

@@ -59,6 +59,8 @@ impl Reloader {
             path.display(),
             config.log
         ));
+        // Compare with the start, and not with the previous reload, so that each reload lists every
+        // change that still needs a restart.
         let mut changes = self.started.changes(&config);
         changes.retain(|key| !["log", "priority", "last-resort"].contains(&key.as_str()));
         self.latest.send_replace(Arc::new(config));

@@ -59,6 +59,7 @@ pub(in crate::sim) fn run(args: &Sim) -> Result<(), Failure> {
         bar.set_message(format!("mutants; {}", mutant.name));
         let started = Instant::now();
         let quarry = hunt.run(mutant, || !stop());
+        // An interrupted search has found nothing, and must not be reported as a survivor.
         if stop() {
             return Err(Failure::interrupted());
         }
