@@ -130,6 +130,7 @@ pub(crate) async fn compare(args: Compare) -> Result<(), Failure> {
     if !comparison.silent.is_empty() && !args.json {
         output::line(format_args!("no response from: {}", names(&comparison.silent)));
     }
+    // No divergence was found, but nothing was compared either, so this is not a success.
     if comparison.equal.is_empty() && comparison.different.is_empty() {
         return Err(Failure::failed(
             "too few members responded to compare their state; members with another state \
@@ -159,6 +160,8 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
     let client = args.nodes.client()?;
     let Position { term, index } = args.position;
     let instance = instance(&client, &args.nodes).await?;
+    // Positions repeat across instances: after a restore, the same index and term may belong to
+    // another write.
     let other = args.instance.as_ref().is_some_and(|digits| {
         !format!("{:032x}", instance.0).starts_with(&digits.to_ascii_lowercase())
     });

@@ -1,4 +1,11 @@
 //! `skiff backup`: copies the cluster's state to a file or a pipe.
+//!
+//! A backup comes from a running node, or from replaying a stopped node's directory (`--data-dir`).
+//! It goes to a file, which gets its name only once it is verified, or to a pipe, which is written
+//! in place. `Job` covers these four combinations.
+//!
+//! For example, `skiff backup DIR --keep 14` locks `DIR`, downloads to a fixed name, renames the
+//! file after its date, and only then deletes old backups. A failed backup therefore deletes none.
 
 pub(crate) mod archive;
 pub(crate) mod etcd;
@@ -80,6 +87,7 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
     if args.local {
         args.nodes.nodes.truncate(1);
     }
+    // Declared here, so that the temporary copy lasts until the backup is complete.
     let group_copy;
     if let (Some(dir), Some(group)) = (&mut args.data_dir, args.nodes.group) {
         group_copy = GroupCopy::of(dir, group)?;
@@ -89,6 +97,7 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
     let _lock;
     if args.keep.is_some() {
         (args.file, _lock) = archive.begin()?;
+        // A killed run may have left a file with the incoming name.
         args.force = true;
     } else if args.file.is_dir() {
         let dir = args.file.display();
@@ -104,6 +113,8 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
         Some(_) => format!("the backup to {name} did not complete"),
         None => format!("{name} was not written"),
     };
+    // Catch signals only now. Waiting for the lock or for a pipe's reader blocks this thread, and
+    // Ctrl-C must still end that wait.
     let interrupted = signals::terminated()?;
     let activity = if args.data_dir.is_some() { "replaying the log" } else { "taking a snapshot" };
     let job = Job { args: &args, failed, progress: Progress::start(activity, args.quiet) };
@@ -119,6 +130,7 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
             return Err(Failure::new(Exit::Interrupted, format!("interrupted; {}", job.failed)));
         }
     };
+    // This also clears the progress bar before the result is printed.
     drop(job);
     let mut deleted = Vec::new();
     if let Some(keep) = args.keep {
@@ -131,6 +143,7 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
     let result = describe(&args, &name, &done, &deleted);
     match (args.quiet, is_stdout) {
         (true, _) => {}
+        // Stdout carries the backup, which the result would corrupt.
         (false, true) => output::note(result),
         (false, false) => output::line(result),
     }
@@ -153,6 +166,7 @@ impl Job<'_> {
             let backup = move || match Machine::of_directory(&dir) {
                 Some(Machine::Etcd) => recover::backup(skiff_etcd::Store::new(), &dir, &to, force),
                 _ => {
+                    // A stub holds no state, so first store a full snapshot from the database.
                     if let Some(open) = only_copy(&dir) {
                         let _owner = KeepOwner::of(&dir);
                         recover::store_snapshot(open, &dir)?;
@@ -206,6 +220,7 @@ impl Job<'_> {
         })
     }
 
+    /// Like `error`, but explains why the nodes are unreachable if that is the cause.
     fn download_error(&self, error: &BackupError, client: &Client<Kv>) -> Failure {
         let failed = &self.failed;
         let nodes = &self.args.nodes;

@@ -1,4 +1,11 @@
 //! `skiff bench`: closed-loop benchmarks of three nodes, compared with a measured latency floor.
+//!
+//! A latency alone says more about the machine than about Skiff. So each result comes with a
+//! *floor*, which is measured in the same run: the latency of the same steps without Raft.
+//!
+//! For example, a durable command needs a round trip to the leader, a round trip to a follower, and
+//! a sync on both. `skeleton` does only that, in three processes. A ratio of 1.2 then means that
+//! Skiff's median latency is a fifth above the floor.
 
 mod args;
 mod closed_loop;
@@ -25,6 +32,7 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
             Builder::new_multi_thread().worker_threads(workers.into()).enable_all().build()?
         }
     };
+    // `skeleton::Process` starts this executable again for each node of the floor.
     if let (Some(followers), Some(dir)) = (&args.skeleton, &args.dir) {
         return Ok(runtime.block_on(skeleton::serve(dir, followers))?);
     }

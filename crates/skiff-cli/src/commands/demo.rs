@@ -1,4 +1,12 @@
 //! `skiff demo`: kills the leader repeatedly under load and checks that no write is lost.
+//!
+//! The `Plan` divides the commands into phases, and each phase but the last has one kill. The
+//! writers take their commands from the `Ledger`, which releases only part of a phase before its
+//! kill. A fast machine therefore cannot finish the writes before the leader is killed. At the end,
+//! `verify` compares each node's keys with the acknowledged writes.
+//!
+//! For example, in a phase of 1,000 commands with a kill after 400, the writers may send the first
+//! 700. The leader is killed once 400 are acknowledged, and the last 300 are then released.
 
 mod args;
 mod ledger;
@@ -74,6 +82,7 @@ async fn run_plan(args: &Demo, plan: Plan) -> Result<Report, Failure> {
         let running = run_phase(&mut cluster, &progress, &ledger, phase);
         tokio::select! {
             result = running => failovers.extend(result?),
+            // If a writer fails, the phase could wait for its acknowledgements for ever.
             Err(failed) = writers.finish() => return Err(failed),
         }
     }

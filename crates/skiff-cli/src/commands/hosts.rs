@@ -30,6 +30,7 @@ pub(crate) struct Hosts {
 }
 
 pub(crate) async fn run(Hosts { mut nodes, json }: Hosts) -> Result<(), Failure> {
+    // The requests go to the hosts themselves, so `--group` only filters the result.
     let only = nodes.group.take();
     let client = nodes.client()?;
     let requests = nodes.nodes.iter().map(|address| {
@@ -39,6 +40,8 @@ pub(crate) async fn run(Hosts { mut nodes, json }: Hosts) -> Result<(), Failure>
     });
     let mut hosts = Vec::new();
     let mut errors = Vec::new();
+    // Collecting spawns all requests before the first is awaited, so that unreachable hosts cost
+    // one timeout in total.
     for (address, request) in nodes.nodes.iter().zip(requests.collect::<Vec<_>>()) {
         let object = match request.await.map_err(Failure::failed)? {
             Ok(mut status) => {

@@ -19,6 +19,7 @@ use crate::{error::Failure, group_copy::GroupCopy, output, platform};
 pub(crate) fn run(args: &Log) -> Result<(), Failure> {
     use LogAction::{Dump, Export, RepairPlan, Verify};
     let (Dump(target) | Verify(target) | RepairPlan(target) | Export(target)) = &args.action;
+    // Taken before the log is read, to detect a database that a running node changes afterwards.
     let began = SystemTime::now();
     if let (Verify(_) | RepairPlan(_), None) = (&args.action, target.group)
         && let Some(host) =
@@ -34,6 +35,7 @@ pub(crate) fn run(args: &Log) -> Result<(), Failure> {
         diagnosis.label = format!("{} --group {group}", target.dir.display());
         diagnosis.host = Some((target.dir.clone(), group));
     }
+    // These two print only the log, so they skip the check that reads the whole state machine.
     if matches!(args.action, Dump(_) | Export(_)) {
         warn_if_locked(diagnosis.holder, &target.dir);
     } else {

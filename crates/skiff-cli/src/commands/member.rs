@@ -202,6 +202,7 @@ async fn note_unstored_host_name(client: Client<Kv>, given: &Address) {
 fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
     let flags = nodes.flags();
     match error {
+        // The leader may have started the change, and may still complete it.
         ChangeError::Timeout { begun: true } | ChangeError::Disconnected => Failure::new(
             Exit::Unknown,
             format!("{error}. Check its progress with `skiff member list {flags}`"),
@@ -236,6 +237,7 @@ async fn list(nodes: &Nodes, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The leader's status or, without a leader, the one with the highest term and commit index.
 async fn freshest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure> {
     let answers = connect::query_statuses(client, &nodes.nodes).await;
     connect::check_instances(&answers, |status| status.superseded_by.is_some())?;

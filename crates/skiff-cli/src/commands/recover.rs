@@ -1,4 +1,15 @@
 //! `skiff recover`: a new instance from one survivor's data directory.
+//!
+//! A recovery discards the other members, so a mistake can lose writes or leave two live clusters.
+//! The library plans and executes the recovery. This module adds the safeguards in between:
+//!
+//! 1. Check that the state still exists, if the snapshot is only a stub.
+//! 2. Print the plan: which entries are kept, and which may be lost.
+//! 3. Ask the other members for their status, and refuse if one of them has a leader.
+//! 4. Ask the operator for confirmation.
+//!
+//! For example, if two of five nodes survive, `--dry-run` on each prints its last entry. The
+//! operator then recovers only the node with the more recent log.
 
 use std::{
     io,
@@ -109,6 +120,8 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
             "{problem}; put the node's current file back, or use another member or a backup"
         )));
     }
+    // With `--json`, stdout is for the result, but the operator must still see the plan before
+    // confirming it.
     if !args.json {
         output::line(&plan);
     } else if !args.yes && !args.dry_run {
@@ -150,6 +163,7 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
             true => plan.execute_with(|| RedbKv::open(database)),
             false => plan.execute(),
         })?;
+    // So far only the temporary copy is recovered. The import replaces the host's group with it.
     if let Some((journal, group)) = journal.zip(args.group) {
         journal.import(group, dir).map_err(Failure::store)?;
         recovered.originals = format!("aside/{group}-");
@@ -214,6 +228,7 @@ async fn live_leader(plan: &Plan, args: &Recover) -> Result<Option<String>, Fail
             ));
         }
     }
+    // A node that fails the TLS handshake is running, and may have a leader.
     let refusal = client.connection_errors().into_iter().find(|error| error.tls);
     Ok(refusal.map(|error| {
         format!(
@@ -230,6 +245,7 @@ fn confirm(args: &Recover, warning: &str) -> Result<(), Failure> {
     }
     output::note(format_args!("{warning} Type `yes` to continue:"));
     let mut answer = String::new();
+    // Limit the read, because stdin may be endless. An empty stdin counts as a refusal.
     io::BufRead::read_line(&mut io::Read::take(io::stdin().lock(), 64), &mut answer)?;
     if answer.trim().eq_ignore_ascii_case("yes") {
         return Ok(());
@@ -288,6 +304,8 @@ fn report(
     Ok(())
 }
 
+/// Asks for confirmation of `risk`, then calls `clear`, which returns whether the directory had the
+/// mark.
 fn clear_mark(
     args: &Recover,
     (mark, risk): (&str, &str),

@@ -84,6 +84,8 @@ pub(crate) async fn run(args: Snapshot) -> Result<(), Failure> {
     match args.command {
         SnapshotCommand::Take(args) => take(&args).await,
         SnapshotCommand::Inspect(args) => inspect::run(&args.path, args.json),
+        // The export's signal handler starts a runtime, which panics on a thread that is already
+        // running one.
         SnapshotCommand::Export(args) => on_thread(move || export::run(&args)).await?,
     }
 }

@@ -50,6 +50,7 @@ impl Archive {
         // Windows allows no colon in a file name.
         let name = format!("skiff-{}-{instance}.backup", output::timestamp(date).replace(':', "."));
         let disk = FileDisk::new(&self.0);
+        // The new name must be durable before `prune` deletes older backups.
         let renamed = disk.rename(INCOMING, &name).and_then(|()| disk.sync_dir());
         renamed.with_context(|| format!("cannot rename {INCOMING} in {}", self.0.display()))?;
         Ok(self.0.join(name))
@@ -63,6 +64,8 @@ impl Archive {
         instance: InstanceId,
         keep: NonZeroUsize,
     ) -> anyhow::Result<Vec<PathBuf>> {
+        // Only complete backups of this instance count. Otherwise the backups of another cluster,
+        // or truncated files, could displace the good ones.
         let mut own = Vec::new();
         for (_, path) in self.list()?.into_iter().filter(|(other, _)| *other < date) {
             match instance_of(&path) {
@@ -117,6 +120,7 @@ fn instance_of(path: &Path) -> anyhow::Result<InstanceId> {
     Ok(backup.info().meta.instance)
 }
 
+/// The Unix time in a name that `Archive::add` wrote; `None` for any other name.
 fn date_in_name(path: &Path) -> Option<i64> {
     let name = path.file_name()?.to_str()?.strip_prefix("skiff-")?.strip_suffix(".backup")?;
     let is_instance = |text: &str| text.len() == 8 && u32::from_str_radix(text, 16).is_ok();

@@ -15,6 +15,7 @@ use crate::{error::Failure, output::Progress};
 pub(crate) fn detect<R: Read>(mut input: R) -> io::Result<(bool, impl Read + use<R>)> {
     let mut prefix = Vec::new();
     input.by_ref().take(Import::PREFIX_BYTES as u64).read_to_end(&mut prefix)?;
+    // A pipe cannot be rewound, so put the prefix back in front of the rest.
     Ok((Import::recognizes(&prefix), Cursor::new(prefix).chain(input)))
 }
 
@@ -27,6 +28,7 @@ pub(crate) fn import(
     is_interrupted: &dyn Fn() -> bool,
 ) -> Result<Import, ImportError> {
     let progress = &Progress::start("reading", is_quiet);
+    // The import makes two passes, so it needs a file in which it can seek.
     let file = if path.is_file() && !is_stdin(path) { File::open(path)? } else { spool(input)? };
     progress.update("reading (two passes)", 0, 2 * file.metadata()?.len());
     Import::read(Tracked { file, progress, is_interrupted }, requires_hash)

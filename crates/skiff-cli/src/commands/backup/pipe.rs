@@ -34,6 +34,7 @@ impl Output {
             }
             None if !is_named_pipe(path) => return Ok(None),
             _ => {
+                // A descriptor may lead to a regular file that the shell opened with `>>`.
                 let file = File::options().append(true).open(path).map_err(|error| {
                     Failure::failed(format!("cannot open {}: {error}", path.display()))
                 })?;
@@ -82,6 +83,8 @@ pub(crate) fn is_stdin(path: &Path) -> bool {
 fn descriptor(path: &Path) -> Option<u32> {
     let descriptors = fs::canonicalize("/dev/fd").ok()?;
     let mut path = path::absolute(path).ok()?;
+    // Follow one link at a time. Resolving the whole path would pass through `/dev/fd` to the file
+    // behind the descriptor.
     for _ in 0..LINKS_MAX {
         let parent = fs::canonicalize(path.parent()?).ok()?;
         if parent == descriptors {

@@ -80,6 +80,7 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
         ));
     }
     let store = import.map(|import| import.store);
+    // A pipe cannot be read again, so only a file gets the note about a renamed cluster.
     let source = args.file.is_file().then(|| Backup::open(&args.file).ok()).flatten();
     if let Some(old) = source.as_ref().and_then(Backup::cluster).filter(|old| *old != done.cluster)
     {
@@ -140,6 +141,7 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Fills the data directory. Also returns the import if the input was a snapshot of etcd.
 fn copy(args: &Restore, member: &backup::Restore) -> Result<(Restored, Option<Import>), Failure> {
     if args.file.join("member/snap").is_dir() {
         return Err(Failure::failed(format_args!(
@@ -166,6 +168,8 @@ fn copy(args: &Restore, member: &backup::Restore) -> Result<(Restored, Option<Im
         let import =
             etcd::import(&args.file, reader, !args.skip_hash_check, args.quiet, &is_interrupted);
         let import = import.map_err(|error| etcd::failure(&label, &error))?;
+        // Convert the import to an ordinary backup, so that both formats share one restore. The
+        // pipe avoids holding the encoded backup in memory.
         let (reader, writer) = io::pipe()?;
         let source = import.clone();
         // If the writer fails, the restore finds a truncated backup.
@@ -173,6 +177,7 @@ fn copy(args: &Restore, member: &backup::Restore) -> Result<(Restored, Option<Im
         let reader = Interruptible::new(Box::new(reader), &is_interrupted)?;
         Ok((from_backup(args, member, reader, &label)?, Some(import)))
     };
+    // The signal surfaces as a failed read, which must not be reported as a bad backup.
     run().map_err(|failure| match is_interrupted() {
         true => Failure::new(Exit::Interrupted, "interrupted; nothing was restored"),
         false => failure,
@@ -195,6 +200,8 @@ fn from_backup(
 ) -> Result<Restored, Failure> {
     let progress = Progress::start("restoring", args.quiet);
     let update = |done, total| progress.update("restoring", done, total);
+    // This hides the trailer that `etcdctl snapshot save` needs, and passes other backups
+    // unchanged.
     let reader = SnapshotFile::new(reader);
     let restore = match reader.codec().and_then(Machine::of_codec) {
         Some(Machine::Etcd) => backup::restore_from::<Store>,

@@ -11,6 +11,8 @@ pub(crate) struct Tracked<'a, T> {
 }
 
 impl<T> Tracked<'_, T> {
+    /// Advances the progress, and fails once a signal has arrived. The error's kind is not
+    /// `Interrupted`, which callers would retry.
     fn count(&self, bytes: usize) -> io::Result<usize> {
         self.progress.advance(bytes as u64);
         if (self.is_interrupted)() { Err(io::Error::other("interrupted")) } else { Ok(bytes) }

@@ -54,6 +54,7 @@ where
             }
             Ok(measurement)
         }
+        // A client ends early only if it fails. The remaining clients would measure a lighter load.
         Some(ended) = tasks.join_next() => {
             check_exit(ended)?;
             Err(Failure::failed("a client task exited early"))
@@ -63,6 +64,7 @@ where
 
 async fn sample(shared: &Shared, duration: Duration, processes: &[u32]) -> Measurement {
     tokio::time::sleep(duration / 5).await;
+    // Discard the samples of the warm-up.
     shared.latency().reset();
     let switches = platform::context_switches(processes);
     let started = Instant::now();
@@ -87,6 +89,7 @@ where
         call(number).await?;
         let nanos = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         shared.latency().saturating_record(nanos);
+        // The number selects the key. A prime stride makes each client visit all keys.
         number = number.wrapping_add(7919);
     }
     Ok(())

@@ -42,6 +42,7 @@ pub(super) async fn measure(args: &Bench) -> Result<(), Failure> {
     let started = tokio::time::timeout(START_TIMEOUT, start()).await;
     let nodes =
         started.map_err(|_| Failure::failed("the three nodes did not form a cluster"))??;
+    // Warm up, and discard the result.
     rounds(&nodes, args.seconds / 5).await?;
     let rounds = rounds(&nodes, args.seconds).await?;
     let median = |level: usize| {
@@ -81,6 +82,7 @@ async fn start() -> Result<Vec<Node<Counter>>, Failure> {
         node.ready().await.map_err(Failure::failed)?;
         nodes.push(node);
     }
+    // A node is ready before it becomes a voter, but the measurement is for three voters.
     let is_voter = |member: &MemberStatus| member.role() == MemberRole::Voter;
     while !leader(&nodes).await?.status().await.members.iter().all(is_voter) {
         tokio::time::sleep(TURN).await;
@@ -111,6 +113,7 @@ async fn rounds(
     Ok(rounds)
 }
 
+/// Reads for one `TURN`, and returns the nanoseconds per read.
 async fn turn(leader: &Node<Counter>, consistency: Consistency) -> Result<f64, ReadError> {
     let started = Instant::now();
     let mut reads = 0;

@@ -24,6 +24,7 @@ pub(crate) fn durable_command(dir: &Path) -> Result<Duration, Failure> {
     Ok(exchange(TcpStream::connect(leader)?, COMMANDS)?)
 }
 
+/// The median round trip between two threads over loopback TCP.
 pub(crate) fn round_trip() -> io::Result<Duration> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let client = TcpStream::connect(listener.local_addr()?)?;

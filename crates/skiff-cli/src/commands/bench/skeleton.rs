@@ -43,6 +43,7 @@ impl Process {
         command.args(["bench", "--durable", "--dir"]).arg(dir).arg("--skeleton");
         command.args(followers.iter().map(ToString::to_string)).stdout(Stdio::piped());
         let mut process = Self(command.spawn()?);
+        // The node prints its address once it listens.
         let mut line = String::new();
         if let Some(stdout) = process.0.stdout.take() {
             BufReader::new(stdout).read_line(&mut line)?;
@@ -102,6 +103,8 @@ pub(super) async fn serve(dir: &Path, followers: &[SocketAddr]) -> io::Result<()
             Event::Acknowledged(number) => acknowledged[number] += 1,
             Event::Closed => break,
         }
+        // One follower and the leader are a majority of three. A follower has no peers, so it waits
+        // only for its own sync.
         let committed = synced.min(acknowledged.iter().copied().max().unwrap_or(synced));
         if client.write_all(&vec![7; (committed - answered) * FRAME_BYTES]).await.is_err() {
             break;
@@ -133,6 +136,7 @@ fn start_log(
     mut file: File,
     events: mpsc::UnboundedSender<Event>,
 ) -> io::Result<blocking::Sender<()>> {
+    // Write the whole file first, so that a measured sync never has to allocate space.
     (0..COMMANDS).try_for_each(|_| file.write_all(&[0; WRITE_BYTES]))?;
     file.sync_all()?;
     file.rewind()?;

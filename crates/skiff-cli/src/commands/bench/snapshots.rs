@@ -27,6 +27,8 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Fills the store while one follower is down, so that it needs a snapshot. Measures writes during
 /// the snapshot and its transfer, then again on the otherwise idle cluster.
 pub(crate) async fn measure(args: &Bench, bytes: u64, report: Report<'_>) -> Result<(), Failure> {
+    // Only the measured snapshot may run, and it must compact so much of the log that the follower
+    // cannot catch up from entries.
     let options = ["--snapshot-after", "never", "--log-keep", "1000,1MiB"];
     let mut setup = Setup::start(args, &options, Extra::Nothing).await?;
     let lagging = (setup.leader + 1) % NODES;

@@ -18,6 +18,7 @@ pub(super) async fn measure(args: &Bench, report: Report<'_>) -> Result<(), Fail
     for clients in &args.clients {
         let mut rows: [Vec<Row>; 2] = Default::default();
         for round in 0..ROUNDS {
+            // Alternate which cluster goes first, so that the order favours neither.
             for side in [round % 2, 1 - round % 2] {
                 let (mode, setup) = &setups[side];
                 let floor = floor::durable_command(setup.cluster.dir())?;

@@ -44,6 +44,7 @@ impl Authority {
         let subject = subject(cluster, &id);
         let not_after = expiry(lifetime);
         let mut params = params(&subject, not_after)?;
+        // The CA may sign holders' certificates, but no further CAs.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let pem = params.self_signed(&key)?.pem();
@@ -73,6 +74,8 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.subject_alt_names = vec![SanType::URI(identity.to_string().try_into()?)];
+        // Only a node accepts connections. Every dialler asks for `PEER_DNS_NAME`, so the
+        // certificate works at any address.
         if holder.role == Role::Peer {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
             let hosts = [&[PEER_DNS_NAME.to_owned()], &holder.hosts[..]].concat();
@@ -101,6 +104,7 @@ impl Authority {
         }
         let params = CertificateRevocationListParams {
             this_update: date(now() - BACKDATE)?,
+            // The list of an expired CA must still end after it starts, or it cannot be signed.
             next_update: date(self.ca.not_after.max(now()))?,
             crl_number: record.crl_number.into(),
             issuing_distribution_point: None,
@@ -113,6 +117,7 @@ impl Authority {
 
 /// The common name of a CA.
 pub(super) fn subject(cluster: &str, id: &str) -> String {
+    // Shorten the cluster's name, so that `MAX_COMMON_NAME` never truncates the ID.
     format!("Skiff CA {} {id}", cluster.chars().take(40).collect::<String>())
 }
 

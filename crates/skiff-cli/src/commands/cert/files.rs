@@ -54,10 +54,12 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let temporary = path.with_file_name(format!(".{name}.new"));
     ignore_missing(fs::remove_file(&temporary))?;
+    // Set the mode at creation, so that a key is never readable by others.
     let mode = if name.ends_with(".key") { 0o600 } else { 0o644 };
     let mut file = with_mode(mode).write(true).create_new(true).open(&temporary)?;
     keep_owner(&file, path);
     file.write_all(text.as_bytes())?;
+    // Without this sync, a crash could leave the final name on an empty file.
     file.sync_all()?;
     drop(file);
     fs::rename(&temporary, path)?;
@@ -80,6 +82,7 @@ fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {
+    // The parent of a bare name is the empty path, which cannot be opened.
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     sync_dir(parent.unwrap_or_else(|| Path::new(".")))
 }

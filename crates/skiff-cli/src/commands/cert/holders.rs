@@ -32,6 +32,8 @@ pub(super) fn init(args: &Init) -> Result<(), Failure> {
         output::note(format_args!("note: {name} is used as a node's name, not as its address"));
     }
     let command = format!("init {cluster} {}", nodes.join(","));
+    // An existing CA is an error, unless this is the rerun of the interrupted `init` that created
+    // it.
     let tree = if files::exists(&Tree::record_path(dir)) {
         Some(Tree::open(dir, &command)?).filter(|tree| tree.is_resumed)
     } else {
@@ -75,6 +77,7 @@ pub(super) fn add(args: &Add) -> Result<(), Failure> {
     let mut tree = Tree::open(&args.dir, command.trim_end())?;
     if !tree.is_resumed {
         names.iter().try_for_each(|name| check_available(&tree, name))?;
+        // Find the archives first: once the new certificates are issued, `latest` returns those.
         let revoked = names.iter().filter_map(|name| tree.record.latest(name));
         let archives: Vec<_> = revoked
             .filter(|revoked| files::exists(&tree.holder_dir(&revoked.holder.name)))
@@ -133,6 +136,7 @@ pub(super) fn revoke(args: &Revoke) -> Result<(), Failure> {
     let names = distinct(&args.names)?;
     let mut tree = Tree::open(&args.dir, &format!("revoke {}", names.join(",")))?;
     names.iter().try_for_each(|name| known(&tree, name).map(drop))?;
+    // Renewal leaves the earlier certificates valid, so revoke those too.
     for issued in tree.record.issued.iter_mut().filter(|old| names.contains(&old.holder.name)) {
         issued.revoked_at.get_or_insert_with(clock::now);
     }
@@ -146,6 +150,7 @@ fn holder(name: &str, role: Role, hosts: &[String], lifetime: Duration) -> Holde
     Holder { name: name.to_owned(), role, hosts: hosts.to_vec(), lifetime }
 }
 
+/// Flattens the lists, and refuses two names that would share a directory.
 fn distinct(lists: &[List]) -> Result<Vec<String>, Failure> {
     let names = names::flatten(lists);
     for (position, name) in names.iter().enumerate() {
@@ -174,6 +179,7 @@ fn check_hosts(role: Role, hosts: &[String]) -> Result<(), Failure> {
     Err(Failure::usage(format!("--host applies only to the role peer, not {role}; omit it")))
 }
 
+/// Checks that `name` is new, or belongs to a revoked holder and so may be used again.
 fn check_available(tree: &Tree, name: &str) -> Result<(), Failure> {
     let holders = tree.record.holders();
     match holders.iter().find(|issued| names::is_same(&issued.holder.name, name)) {
@@ -200,6 +206,7 @@ fn check_absent(dir: &Path) -> Result<(), Failure> {
     )))
 }
 
+/// The latest certificate of `name`, or an error that lists the holders.
 fn known<'a>(tree: &'a Tree, name: &str) -> Result<&'a Issued, Failure> {
     tree.record.latest(name).ok_or_else(|| {
         let holders = tree.record.holders();

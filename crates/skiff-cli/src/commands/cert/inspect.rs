@@ -78,6 +78,8 @@ impl Summary {
             Ok(tls) => summary.mode = Some(tls.mode().to_string()),
             Err(error) => summary.reject(State::Invalid, format!("{:#}", anyhow::anyhow!(error))),
         }
+        // Each later verdict replaces the earlier one: revoked is more specific than expired, and
+        // expired more than invalid.
         let now = clock::now();
         let is_expiring = summary.chain().any(|one| one.is_expiring(now));
         let expired = summary.chain().find(|one| one.not_after < now).cloned();
@@ -111,6 +113,7 @@ impl Summary {
         for list in &Der::read_crls(crl)?.crls {
             let (_, list) = parse_x509_crl(list)?;
             let is_listed = list.iter_revoked_certificates().any(|old| *old.serial() == own.serial);
+            // A serial number is unique only within its CA.
             if is_listed && list.issuer() == own.issuer() {
                 let problem = format!("the certificate is revoked by {}", crl.display());
                 self.reject(State::Revoked, problem);
@@ -124,6 +127,7 @@ impl Summary {
         self.problem = Some(problem);
     }
 
+    /// Fills in the fields from the files. After an error, the fields read so far are kept.
     fn describe(&mut self, dir: &Path) -> Result<()> {
         let chain = Der::read_authorities(&dir.join(CERT))?.authorities;
         let (_, own) = parse_x509_certificate(&chain[0])?;

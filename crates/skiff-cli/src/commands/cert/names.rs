@@ -41,6 +41,8 @@ fn list(text: &str, check: fn(&str) -> Result<(), String>) -> Result<List, Strin
 
 /// Checks that `name` is usable as the name of a holder's directory.
 pub(super) fn check_holder(name: &str) -> Result<(), String> {
+    // `escape_debug` finds the invisible characters below, but also escapes quotation marks, which
+    // are allowed.
     let unquoted = name.replace(['\'', '"'], "_");
     let problem = if name.is_empty() || name.len() > MAX_NAME_BYTES {
         &format!("it must have 1 to {MAX_NAME_BYTES} bytes")

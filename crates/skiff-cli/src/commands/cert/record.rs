@@ -113,6 +113,8 @@ impl Record {
     /// The latest certificate of each holder, in order of their names.
     pub(super) fn holders(&self) -> Vec<&Issued> {
         let mut latest: Vec<_> = self.issued.iter().rev().collect();
+        // The sort is stable, so each name's newest certificate stays first and survives the
+        // deduplication.
         latest.sort_by_key(|issued| &issued.holder.name);
         latest.dedup_by_key(|issued| &issued.holder.name);
         latest
@@ -124,6 +126,7 @@ impl Record {
     }
 
     fn parse(text: &str) -> Result<Self> {
+        // Check the version before the fields, so that a newer record is not reported as malformed.
         let json: serde_json::Value = serde_json::from_str(text)?;
         let version = &json["version"];
         ensure!(version == VERSION, "its version is {version}, but this program reads {VERSION}");

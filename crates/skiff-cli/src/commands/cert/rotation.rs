@@ -1,5 +1,12 @@
-//! `skiff cert rotate-ca`: replaces the CA in three steps. Repeating the latest step only prints
-//! its instructions again.
+//! `skiff cert rotate-ca`: replaces the CA in three steps. Repeating `trust` or `reissue` only
+//! prints its instructions again.
+//!
+//! Holders receive their files at different times, and must accept each other throughout. So the
+//! operator distributes the files after each step:
+//!
+//! 1. `trust` adds the new CA to every `ca.crt`. All certificates are still from the old CA.
+//! 2. `reissue` gives every holder a certificate from the new CA, which all holders now trust.
+//! 3. `drop` removes the old CA, which no holder needs any more.
 
 use super::{
     args::{DEFAULT_CA_LIFETIME, RotateCa, Step},

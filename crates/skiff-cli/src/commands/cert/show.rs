@@ -116,6 +116,8 @@ fn summarise(root: &Path, record: &Record, issued: &Issued) -> Summary {
     summary.name = Some(holder.name.clone());
     summary.role = Some(holder.role.as_str());
     let is_other = summary.certificate.as_ref().is_some_and(|own| own.serial != hex(serial));
+    // A revoked holder, or a directory that was moved to its host, is normal and must not fail the
+    // command.
     if issued.revoked_at.is_some() {
         summary.state = State::Revoked;
         summary.problem = None;
@@ -135,6 +137,7 @@ fn summarise(root: &Path, record: &Record, issued: &Issued) -> Summary {
     summary
 }
 
+/// Describes a certificate from the record alone.
 fn recorded(record: &Record, issued: &Issued) -> CertificateStatus {
     let Issued { holder, ca, .. } = issued;
     let identity = skiff::tls::Identity::new(&record.cluster, holder.role, &holder.name);

@@ -3,6 +3,21 @@
 //! A change has three stages: write the new keys and certificates to `ca/staged`, replace the
 //! record, and update the holders' directories. Replacing the record commits the change. The next
 //! command discards a change that was interrupted before that point, and completes any other.
+//!
+//! A command changes many files, which cannot be replaced together. Without a commit point, a crash
+//! could leave a holder with a certificate that the record lacks, and that could never be revoked.
+//!
+//! ```text
+//! ROOT/ca/record.json   every certificate ever issued, and the unfinished command
+//! ROOT/ca/ca-ID.key     the private key of each trusted CA
+//! ROOT/ca/staged/       the new keys and certificates of a change
+//! ROOT/NAME/            a holder's tls.key, tls.crt, ca.crt and crl.pem
+//! ```
+//!
+//! For example, suppose that `skiff cert renew certs a` is killed after it has replaced
+//! `a/tls.key`, but not `a/tls.crt`. The record names the command as unfinished, so the next
+//! `Tree::open` copies both files from `ca/staged`. If the operator has repeated the same command,
+//! `is_resumed` keeps it from issuing a second certificate.
 
 use std::{
     fs::File,
@@ -66,6 +81,7 @@ impl Tree {
         let record = Record::new(cluster.to_owned(), authority.ca.clone());
         let mut tree = Self::new(root, record, command, lock);
         tree.stage_key(authority);
+        // Check again under the lock: a concurrent `init` may have committed meanwhile.
         Ok(Self::is_vacant(root).then_some(tree))
     }
 
@@ -147,11 +163,13 @@ impl Tree {
 
     pub(super) fn commit(&mut self) -> Result<()> {
         let staging = self.ca_file(STAGED);
+        // Discard the keys of a command that was interrupted before its commit.
         files::remove(&staging)?;
         files::create_dir(&staging)?;
         for (name, text) in self.staged.drain(..) {
             files::write(&staging.join(name), &text)?;
         }
+        // Saving the record is the commit point, so all staged files must be durable by now.
         self.record.unfinished = Some(self.command.clone());
         self.record.save(&self.ca_file(RECORD))?;
         self.complete()
@@ -176,11 +194,13 @@ impl Tree {
         Self { root, record, command, is_resumed: false, staged: Vec::new(), _lock: lock }
     }
 
+    /// Applies a committed change to the directories, and records that it is finished.
     fn complete(&mut self) -> Result<()> {
         self.update_directories()
             .context("the change is incomplete (fix the cause and run the command again)")?;
         self.record.unfinished = None;
         self.record.save(&self.ca_file(RECORD))?;
+        // The staged files go last, because a rerun needs them while the record says unfinished.
         files::remove(&self.ca_file(STAGED))
     }
 
@@ -196,6 +216,7 @@ impl Tree {
         for issued in self.record.active() {
             let dir = self.holder_dir(&issued.holder.name);
             let staged = staging.join(hex(&issued.serial));
+            // Only a holder that this change issued a certificate to has staged files.
             if files::exists(&staged.with_extension("key")) {
                 self.archive_predecessor(issued)?;
                 files::create_dir(&dir)?;
@@ -234,6 +255,8 @@ impl Tree {
     fn write_trust(&self, dir: &Path) -> Result<()> {
         let bundle = self.record.bundle();
         let mut contents = [(CA, Some(&bundle)), (CRL, self.record.crl.as_ref())];
+        // A new CA's list must be in place before that CA is trusted. The last step of a rotation
+        // needs the other order: the old CA must go before its list does.
         if self.record.rotation.is_some() {
             contents.reverse();
         }

@@ -46,6 +46,8 @@ impl AddressArgs {
 impl Addresses {
     /// Fails if peers cannot dial the node.
     pub(crate) fn check_reachable(&self) -> Result<(), Failure> {
+        // Parsing is stricter than `Address::listen`, which also accepts a wildcard address or port
+        // 0.
         self.advertised().as_str().parse::<Address>().map(drop).map_err(|error| {
             Failure::usage(format!("--listen: {error}, or add --advertise HOST:PORT"))
         })
@@ -94,6 +96,7 @@ impl TlsArgs {
             return Ok(Some(NodeCertificate { dir: dir.to_owned(), identity }));
         }
         let problem = format!("{} holds a client certificate ({})", dir.display(), identity.role);
+        // A value that differs from the variable was given for this command, so it is a mistake.
         if env::var_os(TLS_VARIABLE) != self.tls {
             return Err(Failure::usage(format!("{problem}; give --tls the node's certificate")));
         }
@@ -129,6 +132,7 @@ impl Names {
     }
 }
 
+/// The name from the flag or else from the certificate. Fails if the two disagree.
 fn name(
     flag: &str,
     given: Option<&str>,

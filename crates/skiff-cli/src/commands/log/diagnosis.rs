@@ -1,4 +1,17 @@
 //! Predicts what a node would do if started on a data directory.
+//!
+//! An operator with a corrupt directory needs to know whether starting the node is safe, and cannot
+//! find out by trying: a start truncates a torn tail and may quarantine files. `Diagnosis` reads
+//! the directory without locking or changing it, and answers two separate questions:
+//!
+//! - `check`: is the data intact? This decides the exit code.
+//! - `start`: what would the node do? This decides the advice. It repeats the decisions of the
+//!   library's startup, so the two must be changed together.
+//!
+//! The answers are independent. For example, a log with a gap fails `check`. If the membership has
+//! other voters, `start` predicts `Repair`, and the advice is to start the node. For a sole voter
+//! it predicts `Refuse`, because no member can supply the entries. The directory of a removed node
+//! passes `check`, but that node refuses to start.
 
 use std::{
     fs, io,
@@ -106,6 +119,8 @@ impl Diagnosis {
         else {
             return;
         };
+        // Only a member starts from these files, and they can be checked only against a usable
+        // snapshot.
         if identity.standing != Standing::Member || self.check_snapshot().is_err() {
             return;
         }
@@ -130,6 +145,7 @@ impl Diagnosis {
 
     /// Whether no node has ever run on this directory.
     pub(super) fn is_new(&self) -> bool {
+        // An unreadable identity may belong to a node that has run.
         let is_unused = match self.inspection.identity() {
             Ok(identity) => identity.is_none_or(|identity| identity.boot == 0),
             Err(_) => false,
@@ -154,6 +170,8 @@ impl Diagnosis {
             return Err(Failure::corrupt(format!("{dir} is corrupt, {damaged}{more}: {advice}")));
         }
         let identity = self.inspection.identity().ok().flatten();
+        // A group's copy ends before its first gap, so the copy's log looks intact. Only its
+        // standing shows the loss.
         if self.host.is_some() && identity.is_some_and(|it| it.standing == Standing::Lost) {
             return Err(Failure::corrupt(PARTIAL_GROUP));
         }
@@ -182,6 +200,7 @@ impl Diagnosis {
                 found.recovered.memberships.last().map(|(_, membership)| membership)
             });
         let snapshot = self.snapshots.last().and_then(|(_, meta)| meta.as_ref().ok());
+        // Compaction may have removed every membership entry from the log.
         let membership = logged.or_else(|| snapshot.map(|meta| &meta.membership));
         let Some(membership) = membership else { return Vec::new() };
         let me = match self.inspection.identity() {
@@ -221,6 +240,8 @@ impl Diagnosis {
         }
         let checked = self.examined.as_ref().map(drop).map_err(Clone::clone);
         if let Err(error) = checked.and_then(|()| self.check_snapshot()) {
+            // Rejoining needs other voters to supply the state. An error other than corruption,
+            // such as a failed read, is no reason to abandon the data.
             if error.is_damage() && !self.other_voters().is_empty() {
                 return Startup::Rejoin { reason: error.to_string() };
             }
@@ -398,6 +419,8 @@ fn inspect_dir(dir: &Path) -> Result<Inspection, Failure> {
     }
 }
 
+/// Reads the log. The outer error means that the directory is inaccessible, and the inner one that
+/// its log would not open.
 fn examine(dir: &Path) -> Result<(Inspection, Result<Examined, StoreError>), Failure> {
     let inspection = inspect_dir(dir)?;
     let examined = inspection.check();

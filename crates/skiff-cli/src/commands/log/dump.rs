@@ -41,6 +41,8 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
     });
     errors.extend(walked.err().map(Failure::store));
     if errors.is_empty() {
+        // Every record may be readable although data is missing, such as the snapshot before the
+        // log.
         return diagnosis.check();
     }
     let is_corrupt = errors.iter().any(|failure| failure.exit == Exit::Corrupt);

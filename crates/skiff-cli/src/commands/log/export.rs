@@ -42,6 +42,8 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
         ));
     }
     match diagnosis.check() {
+        // The export reads the log again, so it can fail on entries that the diagnosis found
+        // intact.
         Ok(()) if missing > 0 => Err(Failure::corrupt(
             "the export is incomplete because some entries are unreadable; check the disk and \
              retry",

@@ -113,6 +113,7 @@ pub(super) fn check_newest_snapshot(
 impl Member<'_> {
     pub(super) fn check(&self) -> Findings {
         let mut remarks = Vec::new();
+        // The checks are in order of severity, and the first problem ends them.
         let checked = self
             .check_readable()
             .and_then(|()| self.check_machine(&mut remarks))

@@ -83,6 +83,7 @@ impl Report {
         Ok(report)
     }
 
+    /// The number of groups with a problem. A group with both gaps and unusable files counts once.
     fn affected(&self) -> usize {
         let only_gaps = self.repair.iter().filter(|group| !self.corrupt.contains_key(group));
         only_gaps.count() + self.rejoin.len() + self.corrupt.len()
@@ -142,6 +143,8 @@ fn check_files(dir: &Path, log: &Recovered, is_in_use: bool, began: SystemTime) 
     let inspection = match inspect(dir) {
         Ok(inspection) => inspection,
         Err(error) => {
+            // A member's missing directory is lost data. Any other error may be a matter of
+            // permissions.
             let is_corruption = matches!(dir.try_exists(), Ok(false));
             return failed(Problem { is_corruption, ..Problem::of_store(&error) });
         }

@@ -29,6 +29,8 @@ pub(super) fn read<R: Read, T>(
             .map(|sessions| sessions.len()),
     };
     let found = sessions.map(|sessions| (sessions, state(&mut content)));
+    // Read whatever `state` left, because the checksum is verified only at the end. A checksum
+    // error takes precedence over the decoded result.
     loop {
         match content.end.take() {
             Some(result) => return result.map(|()| found),

@@ -55,6 +55,7 @@ pub(super) fn run(args: &Export) -> Result<(), Failure> {
 }
 
 fn export(args: &Export, input: Input, is_interrupted: &dyn Fn() -> bool) -> Result<(), Failure> {
+    // Create the file first, so that a bad destination fails before the long load.
     let temporary = create(args)?;
     let store = load(input, args.quiet, is_interrupted)?;
     let progress = Progress::start("preparing", args.quiet);
@@ -79,6 +80,7 @@ fn export(args: &Export, input: Input, is_interrupted: &dyn Fn() -> bool) -> Res
     };
     match (args.quiet, is_stdout) {
         (true, _) => {}
+        // Stdout carries the snapshot, which the result would corrupt.
         (false, true) => output::note(result),
         (false, false) => output::line(result),
     }
@@ -101,8 +103,10 @@ fn create(Export { file, force, .. }: &Export) -> Result<Option<NamedTempFile>, 
     Err(Failure::usage(format_args!("{} {problem}", file.display())))
 }
 
+/// Durably gives the complete file its final name.
 fn place(temporary: NamedTempFile, Export { file, force, .. }: &Export) -> io::Result<()> {
     temporary.as_file().sync_all()?;
+    // Another process may have created the target since `create` checked it.
     if *force { temporary.persist(file) } else { temporary.persist_noclobber(file) }?;
     FileDisk::new(directory(file)?).sync_dir()
 }

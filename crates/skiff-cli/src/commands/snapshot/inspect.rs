@@ -26,12 +26,14 @@ pub(super) fn run(path: &Path, json: bool) -> Result<(), Failure> {
     if errors.is_empty() {
         return Ok(());
     }
+    // Corruption in any file decides the exit code, whatever else failed.
     let has = |exit: &Exit| errors.iter().any(|error| error.exit == *exit);
     let exit = [Exit::Corrupt, Exit::Usage].into_iter().find(has).unwrap_or(Exit::Failed);
     let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
     Err(Failure::new(exit, messages.join("; ")))
 }
 
+/// Whether `Input::open` refused a terminal, which is a usage error.
 fn is_terminal_input(error: &StoreError) -> bool {
     matches!(error, StoreError::Io { source, .. } if source.kind() == ErrorKind::InvalidInput)
 }
