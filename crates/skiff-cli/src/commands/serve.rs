@@ -240,7 +240,7 @@ async fn run_node<M: Snapshots>(
         drop(request_drain);
         let _closed = drained.await;
     };
-    // With `--bootstrap`, a node whose data was quarantined would create a second cluster.
+    // The library ignores `--rejoin` with `--bootstrap`, so a restart would only fail.
     let may_rejoin = args.rejoin && !args.bootstrap;
     let (restart, ()) = tokio::try_join!(supervise(&node, may_rejoin, shutdown, drain), served)?;
     Ok(restart)
