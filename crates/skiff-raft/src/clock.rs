@@ -79,16 +79,21 @@ const fn system_nanos() -> Option<u64> {
 }
 
 /// Finds out whether the current runtime's clock is paused.
-pub(crate) struct PauseProbe(Instant, std::time::Instant);
+pub(crate) struct PauseProbe {
+    /// The start of the probe on the runtime's clock.
+    runtime_start: Instant,
+    /// The start of the probe in real time.
+    real_start: std::time::Instant,
+}
 
 impl PauseProbe {
     pub(crate) fn start() -> Self {
-        Self(Instant::now(), std::time::Instant::now())
+        Self { runtime_start: Instant::now(), real_start: std::time::Instant::now() }
     }
 
     /// Whether real time has passed since the start, but none on the runtime's clock.
     pub(crate) fn is_paused(&self) -> bool {
-        !self.1.elapsed().is_zero() && self.0.elapsed().is_zero()
+        !self.real_start.elapsed().is_zero() && self.runtime_start.elapsed().is_zero()
     }
 }
 

@@ -11,9 +11,17 @@ use skiff_replica::InstanceId;
 pub(super) struct Instances {
     /// The group's number, if the cluster is a group on hosts.
     group: Option<u64>,
-    /// The first instance met, and the address of its node.
-    first: OnceLock<(InstanceId, String)>,
+    first: OnceLock<FirstInstance>,
     met_other: AtomicBool,
+}
+
+/// The first instance that the client met.
+#[derive(Clone, Default)]
+struct FirstInstance {
+    /// The ID with which later instances are compared.
+    id: InstanceId,
+    /// The address of the node that reported the instance.
+    address: String,
 }
 
 impl Instances {
@@ -22,7 +30,7 @@ impl Instances {
     }
 
     pub(super) fn first(&self) -> Option<InstanceId> {
-        self.first.get().map(|(instance, _)| *instance)
+        self.first.get().map(|first| first.id)
     }
 
     pub(super) fn has_met_other(&self) -> bool {
@@ -31,13 +39,16 @@ impl Instances {
 
     /// Records a node's instance. Returns whether it differs from the first.
     pub(super) fn is_other(&self, instance: InstanceId, address: &str) -> bool {
-        let is_other = self.first.get_or_init(|| (instance, address.to_owned())).0 != instance;
+        let first =
+            self.first.get_or_init(|| FirstInstance { id: instance, address: address.to_owned() });
+        let is_other = first.id != instance;
         self.met_other.fetch_or(is_other, Ordering::Relaxed);
         is_other
     }
 
     pub(super) fn describe_conflict(&self, other: InstanceId, address: &str) -> String {
-        let (first, at) = self.first.get().cloned().unwrap_or_default();
+        let FirstInstance { id: first, address: at } =
+            self.first.get().cloned().unwrap_or_default();
         if let Some(group) = self.group {
             return format!(
                 "this client met two instances of group {group}, with separate data: instance \

@@ -57,16 +57,24 @@ impl Caller {
     }
 }
 
+/// A local caller whose entry is in a batch for the state machine.
+pub(crate) struct BatchWaiter {
+    /// Identifies the caller's request.
+    pub(crate) token: Token,
+    /// The channel for the response.
+    pub(crate) caller: Caller,
+}
+
 /// The local callers of a batch, in log order. That can differ from token order, because some
 /// requests wait for a leader. The driver shares the list, so that it can time a caller out while
 /// the batch is being applied.
-pub(crate) type BatchWaiters = Arc<Mutex<Vec<(Token, Caller)>>>;
+pub(crate) type BatchWaiters = Arc<Mutex<Vec<BatchWaiter>>>;
 
 /// Removes a caller from a batch, if it is in it.
 pub(crate) fn remove_waiter(callers: &BatchWaiters, token: Token) -> Option<Caller> {
     let mut callers = callers.lock().unwrap_or_else(PoisonError::into_inner);
-    let at = callers.iter().position(|(one, _)| *one == token)?;
-    Some(callers.remove(at).1)
+    let at = callers.iter().position(|one| one.token == token)?;
+    Some(callers.remove(at).caller)
 }
 
 /// Cancels a request when its caller drops the reply channel.
@@ -169,13 +177,18 @@ impl Callers {
         let mut callers = Vec::with_capacity(oldest.len());
         for (slot, (_, token)) in self.queue.drain(..oldest.len()).zip(oldest) {
             self.waiting -= usize::from(slot.is_some());
-            callers.extend(slot.map(|caller| (*token, caller)));
+            callers.extend(slot.map(|caller| BatchWaiter { token: *token, caller }));
         }
         self.first += oldest.len() as u64;
         self.shrink();
         // The rest are looked up one by one. A remote request has no caller here.
-        let others = others.iter().filter(|(_, token)| !is_remote(*token));
-        callers.extend(others.filter_map(|(_, token)| Some((*token, self.remove(*token)?))));
+        for &(_, token) in others {
+            if !is_remote(token)
+                && let Some(caller) = self.remove(token)
+            {
+                callers.push(BatchWaiter { token, caller });
+            }
+        }
         (!callers.is_empty()).then(|| Arc::new(Mutex::new(callers)))
     }
 
@@ -239,7 +252,8 @@ mod tests {
     #[test]
     fn batch_waiters_are_found_regardless_of_insertion_order() {
         let tokens = [5, 1, 2, 4, 3].map(Token);
-        let callers = tokens.map(|token| (token, Caller::Session(channel().0)));
+        let callers =
+            tokens.map(|token| BatchWaiter { token, caller: Caller::Session(channel().0) });
         let callers: BatchWaiters = Arc::new(Mutex::new(Vec::from(callers)));
         for token in tokens {
             assert!(remove_waiter(&callers, token).is_some(), "{token}");

@@ -122,7 +122,7 @@ impl Driver {
             Request::Admin { request, timeout, reply } => {
                 self.request(Caller::Admin(reply), *request, timeout);
             }
-            Request::Entries { range, reply } => self.storage.read_entries(range, reply),
+            Request::Entries { from, to, reply } => self.storage.read_entries(from, to, reply),
             Request::History { index, reply } => {
                 let log = self.machine.applied_log();
                 let store = self.storage.feed();

@@ -98,12 +98,12 @@ impl Driver {
                 self.on_disk(|log| Some(Input::Reloaded { result: log.load().map_err(Into::into) }))
             }
             Job::Load { load, from, to, bytes_max } => {
-                self.storage.load(load, (from, to), bytes_max, node_span(&self.replica))
+                self.storage.load(load, from, to, bytes_max, node_span(&self.replica))
             }
             Job::KeepPiece(chunk) => self.storage.store_chunk(chunk),
             Job::ForgetPieces => self.storage.discard_chunks(),
             Job::ReadPiece { transfer, position, offset, bytes_max } => {
-                self.storage.read_chunk(transfer, (position, offset), bytes_max, task.is_stream);
+                self.storage.read_chunk(transfer, position, offset, bytes_max, task.is_stream);
             }
 
             Job::Apply(apply) => {

@@ -41,7 +41,7 @@ use self::{
     file_check::FileCheck,
     queries::DeferredQueries,
     source::DeferredOpen,
-    task::{MachineHandle, MachineTask, OwnThread},
+    task::{MachineHandle, MachineTask, OwnThread, QueuedWork},
 };
 pub(super) use self::{
     erased::{Committed, Machine},
@@ -62,7 +62,7 @@ use super::{
     wakeups::{Relay, Wakeups},
 };
 use crate::{
-    clock::{Clock, Hold, nanos},
+    clock::{Clock, nanos},
     error::NodeError,
     host::pool::Pool,
     interrupt::Interrupt,
@@ -171,9 +171,17 @@ impl Drop for Teardown {
     }
 }
 
+/// A batch that is queued or being applied.
+struct BatchInFlight {
+    /// The index of its last entry.
+    last: Index,
+    /// Its local callers; `None` if it has none.
+    callers: Option<BatchWaiters>,
+}
+
 /// The queue of the state machine's task, and the means to end that task.
 pub(crate) struct MachineLane {
-    work: mpsc::UnboundedSender<(Work, Option<Hold>)>,
+    work: mpsc::UnboundedSender<QueuedWork>,
     teardown: Teardown,
     /// Present if the state machine has its own thread. Dropped after the fields that end it.
     thread: Option<ExitWait>,
@@ -182,8 +190,8 @@ pub(crate) struct MachineLane {
     /// Opens a deferred state machine, once the node's old files are quarantined.
     opener: Option<oneshot::Sender<Vec<String>>>,
     files: Arc<FileCheck>,
-    /// The last index and the local callers of each batch in flight.
-    batches: VecDeque<(Index, Option<BatchWaiters>)>,
+    /// The batches in flight, oldest first.
+    batches: VecDeque<BatchInFlight>,
     /// When the current batch began; `None` once it has been reported as slow.
     busy_since: Option<Instant>,
     /// When the state machine last finished a batch, or received one while idle.
@@ -325,14 +333,14 @@ impl MachineLane {
     /// Queues a job. If it runs on another thread, it holds a paused clock until it is done.
     pub(super) fn submit(&self, work: Work, now: Instant) {
         let hold = self.thread.as_ref().and_then(|_| self.clock.hold(now));
-        let _ended = self.work.send((work, hold));
+        let _ended = self.work.send(QueuedWork { work, hold });
     }
 
     /// Has a durable state machine check that its files are in place. Nothing waits for the result,
     /// so this does not hold a paused clock.
     pub(super) fn check_files(&self) {
         if self.teardown.is_durable && self.files.request() {
-            let _ended = self.work.send((Work::CheckFiles, None));
+            let _ended = self.work.send(QueuedWork { work: Work::CheckFiles, hold: None });
         }
     }
 
@@ -344,14 +352,14 @@ impl MachineLane {
                 self.busy_since = Some(now);
                 self.progressed_at = now;
             }
-            self.batches.push_back((last.index, callers.clone()));
+            self.batches.push_back(BatchInFlight { last: last.index, callers: callers.clone() });
         }
         self.submit(Work::Apply { apply, callers }, now);
     }
 
     /// Records that all entries up to `index` are applied.
     pub(super) fn applied(&mut self, index: Index, now: Instant) {
-        let done = self.batches.partition_point(|(last, _)| *last <= index);
+        let done = self.batches.partition_point(|batch| batch.last <= index);
         self.batches.drain(..done);
         self.busy_since = Some(now);
         self.progressed_at = now;
@@ -365,7 +373,7 @@ impl MachineLane {
     /// Fails a caller whose batch is still in flight.
     pub(super) fn refuse(&self, token: Token, reason: Refused) {
         if let Some(waiter) =
-            self.batches.iter().find_map(|(_, callers)| remove_waiter(callers.as_ref()?, token))
+            self.batches.iter().find_map(|batch| remove_waiter(batch.callers.as_ref()?, token))
         {
             waiter.refuse(reason);
         }
@@ -374,8 +382,8 @@ impl MachineLane {
     /// Returns the last submitted index if the current batch has taken longer than `limit`. Reports
     /// each batch once.
     pub(super) fn check_slow(&mut self, now: Instant, limit: Duration) -> Option<Index> {
-        let (last, _) = self.batches.back()?;
-        self.busy_since.take_if(|since| now.since(*since) > nanos(limit)).map(|_| *last)
+        let last = self.batches.back()?.last;
+        self.busy_since.take_if(|since| now.since(*since) > nanos(limit)).map(|_| last)
     }
 
     /// Ends the task's queue at once. The returned future waits for the task. That includes a
@@ -429,7 +437,7 @@ mod tests {
 
     use super::*;
     use crate::driver::{
-        callers::Caller,
+        callers::{BatchWaiter, Caller},
         reply::{channel, tests::poll},
     };
 
@@ -450,7 +458,10 @@ mod tests {
             },
             opener: None,
             files: Arc::default(),
-            batches: VecDeque::from([(Index(3), None), (Index(5), Some(callers))]),
+            batches: VecDeque::from([
+                BatchInFlight { last: Index(3), callers: None },
+                BatchInFlight { last: Index(5), callers: Some(callers) },
+            ]),
             busy_since: Some(Instant(0)),
             progressed_at: Instant(0),
         }
@@ -472,7 +483,8 @@ mod tests {
     #[tokio::test]
     async fn a_caller_can_be_refused_while_its_batch_is_in_flight() {
         let (reply, mut answer) = channel();
-        let lane = lane(Arc::new(Mutex::new(vec![(Token(9), Caller::Session(reply))])));
+        let waiter = BatchWaiter { token: Token(9), caller: Caller::Session(reply) };
+        let lane = lane(Arc::new(Mutex::new(vec![waiter])));
         lane.refuse(Token(8), Refused::ResponseLost);
         assert!(poll(&mut answer).is_pending());
         lane.refuse(Token(9), Refused::ResponseLost);

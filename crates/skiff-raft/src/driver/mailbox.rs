@@ -88,9 +88,12 @@ pub(crate) enum Request {
         timeout: Duration,
         reply: AdminReply,
     },
-    /// Reads applied entries, from the first index of the range on.
+    /// Reads applied entries, from the start of the range `from..to` on.
     Entries {
-        range: (Index, Index),
+        /// The index of the first entry to read.
+        from: Index,
+        /// The exclusive end of the range.
+        to: Index,
         reply: EntriesReply,
     },
     /// Reads the stored history for a feed.
@@ -314,6 +317,15 @@ pub(crate) struct Receiver {
     handled: usize,
 }
 
+/// A driver that waits for its mailbox.
+#[derive(Clone, Copy)]
+pub(crate) struct Waiter<'a> {
+    /// Wakes the driver's task.
+    waker: &'a Waker,
+    /// Whether an applied batch also wakes the driver.
+    awaits_apply: bool,
+}
+
 impl Receiver {
     /// Whether the only news, if any, are connections that went up or down.
     pub(crate) fn has_only_link_changes(&self) -> bool {
@@ -379,7 +391,7 @@ impl Receiver {
         }
         let mut has_yielded = false;
         poll_fn(|context| {
-            self.take(Some((context.waker(), awaits_apply)));
+            self.take(Some(Waiter { waker: context.waker(), awaits_apply }));
             match (self.is_empty(), mem::replace(&mut has_yielded, true)) {
                 (true, _) => {}
                 // Items that are found on the first poll are returned on the second, so that the
@@ -392,18 +404,17 @@ impl Receiver {
         .await;
     }
 
-    /// Takes all that was sent. If there is nothing, the next sender wakes the waiter, whose flag
-    /// says whether an applied batch does.
-    pub(crate) fn take(&mut self, waiter: Option<(&Waker, bool)>) {
+    /// Takes all that was sent. If there is nothing, the next sender wakes the waiter.
+    pub(crate) fn take(&mut self, waiter: Option<Waiter<'_>>) {
         let mut queues = self.mailbox.queues();
         // A request counts against the limit until it is handled, and not only until it is taken.
         queues.bytes -= mem::take(&mut self.handled);
         transfer(&mut queues.messages, &mut self.messages);
         transfer(&mut queues.requests, &mut self.requests);
         transfer(&mut queues.commands, &mut self.commands);
-        let (waker, awaits_apply) = waiter.filter(|_| self.is_empty()).unzip();
-        queues.driver = waker.cloned();
-        queues.awaits_apply = awaits_apply == Some(true);
+        let waiter = waiter.filter(|_| self.is_empty());
+        queues.driver = waiter.map(|waiter| waiter.waker.clone());
+        queues.awaits_apply = waiter.is_some_and(|waiter| waiter.awaits_apply);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -472,7 +483,8 @@ mod tests {
     fn a_batch_wakes_the_driver_once() {
         let (mailbox, mut receiver) = Mailbox::new(1 << 20);
         let count = Arc::new(Count::default());
-        receiver.take(Some((&Arc::clone(&count).into(), false)));
+        let waker = Waker::from(Arc::clone(&count));
+        receiver.take(Some(Waiter { waker: &waker, awaits_apply: false }));
         (0..100).for_each(|_| send(&mailbox, 1).unwrap());
         mailbox.input(Input::Timeout);
         receiver.take(None);
@@ -485,7 +497,8 @@ mod tests {
         for awaits_apply in [false, true] {
             let (mailbox, mut receiver) = Mailbox::new(1);
             let count = Arc::new(Count::default());
-            receiver.take(Some((&Arc::clone(&count).into(), awaits_apply)));
+            let waker = Waker::from(Arc::clone(&count));
+            receiver.take(Some(Waiter { waker: &waker, awaits_apply }));
             (1..=2).for_each(|index| mailbox.applied(Index(index)));
             mailbox.put_all(&mut Vec::new());
             assert_eq!(count.get() == 1, awaits_apply);

@@ -36,7 +36,7 @@ use tracing::{Span, debug, warn};
 
 pub(crate) use self::intake::{ClientMessage, Intake};
 use self::{
-    backlog::{Backlog, size_of},
+    backlog::{Backlog, Lane, size_of},
     client_queues::{ClientQueues, Decision},
     forwarding::Forwarding,
     intake::LinkIntake,
@@ -199,7 +199,7 @@ impl Network {
 
     /// Hands an envelope to its connection, or else to the backlog, and enforces the memory limits.
     fn enqueue(&mut self, link: LinkId, envelope: Envelope, now: Instant, node: &impl LocalNode) {
-        let lane = (link, envelope.is_bulk());
+        let lane = Lane { link, is_bulk: envelope.is_bulk() };
         // A request or a response must not overtake those in the backlog. Raft's messages may.
         let must_wait = is_sent_once(&envelope) && self.backlog.has(lane);
         let unsent = if must_wait { Some(envelope) } else { self.try_send(link, envelope, node) };
@@ -296,7 +296,7 @@ impl Network {
                 {
                     continue;
                 }
-                if let Some(envelope) = self.try_send(lane.0, envelope, node) {
+                if let Some(envelope) = self.try_send(lane.link, envelope, node) {
                     self.backlog.push_front(lane, envelope);
                     break;
                 }

@@ -101,8 +101,13 @@ impl Publisher {
                 || facts.expected_from != self.published.expected_from
             {
                 let identity = replica.identity();
-                let owner = (identity.instance.unwrap_or_default(), identity.node);
-                self.applied.history.record_log(owner, facts.first, facts.expected_from);
+                let instance = identity.instance.unwrap_or_default();
+                self.applied.history.record_log(
+                    instance,
+                    identity.node,
+                    facts.first,
+                    facts.expected_from,
+                );
                 self.applied.notify();
             }
             self.store(facts);

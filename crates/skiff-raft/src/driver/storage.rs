@@ -258,14 +258,14 @@ impl Storage {
         })
     }
 
-    /// Reads entries for the replica in the background, and reports them as `Input::Loaded`.
-    pub(super) fn load(&self, load: LoadId, range: (Index, Index), bytes_max: usize, span: Span) {
+    /// Reads entries in `from..to` for the replica in the background, and reports them as
+    /// `Input::Loaded`.
+    pub(super) fn load(&self, load: LoadId, from: Index, to: Index, bytes_max: usize, span: Span) {
         let reader = self.reader();
         let mailbox = self.mailbox.clone();
-        let from = range.0;
         let bytes_max = bytes_max.min(LOAD_BYTES);
         self.workers.spawn(async move {
-            let result = loading::load(reader, range, bytes_max, || !mailbox.is_closed()).await;
+            let result = loading::load(reader, from, to, bytes_max, || !mailbox.is_closed()).await;
             let result = result.map_err(|error| {
                 warn!(target: "skiff::driver", parent: &span, %error, %from,
                     "cannot read log entries");
@@ -278,13 +278,14 @@ impl Storage {
         });
     }
 
-    /// Reads entries for a feed. The task holds the reader, so a feed that is not polled cannot keep
-    /// the store open.
-    pub(super) fn read_entries(&self, range: (Index, Index), reply: EntriesReply) {
+    /// Reads entries in `from..to` for a feed. The task holds the reader, so a feed that is not
+    /// polled cannot keep the store open.
+    pub(super) fn read_entries(&self, from: Index, to: Index, reply: EntriesReply) {
         let reader = self.reader();
         let mailbox = self.mailbox.clone();
         self.workers.spawn(async move {
-            let entries = loading::load(reader, range, FEED_BYTES, || !mailbox.is_closed()).await;
+            let entries =
+                loading::load(reader, from, to, FEED_BYTES, || !mailbox.is_closed()).await;
             if let Some(fault) = entries.as_ref().err().and_then(checks::read_error) {
                 mailbox.notify(Notice::DataFault(fault));
             }
@@ -305,7 +306,8 @@ impl Storage {
     pub(super) fn read_chunk(
         &self,
         transfer: u64,
-        (position, offset): (Position, u64),
+        position: Position,
+        offset: u64,
         bytes_max: usize,
         is_stream: bool,
     ) {

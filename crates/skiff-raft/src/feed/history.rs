@@ -108,7 +108,8 @@ impl History {
     /// Records the start of the log, before the store drops anything below it.
     pub(crate) fn record_log(
         &self,
-        (instance, node): Owner,
+        instance: InstanceId,
+        node: NodeId,
         first: Index,
         expected_from: Option<Index>,
     ) {
@@ -333,7 +334,7 @@ impl History {
 
 impl State {
     const fn owner(&self) -> Owner {
-        (self.bounds.instance, self.node)
+        Owner { instance: self.bounds.instance, node: self.node }
     }
 
     fn bytes(&self) -> u64 {

@@ -215,7 +215,7 @@ impl Reader {
         if next >= first {
             let (reply, entries) = oneshot::channel();
             let _ended =
-                self.mailbox.request(Request::Entries { range: (next, last.next()), reply });
+                self.mailbox.request(Request::Entries { from: next, to: last.next(), reply });
             self.reading_entries = Some(entries);
             return Ok(None);
         }

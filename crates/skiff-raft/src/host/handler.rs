@@ -10,7 +10,7 @@ use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use super::{
     hosting::Hosting,
-    mux::{HostHandler, answer},
+    mux::{HostHandler, answer, refusal},
 };
 
 /// The most status requests that are served at once. Each visits every group.
@@ -39,14 +39,12 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
             Body::Hello(_) => reply(Body::Channel(Channel::Absent)),
             Body::Request(request) if request.ask == Ask::HostStatus => {
                 let Ok(permit) = Arc::clone(&statuses).try_acquire_owned() else {
-                    return reply(answer(
-                        request.id,
-                        Err(("EBUSY", "too many status requests; retry".into())),
-                    ));
+                    let message = "too many status requests; retry".to_owned();
+                    return reply(refusal(request.id, "EBUSY", message));
                 };
                 spawn_blocking(move || {
                     let json = serde_json::to_vec(&host.status()).unwrap_or_default();
-                    reply(answer(request.id, Ok(json.into())));
+                    reply(answer(request.id, json.into()));
                     drop(permit);
                 });
             }
@@ -54,7 +52,7 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
                 let message = format!(
                     "{address} is a host of groups: name one with `Client::group` or --group"
                 );
-                reply(answer(request.id, Err(("EGROUP", message))));
+                reply(refusal(request.id, "EGROUP", message));
             }
             _ => {}
         }

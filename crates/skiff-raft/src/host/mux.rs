@@ -52,7 +52,7 @@ use skiff_replica::transport::{
     Accepted, Connection, ConnectionError, Local, TlsStatus, Transport, TransportError,
 };
 
-pub(crate) use self::trunk::{HostHandler, answer};
+pub(crate) use self::trunk::{HostHandler, answer, refusal};
 use self::{
     channels::{Listener, Listeners},
     trunk::Trunk,

@@ -43,16 +43,21 @@ impl Turns {
     /// Awaits a future in these batches. It must stay in one task of the runtime.
     pub(crate) async fn run<F: Future + Unpin>(self, mut future: F) -> F::Output {
         let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-        let waker = Waker::from(Arc::new(Batched(task, self.woken)));
+        let waker = Waker::from(Arc::new(Batched { task, woken: self.woken }));
         poll_fn(|_| Pin::new(&mut future).poll(&mut Context::from_waker(&waker))).await
     }
 }
 
 /// A waker that queues the task's own waker for the next batch, instead of waking it at once.
-struct Batched(Waker, mpsc::UnboundedSender<Waker>);
+struct Batched {
+    /// The task's own waker.
+    task: Waker,
+    /// The queue from which the batches are taken.
+    woken: mpsc::UnboundedSender<Waker>,
+}
 
 impl Wake for Batched {
     fn wake(self: Arc<Self>) {
-        let _runtime_has_ended = self.1.send(self.0.clone());
+        let _runtime_has_ended = self.woken.send(self.task.clone());
     }
 }

@@ -142,12 +142,17 @@ pub(crate) enum Scope {
 }
 
 /// Registers series with the labels of their owner.
-struct Owner(String, Scope);
+struct Owner {
+    /// The value of the `node` label.
+    name: String,
+    /// Decides which gauges exist, and whether series have a `group` label.
+    scope: Scope,
+}
 
 impl Owner {
     fn labels(&self, more: &[(&'static str, &str)]) -> Vec<(&'static str, String)> {
-        let mut labels = vec![("node", self.0.clone())];
-        if let Scope::Group(group) = self.1 {
+        let mut labels = vec![("node", self.name.clone())];
+        if let Scope::Group(group) = self.scope {
             labels.push(("group", group.to_string()));
         }
         labels.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
@@ -162,7 +167,7 @@ impl Owner {
         let is_shared = || {
             ["skiff_tls_", "skiff_disk_", "skiff_log_bytes"].iter().any(|it| name.starts_with(it))
         };
-        let exists = self.1 != Scope::Summed && (self.1 != Scope::Host || is_shared());
+        let exists = self.scope != Scope::Summed && (self.scope != Scope::Host || is_shared());
         exists.then(|| metrics::gauge!(name, &self.labels(more)))
     }
 }
@@ -171,14 +176,15 @@ impl Owner {
 pub(crate) struct NodeMetrics {
     node: Owner,
     gauges: BTreeMap<&'static str, Gauge>,
-    states: [(State, Gauge, Counter); 4],
+    states: [StateMetrics; 4],
     peers: BTreeMap<String, BTreeMap<&'static str, Gauge>>,
     conditions: BTreeMap<(String, Impact), Gauge>,
     transport: BTreeMap<&'static str, Counter>,
     leader_changes: Counter,
     election_timeouts: Counter,
-    /// The counter, and what this node has added to it.
-    refused: (Counter, u64),
+    refused: Counter,
+    /// The status's `refused` at the last measurement. The counter receives only the increase.
+    refused_counted: u64,
     storage_faults: Counter,
     divergences: Counter,
     snapshots: Snapshots,
@@ -191,12 +197,47 @@ pub(crate) struct NodeMetrics {
     pub(crate) write: Histogram,
     pub(crate) apply: Histogram,
     replication: Histogram,
-    /// The last index and the start time of each batch that is being replicated.
-    in_flight: VecDeque<(Index, Instant)>,
-    /// The start of the current second, and the total time and number of its commits.
-    commits: (Instant, Duration, u32),
+    /// The batches that are being replicated, oldest first.
+    in_flight: VecDeque<SentBatch>,
+    /// The commits of the current second.
+    commits: Commits,
     /// The mean of the previous second.
     mean_commit: Option<Duration>,
+}
+
+/// The series of one state of a node.
+struct StateMetrics {
+    /// The state that labels both series.
+    state: State,
+    /// 1 while the node is in this state, and otherwise 0.
+    is_current: Gauge,
+    /// Counts the changes to this state.
+    entered: Counter,
+}
+
+/// A batch of entries that is being replicated.
+struct SentBatch {
+    /// The index of its last entry.
+    last: Index,
+    /// When its replication began.
+    since: Instant,
+}
+
+/// The batches that were committed in one measuring period.
+#[derive(Clone, Copy)]
+struct Commits {
+    /// When the period began.
+    began: Instant,
+    /// The sum of the batches' replication times.
+    total: Duration,
+    /// The number of batches.
+    count: u32,
+}
+
+impl Commits {
+    fn starting_now() -> Self {
+        Self { began: Instant::now(), total: Duration::ZERO, count: 0 }
+    }
 }
 
 /// The seconds since an instant, for a histogram. Reads the clock only if there is a recorder.
@@ -275,19 +316,21 @@ impl NodeMetrics {
         if matches!(scope, Scope::Node | Scope::Host) {
             METRICS.iter().for_each(describe);
         }
-        let node = &Owner(label_of(name), scope);
+        let node = &Owner { name: label_of(name), scope };
         let counter = |name| node.counter(name, &[]);
         let histogram = |name: &'static str| metrics::histogram!(name, &node.labels(&[]));
         let plain = METRICS.iter().filter(|m| m.kind == G && m.labels.is_empty());
         let gauges = plain.filter_map(|m| Some((m.name, node.gauge(m.name, &[])?))).collect();
         let states = [State::Idle, State::Follower, State::Candidate, State::Leader].map(|state| {
             let name = state.as_str();
-            let is = node.gauge("skiff_state", &[("state", name)]).unwrap_or_else(Gauge::noop);
-            (state, is, node.counter("skiff_state_changes_total", &[("to", name)]))
+            let is_current =
+                node.gauge("skiff_state", &[("state", name)]).unwrap_or_else(Gauge::noop);
+            let entered = node.counter("skiff_state_changes_total", &[("to", name)]);
+            StateMetrics { state, is_current, entered }
         });
         let snapshot_bytes = |way| node.counter("skiff_snapshot_bytes_total", &[("way", way)]);
         Self {
-            node: Owner(label_of(name), scope),
+            node: Owner { name: label_of(name), scope },
             gauges,
             states,
             peers: BTreeMap::new(),
@@ -296,7 +339,8 @@ impl NodeMetrics {
             transport: BTreeMap::new(),
             leader_changes: counter("skiff_leader_changes_total"),
             election_timeouts: counter("skiff_election_timeouts_total"),
-            refused: (counter("skiff_refused_total"), 0),
+            refused: counter("skiff_refused_total"),
+            refused_counted: 0,
             divergences: counter("skiff_replicas_differ_total"),
             storage_faults: counter("skiff_storage_trouble_total"),
             snapshots: Snapshots::new(node),
@@ -310,7 +354,7 @@ impl NodeMetrics {
             apply: histogram("skiff_apply_seconds"),
             replication: histogram("skiff_replication_seconds"),
             in_flight: VecDeque::new(),
-            commits: (Instant::now(), Duration::ZERO, 0),
+            commits: Commits::starting_now(),
             mean_commit: None,
         }
     }
@@ -325,8 +369,9 @@ impl NodeMetrics {
     pub(crate) fn count(&self, event: &Event) {
         match event {
             Event::State(state) => {
-                let to = self.states.iter().find(|(one, ..)| one == state);
-                to.iter().for_each(|(_, _, to)| to.increment(1));
+                if let Some(to) = self.states.iter().find(|one| one.state == *state) {
+                    to.entered.increment(1);
+                }
             }
             Event::LeaderChanged { leader: Some(_), .. } => self.leader_changes.increment(1),
             Event::ElectionTimeout => self.election_timeouts.increment(1),
@@ -349,7 +394,7 @@ impl NodeMetrics {
     /// Starts timing the replication of a batch that ends at `last`.
     pub(crate) fn sent(&mut self, last: Index, is_leader: bool) {
         if is_leader {
-            self.in_flight.push_back((last, Instant::now()));
+            self.in_flight.push_back(SentBatch { last, since: Instant::now() });
         } else {
             self.in_flight.clear();
         }
@@ -357,33 +402,33 @@ impl NodeMetrics {
 
     /// Records the replication time of the batches up to `index`.
     pub(crate) fn committed(&mut self, index: Index) {
-        while let Some((_, since)) = self.in_flight.front().filter(|(last, _)| *last <= index) {
-            let took = since.elapsed();
+        while let Some(batch) = self.in_flight.front().filter(|batch| batch.last <= index) {
+            let took = batch.since.elapsed();
             self.replication.record(took);
-            self.commits =
-                (self.commits.0, self.commits.1 + took, self.commits.2.saturating_add(1));
+            self.commits.total += took;
+            self.commits.count = self.commits.count.saturating_add(1);
             self.in_flight.pop_front();
         }
     }
 
     /// The mean replication time in the last whole second, if it had a commit.
     pub(crate) fn recent_commit_us(&mut self) -> Option<u64> {
-        let (began, total, count) = self.commits;
+        let Commits { began, total, count } = self.commits;
         if began.elapsed() >= Duration::from_secs(1) {
             self.mean_commit = total.checked_div(count);
-            self.commits = (Instant::now(), Duration::ZERO, 0);
+            self.commits = Commits::starting_now();
         }
         self.mean_commit.and_then(|mean| mean.as_micros().try_into().ok())
     }
 
     /// Updates the gauges from the status and the driver's queue sizes.
     pub(crate) fn measure(&mut self, status: &Status, queue_bytes: usize, batches: usize) {
-        for (state, is, _) in &self.states {
-            is.set(u32::from(*state == status.role().into()));
+        for StateMetrics { state, is_current, .. } in &self.states {
+            is_current.set(u32::from(*state == status.role().into()));
         }
-        self.refused.0.increment(status.refused.saturating_sub(self.refused.1));
-        self.refused.1 = status.refused;
-        if self.node.1 == Scope::Summed {
+        self.refused.increment(status.refused.saturating_sub(self.refused_counted));
+        self.refused_counted = status.refused;
+        if self.node.scope == Scope::Summed {
             return;
         }
         self.measure_conditions(&status.conditions);

@@ -12,7 +12,10 @@ use skiff_replica::{
 };
 use tokio::sync::RwLock;
 
-use crate::driver::{callers::Caller, wakeups::Wakeups};
+use crate::driver::{
+    callers::{BatchWaiter, Caller},
+    wakeups::Wakeups,
+};
 
 /// The state machine, shared by the task that applies entries and by readers.
 pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
@@ -118,13 +121,15 @@ pub(crate) struct Applied {
 pub(crate) struct Waiting<'t> {
     pub(crate) tokens: &'t [(Index, Token)],
     /// The local callers, except those that have timed out.
-    pub(crate) callers: vec::IntoIter<(Token, Caller)>,
+    pub(crate) callers: vec::IntoIter<BatchWaiter>,
 }
 
 impl Waiting<'_> {
+    /// Takes the next caller, if it has this token.
     #[inline]
     pub(crate) fn take_caller(&mut self, token: Token) -> Option<Caller> {
-        next_for(&mut self.callers, token)
+        self.callers.as_slice().first().filter(|next| next.token == token)?;
+        self.callers.next().map(|waiter| waiter.caller)
     }
 }
 

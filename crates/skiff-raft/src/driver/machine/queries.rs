@@ -42,10 +42,28 @@ pub(super) fn interruptible(
     })
 }
 
+/// A query that waits for a thread.
+pub(super) struct WaitingQuery {
+    /// The query, which is started again when its turn comes.
+    pub(super) query: Query,
+    /// Keeps a paused clock from advancing meanwhile.
+    pub(super) hold: Option<Hold>,
+}
+
+/// A query whose job has ended.
+pub(super) struct AnsweredQuery {
+    /// Identifies the client's request.
+    pub(super) token: Token,
+    /// The encoded answer, or the reason why there is none.
+    pub(super) result: Answer,
+    /// Keeps a paused clock from advancing until the result is passed on.
+    pub(super) hold: Option<Hold>,
+}
+
 pub(super) struct DeferredQueries {
-    running: JoinSet<(Token, Answer, Option<Hold>)>,
+    running: JoinSet<AnsweredQuery>,
     running_max: usize,
-    waiting: VecDeque<(Query, Option<Hold>)>,
+    waiting: VecDeque<WaitingQuery>,
     workers: Workers,
 }
 
@@ -62,24 +80,25 @@ impl DeferredQueries {
         hold: Option<Hold>,
     ) -> Result<(), Refused> {
         if self.has_free_thread() {
-            self.running.spawn_blocking(self.workers.track(move || (query.token, job(), hold)));
+            let run = move || AnsweredQuery { token: query.token, result: job(), hold };
+            self.running.spawn_blocking(self.workers.track(run));
             return Ok(());
         }
-        let bytes = self.waiting.iter().map(|(query, _)| query.bytes.len()).sum();
+        let bytes = self.waiting.iter().map(|one| one.query.bytes.len()).sum();
         if self.waiting.len() >= WAITING_MAX || bytes >= WAITING_BYTES_MAX {
             return Err(Refused::Busy { bytes });
         }
-        self.waiting.push_back((query, hold));
+        self.waiting.push_back(WaitingQuery { query, hold });
         Ok(())
     }
 
     /// Takes the oldest waiting query, if it can run now.
-    pub(super) fn next_ready(&mut self) -> Option<(Query, Option<Hold>)> {
+    pub(super) fn next_ready(&mut self) -> Option<WaitingQuery> {
         if self.has_free_thread() { self.waiting.pop_front() } else { None }
     }
 
     /// Waits for an answer; `None` if no job runs or the runtime shuts down. Cancel safe.
-    pub(super) async fn answered(&mut self) -> Option<(Token, Answer, Option<Hold>)> {
+    pub(super) async fn answered(&mut self) -> Option<AnsweredQuery> {
         self.running.join_next().await?.ok()
     }
 

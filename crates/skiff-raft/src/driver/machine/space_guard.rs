@@ -180,8 +180,13 @@ mod tests {
 
     use super::*;
 
-    /// The free space and the content of a disk of 1 GiB.
-    struct Disk(AtomicU64, Mutex<Vec<u8>>);
+    /// A disk of 1 GiB.
+    struct Disk {
+        /// The free space, in bytes.
+        free: AtomicU64,
+        /// All that was written.
+        content: Mutex<Vec<u8>>,
+    }
 
     impl LogReader for Disk {
         fn read(&self, _: Index, _: Index, _: usize) -> Result<Vec<Entry>, StoreError> {
@@ -189,14 +194,18 @@ mod tests {
         }
 
         fn room(&self) -> Option<DiskSpace> {
-            Some(DiskSpace { free: self.0.load(Relaxed), total: 1 << 30, ..DiskSpace::default() })
+            Some(DiskSpace {
+                free: self.free.load(Relaxed),
+                total: 1 << 30,
+                ..DiskSpace::default()
+            })
         }
     }
 
     impl Write for &Disk {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.fetch_sub(bytes.len() as u64, Relaxed);
-            self.1.lock().unwrap().write(bytes)
+            self.free.fetch_sub(bytes.len() as u64, Relaxed);
+            self.content.lock().unwrap().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -207,22 +216,22 @@ mod tests {
     /// Returns whether the snapshot completed, and the space that it left. The free space changes
     /// to `later` halfway through. Sizes are in MiB.
     fn store(size: u8, free: u64, later: Option<u64>) -> (bool, u64) {
-        let disk = Arc::new(Disk(AtomicU64::new(free << 20), Mutex::default()));
+        let disk = Arc::new(Disk { free: AtomicU64::new(free << 20), content: Mutex::default() });
         let (log, shared): (Arc<dyn LogReader>, _) = (disk.clone(), disk.clone());
         let view: SnapshotWriter = Box::new(move |to| {
             (0..size).try_for_each(|part| {
                 if let Some(free) = later.filter(|_| part == size / 2) {
-                    shared.0.store(free << 20, Relaxed);
+                    shared.free.store(free << 20, Relaxed);
                 }
                 to.write_all(&vec![part; 1 << 20])
             })
         });
         let result = guarded(view, &log, &Mailbox::new(1).0, true)(&mut &*disk);
-        let stored = disk.1.lock().unwrap();
+        let stored = disk.content.lock().unwrap();
         assert_eq!(stored.chunks(1 << 20).map(|part| part[0]).eq(0..size), result.is_ok());
         let fits = format!("about {size} MiB fit");
         assert!(!result.as_ref().is_err_and(|error| error.to_string().contains(&fits)));
-        (result.is_ok(), disk.0.load(Relaxed) >> 20)
+        (result.is_ok(), disk.free.load(Relaxed) >> 20)
     }
 
     #[test]

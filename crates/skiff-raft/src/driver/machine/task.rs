@@ -34,7 +34,7 @@ use tracing::Dispatch;
 use super::{
     erased::{Committed, Hooks, SharedMachine},
     file_check::FileCheck,
-    queries::{DeferredQueries, Query, interruptible},
+    queries::{AnsweredQuery, DeferredQueries, Query, WaitingQuery, interruptible},
 };
 use crate::{
     clock::Hold,
@@ -81,8 +81,16 @@ pub(crate) enum Work {
     Respond { token: Token, result: Result<Bytes, Refused> },
 }
 
-/// The jobs for the state machine. A job on another thread holds a paused clock until it is done.
-pub(crate) type Queue = mpsc::UnboundedReceiver<(Work, Option<Hold>)>;
+/// A job that waits for the state machine.
+pub(crate) struct QueuedWork {
+    /// The job to run.
+    pub(super) work: Work,
+    /// Keeps a paused clock from advancing until a job on another thread is done.
+    pub(super) hold: Option<Hold>,
+}
+
+/// The jobs for the state machine.
+pub(crate) type Queue = mpsc::UnboundedReceiver<QueuedWork>;
 
 /// The setting of a state machine that runs on its own thread.
 pub(crate) struct OwnThread {
@@ -204,7 +212,7 @@ impl MachineTask {
         let mut latest_digest = None;
         // The start of the current time slice; `None` if the next job begins a new one.
         let mut slice_began = None;
-        while let Some((one, mut hold)) = self.next(&mut work).await
+        while let Some(QueuedWork { work: one, mut hold }) = self.next(&mut work).await
             && !self.is_abandoned.load(Ordering::Relaxed)
         {
             let began = slice_began.take().unwrap_or_else(Instant::now);
@@ -256,15 +264,17 @@ impl MachineTask {
     }
 
     /// The next job; `None` once the driver has ended.
-    async fn next(&mut self, work: &mut Queue) -> Option<(Work, Option<Hold>)> {
+    async fn next(&mut self, work: &mut Queue) -> Option<QueuedWork> {
         // A query that has waited for a thread is older than any queued job.
-        if let Some((query, hold)) = self.queries.next_ready().filter(|_| !work.is_closed()) {
-            return Some((Work::Query(query), hold));
+        if let Some(WaitingQuery { query, hold }) =
+            self.queries.next_ready().filter(|_| !work.is_closed())
+        {
+            return Some(QueuedWork { work: Work::Query(query), hold });
         }
         tokio::select! {
             biased;
-            Some((token, result, hold)) = self.queries.answered() => {
-                Some((Work::Respond { token, result }, hold))
+            Some(AnsweredQuery { token, result, hold }) = self.queries.answered() => {
+                Some(QueuedWork { work: Work::Respond { token, result }, hold })
             }
             next = work.recv() => next,
         }

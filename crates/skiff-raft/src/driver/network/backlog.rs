@@ -26,8 +26,14 @@ pub(super) struct Backlog {
     retried_at: Instant,
 }
 
-/// A connection, and whether this is its bulk queue. Some transports queue bulk data separately.
-pub(super) type Lane = (LinkId, bool);
+/// One send queue of a connection. Some transports queue bulk data separately.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Lane {
+    /// The connection.
+    pub(super) link: LinkId,
+    /// Whether this is the queue for bulk data.
+    pub(super) is_bulk: bool,
+}
 
 #[derive(Default)]
 struct Queue {
@@ -70,12 +76,13 @@ impl Backlog {
 
     pub(super) fn forget(&mut self, link: LinkId) {
         if !self.lanes.is_empty() {
-            self.lanes.retain(|lane, _| lane.0 != link);
+            self.lanes.retain(|lane, _| lane.link != link);
         }
     }
 
     pub(super) fn bytes_of(&self, link: LinkId) -> usize {
-        let lanes = [false, true].into_iter().filter_map(|bulk| self.lanes.get(&(link, bulk)));
+        let lanes =
+            [false, true].into_iter().filter_map(|is_bulk| self.lanes.get(&Lane { link, is_bulk }));
         lanes.map(|queue| queue.bytes).sum()
     }
 
@@ -91,9 +98,10 @@ impl Backlog {
     /// If the limit is exceeded, returns the accepted connection with the largest backlog.
     pub(super) fn over_limit(&self) -> Option<LinkId> {
         let bytes: usize = self.lanes.values().map(|queue| queue.bytes).sum();
-        let accepted = self.lanes.iter().filter(|(lane, _)| matches!(lane.0, LinkId::Accepted(_)));
+        let accepted =
+            self.lanes.iter().filter(|(lane, _)| matches!(lane.link, LinkId::Accepted(_)));
         let largest = accepted.max_by_key(|(_, queue)| queue.bytes);
-        largest.map(|(lane, _)| lane.0).filter(|_| bytes > BYTES_MAX)
+        largest.map(|(lane, _)| lane.link).filter(|_| bytes > BYTES_MAX)
     }
 }
 

@@ -57,12 +57,20 @@ enum Pace {
     Slow,
 }
 
+/// A client's request that is not admitted yet.
+struct WaitingRequest {
+    /// When the request arrived.
+    since: Instant,
+    /// The received message.
+    envelope: Envelope,
+}
+
 /// The requests and answers of one connection. A client is *behind* while its unsent answers exceed
 /// the allowance.
 #[derive(Default)]
 struct Client {
-    /// The requests that are not admitted yet, each with the time of its arrival.
-    waiting: VecDeque<(Instant, Envelope)>,
+    /// The requests that are not admitted yet, oldest first.
+    waiting: VecDeque<WaitingRequest>,
     /// The admitted requests that have a reservation.
     in_flight: usize,
     /// The expected size of an answer; `None` before the first.
@@ -147,8 +155,10 @@ pub(crate) struct ClientQueues {
     clients: BTreeMap<LinkId, Client>,
     usage: Usage,
     measured_at: Instant,
-    /// The applied index, and when it was first measured.
-    applied: (Index, Instant),
+    /// The applied index at the last measurement.
+    applied: Index,
+    /// The last measurement at which `applied` had changed, or nothing was left to apply.
+    progressed_at: Instant,
     /// Space may have become free since waiting requests were last considered.
     may_admit: bool,
 }
@@ -187,7 +197,7 @@ impl ClientQueues {
             return Some(Decision::Refuse { id: request.id, reason });
         }
         usage.waiting += size;
-        client.waiting.push_back((now, envelope));
+        client.waiting.push_back(WaitingRequest { since: now, envelope });
         None
     }
 
@@ -210,7 +220,8 @@ impl ClientQueues {
 
     pub(crate) fn forget(&mut self, link: LinkId) {
         let Some(mut client) = self.clients.remove(&link) else { return };
-        self.usage.waiting -= client.waiting.iter().map(|(_, one)| size_of(one)).sum::<usize>();
+        self.usage.waiting -=
+            client.waiting.iter().map(|one| size_of(&one.envelope)).sum::<usize>();
         self.usage.update(&mut client, |client| *client = Client::default());
     }
 
@@ -247,10 +258,12 @@ impl ClientQueues {
         self.may_admit = true;
         // A state machine without a backlog is idle and not stalled, so that restarts the clock
         // too.
-        if self.applied.0 != apply_backlog.start || apply_backlog.is_empty() {
-            self.applied = (apply_backlog.start, now);
+        if self.applied != apply_backlog.start || apply_backlog.is_empty() {
+            self.applied = apply_backlog.start;
+            self.progressed_at = now;
         }
-        let is_applying = !apply_backlog.is_empty() && now.since(self.applied.1) < STALL_TIMEOUT;
+        let is_applying =
+            !apply_backlog.is_empty() && now.since(self.progressed_at) < STALL_TIMEOUT;
         let mut behind = Vec::new();
         // The best pace among the clients that keep up with their answers and still have to wait.
         let mut starved = None;
@@ -316,7 +329,7 @@ impl ClientQueues {
             Pace::Fast | Pace::Slow => (client.pace, client.active_at.0, Reverse(**link)),
         });
         for (link, client) in queue {
-            while let Some((since, mut envelope)) = client.waiting.pop_front() {
+            while let Some(WaitingRequest { since, mut envelope }) = client.waiting.pop_front() {
                 let size = size_of(&envelope);
                 let Body::Request(request) = &mut envelope.body else { continue };
                 // The time in this queue counts towards the request's timeout.
@@ -328,7 +341,7 @@ impl ClientQueues {
                     request.timeout_ms = left;
                     Decision::Admit(envelope)
                 } else {
-                    client.waiting.push_front((since, envelope));
+                    client.waiting.push_front(WaitingRequest { since, envelope });
                     break;
                 };
                 self.usage.waiting -= size;

@@ -19,7 +19,15 @@ struct Window {
     sent: Vec<Token>,
     /// The requests that wait for space in the window. The replica limits their total size, and
     /// ends them at their deadlines.
-    waiting: VecDeque<(Token, Envelope)>,
+    waiting: VecDeque<WaitingRequest>,
+}
+
+/// A request that waits for space in its window.
+struct WaitingRequest {
+    /// Identifies the request in the replica, which knows whether it is still pending.
+    token: Token,
+    /// The message to send.
+    request: Envelope,
 }
 
 impl Forwarding {
@@ -35,7 +43,7 @@ impl Forwarding {
             window.sent.push(token);
             return Some(request);
         }
-        window.waiting.push_back((token, request));
+        window.waiting.push_back(WaitingRequest { token, request });
         None
     }
 
@@ -48,7 +56,7 @@ impl Forwarding {
         for (link, window) in self.0.iter_mut().filter(|(_, window)| !window.waiting.is_empty()) {
             window.sent.retain(|token| is_pending(*token));
             while window.sent.len() < WINDOW
-                && let Some((token, request)) = window.waiting.pop_front()
+                && let Some(WaitingRequest { token, request }) = window.waiting.pop_front()
             {
                 if is_pending(token) {
                     window.sent.push(token);

@@ -17,7 +17,15 @@ type DiskJob = Box<dyn FnOnce(&mut dyn LogStore) -> Option<Input> + Send>;
 /// The place of the log store. While a job has it, `reader` keeps the log readable.
 enum State {
     Idle(Box<dyn LogStore>),
-    Busy { task: JoinHandle<(Box<dyn LogStore>, Option<Input>)>, reader: Arc<dyn LogReader> },
+    Busy { task: JoinHandle<Finished>, reader: Arc<dyn LogReader> },
+}
+
+/// What a job's thread returns.
+struct Finished {
+    /// The store, for the next job.
+    log: Box<dyn LogStore>,
+    /// The job's input for the replica, if it has one.
+    result: Option<Input>,
 }
 
 pub(super) struct DiskLane {
@@ -79,7 +87,7 @@ impl DiskLane {
                     reader: log.reader(),
                     task: spawn_blocking(move || {
                         let result = job(&mut *log);
-                        (log, result)
+                        Finished { log, result }
                     }),
                 },
                 None => State::Idle(log),
@@ -92,7 +100,7 @@ impl DiskLane {
     /// while the lane is idle. Cancel safe. A panic in the store resumes here and ends the node.
     pub(super) async fn completed(&mut self) -> Option<Input> {
         let Some(State::Busy { task, .. }) = &mut self.state else { return pending().await };
-        let (log, result) = match (&mut *task).await.map_err(JoinError::try_into_panic) {
+        let Finished { log, result } = match (&mut *task).await.map_err(JoinError::try_into_panic) {
             Ok(done) => done,
             Err(Ok(panic)) => resume_unwind(panic),
             // The runtime is shutting down and drops the driver too. Until then, the finished

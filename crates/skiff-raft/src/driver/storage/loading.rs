@@ -16,7 +16,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// retried while `is_wanted` returns `true`.
 pub(crate) async fn load(
     reader: Arc<dyn LogReader>,
-    (from, to): (Index, Index),
+    from: Index,
+    to: Index,
     bytes_max: usize,
     is_wanted: impl Fn() -> bool,
 ) -> Result<Vec<Entry>, StoreError> {
@@ -60,7 +61,7 @@ mod tests {
     async fn log_read_retries_while_file_descriptors_are_exhausted() {
         let read = |times, is_wanted| {
             let reader = Arc::new(OutOfFiles(AtomicU32::new(times)));
-            load(reader, (Index(1), Index(2)), 1, move || is_wanted)
+            load(reader, Index(1), Index(2), 1, move || is_wanted)
         };
         assert_eq!(read(3, true).await.map_err(|error| error.to_string()), Ok(Vec::new()));
         let given_up = read(3, false).await;

@@ -11,22 +11,36 @@ const RECENT: u64 = 15_000 * MILLISECOND;
 
 #[derive(Default)]
 pub(crate) struct WriteTimes {
-    /// The ID, start time and size of each write in flight, oldest first.
-    in_flight: VecDeque<(WriteId, Instant, u64)>,
+    /// The writes in flight, oldest first.
+    in_flight: VecDeque<StartedWrite>,
     /// The last writes, newest first. Their median ignores a single outlier.
     last: [LogWrite; 3],
     ended_at: Option<Instant>,
 }
 
+/// A write that has not ended yet.
+#[derive(Clone, Copy)]
+struct StartedWrite {
+    /// The ID under which its end is reported.
+    id: WriteId,
+    /// When the write started.
+    since: Instant,
+    /// The size of the write.
+    bytes: u64,
+}
+
 impl WriteTimes {
     pub(super) fn start(&mut self, write: WriteId, bytes: usize, now: Instant) {
-        self.in_flight.push_back((write, now, bytes as u64));
+        self.in_flight.push_back(StartedWrite { id: write, since: now, bytes: bytes as u64 });
     }
 
     /// Ends this write and all earlier ones.
     pub(super) fn end(&mut self, write: WriteId, now: Instant) {
-        let Some(at) = self.in_flight.iter().rposition(|(id, ..)| *id == write) else { return };
-        let Some((_, since, bytes)) = self.in_flight.drain(..=at).next_back() else { return };
+        let Some(at) = self.in_flight.iter().rposition(|one| one.id == write) else { return };
+        let Some(StartedWrite { since, bytes, .. }) = self.in_flight.drain(..=at).next_back()
+        else {
+            return;
+        };
         let [newest, previous, _] = self.last;
         self.last = [LogWrite { ms: now.since(since) / MILLISECOND, bytes }, newest, previous];
         self.ended_at = Some(now);
@@ -40,7 +54,7 @@ impl WriteTimes {
     }
 
     pub(crate) fn pending(&self, now: Instant) -> Option<LogWrite> {
-        let (_, since, bytes) = *self.in_flight.front()?;
+        let StartedWrite { since, bytes, .. } = *self.in_flight.front()?;
         Some(LogWrite { ms: now.since(since) / MILLISECOND, bytes })
     }
 }

@@ -8,7 +8,13 @@ const FORMAT: u8 = 1;
 const RECORD_BYTES: u64 = 24;
 
 /// The node that wrote a frame. Frames of any other are ignored.
-pub(super) type Owner = (InstanceId, NodeId);
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Owner {
+    /// The instance of the cluster to which the node belonged.
+    pub(super) instance: InstanceId,
+    /// The node's ID.
+    pub(super) node: NodeId,
+}
 
 /// What the entries `first..=last` did. One without a record executed a command that emitted
 /// nothing.
@@ -75,10 +81,10 @@ impl Segment {
         Self { first, last: last.min(self.last), records: records.cloned().collect(), bytes: 0 }
     }
 
-    pub(super) fn encode(&self, (instance, node): Owner) -> Vec<u8> {
+    pub(super) fn encode(&self, owner: Owner) -> Vec<u8> {
         let mut out = vec![FORMAT];
-        out.put_u128_le(instance.0);
-        out.put_u128_le(node.0);
+        out.put_u128_le(owner.instance.0);
+        out.put_u128_le(owner.node.0);
         out.put_u64_le(self.first.0);
         out.put_u64_le(self.last.0);
         for Record { from, through, items } in &self.records {
@@ -106,7 +112,8 @@ impl Segment {
         let node = NodeId(frame.try_get_u128_le().ok()?);
         let first = index(&mut frame)?;
         let last = index(&mut frame)?;
-        if format != FORMAT || (instance, node) != owner || first.prev() != self.last {
+        let writer = Owner { instance, node };
+        if format != FORMAT || writer != owner || first.prev() != self.last {
             return None;
         }
         let mut records = Vec::new();

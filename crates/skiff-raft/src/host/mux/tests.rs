@@ -26,17 +26,24 @@ const fn envelope(group: u64, body: Body) -> Envelope {
 
 /// Greets as a node does, since a channel is accepted with its first envelope. Each envelope also
 /// causes one for the neighbour.
-struct Greeter(Arc<dyn Connection>, Option<Arc<dyn Connection>>);
+struct Greeter {
+    /// The channel under test.
+    own: Arc<dyn Connection>,
+    /// The other group's channel on the same trunk; `None` on the accepting side.
+    neighbour: Option<Arc<dyn Connection>>,
+}
 
 impl Connection for Greeter {
     fn send(&self, sent: Envelope) -> Result<(), NotSent> {
-        _ = self.1.as_ref().map(|it| it.send(envelope(0, Body::OldCopy { reason: String::new() })));
-        self.0.send(sent)
+        if let Some(neighbour) = &self.neighbour {
+            _ = neighbour.send(envelope(0, Body::OldCopy { reason: String::new() }));
+        }
+        self.own.send(sent)
     }
 
     fn listen(&self, to: Inbox) {
-        let connection = Arc::downgrade(&self.0);
-        self.0.listen(Inbox::new(move |signal| {
+        let connection = Arc::downgrade(&self.own);
+        self.own.listen(Inbox::new(move |signal| {
             if let (Signal::Up, Some(connection)) = (&signal, connection.upgrade()) {
                 _ = connection.send(envelope(0, Body::Wake));
             }
@@ -47,7 +54,7 @@ impl Connection for Greeter {
     }
 
     fn close(&self) {
-        self.0.close();
+        self.own.close();
     }
 }
 
@@ -59,12 +66,17 @@ impl Transport for TwoGroups {
         let kept = Mutex::new(Vec::new());
         self.0[0].mux.listen(local.clone(), Arc::new(|_, _| {}))?;
         self.0[1].open(local.clone(), Accepted::new(move |it| lock(&kept).push(it)))?;
-        self.0[0].open(local, Accepted::new(move |it| to.accept(Arc::new(Greeter(it, None)))))
+        self.0[0].open(
+            local,
+            Accepted::new(move |own| to.accept(Arc::new(Greeter { own, neighbour: None }))),
+        )
     }
 
     fn connect(&self, address: &str) -> Result<Arc<dyn Connection>, TransportError> {
         let _entered = RUNTIME.enter();
-        Ok(Arc::new(Greeter(self.0[0].connect(address)?, self.0[1].connect(address).ok())))
+        let own = self.0[0].connect(address)?;
+        let neighbour = self.0[1].connect(address).ok();
+        Ok(Arc::new(Greeter { own, neighbour }))
     }
 
     fn shutdown(&self) {

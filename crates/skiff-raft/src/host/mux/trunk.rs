@@ -208,7 +208,7 @@ impl Trunk {
             Effect::Reopen(control) => self.delay(control),
             Effect::Deny { number, request_id } => {
                 let message = "permission denied: this group takes commands only from its nodes";
-                _ = self.send(number, answer(request_id, Err(("EDENIED", message.to_owned()))));
+                _ = self.send(number, refusal(request_id, "EDENIED", message.to_owned()));
             }
             // `update` delivers signals itself, since it needs the lock to find the inbox.
             Effect::Signal(..) => {}
@@ -333,12 +333,13 @@ impl Drop for ChannelHandle {
     }
 }
 
-/// The response to a request, or the code and message of its refusal.
-pub(crate) fn answer(id: u64, result: Result<Bytes, (&str, String)>) -> Body {
-    let result = result.map_err(|(code, message)| Refusal {
-        code: code.to_owned(),
-        message,
-        ..Refusal::default()
-    });
-    Body::Answer(Box::new(Answer { id, result }))
+/// The response to a request that has succeeded.
+pub(crate) fn answer(id: u64, response: Bytes) -> Body {
+    Body::Answer(Box::new(Answer { id, result: Ok(response) }))
+}
+
+/// The response that refuses a request, with an error code such as `EBUSY`.
+pub(crate) fn refusal(id: u64, code: &str, message: String) -> Body {
+    let refusal = Refusal { code: code.to_owned(), message, ..Refusal::default() };
+    Body::Answer(Box::new(Answer { id, result: Err(refusal) }))
 }

@@ -97,9 +97,9 @@ impl MachineTask {
             }
         }
         if let Err(ApplyError { index, reason }) = result {
-            for (_, waiter) in waiting.callers {
+            for waiter in waiting.callers {
                 let error = Refused::Stopped { outcome: Outcome::Unknown, position: None };
-                self.wakeups.push(waiter.refuse(error));
+                self.wakeups.push(waiter.caller.refuse(error));
             }
             self.results.push(Message::Input(Input::MachineFailed { index, reason }));
         }
