@@ -47,14 +47,28 @@ pub(crate) struct Acceptor {
     waiting: Mutex<HashMap<Key, Waiting>>,
 }
 
-/// The proven identity, or `None` for plaintext, and the connection ID.
-type Key = (Option<String>, u128);
+/// What all sockets of one connection have in common.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Key {
+    /// The proven identity, or `None` for plaintext.
+    identity: Option<String>,
+    /// The connection ID of the preamble.
+    connection: u128,
+}
+
+/// A socket whose preamble has been read.
+struct LaneSocket {
+    /// The lane that the preamble names.
+    lane: LaneKind,
+    /// The socket, which has had no welcome yet.
+    socket: Socket,
+}
 
 /// The first socket of a connection waits for the others.
 struct Waiting {
     /// The lanes that have arrived.
     lanes: Vec<LaneKind>,
-    others: mpsc::UnboundedSender<(LaneKind, Socket)>,
+    others: mpsc::UnboundedSender<LaneSocket>,
 }
 
 impl Acceptor {
@@ -183,7 +197,8 @@ impl Acceptor {
     /// Joins the sockets of one connection. For the first socket, waits for the others and returns
     /// all three in the order of their lanes. For a later socket, passes it on and returns none.
     async fn join(&self, preamble: &Preamble, socket: Socket) -> io::Result<Vec<Socket>> {
-        let key = (socket.identity().map(str::to_owned), preamble.connection);
+        let identity = socket.identity().map(str::to_owned);
+        let key = Key { identity, connection: preamble.connection };
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let Some(mine) = self.meet(&key, preamble.lane, socket, sender) else {
             return Ok(Vec::new());
@@ -199,9 +214,9 @@ impl Acceptor {
             others.push(other);
         }
         drop(place);
-        others.push((preamble.lane, mine));
-        others.sort_by_key(|(lane, _)| lane.place());
-        Ok(others.into_iter().map(|(_, socket)| socket).collect())
+        others.push(LaneSocket { lane: preamble.lane, socket: mine });
+        others.sort_by_key(|one| one.lane.place());
+        Ok(others.into_iter().map(|one| one.socket).collect())
     }
 
     async fn read_preamble(&self, socket: &Socket) -> io::Result<Preamble> {
@@ -219,7 +234,7 @@ impl Acceptor {
         key: &Key,
         lane: LaneKind,
         socket: Socket,
-        others: mpsc::UnboundedSender<(LaneKind, Socket)>,
+        others: mpsc::UnboundedSender<LaneSocket>,
     ) -> Option<Socket> {
         let mut waiting = lock(&self.waiting);
         let Some(first) = waiting.get_mut(key) else {
@@ -234,7 +249,7 @@ impl Acceptor {
         first.lanes.push(lane);
         let is_last = first.lanes.len() == LaneKind::ALL.len();
         // If the first socket has timed out, this one is closed, which the peer sees.
-        let _ = first.others.send((lane, socket));
+        let _ = first.others.send(LaneSocket { lane, socket });
         if is_last {
             waiting.remove(key);
         }

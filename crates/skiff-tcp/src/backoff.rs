@@ -12,7 +12,7 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    pub(crate) const fn new((first, most): (Duration, Duration)) -> Self {
+    pub(crate) const fn new(first: Duration, most: Duration) -> Self {
         Self { first, most, next: first }
     }
 
@@ -41,7 +41,7 @@ mod tests {
     fn backoff_delay_doubles_up_to_the_maximum() {
         let first = Duration::from_millis(20);
         let most = Duration::from_millis(250);
-        let mut backoff = Backoff::new((first, most));
+        let mut backoff = Backoff::new(first, most);
         for upper in [20, 40, 80, 160, 250, 250] {
             let upper = Duration::from_millis(upper);
             let delay = backoff.delay();

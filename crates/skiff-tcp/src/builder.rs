@@ -83,7 +83,8 @@ impl TcpBuilder {
 
     /// Sets the initial and the maximum delay before reconnecting. Default: 20 ms and 250 ms.
     pub const fn backoff(mut self, first: Duration, most: Duration) -> Self {
-        self.settings.backoff = (first, most);
+        self.settings.first_backoff = first;
+        self.settings.max_backoff = most;
         self
     }
 
@@ -142,8 +143,10 @@ impl TcpBuilder {
         if u32::try_from(settings.max_frame).is_err() {
             return Err(TransportError::Other("tcp: `max_frame` must be below 4 GiB".into()));
         }
-        let (first, most) = settings.backoff;
-        if first.is_zero() || first > most || settings.idle_timeout < Duration::from_millis(4) {
+        if settings.first_backoff.is_zero()
+            || settings.first_backoff > settings.max_backoff
+            || settings.idle_timeout < Duration::from_millis(4)
+        {
             let reason = "tcp: the initial `backoff` must be above zero and at most the maximum, \
                           and `idle_timeout` must be at least 4 ms";
             return Err(TransportError::Other(reason.into()));

@@ -43,7 +43,8 @@ const FALLBACK_DELAY: Duration = Duration::from_millis(50);
 const TLS_FALLBACK_DELAY: Duration = Duration::from_millis(500);
 
 /// The initial and the maximum delay between attempts to replace a link's sockets.
-const RENEWAL_BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+const FIRST_RENEWAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_RENEWAL_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Keeps the connection up until it is closed.
 pub(crate) async fn keep_dialling(connection: Arc<Registered>, inbox: oneshot::Receiver<Inbox>) {
@@ -56,7 +57,8 @@ pub(crate) async fn keep_dialling(connection: Arc<Registered>, inbox: oneshot::R
 async fn dial_until_dropped(connection: &Registered, inbox: oneshot::Receiver<Inbox>) {
     // Dialling starts only once the caller listens, so that the caller misses no signal.
     let Ok(inbox) = inbox.await else { return };
-    let mut backoff = Backoff::new(connection.shared.settings.backoff);
+    let settings = &connection.shared.settings;
+    let mut backoff = Backoff::new(settings.first_backoff, settings.max_backoff);
     loop {
         match connect(connection).await {
             Ok(link) => {
@@ -122,7 +124,7 @@ async fn connect(connection: &Registered) -> io::Result<Arc<Link>> {
 async fn renew_on_request(connection: &Registered, link: &Link) -> Infallible {
     let flags = Flags { single: link.is_single(), renewal: true };
     let dialler = Dialler { shared: &connection.shared, id: link.id, flags };
-    let mut backoff = Backoff::new(RENEWAL_BACKOFF);
+    let mut backoff = Backoff::new(FIRST_RENEWAL_BACKOFF, MAX_RENEWAL_BACKOFF);
     loop {
         link.renewal_requested().await;
         match dialler.dial(connection).await.and_then(|sockets| link.renew(sockets, true)) {
@@ -198,7 +200,8 @@ impl Dialler<'_> {
             let greeting = self.greet_single(socket().await?, address, began.elapsed());
             (timeout(settings.handshake_timeout, greeting).await, "")
         } else {
-            let greeting = self.greet_lanes(tokio::try_join!(socket(), socket(), socket())?);
+            let (control, bulk, snapshots) = tokio::try_join!(socket(), socket(), socket())?;
+            let greeting = self.greet_lanes(control, bulk, snapshots);
             let hint = "; the node may be paused, or a load balancer may split the three sockets";
             (timeout(settings.handshake_timeout, greeting).await, hint)
         };
@@ -209,13 +212,18 @@ impl Dialler<'_> {
     }
 
     /// Runs the handshake of a node's three sockets, and returns them in the order of their lanes.
-    async fn greet_lanes(&self, sockets: (Socket, Socket, Socket)) -> io::Result<Vec<Socket>> {
+    async fn greet_lanes(
+        &self,
+        control: Socket,
+        bulk: Socket,
+        snapshots: Socket,
+    ) -> io::Result<Vec<Socket>> {
         // All preambles are sent first, because the listener sends no welcome before it has all
         // three.
         let (control, bulk, snapshots) = tokio::try_join!(
-            self.introduce(sockets.0, LaneKind::Control),
-            self.introduce(sockets.1, LaneKind::Bulk),
-            self.introduce(sockets.2, LaneKind::Snapshots),
+            self.introduce(control, LaneKind::Control),
+            self.introduce(bulk, LaneKind::Bulk),
+            self.introduce(snapshots, LaneKind::Snapshots),
         )?;
         // Different nodes would each wait for the missing lanes, and the only error would be a
         // timeout.

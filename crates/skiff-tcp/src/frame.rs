@@ -101,13 +101,22 @@ pub(crate) fn header(length: u32, checksum: u32) -> [u8; HEADER] {
     header
 }
 
+/// A frame header that has been validated.
+#[derive(Clone, Copy, Debug)]
+struct Header {
+    /// The length of the payload, in bytes.
+    length: usize,
+    /// The CRC-32C of the payload.
+    checksum: u32,
+}
+
 /// The frame decoder. Its memory grows with the received bytes, not with a declared length,
 /// until the reader has reserved that length and calls [`allocate`](Self::allocate).
 #[derive(Debug)]
 pub(crate) struct Frames {
     arrived: BytesMut,
-    /// Length and checksum of the frame whose header has been taken.
-    expected: Option<(usize, u32)>,
+    /// The header that has been taken, while its payload is incomplete.
+    expected: Option<Header>,
     limit: usize,
     /// The space that the buffer gains when it is nearly full. It doubles, up to the allowance,
     /// whenever a read fills half of it.
@@ -170,7 +179,7 @@ impl Frames {
     }
 
     fn large_frame(&self) -> Option<usize> {
-        let (length, _) = self.expected?;
+        let length = self.expected?.length;
         (length > self.allowance.frame).then_some(length)
     }
 
@@ -193,13 +202,13 @@ impl Frames {
 
     /// The next complete payload. An empty one is a keepalive.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
-        let (length, checksum) = match self.expected {
+        let Header { length, checksum } = match self.expected {
             Some(expected) => expected,
             None if self.arrived.len() < HEADER => return Ok(None),
             None => self.take_header()?,
         };
         if self.arrived.len() < length {
-            self.expected = Some((length, checksum));
+            self.expected = Some(Header { length, checksum });
             return Ok(None);
         }
         self.expected = None;
@@ -215,7 +224,7 @@ impl Frames {
         }
     }
 
-    fn take_header(&mut self) -> Result<(usize, u32), FrameError> {
+    fn take_header(&mut self) -> Result<Header, FrameError> {
         let own = crc32c::crc32c(&self.arrived[..8]);
         let length = self.arrived.get_u32_le();
         let checksum = self.arrived.get_u32_le();
@@ -226,7 +235,7 @@ impl Frames {
         if length > self.limit {
             return Err(FrameError::TooLong { length, limit: self.limit });
         }
-        Ok((length, checksum))
+        Ok(Header { length, checksum })
     }
 }
 

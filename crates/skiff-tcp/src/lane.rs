@@ -88,8 +88,16 @@ pub(crate) struct Lane {
 #[derive(Debug)]
 struct Input {
     socket: Arc<Socket>,
-    /// The socket to continue on after a `Switch` marker, and when it arrived.
-    next: Option<(Arc<Socket>, Instant)>,
+    next: Option<Replacement>,
+}
+
+/// A replacement socket from which the lane does not read yet.
+#[derive(Debug)]
+struct Replacement {
+    /// The socket to continue on after a `Switch` marker.
+    socket: Arc<Socket>,
+    /// When the socket arrived.
+    since: Instant,
 }
 
 /// The order in which the lanes begin to deliver. The hello on the control lane must come first.
@@ -117,12 +125,12 @@ impl Lane {
     }
 
     pub(crate) fn set_next(&self, socket: Arc<Socket>) {
-        lock(&self.input).next = Some((socket, Instant::now()));
+        lock(&self.input).next = Some(Replacement { socket, since: Instant::now() });
     }
 
     /// Drops a replacement socket that the remote side has not switched to in time.
     pub(crate) fn expire_next(&self) {
-        lock(&self.input).next.take_if(|(_, since)| since.elapsed() > SWITCH_TIMEOUT);
+        lock(&self.input).next.take_if(|next| next.since.elapsed() > SWITCH_TIMEOUT);
     }
 
     /// Delivers envelopes until the link ends. Notifies `renewal` if the remote side asks for one.
@@ -133,15 +141,22 @@ impl Lane {
         turn: Turn,
         renewal: &Notify,
     ) -> Ended {
-        let mut reader =
-            Reader { to, renewal, turn: Some(turn), burst: 0, channel: (0, 0), reservation: None };
+        let mut reader = Reader {
+            to,
+            renewal,
+            turn: Some(turn),
+            burst: 0,
+            channel: 0,
+            channel_start: 0,
+            reservation: None,
+        };
         loop {
             let socket = lock(&self.input).socket.clone();
             if let Err(ended) = reader.until_switch(&socket, limit, &self.reads).await {
                 return ended;
             }
             let mut input = lock(&self.input);
-            let Some((next, _)) = input.next.take() else {
+            let Some(Replacement { socket: next, .. }) = input.next.take() else {
                 return Ended::Io(io::Error::other("the peer switched to an unknown socket"));
             };
             // The listener answers the dialler's marker with its own. The dialler has switched
@@ -160,8 +175,10 @@ struct Reader<'a, R> {
     turn: Option<Turn>,
     /// The frames since the task last yielded.
     burst: usize,
-    /// The last message's channel, and how many messages of the burst came before it began.
-    channel: (u64, usize),
+    /// The last message's channel.
+    channel: u64,
+    /// The value of `burst` when `channel` last changed; zero if that was in an earlier burst.
+    channel_start: usize,
     /// The memory of the large frame that is arriving.
     reservation: Option<Reservation>,
 }
@@ -217,7 +234,7 @@ impl<R: Receiver> Reader<'_, R> {
                     }
                     // The socket is empty and the task is about to wait, which ends the burst.
                     self.burst = 0;
-                    self.channel.1 = 0;
+                    self.channel_start = 0;
                     self.readable(socket).await.map_err(Ended::Io)?;
                 }
                 Err(error) => return Err(Ended::Io(error)),
@@ -245,9 +262,9 @@ impl<R: Receiver> Reader<'_, R> {
             self.burst += 1;
             // Yields after `BURST` consecutive messages of one channel, or `CHANNELS_BURST` in all.
             // Except on a host, every message has channel 0.
-            if self.burst > CHANNELS_BURST.min(self.channel.1 + BURST) {
+            if self.burst > CHANNELS_BURST.min(self.channel_start + BURST) {
                 self.burst = 1;
-                self.channel.1 = 0;
+                self.channel_start = 0;
                 tokio::task::yield_now().await;
             }
             match Marker::of(&payload) {
@@ -267,8 +284,9 @@ impl<R: Receiver> Reader<'_, R> {
             }
             match decoded {
                 Ok(envelope) => {
-                    if envelope.group != self.channel.0 {
-                        self.channel = (envelope.group, self.burst);
+                    if envelope.group != self.channel {
+                        self.channel = envelope.group;
+                        self.channel_start = self.burst;
                     }
                     self.to.receive(envelope, socket)?;
                 }

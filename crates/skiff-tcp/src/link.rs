@@ -158,26 +158,27 @@ impl Link {
                 }
             };
             parts.spawn(async move {
-                (Part::Reader, link.lane(kind).read(&*to, limit, turn, &link.renewal).await)
+                let ended = link.lane(kind).read(&*to, limit, turn, &link.renewal).await;
+                Exit { part: Part::Reader, ended }
             });
             let link = self.clone();
             parts.spawn(async move {
                 let lane = link.lane(kind);
-                (Part::Other, Ended::Io(lane.outbox.write(&lane.reads).await))
+                Exit { part: Part::Other, ended: Ended::Io(lane.outbox.write(&lane.reads).await) }
             });
         }
         let link = self.clone();
         let settings = settings.clone();
-        parts.spawn(async move { (Part::Other, link.watch(&settings).await) });
+        parts.spawn(async move { Exit { part: Part::Other, ended: link.watch(&settings).await } });
         let ended = match parts.join_next().await {
-            Some(Ok((part, Ended::Io(error)))) => {
+            Some(Ok(Exit { part, ended: Ended::Io(error) })) => {
                 // The peer's last messages may still be unread on the other lanes.
                 let ended = usize::from(part == Part::Reader);
                 let readers = self.lanes.len() - ended;
                 let _ = timeout(LINGER, readers_end(readers, &mut parts)).await;
                 Ended::Io(error)
             }
-            Some(Ok((_, ended))) => ended,
+            Some(Ok(Exit { ended, .. })) => ended,
             _ => Ended::Broken,
         };
         // Waits for the aborted tasks, so that no reader delivers an envelope after `Down`.
@@ -220,12 +221,20 @@ enum Part {
     Other,
 }
 
+/// The result of one of a link's tasks.
+struct Exit {
+    /// The kind of the task.
+    part: Part,
+    /// Why the task ended.
+    ended: Ended,
+}
+
 /// Waits until `readers` further reader tasks have ended.
-async fn readers_end(mut readers: usize, parts: &mut JoinSet<(Part, Ended)>) {
+async fn readers_end(mut readers: usize, parts: &mut JoinSet<Exit>) {
     while readers > 0 {
         match parts.join_next().await {
-            Some(Ok((Part::Reader, _))) => readers -= 1,
-            Some(Ok((Part::Other, _))) => {}
+            Some(Ok(Exit { part: Part::Reader, .. })) => readers -= 1,
+            Some(Ok(Exit { part: Part::Other, .. })) => {}
             Some(Err(_)) | None => return,
         }
     }

@@ -28,7 +28,16 @@ pub(crate) struct Registry(Mutex<Inner>);
 struct Inner {
     last_serial: u64,
     connections: BTreeMap<Key, Arc<State>>,
-    refusals: VecDeque<(ConnectionError, Instant)>,
+    refusals: VecDeque<Refusal>,
+}
+
+/// An incoming connection that was refused or ended.
+#[derive(Debug)]
+struct Refusal {
+    /// The remote address and the reason.
+    error: ConnectionError,
+    /// When this error last occurred.
+    at: Instant,
 }
 
 impl Registry {
@@ -52,18 +61,18 @@ impl Registry {
     pub(crate) fn refused(&self, from: IpAddr, reason: &str, tls: bool) {
         let new = connection_error(&from.to_string(), true, reason, tls);
         let refusals = &mut lock(&self.0).refusals;
-        if let Some((_, at)) = refusals.iter_mut().find(|(error, _)| *error == new) {
-            *at = Instant::now();
+        if let Some(known) = refusals.iter_mut().find(|refusal| refusal.error == new) {
+            known.at = Instant::now();
             return;
         }
         refusals.truncate(REFUSALS_MAX - 1);
-        refusals.push_front((new, Instant::now()));
+        refusals.push_front(Refusal { error: new, at: Instant::now() });
     }
 
     pub(crate) fn errors(&self) -> Vec<ConnectionError> {
         let mut inner = lock(&self.0);
-        inner.refusals.retain(|(_, at)| at.elapsed() < REFUSAL_LIFETIME);
-        let refusals = inner.refusals.iter().map(|(error, _)| error.clone());
+        inner.refusals.retain(|refusal| refusal.at.elapsed() < REFUSAL_LIFETIME);
+        let refusals = inner.refusals.iter().map(|refusal| refusal.error.clone());
         let dialled = inner.connections.range(..(true, 0)).map(|(_, state)| state);
         let open = dialled.filter(|state| !state.stop.is_cancelled());
         open.filter_map(|state| state.last_error()).chain(refusals).collect()

@@ -15,7 +15,10 @@ pub(crate) struct Settings {
     pub(crate) handshake_timeout: Duration,
     pub(crate) connect_timeout: Duration,
     pub(crate) idle_timeout: Duration,
-    pub(crate) backoff: (Duration, Duration),
+    /// The initial delay before reconnecting.
+    pub(crate) first_backoff: Duration,
+    /// The maximum delay before reconnecting.
+    pub(crate) max_backoff: Duration,
     pub(crate) tls: Option<Tls>,
     pub(crate) client_commands: bool,
     pub(crate) insecure: bool,
@@ -32,7 +35,8 @@ impl Default for Settings {
             handshake_timeout: Duration::from_secs(3),
             connect_timeout: Duration::from_millis(700),
             idle_timeout: Duration::from_secs(2),
-            backoff: (Duration::from_millis(20), Duration::from_millis(250)),
+            first_backoff: Duration::from_millis(20),
+            max_backoff: Duration::from_millis(250),
             tls: None,
             client_commands: true,
             insecure: false,

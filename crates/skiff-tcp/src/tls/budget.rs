@@ -25,9 +25,17 @@ pub(super) struct Budget {
 #[derive(Debug, Default)]
 struct Pending {
     last_id: u64,
-    /// The unfinished handshakes of each address with their IDs, oldest first. Dropping a sender
-    /// displaces its handshake.
-    by_address: HashMap<IpAddr, VecDeque<(u64, oneshot::Sender<()>)>>,
+    /// The unfinished handshakes of each address, oldest first.
+    by_address: HashMap<IpAddr, VecDeque<Handshake>>,
+}
+
+/// An unfinished handshake.
+#[derive(Debug)]
+struct Handshake {
+    /// A serial number, so an older handshake has a lower ID.
+    id: u64,
+    /// Dropping this sender displaces the handshake.
+    _sender: oneshot::Sender<()>,
 }
 
 /// One handshake's place, until it is dropped.
@@ -52,11 +60,11 @@ impl Budget {
         pending.last_id += 1;
         let id = pending.last_id;
         let own = pending.by_address.entry(address).or_default();
-        own.push_back((id, sender));
+        own.push_back(Handshake { id, _sender: sender });
         if own.len() > self.per_address {
             own.pop_front();
         } else if pending.by_address.values().map(VecDeque::len).sum::<usize>() > self.total {
-            let age = |queue: &VecDeque<(u64, _)>| queue.front().map(|(oldest, _)| id - oldest);
+            let age = |queue: &VecDeque<Handshake>| queue.front().map(|oldest| id - oldest.id);
             let queues = pending.by_address.values_mut();
             queues.max_by_key(|queue| (queue.len(), age(queue))).map(VecDeque::pop_front);
         }
@@ -75,7 +83,7 @@ impl Drop for Slot<'_> {
     fn drop(&mut self) {
         let mut pending = lock(&self.budget.pending);
         let Some(queue) = pending.by_address.get_mut(&self.address) else { return };
-        queue.retain(|(id, _)| *id != self.id);
+        queue.retain(|handshake| handshake.id != self.id);
         if queue.is_empty() {
             pending.by_address.remove(&self.address);
         }
