@@ -19,7 +19,7 @@ mod node;
 
 use std::sync::Arc;
 
-use self::node::{Link, Listens, Node, all_numbers, envelope, numbers};
+use self::node::{Link, Listens, Node, Recorded, all_numbers, envelope, numbers};
 use crate::transport::{NotSent, Signal, Transport};
 
 /// The test fixture: creates the transports under test and describes their capabilities.
@@ -130,8 +130,8 @@ fn expect_some(from: &Node, link: &Link, at: &Node) {
 fn expect_down(node: &Node, link: &Link, what: &str) {
     let send = || _ = link.connection.send(envelope(7, 10));
     node.wait_with(what, send, |log| {
-        let mut on_link = log.iter().filter(|event| event.0 == link.number);
-        on_link.any(|event| matches!(event.1, Signal::Down(_))).then_some(())
+        let mut on_link = log.iter().filter(|event| event.number == link.number);
+        on_link.any(|event| matches!(event.signal, Signal::Down(_))).then_some(())
     });
 }
 
@@ -232,7 +232,7 @@ pub fn comes_up_again_after_the_other_side_closed(medium: &dyn Medium) {
     a.wait_up(&a_to_b);
     let first = b.accepted(1).remove(0);
     first.connection.close();
-    let ups = |log: &[(usize, Signal)]| log.iter().filter(|event| event.1 == Signal::Up).count();
+    let ups = |log: &[Recorded]| log.iter().filter(|event| event.signal == Signal::Up).count();
     a.wait("the connection to come up again", |log| (ups(log) == 2).then_some(()));
     expect_some(&a, &a_to_b, &b);
     check_alternation(&a.signals(a_to_b.number));
@@ -314,7 +314,7 @@ pub fn large_envelope_arrives(medium: &dyn Medium) {
     let large = envelope(3, medium.large());
     a.send(&a_to_b, &large);
     let arrived = b.wait("a large envelope", |log| {
-        log.iter().find_map(|(_, signal)| match signal {
+        log.iter().find_map(|event| match &event.signal {
             Signal::Received(envelope) => Some(envelope.clone()),
             Signal::Up | Signal::Down(_) => None,
         })

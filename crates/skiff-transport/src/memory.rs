@@ -14,7 +14,7 @@ use skiff_core::Instant;
 
 use self::{
     endpoint::Endpoint,
-    topology::{Deferred, Owner, Topology},
+    topology::{Deferred, Incoming, Owner, Topology},
 };
 use crate::{
     envelope::Envelope,
@@ -97,7 +97,7 @@ impl MemoryNetwork {
 
     /// Runs the callbacks that a topology change deferred. Call with no lock held.
     fn deliver(&self, mut deferred: Deferred) {
-        for (accepted, end) in deferred.accepted.drain(..) {
+        for Incoming { accepted, end } in deferred.accepted.drain(..) {
             accepted.accept(Arc::new(MemoryConnection { network: self.clone(), end }));
         }
         deferred.ends.iter().for_each(|end| end.deliver());

@@ -42,14 +42,23 @@ struct State {
     calling: bool,
     /// Open incoming calls, oldest first.
     incoming: VecDeque<IncomingCall>,
-    /// The peer's boot counter and nonce, used to detect a restart.
-    run: Option<(u64, u64)>,
+    /// The run that the peer's last hello named, used to detect a restart.
+    run: Option<Run>,
 }
 
 impl HasPending for State {
     fn pending(&mut self) -> &mut Pending {
         &mut self.pending
     }
+}
+
+/// Identifies one run of a peer, from its start until it stops.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Run {
+    /// How many times the peer's data directory has been opened.
+    boot: u64,
+    /// A random number that the peer chose at startup.
+    nonce: u64,
 }
 
 struct IncomingCall {
@@ -69,11 +78,26 @@ impl Timer {
     }
 }
 
+/// The reply to an incoming call, before it is sent.
+struct DueReply {
+    /// Completes the call.
+    reply: Reply,
+    /// The result that the caller receives.
+    answer: CallReply,
+}
+
+impl DueReply {
+    /// A reply without an envelope.
+    const fn empty(reply: Reply) -> Self {
+        Self { reply, answer: Ok(None) }
+    }
+}
+
 /// Replies to send after the lock is released.
-type Replies = Vec<(Reply, CallReply)>;
+type Replies = Vec<DueReply>;
 
 fn send_replies(replies: Replies) {
-    replies.into_iter().for_each(|(reply, answer)| reply.tell(answer));
+    replies.into_iter().for_each(|DueReply { reply, answer }| reply.tell(answer));
 }
 
 impl Peer {
@@ -174,10 +198,10 @@ impl Peer {
             Some(rpc) => {
                 state.incoming.push_back(IncomingCall { rpc, reply, timer: Timer::default() });
             }
-            None => replies.push((reply, Ok(None))),
+            None => replies.push(DueReply::empty(reply)),
         }
         if state.incoming.len() > INCOMING_MAX {
-            replies.extend(state.incoming.pop_front().map(|call| (call.reply, Ok(None))));
+            replies.extend(state.incoming.pop_front().map(|call| DueReply::empty(call.reply)));
         }
         state.pending.put(Signal::Received(envelope));
         drop(state);
@@ -199,7 +223,7 @@ impl Peer {
         let late = |call: &mut IncomingCall| call.timer.has_expired(now, timeout / 2);
         // Poll every timer, because the first poll starts it. The oldest expire first.
         for _ in 0..state.incoming.iter_mut().filter_map(|call| late(call).then_some(())).count() {
-            replies.extend(state.incoming.pop_front().map(|call| (call.reply, Ok(None))));
+            replies.extend(state.incoming.pop_front().map(|call| DueReply::empty(call.reply)));
         }
         let mut expired = 0;
         for timer in state.calls.values_mut() {
@@ -257,7 +281,9 @@ impl State {
         self.queue.clear();
         self.calls.clear();
         let incoming = self.incoming.drain(..);
-        incoming.map(|call| (call.reply, Err(TransportError::Closed(reason)))).collect()
+        incoming
+            .map(|call| DueReply { reply: call.reply, answer: Err(TransportError::Closed(reason)) })
+            .collect()
     }
 
     /// Completes the incoming calls that `envelope` answers. The newest gets `envelope` as its
@@ -271,9 +297,9 @@ impl State {
             all.partition(|call| call.rpc.is_answered_by(envelope));
         self.incoming = left;
         let mut replies: Replies =
-            answered.into_iter().map(|call| (call.reply, Ok(None))).collect();
-        if let Some((_, answer)) = replies.last_mut() {
-            *answer = Ok(Some(envelope.clone()));
+            answered.into_iter().map(|call| DueReply::empty(call.reply)).collect();
+        if let Some(newest) = replies.last_mut() {
+            newest.answer = Ok(Some(envelope.clone()));
         }
         replies
     }
@@ -282,7 +308,7 @@ impl State {
     /// run.
     fn detect_restart(&mut self, envelope: &Envelope) -> Replies {
         let Body::Hello(hello) = &envelope.body else { return Replies::new() };
-        let run = Some((envelope.boot, hello.nonce));
+        let run = Some(Run { boot: envelope.boot, nonce: hello.nonce });
         let restarted = self.run.is_some() && self.run != run;
         self.run = run;
         if restarted { self.mark_down("the peer restarted") } else { Replies::new() }

@@ -42,8 +42,16 @@ struct Recorder {
 
 #[derive(Default)]
 struct EventLog {
-    signals: Vec<(LinkId, Signal)>,
-    accepted: Vec<(LinkId, Arc<dyn Connection>)>,
+    signals: Vec<Recorded>,
+    accepted: Vec<Link>,
+}
+
+/// A signal that a node has received.
+pub(super) struct Recorded {
+    /// The connection on which it arrived.
+    pub(super) number: LinkId,
+    /// What the connection reported.
+    pub(super) signal: Signal,
 }
 
 /// An outgoing or accepted connection.
@@ -66,7 +74,7 @@ impl Recorder {
     }
 
     fn record(&self, number: LinkId, signal: Signal) {
-        self.lock().signals.push((number, signal));
+        self.lock().signals.push(Recorded { number, signal });
         self.changed.notify_all();
     }
 }
@@ -138,11 +146,7 @@ impl Node {
     }
 
     /// Waits until `found` returns `Some` for the recorded signals.
-    pub(super) fn wait<T>(
-        &self,
-        what: &str,
-        mut found: impl FnMut(&[(LinkId, Signal)]) -> Option<T>,
-    ) -> T {
+    pub(super) fn wait<T>(&self, what: &str, mut found: impl FnMut(&[Recorded]) -> Option<T>) -> T {
         self.wait_with(what, || (), &mut found)
     }
 
@@ -152,7 +156,7 @@ impl Node {
         &self,
         what: &str,
         mut action: impl FnMut(),
-        mut found: impl FnMut(&[(LinkId, Signal)]) -> Option<T>,
+        mut found: impl FnMut(&[Recorded]) -> Option<T>,
     ) -> T {
         let start = Instant::now();
         loop {
@@ -179,13 +183,13 @@ impl Node {
     /// Returns the signals recorded so far for one connection.
     pub(super) fn signals(&self, number: LinkId) -> Vec<Signal> {
         let log = self.recorder.lock();
-        let matching = log.signals.iter().filter(|(of, _)| *of == number);
-        matching.map(|(_, signal)| signal.clone()).collect()
+        let matching = log.signals.iter().filter(|event| event.number == number);
+        matching.map(|event| event.signal.clone()).collect()
     }
 
     pub(super) fn wait_for(&self, link: &Link, what: &str, is: impl Fn(&Signal) -> bool) {
         self.wait(what, |log| {
-            log.iter().any(|(number, signal)| *number == link.number && is(signal)).then_some(())
+            log.iter().any(|event| event.number == link.number && is(&event.signal)).then_some(())
         });
     }
 
@@ -199,11 +203,7 @@ impl Node {
         loop {
             let log = self.recorder.lock();
             if log.accepted.len() >= count {
-                let links = log.accepted.iter().map(|(number, connection)| Link {
-                    number: *number,
-                    connection: connection.clone(),
-                });
-                return links.collect();
+                return log.accepted.clone();
             }
             assert!(start.elapsed() < DEADLINE, "timed out waiting to accept {count} connections");
             drop(self.recorder.changed.wait_timeout(log, TICK));
@@ -224,7 +224,7 @@ impl Node {
 
 fn accept(recorder: &Arc<Recorder>, connection: Arc<dyn Connection>, listens: Listens) {
     let number = next_number();
-    recorder.lock().accepted.push((number, connection.clone()));
+    recorder.lock().accepted.push(Link { number, connection: connection.clone() });
     recorder.changed.notify_all();
     if listens == Listens::Always {
         let recorder = recorder.clone();
@@ -233,7 +233,8 @@ fn accept(recorder: &Arc<Recorder>, connection: Arc<dyn Connection>, listens: Li
 }
 
 fn last(log: &EventLog) -> Vec<String> {
-    log.signals.iter().rev().take(5).map(|event| format!("{event:?}")).collect()
+    let latest = log.signals.iter().rev().take(5);
+    latest.map(|Recorded { number, signal }| format!("({number}, {signal:?})")).collect()
 }
 
 impl Drop for Node {
@@ -268,7 +269,7 @@ pub(super) fn numbers(signals: &[Signal]) -> Vec<u64> {
 }
 
 /// Returns the numbers of the envelopes received on all connections.
-pub(super) fn all_numbers(log: &[(LinkId, Signal)]) -> Vec<u64> {
-    let signals: Vec<Signal> = log.iter().map(|(_, signal)| signal.clone()).collect();
+pub(super) fn all_numbers(log: &[Recorded]) -> Vec<u64> {
+    let signals: Vec<Signal> = log.iter().map(|event| event.signal.clone()).collect();
     numbers(&signals)
 }

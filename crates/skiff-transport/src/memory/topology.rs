@@ -46,15 +46,26 @@ struct Ends {
     accepting: Arc<Endpoint>,
     /// The dialling transport, then the accepting one.
     owners: [Owner; 2],
-    /// Their listen addresses, in the same order. Partitions and loss rules name nodes by these.
-    names: (String, String),
+    /// The dialling transport's listen address, or empty if it has none. Partitions and loss rules
+    /// name nodes by their listen addresses.
+    from: String,
+    /// The accepting transport's listen address.
+    to: String,
+}
+
+/// A new connection that its listener has not received yet.
+pub(super) struct Incoming {
+    /// The listener's callback.
+    pub(super) accepted: Accepted,
+    /// The accepting end of the connection.
+    pub(super) end: Arc<Endpoint>,
 }
 
 /// Callbacks and drops that are deferred until the lock is released.
 #[derive(Default)]
 #[must_use]
 pub(super) struct Deferred {
-    pub(super) accepted: Vec<(Accepted, Arc<Endpoint>)>,
+    pub(super) accepted: Vec<Incoming>,
     pub(super) ends: Vec<Arc<Endpoint>>,
     closed: Vec<Closed>,
     _listener: Option<Listener>,
@@ -119,24 +130,26 @@ impl Topology {
     fn establish_one(&mut self, at: usize, deferred: &mut Deferred) {
         let dial = &self.dials[at];
         let Some(listener) = self.listeners.get(&dial.address) else { return };
-        let names = (self.name_of(dial.owner).to_owned(), dial.address.clone());
-        if self.partitions.contains(&pair(&names.0, &names.1)) {
+        let from = self.name_of(dial.owner).to_owned();
+        let to = dial.address.clone();
+        if self.partitions.contains(&pair(&from, &to)) {
             return;
         }
         let dialling = dial.end.clone();
         let accepting = Arc::new(Endpoint::default());
         let owners = [dial.owner, listener.owner];
-        deferred.accepted.push((listener.accepted.clone(), accepting.clone()));
+        let incoming = Incoming { accepted: listener.accepted.clone(), end: accepting.clone() };
+        deferred.accepted.push(incoming);
         deferred.ends.push(dialling.clone());
         self.last_wire += 1;
         let id = self.last_wire;
-        let back = self.losses(&names.1, &names.0);
-        let forward = self.losses(&names.0, &names.1);
+        let back = self.losses(&to, &from);
+        let forward = self.losses(&from, &to);
         // Attach the accepting end first: it must know the wire before an envelope can arrive on
         // it.
         accepting.connect(Wire { id, other: dialling.clone(), losses: back });
         dialling.connect(Wire { id, other: accepting.clone(), losses: forward });
-        self.wires.insert(id, Ends { dialling, accepting, owners, names });
+        self.wires.insert(id, Ends { dialling, accepting, owners, from, to });
     }
 
     pub(super) fn losses(&mut self, from: &str, to: &str) -> Arc<Losses> {
@@ -158,7 +171,7 @@ impl Topology {
     pub(super) fn cut(&mut self, a: &str, b: &str) -> Deferred {
         self.partitions.insert(pair(a, b));
         let cut = pair(a, b);
-        let ids = self.ids(|ends| pair(&ends.names.0, &ends.names.1) == cut);
+        let ids = self.ids(|ends| pair(&ends.from, &ends.to) == cut);
         self.break_all(&ids, "network partitioned")
     }
 
