@@ -71,12 +71,17 @@ pub struct SnapshotFile<R> {
 }
 
 /// Keeps a copy of the bytes that are read.
-struct Recorder<R>(R, Vec<u8>);
+struct Recorder<R> {
+    /// The source of the bytes.
+    from: R,
+    /// All bytes read so far.
+    copy: Vec<u8>,
+}
 
 impl<R: Read> Read for Recorder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.0.read(buffer)?;
-        self.1.extend_from_slice(&buffer[..count]);
+        let count = self.from.read(buffer)?;
+        self.copy.extend_from_slice(&buffer[..count]);
         Ok(count)
     }
 }
@@ -84,9 +89,9 @@ impl<R: Read> Read for Recorder<R> {
 impl<R: Read> SnapshotFile<R> {
     /// Reads the header of the backup. An error in it is left for the next reader to find.
     pub fn new(from: R) -> Self {
-        let mut recorder = Recorder(from, Vec::new());
+        let mut recorder = Recorder { from, copy: Vec::new() };
         let info = BackupReader::new(&mut recorder, Path::new("")).map(|one| one.info().clone());
-        let Recorder(from, header) = recorder;
+        let Recorder { from, copy: header } = recorder;
         let remaining =
             info.as_ref().ok().map(|info| info.size.saturating_add(header.len() as u64));
         let codec = info.ok().map(|info| info.meta.codec);

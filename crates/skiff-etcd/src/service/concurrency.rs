@@ -79,6 +79,14 @@ impl Contenders {
     }
 }
 
+/// The result of a contender that has won its lock or election.
+struct Won {
+    /// The contender's key, which is now the first.
+    held: LeaderKey,
+    /// The store's revision when the contender won.
+    revision: i64,
+}
+
 /// A transaction that executes `then` if a field of `key` has a value.
 fn if_equal(key: &Bytes, target: CompareTarget, value: TargetUnion, then: Request) -> Kind {
     let key = key.clone();
@@ -111,7 +119,7 @@ impl Service {
         user: &User,
         request: LockRequest,
     ) -> Result<LockResponse, Error> {
-        let (held, revision) =
+        let Won { held, revision } =
             self.contend(user, &request.name, request.lease, Bytes::new()).await?;
         Ok(LockResponse { header: self.backend.header(revision), key: held.key })
     }
@@ -129,7 +137,7 @@ impl Service {
         user: &User,
         CampaignRequest { name, lease, value }: CampaignRequest,
     ) -> Result<CampaignResponse, Error> {
-        let (held, revision) = self.contend(user, &name, lease, value).await?;
+        let Won { held, revision } = self.contend(user, &name, lease, value).await?;
         let leader = Some(LeaderKey { name, ..held });
         Ok(CampaignResponse { header: self.backend.header(revision), leader })
     }
@@ -201,14 +209,14 @@ impl Service {
         Ok(responses.boxed())
     }
 
-    /// Waits until the lease's key is the first. Returns that key, and the revision then.
+    /// Waits until the lease's key is the first.
     async fn contend(
         self: &Arc<Self>,
         user: &User,
         name: &[u8],
         mut lease: i64,
         value: Bytes,
-    ) -> Result<(LeaderKey, i64), Error> {
+    ) -> Result<Won, Error> {
         let contenders = Contenders::of(name);
         // A contender must be able to read the others. That is checked before a lease or a key is
         // created for it.
@@ -226,7 +234,8 @@ impl Service {
             Arc::clone(self),
             user.clone(),
             contenders,
-            (lease, is_resumable),
+            lease,
+            is_resumable,
             value,
             reply,
         ));
@@ -242,8 +251,17 @@ struct Observer {
     subscription: Subscription,
     /// The next position at which to determine the leader.
     position: u64,
-    /// The key and the modification revision of the last leader sent.
-    sent: Option<(Vec<u8>, i64)>,
+    /// The last leader sent.
+    sent: Option<LeaderVersion>,
+}
+
+/// Identifies a leader and the value that it has proclaimed.
+#[derive(PartialEq, Eq)]
+struct LeaderVersion {
+    /// The leader's key.
+    key: Vec<u8>,
+    /// The revision at which that key was last put.
+    mod_revision: i64,
 }
 
 impl Observer {
@@ -259,7 +277,10 @@ impl Observer {
             let last = position.checked_sub(1).and_then(|last| history.get(last));
             let revision = last.map_or_else(|| store.revision(), |last| last.revision);
             let leader = self.contenders.first(store, position).await?;
-            let version = leader.as_ref().map(|one| (one.key().to_vec(), one.mod_revision()));
+            let version = leader.as_ref().map(|one| LeaderVersion {
+                key: one.key().to_vec(),
+                mod_revision: one.mod_revision(),
+            });
             // A stub is a compacted record, whose value is gone.
             if let Some(leader) = leader.filter(|one| version != self.sent && !one.is_stub()) {
                 self.sent = version;

@@ -39,10 +39,21 @@ const RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Waiter = oneshot::Sender<Result<LeaseResponse, Error>>;
 
+/// A renewal that waits for a log entry.
+#[derive(Debug)]
+struct Renewal {
+    /// The user who requested it.
+    user: User,
+    /// The ID of the lease.
+    id: i64,
+    /// Returns the result to the stream.
+    waiter: Waiter,
+}
+
 /// Collects the renewals of all streams into few commands.
 #[derive(Debug)]
 pub(super) struct Renewals {
-    queue: Mutex<Vec<(User, i64, Waiter)>>,
+    queue: Mutex<Vec<Renewal>>,
     queued: Notify,
     pipelined: Arc<Semaphore>,
 }
@@ -67,7 +78,7 @@ impl Renewals {
     async fn renew(&self, user: User, id: i64) -> Result<LeaseResponse, Error> {
         let (waiter, response) = oneshot::channel();
         match &mut *lock(&self.queue) {
-            queue if queue.len() < QUEUE_MAX => queue.push((user, id, waiter)),
+            queue if queue.len() < QUEUE_MAX => queue.push(Renewal { user, id, waiter }),
             _ => return Err(Error::TooManyRequests),
         }
         self.queued.notify_one();
@@ -99,7 +110,7 @@ impl Renewals {
 
 /// Refuses the renewals that their users may not make. A stream must not check this itself: it is
 /// not polled while its client does not read, and could then hold the state machine's lock.
-async fn permitted(backend: &Backend, queue: Vec<(User, i64, Waiter)>) -> Vec<(i64, Waiter)> {
+async fn permitted(backend: &Backend, queue: Vec<Renewal>) -> Vec<(i64, Waiter)> {
     let check = |store: &Result<Store, Error>, user: &User, id| {
         let store = store.as_ref().map_err(Error::clone)?;
         Ok(store.auth().grants(user)?.lease(Action::Write, store.leases(), id)?)
@@ -107,16 +118,16 @@ async fn permitted(backend: &Backend, queue: Vec<(User, i64, Waiter)>) -> Vec<(i
     let store = backend.local().await;
     let mut permitted = Vec::new();
     let mut doubtful = Vec::new();
-    for (user, id, waiter) in queue {
+    for Renewal { user, id, waiter } in queue {
         match check(&store, &user, id) {
             Ok(()) => permitted.push((id, waiter)),
-            Err(_) => doubtful.push((user, id, waiter)),
+            Err(_) => doubtful.push(Renewal { user, id, waiter }),
         }
     }
     // The local store may lack a new user or permission, so a refusal needs a current store.
     if !doubtful.is_empty() {
         let store = timeout(RECHECK_TIMEOUT, backend.latest()).await.unwrap_or(Err(Error::Timeout));
-        for (user, id, waiter) in doubtful {
+        for Renewal { user, id, waiter } in doubtful {
             match check(&store, &user, id) {
                 Ok(()) => permitted.push((id, waiter)),
                 Err(error) => drop(waiter.send(Err(error))),

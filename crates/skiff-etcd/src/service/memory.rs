@@ -38,14 +38,32 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct Memory {
     free: Arc<Semaphore>,
     waiters: Semaphore,
-    /// The deadline and the connection of each unread response.
-    unread: Mutex<HashMap<u64, (Instant, Arc<Notify>)>>,
+    /// The eviction of each unread response, by the response's ID.
+    unread: Mutex<HashMap<u64, Eviction>>,
     next_id: AtomicU64,
+}
+
+/// When and how to disconnect a client that does not read a response.
+#[derive(Debug)]
+struct Eviction {
+    /// The time by which the client must have read the response.
+    deadline: Instant,
+    /// Closes the client's connection when it is notified.
+    connection: Arc<Notify>,
 }
 
 /// Memory for a response that is about to be encoded.
 #[derive(Debug)]
-pub(crate) struct Reservation(Option<(Arc<Memory>, OwnedSemaphorePermit)>);
+pub(crate) struct Reservation(Option<Reserved>);
+
+/// The reservation of a response that is large enough to need one.
+#[derive(Debug)]
+struct Reserved {
+    /// The budget from which the bytes were taken.
+    memory: Arc<Memory>,
+    /// Has one permit for each reserved byte.
+    permit: OwnedSemaphorePermit,
+}
 
 /// An encoded response that returns its memory when it is dropped.
 struct Unread {
@@ -68,7 +86,7 @@ impl Memory {
             return Some(Reservation(None));
         }
         let permit = Arc::clone(&self.free).try_acquire_many_owned(share(bytes)).ok()?;
-        Some(Reservation(Some((Arc::clone(self), permit))))
+        Some(Reservation(Some(Reserved { memory: Arc::clone(self), permit })))
     }
 
     pub(crate) async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Error> {
@@ -87,7 +105,9 @@ impl Memory {
         let mut acquire = pin!(Arc::clone(&self.free).acquire_many_owned(share(bytes)));
         loop {
             match timeout(EVICTION_INTERVAL, &mut acquire).await {
-                Ok(Ok(permit)) => return Ok(Reservation(Some((Arc::clone(self), permit)))),
+                Ok(Ok(permit)) => {
+                    return Ok(Reservation(Some(Reserved { memory: Arc::clone(self), permit })));
+                }
                 Ok(Err(_)) => return Err(Error::Stopped),
                 Err(_) => self.evict(),
             }
@@ -97,8 +117,8 @@ impl Memory {
     fn evict(&self) {
         let now = Instant::now();
         let mut unread = lock(&self.unread);
-        for (_, (_, connection)) in unread.extract_if(|_, (deadline, _)| *deadline <= now) {
-            connection.notify_one();
+        for (_, eviction) in unread.extract_if(|_, eviction| eviction.deadline <= now) {
+            eviction.connection.notify_one();
         }
     }
 }
@@ -111,13 +131,13 @@ fn share(bytes: usize) -> u32 {
 impl Reservation {
     /// Ties the reservation to the encoded response. `evict` is notified if the client is too slow.
     pub(crate) fn attach(self, bytes: Vec<u8>, evict: &Arc<Notify>) -> Bytes {
-        let Some((memory, mut permit)) = self.0 else { return bytes.into() };
+        let Some(Reserved { memory, mut permit }) = self.0 else { return bytes.into() };
         // The rest was needed only for the encoding.
         drop(permit.split(permit.num_permits().saturating_sub(bytes.capacity())));
         let id = memory.next_id.fetch_add(1, Ordering::Relaxed);
         let transfer = Duration::from_secs(bytes.len() as u64 / READ_RATE_MIN);
         let deadline = Instant::now() + READ_TIMEOUT + transfer;
-        lock(&memory.unread).insert(id, (deadline, Arc::clone(evict)));
+        lock(&memory.unread).insert(id, Eviction { deadline, connection: Arc::clone(evict) });
         Bytes::from_owner(Unread { bytes, id, memory, _permit: permit })
     }
 }

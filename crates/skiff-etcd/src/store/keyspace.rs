@@ -32,12 +32,22 @@ pub(crate) struct Keyspace {
     live_checksum: u64,
 }
 
-/// A record that was replaced or deleted, and the first position at which it is not visible.
+/// A record that was replaced or deleted. The order of the fields is the sort order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Superseded(ByKey, u64);
+struct Superseded {
+    /// The record, which sorts by its key.
+    record: ByKey,
+    /// The first position at which the record is no longer visible.
+    until: u64,
+}
 
 /// A key and a position, to search for a [`Superseded`].
-struct Probe<'a>(&'a [u8], u64);
+struct Probe<'a> {
+    /// Compared with the record's key.
+    key: &'a [u8],
+    /// Compared with `Superseded::until` if the keys are equal.
+    until: u64,
+}
 
 impl Equivalent<Superseded> for Probe<'_> {
     fn equivalent(&self, other: &Superseded) -> bool {
@@ -46,8 +56,8 @@ impl Equivalent<Superseded> for Probe<'_> {
 }
 
 impl Comparable<Superseded> for Probe<'_> {
-    fn compare(&self, Superseded(ByKey(record), until): &Superseded) -> Ordering {
-        (self.0, self.1).cmp(&(record.key(), *until))
+    fn compare(&self, other: &Superseded) -> Ordering {
+        (self.key, self.until).cmp(&(other.record.0.key(), other.until))
     }
 }
 
@@ -71,8 +81,8 @@ impl Keyspace {
 
     /// Whether the key has a current or a past record.
     pub(super) fn has_versions(&self, key: &[u8]) -> bool {
-        let past = self.past.get_next(&Probe(key, 0));
-        self.live.contains(key) || past.is_some_and(|found| found.0.0.key() == key)
+        let past = self.past.get_next(&Probe { key, until: 0 });
+        self.live.contains(key) || past.is_some_and(|found| found.record.0.key() == key)
     }
 
     /// The number of current and past records.
@@ -100,7 +110,7 @@ impl Keyspace {
         let in_range = move |record: &&Record| range.contains(record.key());
         let visible = move |record: &&Record| record.since() <= position;
         let next_past = move |key: &[u8], until| {
-            self.past.get_next(&Probe(key, until)).map(|found| &found.0.0).filter(in_range)
+            self.past.get_next(&Probe { key, until }).map(|found| &found.record.0).filter(in_range)
         };
         let live = self.live.range::<_, [u8]>((Bound::Included(range.key), Bound::Unbounded));
         let mut live = live.map(|found| &found.0).take_while(in_range).peekable();
@@ -151,7 +161,7 @@ impl Keyspace {
             && let Some(change) = self.history.pop_first()
         {
             if change.previous().is_some() {
-                self.past.remove(&Probe(change.key(), self.history.first()));
+                self.past.remove(&Probe { key: change.key(), until: self.history.first() });
             }
         }
     }
@@ -160,7 +170,7 @@ impl Keyspace {
     pub(super) fn release_values(&mut self, positions: Range<u64>) {
         for position in positions {
             if let Some(stub) = self.history.stub_previous(position) {
-                self.past.insert(Superseded(ByKey(stub), position + 1));
+                self.past.insert(Superseded { record: ByKey(stub), until: position + 1 });
             }
         }
     }
@@ -176,7 +186,8 @@ impl Keyspace {
     fn supersede(&mut self, record: &Record) {
         self.live_bytes -= record.cost();
         self.live_checksum = self.live_checksum.wrapping_sub(record.checksum());
-        self.past.insert(Superseded(ByKey(record.clone()), self.history.end() + 1));
+        let until = self.history.end() + 1;
+        self.past.insert(Superseded { record: ByKey(record.clone()), until });
     }
 }
 

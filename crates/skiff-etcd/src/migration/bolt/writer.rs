@@ -18,6 +18,14 @@ const CHILDREN_MAX: usize = 100;
 
 type Row = (Vec<u8>, Vec<u8>);
 
+/// A page that has been written, as its parent refers to it.
+struct Child {
+    /// The lowest key in or below the page; empty for a leaf without rows.
+    first_key: Vec<u8>,
+    /// The page's number.
+    page: u64,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Layout {
     root: u64,
@@ -65,8 +73,8 @@ impl<'a> Writer<'a> {
         name: &str,
         rows: impl IntoIterator<Item = Row>,
     ) -> io::Result<()> {
-        // The tree is written from the leaves up. `level` has the first key and the number of each
-        // page in the highest level so far.
+        // The tree is written from the leaves up. `level` has the pages of the highest level so
+        // far.
         let mut level = Vec::new();
         let mut leaf = Vec::new();
         let mut bytes = UNIT;
@@ -88,18 +96,18 @@ impl<'a> Writer<'a> {
             let branches = (0..parts).map(|part| self.branch(&level[start(part)..start(part + 1)]));
             level = branches.collect::<io::Result<_>>()?;
         }
-        self.buckets.push((name.into(), [level[0].1, 0].map(u64::to_le_bytes).concat()));
+        self.buckets.push((name.into(), [level[0].page, 0].map(u64::to_le_bytes).concat()));
         Ok(())
     }
 
     pub(crate) fn finish(mut self) -> io::Result<Layout> {
         let mut buckets = mem::take(&mut self.buckets);
         buckets.sort();
-        Ok(Layout { root: self.leaf(BUCKET, &buckets)?.1, pages: self.pages })
+        Ok(Layout { root: self.leaf(BUCKET, &buckets)?.page, pages: self.pages })
     }
 
-    /// Returns the first key and the page's number, as [`branch`](Self::branch) does.
-    fn leaf(&mut self, flags: u32, rows: &[Row]) -> io::Result<(Vec<u8>, u64)> {
+    /// Writes a leaf page with these rows.
+    fn leaf(&mut self, flags: u32, rows: &[Row]) -> io::Result<Child> {
         let mut page = vec![0; UNIT + rows.len() * UNIT];
         for (at, (key, value)) in (UNIT..).step_by(UNIT).zip(rows) {
             let element =
@@ -108,21 +116,22 @@ impl<'a> Writer<'a> {
             page.extend_from_slice(key);
             page.extend_from_slice(value);
         }
-        let first = rows.first().map(|(key, _)| key.clone()).unwrap_or_default();
-        Ok((first, self.page(LEAF, rows.len(), page)?))
+        let first_key = rows.first().map(|(key, _)| key.clone()).unwrap_or_default();
+        Ok(Child { first_key, page: self.page(LEAF, rows.len(), page)? })
     }
 
-    fn branch(&mut self, children: &[(Vec<u8>, u64)]) -> io::Result<(Vec<u8>, u64)> {
+    fn branch(&mut self, children: &[Child]) -> io::Result<Child> {
         let mut page = vec![0; UNIT + children.len() * UNIT];
-        for (at, (key, child)) in (UNIT..).step_by(UNIT).zip(children) {
+        for (at, child) in (UNIT..).step_by(UNIT).zip(children) {
             let offset = narrow(page.len() - at)?;
             let mut element = &mut page[at..];
             element.put_u32_le(offset);
-            element.put_u32_le(narrow(key.len())?);
-            element.put_u64_le(*child);
-            page.extend_from_slice(key);
+            element.put_u32_le(narrow(child.first_key.len())?);
+            element.put_u64_le(child.page);
+            page.extend_from_slice(&child.first_key);
         }
-        Ok((children[0].0.clone(), self.page(BRANCH, children.len(), page)?))
+        let first_key = children[0].first_key.clone();
+        Ok(Child { first_key, page: self.page(BRANCH, children.len(), page)? })
     }
 
     /// Fills in the header, writes the page, and returns its number.

@@ -14,7 +14,7 @@ use tokio::{
 };
 use tonic::Code;
 
-use super::{Contenders, delete, if_created_at, if_equal, put};
+use super::{Contenders, Won, delete, if_created_at, if_equal, put};
 use crate::{
     Store,
     error::Error,
@@ -51,9 +51,10 @@ pub(super) async fn run(
     service: Arc<Service>,
     user: User,
     others: Contenders,
-    (lease, is_resumable): (i64, bool),
+    lease: i64,
+    is_resumable: bool,
     value: Bytes,
-    mut reply: oneshot::Sender<Result<(LeaderKey, i64), Error>>,
+    mut reply: oneshot::Sender<Result<Won, Error>>,
 ) {
     let mut contender =
         match Contender::enter(Arc::clone(&service), user, others, lease, value).await {
@@ -75,12 +76,12 @@ pub(super) async fn run(
         let _expires_with_its_lease = timeout(WITHDRAWAL_TIMEOUT, contender.withdraw()).await;
     }
     let has_won = result.is_ok();
-    let result =
-        result.map(|revision| (contender.own.clone(), revision)).map_err(|error| match error {
-            // These claim that the call had no effect, but the key was put.
-            Error::NoLeader | Error::Stopped => Error::Timeout,
-            error => error,
-        });
+    let result = result.map(|revision| Won { held: contender.own.clone(), revision });
+    let result = result.map_err(|error| match error {
+        // These claim that the call had no effect, but the key was put.
+        Error::NoLeader | Error::Stopped => Error::Timeout,
+        error => error,
+    });
     // A contender that has won also withdraws if its client can no longer receive the result.
     if reply.send(result).is_err() || !has_won {
         tokio::select! {

@@ -151,7 +151,11 @@ impl Filter {
         if let Some(shared) = &view.events
             && let Some(events) = shared.between(&view.history, positions.clone(), select)
         {
-            return if events.is_empty() { Vec::new() } else { vec![Response(empty(), events)] };
+            return if events.is_empty() {
+                Vec::new()
+            } else {
+                vec![Response { message: empty(), shared: events }]
+            };
         }
         let mut responses = Vec::<Response>::new();
         let mut bytes = 0;
@@ -161,7 +165,7 @@ impl Filter {
             // count as empty, so that all go into one response.
             let size = if self.may_fragment { event.encoded_len() + 8 } else { 0 };
             bytes += size;
-            match responses.last_mut().map(|last| &mut last.0) {
+            match responses.last_mut().map(|last| &mut last.message) {
                 Some(last) if bytes < DEFAULT_REQUEST_BYTES - FRAGMENT_MARGIN => {
                     last.events.push(event)
                 }

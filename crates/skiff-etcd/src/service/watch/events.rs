@@ -25,7 +25,12 @@ pub(super) struct SharedEvents {
 
 /// A response and further events. Protobuf merges messages that are concatenated, so each event is
 /// encoded as a response that has nothing else.
-pub(super) struct Response(pub(super) WatchResponse, pub(super) Vec<Bytes>);
+pub(super) struct Response {
+    /// The part that is not encoded yet.
+    pub(super) message: WatchResponse,
+    /// The encoded events that follow it, which other watches may share.
+    pub(super) shared: Vec<Bytes>,
+}
 
 pub(super) fn event(change: &Change, previous: Option<&Record>) -> Event {
     Event { prev_kv: previous.map(Record::to_message), ..change.to_event() }
@@ -66,17 +71,17 @@ impl SharedEvents {
 
 impl From<WatchResponse> for Response {
     fn from(response: WatchResponse) -> Self {
-        Self(response, Vec::new())
+        Self { message: response, shared: Vec::new() }
     }
 }
 
 impl Encode for Response {
     fn size(&self) -> usize {
-        self.0.size() + self.1.iter().map(Bytes::len).sum::<usize>()
+        self.message.size() + self.shared.iter().map(Bytes::len).sum::<usize>()
     }
 
     fn write(&self, to: &mut Vec<u8>) {
-        self.0.write(to);
-        self.1.iter().for_each(|event| to.extend_from_slice(event));
+        self.message.write(to);
+        self.shared.iter().for_each(|event| to.extend_from_slice(event));
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use super::{
     events::SharedEvents,
-    index::{Bounds, Index},
+    index::{Bounds, Index, WatchId},
 };
 use crate::{
     Store,
@@ -77,7 +77,7 @@ impl Subscriber {
     }
 }
 
-const fn cost((key, end): &Bounds) -> usize {
+const fn cost(Bounds { key, end }: &Bounds) -> usize {
     WATCH_BYTES + 4 * (key.len() + end.len())
 }
 
@@ -126,8 +126,8 @@ impl Hub {
                 }
                 (start, change.key())
             });
-            index.find(keys, |(subscriber, id), position| {
-                if let Some(subscriber) = subscribers.get_mut(&subscriber) {
+            index.find(keys, |WatchId { subscription, id }, position| {
+                if let Some(subscriber) = subscribers.get_mut(&subscription) {
                     subscriber.notify(id, position);
                     matches += 1;
                 }
@@ -166,13 +166,13 @@ pub(crate) struct Subscription {
 impl Subscription {
     /// Adds a watch under an unused ID. It is told of all changes after the returned view.
     pub(crate) fn add(&mut self, id: i64, range: KeyRange<'_>) -> Result<View, Error> {
-        let bounds: Bounds = (range.key.into(), range.end.into());
+        let bounds = Bounds { key: range.key.into(), end: range.end.into() };
         let state = &mut *lock(&self.hub.0);
         if state.bytes + cost(&bounds) > WATCH_BYTES_MAX {
             return Err(Error::TooManyRequests);
         }
         state.bytes += cost(&bounds);
-        state.index.insert(&bounds, (self.id, id));
+        state.index.insert(&bounds, WatchId { subscription: self.id, id });
         state.subscribers.entry(self.id).or_default().ranges.insert(id, bounds);
         Ok(state.view.clone())
     }
@@ -183,7 +183,7 @@ impl Subscription {
         subscriber.changed.remove(&id);
         if let Some(bounds) = subscriber.ranges.remove(&id) {
             state.bytes -= cost(&bounds);
-            state.index.remove(&bounds, (self.id, id));
+            state.index.remove(&bounds, WatchId { subscription: self.id, id });
         }
     }
 
@@ -214,7 +214,7 @@ impl Drop for Subscription {
         let state = &mut *lock(&self.hub.0);
         for (id, bounds) in state.subscribers.remove(&self.id).unwrap_or_default().ranges {
             state.bytes -= cost(&bounds);
-            state.index.remove(&bounds, (self.id, id));
+            state.index.remove(&bounds, WatchId { subscription: self.id, id });
         }
     }
 }

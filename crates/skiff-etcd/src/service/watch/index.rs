@@ -4,11 +4,23 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::key_range::KeyRange;
 
-/// A subscription, and a watch in it.
-pub(super) type WatchId = (u64, i64);
+/// Identifies a watch among those of all subscriptions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct WatchId {
+    /// The ID of the subscription.
+    pub(super) subscription: u64,
+    /// The ID of the watch within its subscription.
+    pub(super) id: i64,
+}
 
-/// The key and the end of a range.
-pub(super) type Bounds = (Box<[u8]>, Box<[u8]>);
+/// An owned copy of a [`KeyRange`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Bounds {
+    /// The first key in the range.
+    pub(super) key: Box<[u8]>,
+    /// The end of the range, with the same meaning as in a `KeyRange`.
+    pub(super) end: Box<[u8]>,
+}
 
 #[derive(Debug, Default)]
 struct Group {
@@ -28,7 +40,7 @@ pub(super) struct Index {
     round: u64,
 }
 
-fn prefix((key, end): &Bounds) -> &[u8] {
+fn prefix(Bounds { key, end }: &Bounds) -> &[u8] {
     KeyRange::new(key, end).common_prefix()
 }
 
@@ -71,7 +83,7 @@ impl Index {
         self.round += 1;
         for (tag, key) in keys {
             for (length, _) in self.lengths.range(..=key.len()) {
-                for ((start, end), group) in
+                for (Bounds { key: start, end }, group) in
                     self.by_prefix.get_mut(&key[..*length]).into_iter().flatten()
                 {
                     if group.round != self.round && KeyRange::new(start, end).contains(key) {

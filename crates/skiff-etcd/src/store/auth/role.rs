@@ -12,11 +12,20 @@ pub(super) enum End {
     Open,
 }
 
+/// A range of keys that a role may access. Ranges sort by their start, then by their end.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct PermittedRange {
+    /// The first key in the range.
+    start: Bytes,
+    /// The exclusive end.
+    end: End,
+}
+
 #[derive(Debug)]
 pub(super) struct IndexedRole {
     pub(super) role: Role,
     /// For each [`Action`], disjoint ranges in ascending order.
-    ranges: [Vec<(Bytes, End)>; 2],
+    ranges: [Vec<PermittedRange>; 2],
 }
 
 impl End {
@@ -41,13 +50,15 @@ impl IndexedRole {
             let permitted = role.permissions.iter().filter(|one| types.contains(&one.perm_type));
             // An old etcd may have stored an empty key, for which it permits nothing.
             let permitted = permitted.filter(|one| !one.key.is_empty());
-            let mut ranges: Vec<_> = permitted.map(|one| (one.key.clone(), End::of(one))).collect();
+            let mut ranges: Vec<_> = permitted
+                .map(|one| PermittedRange { start: one.key.clone(), end: End::of(one) })
+                .collect();
             ranges.sort();
             // Merges overlapping ranges, so that `reach` has to examine only one.
-            ranges.dedup_by(|(start, end), (_, earlier)| {
-                let overlaps = earlier.is_after(start);
-                if overlaps && end > earlier {
-                    *earlier = end.clone();
+            ranges.dedup_by(|range, earlier| {
+                let overlaps = earlier.end.is_after(&range.start);
+                if overlaps && range.end > earlier.end {
+                    earlier.end = range.end.clone();
                 }
                 overlaps
             });
@@ -59,7 +70,7 @@ impl IndexedRole {
     /// The end of the permitted range that contains `key`.
     pub(super) fn reach(&self, action: Action, key: &[u8]) -> Option<&End> {
         let ranges = &self.ranges[action as usize];
-        let (_, end) = ranges[..ranges.partition_point(|(start, _)| **start <= *key)].last()?;
+        let end = &ranges[..ranges.partition_point(|range| *range.start <= *key)].last()?.end;
         end.is_after(key).then_some(end)
     }
 }
