@@ -41,7 +41,7 @@ use self::{
     machine::{Json, Machine},
     mirror::Mirror,
     profile::{Emitting, JSON, Plain, Profile, V8},
-    request::{Request, Requests, serve},
+    request::{Request, Requests, Submitted, serve},
     tls::Credentials,
     values::{from_json, settle},
 };
@@ -149,9 +149,9 @@ pub struct NativeOptions {
 #[derive(Debug)]
 pub struct Native {
     link: Arc<Link>,
-    requests: mpsc::UnboundedSender<Vec<(Option<u32>, Request)>>,
+    requests: mpsc::UnboundedSender<Vec<Submitted>>,
     /// Commands wait here, so that the node wakes and syncs once for all of them.
-    unsent: RefCell<Vec<(Option<u32>, Request)>>,
+    unsent: RefCell<Vec<Submitted>>,
 }
 
 #[napi]
@@ -206,7 +206,7 @@ impl Native {
     #[napi]
     pub fn command(&self, token: u32, command: String, timeout: f64) {
         let request = Request::Command(Json(command.into()), span(timeout));
-        self.unsent.borrow_mut().push((Some(token), request));
+        self.unsent.borrow_mut().push(Submitted { token: Some(token), request });
     }
 
     /// Proposes the queued commands.
@@ -238,7 +238,7 @@ impl Native {
 
     /// Does something with the node as soon as it runs, if it ever does.
     fn send(&self, token: Option<u32>, request: Request) {
-        self.unsent.borrow_mut().push((token, request));
+        self.unsent.borrow_mut().push(Submitted { token, request });
         self.flush();
     }
 }

@@ -57,14 +57,22 @@ pub(crate) enum Step {
     Next,
 }
 
-type Steps = mpsc::UnboundedReceiver<(u32, Step)>;
+/// A step that waits for its handle's task.
+struct QueuedStep {
+    /// The token of the reply.
+    token: u32,
+    /// What the handle is to do.
+    step: Step,
+}
+
+type Steps = mpsc::UnboundedReceiver<QueuedStep>;
 
 /// The open handles of one node.
 #[derive(Default)]
 pub(crate) struct Handles(HashMap<u64, Handle>);
 
 struct Handle {
-    steps: mpsc::UnboundedSender<(u32, Step)>,
+    steps: mpsc::UnboundedSender<QueuedStep>,
     task: JoinHandle<()>,
 }
 
@@ -93,7 +101,8 @@ impl Handles {
     }
 
     pub(crate) fn step(&self, handle: u64, step: Step, link: &Link, token: u32) {
-        if self.0.get(&handle).is_none_or(|open| open.steps.send((token, step)).is_err()) {
+        let queued = QueuedStep { token, step };
+        if self.0.get(&handle).is_none_or(|open| open.steps.send(queued).is_err()) {
             let closed = CommandError::Stopped { outcome: Outcome::NotApplied, position: None };
             settle(link, token, Err(closed.into()));
         }
@@ -116,7 +125,7 @@ async fn session<P: Profile>(
         Err(error) => return settle(&link, token, Err(error.into())),
     };
     settle(&link, token, Ok(Bytes::new()));
-    while let Some((token, step)) = steps.recv().await {
+    while let Some(QueuedStep { token, step }) = steps.recv().await {
         let result = match step {
             Step::Command(command) => session.command(Json(command.into())).await,
             Step::Retry => session.retry().await,
@@ -174,7 +183,7 @@ async fn feed<P: Profile>(
             }
             if !items.is_empty() && !matches!(polled, Poll::Ready(Ok(Some(_)))) {
                 settle(&link, token, Ok(to_json(&mem::take(&mut items))));
-                let Some((next_token, _)) = steps.recv().await else { return };
+                let Some(QueuedStep { token: next_token, .. }) = steps.recv().await else { return };
                 token = next_token;
                 bytes = 0;
             }

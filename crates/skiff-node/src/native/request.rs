@@ -57,8 +57,17 @@ pub(crate) enum Call {
     Close { handle: u64 },
 }
 
-/// Each request comes with the token of its reply, if JavaScript waits for one.
-pub(crate) type Requests = mpsc::UnboundedReceiver<Vec<(Option<u32>, Request)>>;
+/// A request that JavaScript has submitted.
+#[derive(Debug)]
+pub(crate) struct Submitted {
+    /// The token of the reply, if JavaScript waits for one.
+    pub(crate) token: Option<u32>,
+    /// What the node is to do.
+    pub(crate) request: Request,
+}
+
+/// Batches of requests, in the order of their submission.
+pub(crate) type Requests = mpsc::UnboundedReceiver<Vec<Submitted>>;
 
 /// Starts requests in order, so that commands enter the log in the order of their submission.
 pub(crate) async fn serve<P: Profile>(
@@ -70,7 +79,7 @@ pub(crate) async fn serve<P: Profile>(
     let mut watchdog = Watchdog::new(node.clone());
     let mut batch = Vec::new().into_iter();
     loop {
-        let Some((token, request)) = batch.next() else {
+        let Some(Submitted { token, request }) = batch.next() else {
             let next = tokio::select! {
                 biased;
                 next = requests.recv() => next,

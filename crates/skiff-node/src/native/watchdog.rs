@@ -15,20 +15,28 @@ const FOLLOWER_FACTOR: u32 = 5;
 
 pub(crate) struct Watchdog<P: Profile> {
     node: Node<Machine<P>>,
-    /// The probes and `stall_timeout`, unless that is off.
-    probes: Option<(Interval, Duration)>,
+    /// `None` if `stall_timeout` is off.
+    probes: Option<Probes>,
     /// Counted in probes, so that a pause of the whole process is not taken for a blocked loop.
     blocked_for: Duration,
     is_blocked: bool,
     is_withdrawn: bool,
 }
 
+/// The schedule on which the event loop is probed.
+struct Probes {
+    /// Ticks when a probe is due.
+    ticks: Interval,
+    /// The node's `stall_timeout`: how long a leader's event loop may be blocked.
+    timeout: Duration,
+}
+
 impl<P: Profile> Watchdog<P> {
     pub(crate) fn new(node: Node<Machine<P>>) -> Self {
         let probes = node.options().stall_timeout.map(|timeout| {
-            let mut probes = interval((timeout / PROBES_PER_TIMEOUT).clamp(PERIOD_MIN, PERIOD_MAX));
-            probes.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            (probes, timeout)
+            let mut ticks = interval((timeout / PROBES_PER_TIMEOUT).clamp(PERIOD_MIN, PERIOD_MAX));
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            Probes { ticks, timeout }
         });
         Self { node, probes, blocked_for: Duration::ZERO, is_blocked: false, is_withdrawn: false }
     }
@@ -40,11 +48,11 @@ impl<P: Profile> Watchdog<P> {
 
     /// Waits until the next probe is due, and makes it. Cancel safe.
     pub(crate) async fn probe(&mut self, link: &Link) {
-        let Some((probes, timeout)) = &mut self.probes else { return pending().await };
-        probes.tick().await;
+        let Some(Probes { ticks, timeout }) = &mut self.probes else { return pending().await };
+        ticks.tick().await;
         let has_turned = link.probe();
         self.blocked_for =
-            if has_turned { Duration::ZERO } else { self.blocked_for + probes.period() };
+            if has_turned { Duration::ZERO } else { self.blocked_for + ticks.period() };
         let leads = self.node.role() == Role::Leader;
         let limit = if leads { *timeout } else { *timeout / FOLLOWER_FACTOR };
         let is_blocked = !has_turned && (self.is_blocked || self.blocked_for >= limit);
