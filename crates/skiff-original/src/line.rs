@@ -25,14 +25,23 @@ pub(crate) struct Line {
     pub(crate) name: String,
     /// The calls without a reply, by call ID.
     calls: BTreeMap<u64, Sent>,
-    /// The messages that wait until another call may be sent, each with its term.
-    waiting: VecDeque<(Term, Message)>,
+    /// The messages that wait until another call may be sent.
+    waiting: VecDeque<Queued>,
     /// The timeout of the next call. It doubles after a timeout, and halves after a fast reply.
     patience: u64,
     /// The lower limit of that timeout.
     shortest_patience: u64,
     /// The number of consecutive Appends that the peer has rejected.
     refusals: u32,
+}
+
+/// A message of the core that has not been sent as a call yet.
+#[derive(Clone, Debug)]
+struct Queued {
+    /// The term in which the core emitted the message.
+    term: Term,
+    /// A vote request or an Append.
+    message: Message,
 }
 
 /// A call without a reply.
@@ -64,7 +73,7 @@ impl Line {
     /// Queues a message. Heartbeats are merged or replaced, so that they do not accumulate behind a
     /// slow call.
     pub(crate) fn say(&mut self, term: Term, message: Message) {
-        if let (Some((_, Message::Append(last))), Message::Append(next)) =
+        if let (Some(Queued { message: Message::Append(last), .. }), Message::Append(next)) =
             (self.waiting.back_mut(), &message)
             && next.entries.is_empty()
             && (!last.entries.is_empty() || last.prev.index > next.prev.index)
@@ -76,15 +85,15 @@ impl Line {
             return;
         }
         let is_empty = |one: &Message| matches!(one, Message::Append(a) if a.entries.is_empty());
-        if self.waiting.back().is_some_and(|(_, last)| is_empty(last)) {
+        if self.waiting.back().is_some_and(|last| is_empty(&last.message)) {
             self.waiting.pop_back();
         }
-        self.waiting.push_back((term, message));
+        self.waiting.push_back(Queued { term, message });
     }
 
     /// Drops the queued messages of another term, or of a role that the node no longer has.
     pub(crate) fn forget(&mut self, term: Term, state: StateName) {
-        self.waiting.retain(|(of, message)| {
+        self.waiting.retain(|Queued { term: of, message }| {
             let office = match message {
                 Message::Vote { .. } => StateName::Candidate,
                 _ => StateName::Leader,
@@ -106,7 +115,7 @@ impl Line {
         if busy >= at_once {
             return None;
         }
-        let (term, message) = self.waiting.pop_front()?;
+        let Queued { term, message } = self.waiting.pop_front()?;
         let (about, question) = match message {
             Message::Vote { last, .. } => (About::Vote { last }, request_vote(term, last, me)),
             Message::Append(append) => {
@@ -171,7 +180,8 @@ impl Line {
             sent.given_up = true;
             expired = true;
             if let About::Vote { last } = sent.about {
-                self.waiting.push_back((sent.term, Message::Vote { last, transfer: false }));
+                let message = Message::Vote { last, transfer: false };
+                self.waiting.push_back(Queued { term: sent.term, message });
             }
         }
         if expired {

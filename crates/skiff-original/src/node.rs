@@ -46,11 +46,11 @@ pub struct Node {
     recovered: Vec<CoreEntry>,
     /// The number of saved entries.
     saved: u64,
-    /// The latest save, and the number of saved entries once it has completed.
-    saving: (WriteId, u64),
+    /// The latest save.
+    saving: Saving,
     /// The names of the leader and of the candidate voted for. The core knows only their hashes.
-    leader: Option<(NodeId, String)>,
-    voted_for: Option<(NodeId, String)>,
+    leader: Option<NamedNode>,
+    voted_for: Option<NamedNode>,
     /// The ID of the last outgoing call.
     calls: u64,
     /// The number of Appends passed to the core, including heartbeats.
@@ -58,6 +58,24 @@ pub struct Node {
     /// When the next `Event::Heartbeat` is due.
     heartbeat_at: Instant,
     out: VecDeque<Output>,
+}
+
+/// A save that has been requested.
+#[derive(Clone, Copy, Debug)]
+struct Saving {
+    /// The core's write that the save stores.
+    write: WriteId,
+    /// The number of saved entries once the save has completed.
+    end: u64,
+}
+
+/// A node whose name is known.
+#[derive(Clone, Debug)]
+struct NamedNode {
+    /// The node's ID in the core, which is the hash of its name.
+    id: NodeId,
+    /// The node's name in the 2014 protocol.
+    name: String,
 }
 
 /// Derives a node ID from a name. A wiped node therefore keeps its ID.
@@ -74,9 +92,9 @@ impl Node {
     pub fn new(now: Instant, settings: Settings, saved: Saved) -> Result<Self, StartError> {
         let Saved { term, voted_for, log, applied } = saved;
         let me = id_of(&settings.id);
-        let voted_for = voted_for.map(|name| (id_of(&name), name));
+        let voted_for = voted_for.map(|name| NamedNode { id: id_of(&name), name });
         let Log { entries: recovered, terms } = log;
-        let hard_state = HardState { term: Term(term), vote: voted_for.as_ref().map(|one| one.0) };
+        let hard_state = HardState { term: Term(term), vote: voted_for.as_ref().map(|one| one.id) };
         let state = Recovered {
             hard_state,
             last: recovered.last().map_or(Position::ZERO, CoreEntry::position),
@@ -88,7 +106,7 @@ impl Node {
         let raft = Raft::new(now, config(me, &settings), state)?;
         Ok(Self {
             saved: u64::try_from(recovered.len()).unwrap_or(u64::MAX),
-            saving: (WriteId::ZERO, 0),
+            saving: Saving { write: WriteId::ZERO, end: 0 },
             settings,
             raft,
             now,
@@ -133,7 +151,7 @@ impl Node {
                 }
             }
             Input::Saved { save, done: true } => {
-                let (write, end) = self.saving;
+                let Saving { write, end } = self.saving;
                 if write == WriteId(save) {
                     self.saved = end;
                     self.tell(CoreInput::Persisted { write });
@@ -189,7 +207,7 @@ impl Node {
         if leader == self.raft.id() {
             return Some(&self.settings.id);
         }
-        self.leader.as_ref().filter(|(id, _)| *id == leader).map(|(_, name)| name.as_str())
+        self.leader.as_ref().filter(|one| one.id == leader).map(|one| one.name.as_str())
     }
 
     fn tell(&mut self, input: CoreInput) {
@@ -255,7 +273,7 @@ impl Node {
         self.tell(CoreInput::Message { from, term, message });
         // The vote is saved by name, which the core does not know.
         if self.raft.status().vote == Some(from) {
-            self.voted_for = Some((from, name));
+            self.voted_for = Some(NamedNode { id: from, name });
         }
     }
 
@@ -304,7 +322,7 @@ impl Node {
         let append = Append { seq, round, prev, entries, commit };
         self.tell(CoreInput::Message { from, term, message: Message::Append(append) });
         if self.raft.leader() == Some(from) && self.raft.term() == term {
-            self.leader = Some((from, name));
+            self.leader = Some(NamedNode { id: from, name });
             self.out.push_back(Output::Event(Event::TimerReset));
         }
     }
@@ -368,12 +386,12 @@ impl Node {
     fn save(&mut self, write: Write) {
         let Write { id, hard_state: HardState { term, vote }, truncate_from, entries, .. } = write;
         let me = (self.raft.id(), &self.settings.id);
-        let names = self.voted_for.iter().map(|(id, name)| (*id, name)).chain([me]);
+        let names = self.voted_for.iter().map(|one| (one.id, &one.name)).chain([me]);
         let voted_for = names.filter(|(id, _)| Some(*id) == vote).map(|(_, name)| name.clone());
         // A failed save may have stored some of its entries, so every save truncates first.
         let cut = entries.first().map(|first| first.index).or(truncate_from);
         let keep = cut.map_or(self.saved, |cut| cut.prev().0);
-        self.saving = (id, entries.last().map_or(keep, |last| last.index.0));
+        self.saving = Saving { write: id, end: entries.last().map_or(keep, |last| last.index.0) };
         self.out.push_back(Output::Save(Save {
             save: id.0,
             term: term.0,
@@ -402,7 +420,7 @@ impl Node {
     fn send(&mut self, to: NodeId, term: Term, message: Message) {
         match message {
             Message::VoteReply { granted } => {
-                if granted && let Some((_, name)) = self.voted_for.clone() {
+                if granted && let Some(NamedNode { name, .. }) = self.voted_for.clone() {
                     self.out.push_back(Output::Event(Event::VoteGranted { candidate: name }));
                     self.out.push_back(Output::Event(Event::TimerReset));
                 }
