@@ -49,18 +49,20 @@ fn flood(waves: usize) {
     let mut cluster = Cluster::formed(3);
     let clients = cluster.clients();
     cluster.history.wait_for_more(50);
-    let leader = cluster.leader();
-    let still = (leader + 1) % 3;
-    let before = cluster.resident(leader);
+    let still = (cluster.leader() + 1) % 3;
+    let before = [0, 1, 2].map(|node| cluster.resident(node));
     cluster.ask_no_more(still);
     cluster.signal(still, Signal::STOP);
     let mut done = 0;
     let mut busy = 0;
-    let mut most = 0;
+    let mut growth = 0;
     for wave in 0..waves + SPARE_WAVES {
         if wave >= waves && done > 0 && busy > 0 {
             break;
         }
+        // On a busy machine, a wave can cost the leader its leadership. Further waves to that node
+        // would only be redirected.
+        let leader = cluster.until_another_leads(still);
         let crowd = Crowd::before(cluster.address(leader));
         (0..COUNT).for_each(|id| crowd.ask(id));
         for number in 0..COUNT {
@@ -78,7 +80,7 @@ fn flood(waves: usize) {
                 Err(refusal) => busy += usize::from(refusal.code == "EBUSY"),
             }
             if number % 64 == 0 {
-                most = most.max(cluster.resident(leader));
+                growth = growth.max(cluster.resident(leader).saturating_sub(before[leader]));
             }
         }
     }
@@ -87,10 +89,10 @@ fn flood(waves: usize) {
         "{} MiB asked for while a follower stood still: {done} commands done, {busy} refused as too much; the \
          leader's process grew by {} MiB at most",
         (waves * WAVE) >> 20,
-        most.saturating_sub(before) >> 20,
+        growth >> 20,
     ));
     assert!(done > 0 && busy > 0, "{done} were done, {busy} refused as too much");
-    assert!(most < before + HELD, "{before} bytes became {most}");
+    assert!(growth < HELD, "the leader grew by {growth} bytes");
     cluster.judge(clients, "a flood while a follower stood still");
 }
 
