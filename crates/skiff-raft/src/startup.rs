@@ -164,6 +164,9 @@ impl Startup {
     async fn run(mut self) -> Result<RunningNode, StartError> {
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let reservation = self.reserve_group().await?;
+        // Declared before the store and the state machine, so that a start that fails closes those
+        // before it frees the group's number.
+        let placement;
         // The settings depend on whether there is a transport and a store. So they come after the
         // host has supplied its own, and before the defaults are filled in.
         let mut settings = self.settings()?;
@@ -199,7 +202,7 @@ impl Startup {
         // With a paused clock, the callers' timeouts would not wait for a node in real time.
         let is_real_time = !transport.is_in_process() && !probe.is_paused();
         let is_isolated = options.isolated.unwrap_or(is_real_time);
-        let placement = Placement::new(application, reservation, is_isolated)?;
+        placement = Placement::new(application, reservation, is_isolated)?;
         // The sockets, tasks and clock created from here on belong to the node's runtime.
         let runtime = placement.runtime().clone();
         let _entered = runtime.enter();

@@ -188,7 +188,7 @@ impl Trunk {
         // trunk keeps redialling it, and should warn only once.
         let was_known = self.is_standalone.swap(true, Relaxed);
         if !was_known {
-            tracing::warn!(peer = self.address, "cannot connect: {STANDALONE}");
+            tracing::warn!(target: "skiff::mux::trunk", peer = self.address, "cannot connect: {STANDALONE}");
         }
     }
 
