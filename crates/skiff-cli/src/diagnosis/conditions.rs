@@ -31,6 +31,11 @@ fn commands() -> [(&'static str, Command); 17] {
     ]
 }
 
+/// Conditions that depend on the node's clock. The check of certificates uses this program's clock,
+/// and so may derive other codes from the same status.
+const EXPIRIES: [&str; 4] =
+    ["ca-expired", "ca-expiring", "certificate-expired", "certificate-expiring"];
+
 /// The conditions without a check of their own, each with the nodes that report it.
 pub(crate) fn reported(survey: &Survey) -> Vec<(&Condition, Vec<&String>)> {
     let mut found = BTreeMap::<_, (_, Vec<_>)>::new();
@@ -38,7 +43,10 @@ pub(crate) fn reported(survey: &Survey) -> Vec<(&Condition, Vec<&String>)> {
         let problems = survey.problems(status).into_iter().filter(has_own_check);
         let checked: Vec<_> = problems.filter_map(Problem::condition).map(|it| it.code).collect();
         let is_data_missing = checked.iter().any(|code| code == "data-missing");
-        for one in status.conditions.iter().filter(|one| !checked.contains(&one.code)) {
+        for one in &status.conditions {
+            if checked.contains(&one.code) || EXPIRIES.contains(&one.code.as_str()) {
+                continue;
+            }
             // The missing data is the cause. Its finding is as severe, and has the same command.
             if is_data_missing && one.code == "data-unsaved" {
                 continue;

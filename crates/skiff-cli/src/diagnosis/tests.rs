@@ -173,6 +173,21 @@ fn a_conflict_is_not_mistaken_for_lost_files() {
 }
 
 #[test]
+fn a_condition_is_not_repeated_beside_its_own_check() {
+    let condition = |code| json!([{ "code": code, "impact": "unready" }]);
+    let lost_files = |all: &mut Vec<Value>| {
+        all[2]["unready"] = json!("deleted");
+        all[2]["conditions"] = condition("data-missing");
+    };
+    assert_eq!(codes(lost_files), ["data-missing"]);
+    let clock_ahead = |all: &mut Vec<Value>| {
+        secure(all, NOW + 1, 2 * NOW);
+        all[2]["conditions"] = condition("certificate-expired");
+    };
+    assert_eq!(codes(clock_ahead), ["certificate-expiring"; 3]);
+}
+
+#[test]
 fn no_transfer_is_suggested_that_a_priority_would_undo() {
     let command = |priority: u32| {
         let found = findings(|all| {
