@@ -32,7 +32,8 @@ impl<M: Snapshots> Builder<M> {
 }
 
 impl<M: Snapshots> Node<M> {
-    /// `idle`, `follower`, `candidate` or `leader`. See [`role`](Self::role) for a typed value.
+    /// `idle`, `follower`, `candidate` or `leader`. [`role`](Self::role) is typed, and also
+    /// tells a learner from a follower, and a stopped node from an idle one.
     #[doc(alias = "state.name")]
     #[must_use]
     #[deprecated(since = "0.1.2", note = "use `role`")]
@@ -49,6 +50,9 @@ impl<M: Snapshots> Node<M> {
     /// Opens a feed from the index `from` on. Unlike [`feed_from`](Self::feed_from), it cannot
     /// check the [instance](Self::instance), reports no progress, and continues after a gap, for
     /// which it yields [`FeedItem::Skipped`](crate::FeedItem::Skipped).
+    ///
+    /// A cursor names the entry *before* the first one to deliver, so `feed(index)` corresponds to a
+    /// cursor at `index - 1`.
     ///
     /// # Errors
     ///

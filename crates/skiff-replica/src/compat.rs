@@ -89,7 +89,7 @@ impl Replica {
         self.notify(self.cx.local.now, Notice::FeedHolds(holds));
     }
 
-    /// Calls [`notify`](Self::notify) with [`Notice::QuotaUsage`].
+    /// Like [`notify`](Self::notify) with [`Notice::QuotaUsage`].
     #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::QuotaUsage`")]
     pub const fn set_quota_usage(&mut self, bytes: u64) {
         self.quota_usage = bytes;
@@ -119,7 +119,7 @@ impl Replica {
         self.notify(now, Notice::LeaderTaskFailed);
     }
 
-    /// Calls [`notify`](Self::notify) with [`Notice::PreventSleep`].
+    /// Like [`notify`](Self::notify) with [`Notice::PreventSleep`].
     #[deprecated(since = "0.1.2", note = "use `notify` with `Notice::PreventSleep`")]
     pub const fn prevent_sleep(&mut self, is_prevented: bool) {
         self.sleep.set_prevented(is_prevented);

@@ -169,7 +169,8 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 }
 
-/// Optional read-only queries that remote clients can send to a state machine.
+/// Optional read-only queries that remote clients can send to a state machine. A node serves them
+/// only if its builder was given `answer_queries`.
 pub trait Queries: StateMachine {
     /// The query type.
     type Query: Encoded;

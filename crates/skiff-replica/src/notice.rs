@@ -18,8 +18,8 @@ use crate::{input::Input, policy::Policy};
 /// Like an [`Input`], a notice is plain data, so a run can be recorded and replayed. `Input` is
 /// exhaustive, so every new kind of input is a variant here.
 ///
-/// A notice stays in force until the next one of its kind. A driver needs to send only the notices
-/// of the features that it offers.
+/// A notice that carries a state or a setting stays in force until the next one of its kind. A driver
+/// needs to send only the notices of the features that it offers.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Notice {

@@ -96,7 +96,11 @@ impl<M: Machine> Nodes<M> {
             node.ready().await?;
         }
         let find = async || {
-            nodes.iter().find(|node| node.role() == skiff::Role::Leader).cloned().context("no leader")
+            nodes
+                .iter()
+                .find(|node| node.role() == skiff::Role::Leader)
+                .cloned()
+                .context("no leader")
         };
         let leader = wait::until("a leader", find).await?;
         Ok(Self { nodes, leader })
