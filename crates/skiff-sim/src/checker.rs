@@ -103,6 +103,15 @@ struct Observed {
     last: Position,
 }
 
+/// A change of the newest committed entry.
+#[derive(Debug)]
+struct CommitTime {
+    /// The simulated time of the change, in nanoseconds.
+    at: u64,
+    /// The index of the newest committed entry from then on.
+    index: Index,
+}
+
 /// All checkers and their shared state.
 #[derive(Debug, Default)]
 pub(crate) struct Checkers {
@@ -119,8 +128,8 @@ pub(crate) struct Checkers {
     observed: Vec<Observed>,
     /// The newest entry that was committed in each term.
     committed_in: BTreeMap<Term, Position>,
-    /// When the newest committed entry changed, and its index.
-    commit_times: Vec<(u64, Index)>,
+    /// Every change of the newest committed entry, oldest first.
+    commit_times: Vec<CommitTime>,
     /// The latest term in which a leader was elected.
     pub(crate) elected: Term,
     election_safety: ElectionSafety,
@@ -201,14 +210,14 @@ impl Checkers {
 
     /// The newest index that was committed before this time.
     pub(crate) fn committed_before(&self, time: u64) -> Index {
-        let earlier = &self.commit_times[..self.commit_times.partition_point(|(at, _)| *at < time)];
-        earlier.last().map_or(Index::ZERO, |(_, index)| *index)
+        let earlier = &self.commit_times[..self.commit_times.partition_point(|it| it.at < time)];
+        earlier.last().map_or(Index::ZERO, |it| it.index)
     }
 
     /// The committed entries in a node's log.
     pub(crate) fn committed_at(&self, node: usize) -> impl Iterator<Item = Position> {
         let log = &self.logs[node];
-        let position = |index| log.at(index).map(|(term, _)| Position { term, index });
+        let position = |index| log.at(index).map(|entry| Position { term: entry.term, index });
         let entries = (1..=log.last().0).map(Index).filter_map(position);
         entries.filter(|at| self.state_machine_safety.is_committed(*at))
     }

@@ -21,10 +21,28 @@ pub(crate) struct Store(Arc<Mutex<Contents>>);
 
 #[derive(Debug, Default)]
 struct Contents {
-    /// The last checkpoint's state and metadata, which survive any crash.
-    checkpointed: Option<(Bytes, Checkpoint)>,
-    /// For each later batch, the resulting state and the batch's `Batch::stored` record.
-    batches: Vec<(Bytes, Bytes)>,
+    /// The last checkpoint, which survives any crash.
+    checkpointed: Option<Checkpointed>,
+    /// The later batches, oldest first.
+    batches: Vec<CommittedBatch>,
+}
+
+/// A checkpoint in the store.
+#[derive(Clone, Debug)]
+struct Checkpointed {
+    /// The serialized state at the checkpoint.
+    state: Bytes,
+    /// The checkpoint's metadata.
+    mark: Checkpoint,
+}
+
+/// A batch that was committed to the store after the last checkpoint.
+#[derive(Debug)]
+struct CommittedBatch {
+    /// The serialized state after the batch.
+    state: Bytes,
+    /// The batch's `Batch::stored` record.
+    stored: Bytes,
 }
 
 /// Wraps a state machine with an optional store and injected divergence.
@@ -45,13 +63,13 @@ impl Store {
     /// Returns the latest state and the metadata of the last checkpoint.
     fn newest(&self) -> Option<(Bytes, Checkpoint)> {
         let contents = self.lock();
-        let (checkpointed, mark) = contents.checkpointed.clone()?;
-        Some((contents.batches.last().map_or(checkpointed, |(state, _)| state.clone()), mark))
+        let Checkpointed { state, mark } = contents.checkpointed.clone()?;
+        Some((contents.batches.last().map_or(state, |batch| batch.state.clone()), mark))
     }
 
     /// Returns the log position of the last checkpoint.
     pub(crate) fn checkpoint(&self) -> Option<Position> {
-        self.lock().checkpointed.as_ref().map(|(_, mark)| mark.position)
+        self.lock().checkpointed.as_ref().map(|it| it.mark.position)
     }
 
     /// Returns the number of batches committed since the last checkpoint.
@@ -133,7 +151,7 @@ impl<M: Snapshots> Snapshots for SimMachine<M> {
             self.diverged_at = Some(batch.last().index);
         }
         if let Some(store) = &self.store {
-            let record = (self.state()?, batch.stored()?);
+            let record = CommittedBatch { state: self.state()?, stored: batch.stored()? };
             store.lock().batches.push(record);
         }
         Ok(())
@@ -157,8 +175,8 @@ impl<M: Snapshots> Snapshots for SimMachine<M> {
     fn opened_at(&self) -> Opened {
         let Some(store) = &self.store else { return self.machine.opened_at() };
         let contents = store.lock();
-        let Some((_, mark)) = &contents.checkpointed else { return Opened::Empty };
-        let stored = contents.batches.iter().map(|(_, stored)| stored.clone()).collect();
+        let Some(Checkpointed { mark, .. }) = &contents.checkpointed else { return Opened::Empty };
+        let stored = contents.batches.iter().map(|batch| batch.stored.clone()).collect();
         Opened::At { mark: Box::new(mark.clone()), stored }
     }
 
@@ -166,7 +184,7 @@ impl<M: Snapshots> Snapshots for SimMachine<M> {
         let Some(store) = &self.store else { return self.machine.checkpoint(mark) };
         let state = self.state()?;
         let mut contents = store.lock();
-        contents.checkpointed = Some((state, mark));
+        contents.checkpointed = Some(Checkpointed { state, mark });
         contents.batches.clear();
         Ok(())
     }

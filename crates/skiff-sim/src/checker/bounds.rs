@@ -73,8 +73,17 @@ pub(crate) struct AppendsInFlight(BTreeMap<(usize, NodeId), Sent>);
 #[derive(Debug, Default)]
 struct Sent {
     term: Term,
-    /// The last index and the size in bytes of each Append.
-    appends: VecDeque<(Index, usize)>,
+    /// Oldest first.
+    appends: VecDeque<SentAppend>,
+}
+
+/// An unacknowledged Append.
+#[derive(Debug)]
+struct SentAppend {
+    /// The index of its last entry.
+    last: Index,
+    /// The total size of its entries.
+    bytes: usize,
 }
 
 impl AppendsInFlight {
@@ -82,23 +91,25 @@ impl AppendsInFlight {
     /// Append that fills the window may exceed `limit`, so only the earlier ones are counted.
     pub(crate) fn sends(
         &mut self,
-        (node, to): (usize, NodeId),
+        node: usize,
+        to: NodeId,
         raft: &Raft,
         append: &Append,
         limit: usize,
     ) -> Verdict {
         let Some(last) = append.entries.last() else { return Ok(()) };
         let sent = self.0.entry((node, to)).or_default();
-        let continues = sent.appends.back().is_some_and(|(last, _)| *last == append.prev.index);
+        let continues = sent.appends.back().is_some_and(|it| it.last == append.prev.index);
         let state = raft.status().peers.get(&to).map(|peer| peer.state);
         if sent.term != raft.term() || !continues || state != Some(PeerState::Replicate) {
             // A new term, a resend or a probe restarts the window: earlier Appends count as lost.
             *sent = Sent { term: raft.term(), ..Sent::default() };
         }
         // So do Appends whose entries the leader has compacted.
-        sent.appends.retain(|(last, _)| *last > raft.base().index);
-        let before: usize = sent.appends.iter().map(|(_, bytes)| bytes).sum();
-        sent.appends.push_back((last.index, append.entries.iter().map(Entry::size).sum()));
+        sent.appends.retain(|it| it.last > raft.base().index);
+        let before: usize = sent.appends.iter().map(|it| it.bytes).sum();
+        let bytes = append.entries.iter().map(Entry::size).sum();
+        sent.appends.push_back(SentAppend { last: last.index, bytes });
         must(before < limit || sent.appends.len() == 1, || {
             format!(
                 "more entries were sent to {to} with {before} bytes in flight, the limit is {limit}"
@@ -107,22 +118,17 @@ impl AppendsInFlight {
     }
 
     /// Resets the in-flight count for a peer that has received a snapshot.
-    pub(crate) fn reset_in_flight(&mut self, route: (usize, NodeId)) {
-        self.0.remove(&route);
+    pub(crate) fn reset_in_flight(&mut self, node: usize, peer: NodeId) {
+        self.0.remove(&(node, peer));
     }
 
     /// A leader receives an Append reply. A match frees the acknowledged part of the window.
-    pub(crate) fn receives(
-        &mut self,
-        (node, from): (usize, NodeId),
-        term: Term,
-        reply: &AppendReply,
-    ) {
+    pub(crate) fn receives(&mut self, node: usize, from: NodeId, term: Term, reply: &AppendReply) {
         let Some(sent) = self.0.get_mut(&(node, from)).filter(|sent| sent.term == term) else {
             return;
         };
         if matches!(reply.outcome, AppendOutcome::Matched(_)) {
-            sent.appends.retain(|(last, _)| *last > reply.last);
+            sent.appends.retain(|it| it.last > reply.last);
         }
     }
 }

@@ -32,7 +32,8 @@ impl CommitDelay {
     /// The leader sends a commit index. Returns how long the follower's commit index has lagged.
     pub(crate) fn sends(
         &mut self,
-        (to, commit): (NodeId, Index),
+        to: NodeId,
+        commit: Index,
         now: u64,
         interval: u64,
     ) -> Result<u64, String> {

@@ -29,12 +29,21 @@ pub(crate) struct DurableLog {
     base: Position,
     /// The position of the newest durable snapshot.
     snapshot: Position,
-    /// Term and hash of each entry after `base`.
-    entries: Vec<(Term, u64)>,
+    /// The entries after `base`.
+    entries: Vec<DurableEntry>,
     /// The write that was issued and is not yet known to be durable.
     pub(crate) in_flight: Option<Write>,
     /// The entry, committed by other nodes, that is being written as the end of a corrupt log.
     superseded: Option<Entry>,
+}
+
+/// What the model keeps of an entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DurableEntry {
+    /// The term in which the entry was created.
+    pub(crate) term: Term,
+    /// The entry's `entry_hash`, or `UNKNOWN`.
+    hash: u64,
 }
 
 /// How much of an in-flight write survived the exit of its process.
@@ -59,6 +68,12 @@ pub(crate) fn entry_hash(entry: &Entry) -> u64 {
     hash.number(u64::from(entry.payload.kind()));
     hash.bytes(&entry.payload.body());
     hash.value()
+}
+
+impl DurableEntry {
+    fn of(entry: &Entry) -> Self {
+        Self { term: entry.term, hash: entry_hash(entry) }
+    }
 }
 
 impl DurableLog {
@@ -88,7 +103,7 @@ impl DurableLog {
         self.hard.term.max(self.snapshot.term)
     }
 
-    pub(crate) fn at(&self, index: Index) -> Option<(Term, u64)> {
+    pub(crate) fn at(&self, index: Index) -> Option<DurableEntry> {
         let offset = index.0.checked_sub(self.base.index.0 + 1)?;
         self.entries.get(usize::try_from(offset).ok()?).copied()
     }
@@ -98,7 +113,7 @@ impl DurableLog {
         if index == self.base.index && index > Index::ZERO {
             return Some(self.base.term);
         }
-        self.at(index).map(|(term, _)| term)
+        self.at(index).map(|entry| entry.term)
     }
 
     /// Whether the entry at `position` is durable.
@@ -106,7 +121,7 @@ impl DurableLog {
         // Entries up to the base are covered by a snapshot.
         self.base == position
             || position.index <= self.snapshot.index.max(self.base.index.prev())
-            || self.at(position.index).is_some_and(|(term, _)| term == position.term)
+            || self.at(position.index).is_some_and(|entry| entry.term == position.term)
     }
 
     /// A write has become durable.
@@ -129,7 +144,7 @@ impl DurableLog {
         if let Some(from) = write.truncate_from {
             self.truncate(from.prev());
         }
-        self.entries.extend(write.entries[..entries].iter().map(|e| (e.term, entry_hash(e))));
+        self.entries.extend(write.entries[..entries].iter().map(DurableEntry::of));
     }
 
     fn compact(&mut self, base: Position) {
@@ -211,13 +226,13 @@ impl DurableLog {
             self.hard = HardState { term: entry.term, vote: None };
         }
         self.truncate(entry.index.prev());
-        self.entries.push((entry.term, entry_hash(entry)));
+        self.entries.push(DurableEntry::of(entry));
         let base = self.base.index.0;
         for (index, ours) in (base + 1..).zip(&mut self.entries) {
             let index = Index(index);
             match recovered.term_at(index) {
-                Some(term) if term != ours.0 && is_committed(Position { term, index }) => {
-                    *ours = (term, UNKNOWN);
+                Some(term) if term != ours.term && is_committed(Position { term, index }) => {
+                    *ours = DurableEntry { term, hash: UNKNOWN };
                 }
                 _ => {}
             }
@@ -238,7 +253,7 @@ impl DurableLog {
             if let Some((_, next)) = runs.next_if(|(first, _)| first.0 == index) {
                 term = *next;
             }
-            self.entries.push((term, UNKNOWN));
+            self.entries.push(DurableEntry { term, hash: UNKNOWN });
         }
     }
 
@@ -274,7 +289,7 @@ impl DurableLog {
         let known_from = recovered.holes.last().map_or(Index::ZERO, |gap| gap.last.index);
         let mut runs = recovered.terms.iter().peekable();
         let mut term = self.base.term;
-        for (offset, (ours, _)) in self.entries.iter().enumerate() {
+        for (offset, DurableEntry { term: ours, .. }) in self.entries.iter().enumerate() {
             let index = Index(self.base.index.0 + 1 + offset as u64);
             if let Some((_, next)) = runs.next_if(|(first, _)| *first == index) {
                 term = *next;
@@ -289,9 +304,9 @@ impl DurableLog {
 
     /// Checks that an entry that was read back is the one that was written.
     pub(crate) fn check_read(&self, entry: &Entry) -> Verdict {
-        match self.at(entry.index) {
-            Some((_, UNKNOWN)) | None => Ok(()),
-            Some((_, written)) => must(written == entry_hash(entry), || {
+        match self.at(entry.index).map(|it| it.hash) {
+            Some(UNKNOWN) | None => Ok(()),
+            Some(written) => must(written == entry_hash(entry), || {
                 format!("entry {} differs from the entry that was written", entry.position())
             }),
         }

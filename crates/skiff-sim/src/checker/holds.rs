@@ -24,14 +24,23 @@ pub(crate) struct Holds {
     holds: BTreeMap<String, Index>,
     /// The lowest hold after each entry that changes one.
     lowest: BTreeMap<Index, Index>,
-    /// The highest index that each node has applied and still has, and its log's base.
-    nodes: BTreeMap<NodeId, (Index, Index)>,
+    /// Each node's log when it was last observed.
+    nodes: BTreeMap<NodeId, ObservedLog>,
     /// The applied index of each node that has crashed since it was last observed.
     crashed: BTreeMap<NodeId, Index>,
     /// The nodes that have reported a complete copy of the held feed.
     complete: BTreeSet<NodeId>,
     /// The leaders that had a pending promotion when they were last observed.
     promoting: BTreeMap<NodeId, Promoting>,
+}
+
+/// A node's log after an event.
+#[derive(Debug)]
+struct ObservedLog {
+    /// The highest index that the node has applied and still has.
+    applied: Index,
+    /// The index before the log's first entry.
+    base: Index,
 }
 
 /// A leader's term, applied index and learners with a pending promotion.
@@ -119,12 +128,12 @@ impl Holds {
             return Ok(());
         }
         let base = raft.base().index;
-        let node = self.nodes.entry(raft.id()).or_insert((applied, base));
+        let node = self.nodes.entry(raft.id()).or_insert(ObservedLog { applied, base });
         // The applied index falls at a restart, but the node remains bound by the holds that it
         // applied before, as far as its log still has them.
-        let from = node.0.min(raft.last().index);
-        let base_before = node.1;
-        *node = (from.max(applied), base);
+        let from = node.applied.min(raft.last().index);
+        let base_before = node.base;
+        *node = ObservedLog { applied: from.max(applied), base };
         // An installed snapshot replaces the log.
         if base <= base_before || base > from || is_exempt {
             return Ok(());
@@ -133,7 +142,7 @@ impl Holds {
         let first = self.lowest.range(..=from).next_back().map_or(NONE, |(_, hold)| *hold);
         let hold = self
             .lowest
-            .range(from..=node.0.max(before_crash))
+            .range(from..=node.applied.max(before_crash))
             .fold(first, |most, (_, hold)| most.max(*hold));
         must(base <= hold, || format!("the log was compacted to {base}, past a hold at {hold}"))
     }

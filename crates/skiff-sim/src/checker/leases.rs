@@ -7,7 +7,8 @@ use crate::failure::{Verdict, must};
 
 /// `node` leads `term` and holds an unexpired lease. `elected` is the latest term with a leader.
 pub(crate) fn held(
-    (node, term): (usize, Term),
+    node: usize,
+    term: Term,
     lease: Lease,
     elected: Term,
     committed: Index,

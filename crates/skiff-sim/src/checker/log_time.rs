@@ -20,30 +20,59 @@ const ROUNDING: i128 = 1_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogTimes {
-    /// For each term, the leader's last index whenever it grew, and the fastest clock then.
-    appended: BTreeMap<Term, Vec<(Index, u64)>>,
-    /// The lowest lead of the log time over the fastest clock so far, and its entry.
-    lowest: (i128, Index),
+    /// For each term, every observed growth of the leader's log, oldest first.
+    appended: BTreeMap<Term, Vec<Appended>>,
+    /// The lowest lead so far.
+    lowest: Lead,
     /// The last entry that was checked. Only the first node to apply an entry counts.
     checked: Index,
-    /// For each term, when its leader last ran, the highest log time that it could have then, and
-    /// the longest gap that counts from there.
-    running: BTreeMap<Term, (Instant, u64, u64)>,
+    /// For each term, the last event that its leader handled.
+    running: BTreeMap<Term, LastEvent>,
+}
+
+/// A growth of a leader's log.
+#[derive(Debug)]
+struct Appended {
+    /// The log's new last index.
+    last: Index,
+    /// The reading of the fastest clock at that moment, in nanoseconds.
+    fastest: u64,
+}
+
+/// How far an entry's log time is ahead of the fastest clock at its append.
+#[derive(Clone, Copy, Debug, Default)]
+struct Lead {
+    /// Negative if the log time is behind.
+    nanos: i128,
+    /// The entry's index.
+    index: Index,
+}
+
+/// The last event that a leader handled.
+#[derive(Debug)]
+struct LastEvent {
+    /// The time of the event, on the leader's clock.
+    at: Instant,
+    /// The highest log time that the leader could have then, in nanoseconds.
+    limit: u64,
+    /// The most that the time until the next event may add to `limit`, in nanoseconds.
+    gap: u64,
 }
 
 impl LogTimes {
     /// A leader's log ends at `last` while the fastest clock shows `fastest`.
     pub(crate) fn leads(&mut self, last: Position, fastest: impl FnOnce() -> u64) {
         let appended = self.appended.entry(last.term).or_default();
-        if appended.last().is_none_or(|(index, _)| *index < last.index) {
-            appended.push((last.index, fastest()));
+        if appended.last().is_none_or(|it| it.last < last.index) {
+            appended.push(Appended { last: last.index, fastest: fastest() });
         }
     }
 
     /// A leader has handled an event at `now` on its own clock. `gap_max` limits the next gap.
     pub(crate) fn runs(&mut self, raft: &Raft, now: Instant, gap_max: u64) -> Verdict {
         let time = raft.last_time().0;
-        let (at, limit, gap) = self.running.entry(raft.term()).or_insert((now, time, 0));
+        let first = LastEvent { at: now, limit: time, gap: 0 };
+        let LastEvent { at, limit, gap } = self.running.entry(raft.term()).or_insert(first);
         // The limit grows by the time since the leader's last event, up to that event's `gap_max`.
         *limit += now.since(*at).min(*gap);
         *at = now;
@@ -62,10 +91,10 @@ impl LogTimes {
         // There is no record if the leader crashed in the step that appended the entry.
         let Some(fastest) = self.appended_at(entry.position()) else { return Ok(()) };
         let lead = i128::from(entry.time.0) - i128::from(fastest);
-        let (lowest, since) = self.lowest;
+        let Lead { nanos: lowest, index: since } = self.lowest;
         // Other entries may carry an earlier time than that of their append.
         if lead < lowest && matches!(entry.payload, Payload::Command(_) | Payload::Session(_)) {
-            self.lowest = (lead, entry.index);
+            self.lowest = Lead { nanos: lead, index: entry.index };
         }
         must(lead <= lowest + ROUNDING, || {
             format!(
@@ -79,6 +108,6 @@ impl LogTimes {
     /// The reading of the fastest clock when the leader was first seen with this entry.
     fn appended_at(&self, at: Position) -> Option<u64> {
         let appended = self.appended.get(&at.term)?;
-        Some(appended.get(appended.partition_point(|(index, _)| *index < at.index))?.1)
+        Some(appended.get(appended.partition_point(|it| it.last < at.index))?.fastest)
     }
 }

@@ -30,7 +30,7 @@ impl Members {
     }
 
     /// Checks that a membership in effect between these indexes lacks one of `ids`.
-    pub(crate) fn removed(&self, ids: [NodeId; 2], (from, to): (Index, Index)) -> Verdict {
+    pub(crate) fn removed(&self, ids: [NodeId; 2], from: Index, to: Index) -> Verdict {
         let is_removed = |members: &Membership| ids.iter().any(|id| !members.contains(*id));
         // The genesis membership is no entry, but its members are the voters of the first entry.
         let was_outside_genesis = self.agreed.first_key_value().is_none_or(|(index, first)| {
@@ -42,7 +42,7 @@ impl Members {
     }
 
     /// Checks that a membership in effect between these indexes has one of `ids` as a learner only.
-    pub(crate) fn demoted(&self, ids: [NodeId; 2], (from, to): (Index, Index)) -> Verdict {
+    pub(crate) fn demoted(&self, ids: [NodeId; 2], from: Index, to: Index) -> Verdict {
         let is_demoted = |members: &Membership| {
             ids.iter().any(|id| members.learners.contains(id) && !members.is_voter(*id))
         };

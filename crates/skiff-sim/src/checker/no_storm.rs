@@ -25,13 +25,25 @@ pub(crate) struct NoStorm {
     now: u64,
     /// The number of events so far at the instant `now`.
     at_once: u32,
-    /// For each node: the current window, the messages sent in it, and the limit.
-    sends: Vec<(u64, u32, u32)>,
+    /// By node.
+    sends: Vec<Sends>,
+}
+
+/// The messages of one node in the latest window in which it sent any.
+#[derive(Clone, Debug)]
+struct Sends {
+    /// The window's number: the simulated time divided by `WINDOW`.
+    window: u64,
+    /// The number of messages sent in the window.
+    count: u32,
+    /// The count at which the check fails.
+    limit: u32,
 }
 
 impl NoStorm {
     pub(crate) fn new(nodes: usize) -> Self {
-        Self { sends: vec![(0, 0, SENDS_MAX); nodes], ..Self::default() }
+        let sends = Sends { window: 0, count: 0, limit: SENDS_MAX };
+        Self { sends: vec![sends; nodes], ..Self::default() }
     }
 
     /// Counts an event, with `waiting` events still queued.
@@ -51,20 +63,20 @@ impl NoStorm {
 
     /// A node receives a request.
     pub(crate) fn request_received(&mut self, node: usize) {
-        self.sends[node].2 += SENDS_PER_CALL;
+        self.sends[node].limit += SENDS_PER_CALL;
     }
 
     /// Entries have become durable on one of the nodes.
     pub(crate) fn record_durable(&mut self, entries: usize) {
         let more = u32::try_from(entries * SENDS_PER_ENTRY).unwrap_or(SENDS_MAX);
-        for (_, _, limit) in &mut self.sends {
-            *limit = limit.saturating_add(more);
+        for sends in &mut self.sends {
+            sends.limit = sends.limit.saturating_add(more);
         }
     }
 
     /// A node sends a message.
     pub(crate) fn sends(&mut self, node: usize, now: u64) -> Verdict {
-        let (window, count, limit) = &mut self.sends[node];
+        let Sends { window, count, limit } = &mut self.sends[node];
         if now / WINDOW == *window {
             *count += 1;
         } else {

@@ -19,16 +19,16 @@ const RESPONSE_BYTES_BOUND: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     alive: BTreeMap<SessionId, Alive>,
-    /// The index at which each command was executed, and the hash of its response.
-    executed: BTreeMap<(SessionId, u64), (Index, Option<u64>)>,
+    /// The executed commands, by session and sequence number.
+    executed: BTreeMap<(SessionId, u64), Execution>,
     /// The last entry that the model knows.
     newest: Index,
     /// Whether the response cache is small enough that a response may be evicted.
     loses_responses: bool,
     /// The hash of the tables after each entry, from the first node that reached it.
     tables: BTreeMap<Index, u64>,
-    /// A leader of any later term must resume from at least this log time.
-    known: (Term, LogTime),
+    /// The bound that follows from the log times that clients have received.
+    known: KnownTime,
     /// The latest term in which a leader was elected.
     term: Term,
     /// How often a retry was answered without being executed, and a session hit the limit.
@@ -43,6 +43,24 @@ struct Alive {
     used: LogTime,
     /// The highest number that was executed.
     number: u64,
+}
+
+/// The execution of a session's command.
+#[derive(Debug)]
+struct Execution {
+    /// The index of the entry that executed the command.
+    index: Index,
+    /// The hash of the response; `None` if the result was an error.
+    response: Option<u64>,
+}
+
+/// A lower bound on the log time of future leaders.
+#[derive(Clone, Copy, Debug, Default)]
+struct KnownTime {
+    /// The latest term with a leader when a client last received a log time.
+    term: Term,
+    /// A leader of any later term must resume from at least this log time.
+    time: LogTime,
 }
 
 impl Sessions {
@@ -139,15 +157,15 @@ impl Sessions {
                 format!("command {number} of {id:?} was executed after command {}", alive.number)
             })?;
             alive.number = number;
-            self.executed.insert((id, number), (entry.index, response));
+            self.executed.insert((id, number), Execution { index: entry.index, response });
             return Ok(());
         }
         self.retries_answered += 1;
         // Only a small response cache excuses a retry that gets no response.
         let is_lost = self.loses_responses && answer.result == Err(Refused::ResponseLost);
         match self.executed.get(&(id, number)) {
-            Some((_, before)) if number == alive.number => {
-                must(is_lost || *before == response, || {
+            Some(before) if number == alive.number => {
+                must(is_lost || before.response == response, || {
                     format!("a retry of command {number} of {id:?} got a different response")
                 })
             }
@@ -159,18 +177,19 @@ impl Sessions {
 
     /// The index at which a command was executed.
     pub(crate) fn index_of(&self, id: SessionId, number: u64) -> Option<Index> {
-        self.executed.get(&(id, number)).map(|(index, _)| *index)
+        self.executed.get(&(id, number)).map(|it| it.index)
     }
 
     /// A client receives a log time. Later leaders may resume from up to `slack` before it.
     pub(crate) fn time_received(&mut self, time: u64, slack: u64) {
-        self.known = (self.term, self.known.1.max(LogTime(time.saturating_sub(slack))));
+        let time = self.known.time.max(LogTime(time.saturating_sub(slack)));
+        self.known = KnownTime { term: self.term, time };
     }
 
     /// Checks a new leader of `term` whose last entry has log time `last`.
     pub(crate) fn elected(&mut self, term: Term, last: LogTime) -> Verdict {
         self.term = self.term.max(term);
-        let (reported_in, known) = self.known;
+        let KnownTime { term: reported_in, time: known } = self.known;
         // Delayed votes can still elect a leader of an earlier term, which the report does not
         // bind.
         must(last >= known || term <= reported_in, || {
@@ -184,7 +203,7 @@ impl Sessions {
     /// Checks the response that a client receives for its command.
     pub(crate) fn responded(&self, id: SessionId, number: u64, response: &[u8]) -> Verdict {
         let executed = self.executed.get(&(id, number));
-        must(executed.is_some_and(|(_, was)| *was == Some(hash::of(response))), || {
+        must(executed.is_some_and(|it| it.response == Some(hash::of(response))), || {
             format!("the client got a response that command {number} of {id:?} never produced")
         })
     }

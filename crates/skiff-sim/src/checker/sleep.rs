@@ -24,20 +24,43 @@ const DURATION_MAX: u64 = 1_200 * SECOND;
 #[derive(Debug, Default)]
 pub(crate) struct Sleep {
     /// The last `Sleep` message.
-    pub(crate) order: Option<(LinkId, Envelope)>,
+    pub(crate) order: Option<ReceivedSleep>,
     /// The time until the next campaign, when a lost connection last woke the process.
     pub(crate) failover_delay: Option<u64>,
-    /// The sender and priority of the last profile on each connection.
-    priorities: BTreeMap<LinkId, (NodeId, u32)>,
+    /// From the last profile on each connection.
+    priorities: BTreeMap<LinkId, ReportedPriority>,
     /// The peer on each connection.
     peers: BTreeMap<LinkId, NodeId>,
+}
+
+/// A `Sleep` message, kept so that the sleep trial can deliver it again.
+#[derive(Debug)]
+pub(crate) struct ReceivedSleep {
+    /// The link on which the message arrived.
+    pub(crate) link: LinkId,
+    /// The message.
+    pub(crate) envelope: Envelope,
+}
+
+/// The priority in a peer's profile.
+#[derive(Debug)]
+struct ReportedPriority {
+    /// The sender of the profile.
+    node: NodeId,
+    /// The sender's priority for leadership.
+    priority: u32,
 }
 
 impl Sleep {
     pub(crate) fn receives(&mut self, link: LinkId, envelope: &Envelope) {
         match &envelope.body {
-            Body::Sleep { .. } => self.order = Some((link, envelope.clone())),
-            Body::Profile(it) => _ = self.priorities.insert(link, (envelope.from, it.priority)),
+            Body::Sleep { .. } => {
+                self.order = Some(ReceivedSleep { link, envelope: envelope.clone() });
+            }
+            Body::Profile(it) => {
+                let reported = ReportedPriority { node: envelope.from, priority: it.priority };
+                self.priorities.insert(link, reported);
+            }
             Body::Hello(_) => _ = self.peers.insert(link, envelope.from),
             _ => {}
         }
@@ -81,6 +104,7 @@ impl Sleep {
 
     /// The priority that a node has reported on all its connections.
     pub(crate) fn priority_of(&self, node: NodeId) -> u32 {
-        self.priorities.values().filter(|it| it.0 == node).map(|it| it.1).min().unwrap_or(0)
+        let reported = self.priorities.values().filter(|it| it.node == node);
+        reported.map(|it| it.priority).min().unwrap_or(0)
     }
 }

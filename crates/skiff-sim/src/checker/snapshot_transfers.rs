@@ -30,13 +30,24 @@ pub(crate) struct SnapshotTransfers {
     offered: Option<u64>,
     /// The acknowledged bytes of each outgoing transfer.
     acknowledged: BTreeMap<u64, u64>,
-    /// The offers received in this turn: the sender, the ID, and whether it must be accepted.
-    offers: Vec<(NodeId, u64, bool)>,
+    /// The offers received in this turn.
+    offers: Vec<ReceivedOffer>,
     /// The bytes of the incoming snapshot stored so far.
     stored: Vec<u8>,
     /// When each member last responded, and those whose response in this turn ended a silence.
     responded: BTreeMap<NodeId, Instant>,
     returned: Vec<NodeId>,
+}
+
+/// An offer of a snapshot that the process has received.
+#[derive(Debug, PartialEq, Eq)]
+struct ReceivedOffer {
+    /// The sender.
+    from: NodeId,
+    /// The ID of the transfer.
+    transfer: u64,
+    /// Whether the process must accept the offer.
+    must_accept: bool,
 }
 
 impl SnapshotTransfers {
@@ -70,14 +81,16 @@ impl SnapshotTransfers {
             let lacks = offer.position.index > raft.committed().max(raft.snapshot().index);
             lacks && raft.leader() == Some(from) && offer.position.term <= raft.term()
         });
-        self.offers.push((from, offer.transfer, is_needed && !is_receiving));
+        let must_accept = is_needed && !is_receiving;
+        self.offers.push(ReceivedOffer { from, transfer: offer.transfer, must_accept });
     }
 
     /// Each refusal must answer an offer that the node was allowed to refuse. The same offer can
     /// arrive twice in one turn, before and after the node learns of its leader.
     pub(crate) fn refuses(&mut self, node: usize, to: NodeId, transfer: u64) -> Verdict {
-        let optional = self.offers.extract_if(.., |it| *it == (to, transfer, false)).next();
-        must(optional.is_some() || !self.offers.contains(&(to, transfer, true)), || {
+        let offer = |must_accept| ReceivedOffer { from: to, transfer, must_accept };
+        let optional = self.offers.extract_if(.., |it| *it == offer(false)).next();
+        must(optional.is_some() || !self.offers.contains(&offer(true)), || {
             format!("n{node} rejected a snapshot that it needs from its leader")
         })
     }

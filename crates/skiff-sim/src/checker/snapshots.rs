@@ -9,8 +9,17 @@ use crate::failure::{Verdict, must};
 
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
-    /// The hash of the first state that was seen after each entry.
-    states: BTreeMap<Index, (Position, u64)>,
+    /// The first state that was seen after each entry.
+    states: BTreeMap<Index, ObservedState>,
+}
+
+/// A state machine's state after an entry.
+#[derive(Clone, Copy, Debug)]
+struct ObservedState {
+    /// The position of the entry.
+    at: Position,
+    /// The hash of the state.
+    hash: u64,
 }
 
 impl Snapshots {
@@ -21,9 +30,9 @@ impl Snapshots {
 
     /// Checks the hash of a state machine's state after the entry at `at`.
     pub(crate) fn state(&mut self, at: Position, state: u64) -> Verdict {
-        let (first, known) = *self.states.entry(at.index).or_insert((at, state));
-        must(first == at && known == state, || {
-            format!("the state after {at} differs from another node's state after {first}")
+        let first = *self.states.entry(at.index).or_insert(ObservedState { at, hash: state });
+        must(first.at == at && first.hash == state, || {
+            format!("the state after {at} differs from another node's state after {}", first.at)
         })
     }
 }

@@ -27,13 +27,13 @@ use self::{
     commands::Commands,
     history::History,
     in_doubt::InDoubt,
-    session::{Next, Session},
+    session::{Next, Session, SessionRequest},
 };
 use super::{
     cluster::Cluster,
     context::{Context, Step},
     driver::Driver,
-    queue::{ClientEvent, ProcessEvent},
+    queue::{ClientEvent, PlannedTry, ProcessEvent},
 };
 use crate::{
     plan::{self, ClientCall, SECOND, SimPlan, Successor},
@@ -84,14 +84,16 @@ impl Clients {
         node: usize,
         event: ClientEvent,
     ) -> Step {
-        let (node, number, tries) = match event {
-            ClientEvent::Call(number) => (self.choose_node(cluster, number), number, 0),
-            ClientEvent::Retry(number, tries) => (self.presumed_leader, number, tries),
+        let (node, planned) = match event {
+            ClientEvent::Call(number) => {
+                (self.choose_node(cluster, number), PlannedTry { number, tries: 0 })
+            }
+            ClientEvent::Retry(planned) => (self.presumed_leader, planned),
             ClientEvent::Session(client) => return self.step_session(cluster, client),
             ClientEvent::QueryStatus(id) => return self.query_status(cluster, node, id).map(drop),
             ClientEvent::Backup(number) => return self.continue_backup(cluster, number),
         };
-        self.call(cluster, node, cluster.cx.plan.calls[number], Some((number, tries))).map(drop)
+        self.call(cluster, node, cluster.cx.plan.calls[planned.number], Some(planned)).map(drop)
     }
 
     /// Sends a request that is not part of the history.
@@ -136,7 +138,7 @@ impl Clients {
         }
         let token = self.attempts.new_token(node, None);
         self.changes.requested(node, token, Change::of(cluster, &request));
-        self.deliver(cluster, (node, token), request, ADMIN_TIMEOUT)
+        self.deliver(cluster, node, token, request, ADMIN_TIMEOUT)
     }
 
     /// Requests a graceful shutdown, and a restart `down` after it.
@@ -215,13 +217,13 @@ impl Clients {
         self.presumed_leader = hint.unwrap_or((node + 1) % self.commands.len());
     }
 
-    /// Sends a command or read of the workload. `retry` is its number in the plan and its tries.
+    /// Sends a command or read of the workload. `retry` is `None` for a probe.
     pub(crate) fn call(
         &mut self,
         cluster: &mut Cluster<'_>,
         node: usize,
         mut call: ClientCall,
-        retry: Option<(usize, u32)>,
+        retry: Option<PlannedTry>,
     ) -> Sent {
         if !cluster.nodes[node].is_running() {
             self.redirect(node, None);
@@ -266,7 +268,7 @@ impl Clients {
         let Next { request, also_to, delay } =
             self.sessions[client].step(&mut cluster.cx, &self.attempts, &mut self.history);
         for node in [self.presumed_leader].into_iter().chain(also_to) {
-            let Some((call, timeout)) = request.clone() else { break };
+            let Some(SessionRequest { call, timeout }) = request.clone() else { break };
             if cluster.nodes[node].is_running() {
                 let sent = self.sessions[client].sends(self.attempts.all().len());
                 self.send(cluster, node, call.into(), timeout, Purpose::Session(sent))?;
@@ -319,14 +321,15 @@ impl Clients {
         };
         let number = self.attempts.all().len();
         let now = cluster.cx.now();
-        let token = self.attempts.open(node, (now, now + timeout), purpose, read);
-        self.deliver(cluster, (node, token), request, timeout).map(|()| Some(number))
+        let token = self.attempts.open(node, now, now + timeout, purpose, read);
+        self.deliver(cluster, node, token, request, timeout).map(|()| Some(number))
     }
 
     fn deliver(
         &mut self,
         cluster: &mut Cluster<'_>,
-        (node, token): (usize, Token),
+        node: usize,
+        token: Token,
         request: LocalRequest,
         timeout: u64,
     ) -> Step {

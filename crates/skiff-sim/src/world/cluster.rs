@@ -104,7 +104,7 @@ impl<'w> Cluster<'w> {
     /// Whether the node's directory holds an intact copy of this entry.
     pub(crate) fn has_intact_entry(&self, node: usize, at: Position) -> bool {
         let Some(gaps) = &self.nodes[node].history().gaps else { return false };
-        let is_in_gap = gaps.iter().any(|(first, last)| (*first..=*last).contains(&at.index));
+        let is_in_gap = gaps.iter().any(|gap| (gap.first..=gap.last).contains(&at.index));
         self.cx.checkers.logs[node].holds(at) && !is_in_gap
     }
 
@@ -225,7 +225,7 @@ impl<'w> Cluster<'w> {
             {
                 let elected = checkers.elected;
                 let committed = checkers.last_committed().index;
-                let verdict = leases::held((number, raft.term()), lease, elected, committed);
+                let verdict = leases::held(number, raft.term(), lease, elected, committed);
                 checkers.strict("leases", verdict)?;
             }
         }

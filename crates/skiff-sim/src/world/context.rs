@@ -40,6 +40,14 @@ pub(crate) enum Reply {
     Exited,
 }
 
+/// A reply that the clients have yet to receive.
+pub(crate) struct PendingReply {
+    /// The number of the node that sent the reply.
+    pub(crate) node: usize,
+    /// The message.
+    pub(crate) reply: Reply,
+}
+
 pub(crate) struct Context<'w> {
     pub(crate) plan: &'w SimPlan,
     pub(crate) workload: &'w dyn AnyWorkload,
@@ -51,8 +59,8 @@ pub(crate) struct Context<'w> {
     pub(crate) reached: Reached,
     pub(crate) coverage: Coverage,
     pub(crate) hash: hash::Running,
-    /// The replies that the clients have yet to receive, each with its node.
-    pub(crate) replies: VecDeque<(usize, Reply)>,
+    /// The replies that the clients have yet to receive.
+    pub(crate) replies: VecDeque<PendingReply>,
     pub(crate) activity: Activity,
     /// Whether the plan's commands may set the state machine's timer.
     pub(crate) has_timers: bool,

@@ -8,7 +8,7 @@ use skiff_replica::{Input, Job, LinkId, Replica, transport::Signal};
 
 use super::{
     cluster::Cluster,
-    context::{Reply, Step},
+    context::{PendingReply, Reply, Step},
     network::End,
     queue::ProcessEvent,
 };
@@ -27,7 +27,7 @@ pub(crate) trait Callers {
 
     /// Receives all waiting replies.
     fn collect(&mut self, cluster: &mut Cluster<'_>) -> Step {
-        while let Some((node, reply)) = cluster.cx.replies.pop_front() {
+        while let Some(PendingReply { node, reply }) = cluster.cx.replies.pop_front() {
             self.receive(cluster, node, reply)?;
         }
         Ok(())
@@ -212,7 +212,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             }
             ProcessEvent::Message { connection, link, bytes } => {
                 if let Some(from) = cx.network.receive(connection, end(link)) {
-                    messages::receive(cx, node, (from, end(link)), bytes)?;
+                    messages::receive(cx, node, from, end(link), bytes)?;
                 }
             }
             ProcessEvent::LogJobDone => node.finish_log_job(cx)?,
@@ -222,7 +222,9 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
                 let are_intact = !nodes.iter().any(|node| node.disk.is_corrupt());
                 nodes[number].finish_snapshot_job(cx, are_intact)?;
             }
-            ProcessEvent::ChunkRead(id, offset) => node.finish_chunk_read(cx, id, offset),
+            ProcessEvent::ChunkRead { transfer, offset } => {
+                node.finish_chunk_read(cx, transfer, offset);
+            }
             ProcessEvent::Loaded(load) => node.finish_load(cx, load)?,
             ProcessEvent::PollFreeSpace => node.poll_free_space(cx),
             ProcessEvent::FeedTask(task) => node.run_feed_task(cx, *task)?,
@@ -245,7 +247,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         }
         let (node, cx) = cluster.node(number);
         let end = |link| End { node: number, link };
-        let mut reply = |reply| cx.replies.push_back((number, reply));
+        let mut reply = |reply| cx.replies.push_back(PendingReply { node: number, reply });
         match job {
             Job::Connect { link, address } => {
                 cx.network.connect(&mut cx.queue, end(link), &address)

@@ -24,8 +24,8 @@ pub(crate) struct Network<'w> {
     hosts: Vec<Host>,
     /// Indexed by connection number; closed connections are `None`.
     connections: Vec<Option<[End; 2]>>,
-    /// The routes that each partition blocks, by the number of the action that caused it, if any.
-    partitions: Vec<(Option<usize>, Vec<Pair>)>,
+    /// The partitions in effect.
+    partitions: Vec<Partition>,
     counters: Counters,
 }
 
@@ -53,12 +53,40 @@ struct Host {
     port: u32,
     /// The route to each node.
     routes: Vec<Route>,
-    /// The open links and their connection numbers.
-    links: Vec<(LinkId, usize)>,
-    /// The target node and port of each outbound link.
-    dialled: Vec<(LinkId, usize, u32)>,
+    /// The links that have an open connection.
+    links: Vec<ConnectedLink>,
+    /// The outbound links, connected or not.
+    dialled: Vec<OutboundLink>,
     /// The number of connections that the process has accepted, from which their links are named.
     accepted: u64,
+}
+
+/// A link that has an open connection.
+#[derive(Clone)]
+struct ConnectedLink {
+    /// The replica's handle for the peer.
+    link: LinkId,
+    /// The index in `Network::connections`.
+    connection: usize,
+}
+
+/// A link that dials until it is closed.
+#[derive(Clone)]
+struct OutboundLink {
+    /// The replica's handle for the peer.
+    link: LinkId,
+    /// The number of the node that is dialled.
+    target: usize,
+    /// The port that is dialled. The target may have moved to another.
+    port: u32,
+}
+
+/// Routes that are blocked together.
+struct Partition {
+    /// The number of the plan's action that caused the partition, if any.
+    action: Option<usize>,
+    /// The blocked routes.
+    routes: Vec<Pair>,
 }
 
 /// The path from one node to another.
@@ -107,7 +135,7 @@ impl<'w> Network<'w> {
         let target = parts.and_then(|(number, _)| number.parse().ok());
         let target = target.filter(|target| *target < self.hosts.len()).unwrap_or(node);
         let port = parts.and_then(|(_, port)| port.parse().ok()).unwrap_or(1);
-        self.hosts[node].dialled.push((link, target, port));
+        self.hosts[node].dialled.push(OutboundLink { link, target, port });
         queue.after(self.random.u64(0..MS), node, ProcessEvent::Dial(link));
     }
 
@@ -122,7 +150,9 @@ impl<'w> Network<'w> {
         let connection = self.connections.len();
         let mut delay = 0;
         self.connections.push(Some([from, to]));
-        [from, to].iter().for_each(|end| self.hosts[end.node].links.push((end.link, connection)));
+        for End { node, link } in [from, to] {
+            self.hosts[node].links.push(ConnectedLink { link, connection });
+        }
         // The accepting side learns of a connection before anything is sent on it.
         for End { node, link } in [to, from] {
             delay += self.latency();
@@ -138,7 +168,7 @@ impl<'w> Network<'w> {
     }
 
     pub(crate) fn close(&mut self, queue: &mut Queue, end: End) {
-        self.hosts[end.node].dialled.retain(|(link, ..)| *link != end.link);
+        self.hosts[end.node].dialled.retain(|it| it.link != end.link);
         if let Some((connection, peer)) = self.peer(end) {
             self.remove(connection);
             queue.after(self.latency(), peer.node, ProcessEvent::Disconnected(peer.link));
@@ -147,7 +177,7 @@ impl<'w> Network<'w> {
 
     /// Closes all links of a process that has ended.
     pub(crate) fn close_all(&mut self, queue: &mut Queue, node: usize) {
-        for (link, _) in self.hosts[node].links.clone() {
+        for ConnectedLink { link, .. } in self.hosts[node].links.clone() {
             let Some((connection, peer)) = self.peer(End { node, link }) else { continue };
             self.remove(connection);
             // Each peer notices the loss at a different time.
@@ -159,8 +189,8 @@ impl<'w> Network<'w> {
     }
 
     /// Resets the connections between two nodes.
-    pub(crate) fn reset(&mut self, queue: &mut Queue, (one, other): Pair) {
-        for (_, connection) in self.hosts[one].links.clone() {
+    pub(crate) fn reset(&mut self, queue: &mut Queue, one: usize, other: usize) {
+        for ConnectedLink { connection, .. } in self.hosts[one].links.clone() {
             if self.connections[connection].iter().flatten().any(|end| end.node == other) {
                 for end in self.remove(connection).into_iter().flatten() {
                     queue.after(0, end.node, ProcessEvent::Disconnected(end.link));
@@ -177,7 +207,7 @@ impl<'w> Network<'w> {
             route.missed =
                 if route.partitions > 0 || !is_responsive(from) { route.missed + 1 } else { 0 };
             if route.missed > 4 && from != to {
-                self.reset(queue, (from, to));
+                self.reset(queue, from, to);
             }
         }
         queue.after(500 * MS, 0, super::queue::Event::Keepalive);
@@ -185,9 +215,10 @@ impl<'w> Network<'w> {
 
     /// The connection of a link, and its other end.
     pub(crate) fn peer(&self, end: End) -> Option<(usize, End)> {
-        let (_, connection) = self.hosts[end.node].links.iter().find(|it| it.0 == end.link)?;
-        let [one, other] = self.connections[*connection]?;
-        Some((*connection, if one == end { other } else { one }))
+        let links = &self.hosts[end.node].links;
+        let connection = links.iter().find(|it| it.link == end.link)?.connection;
+        let [one, other] = self.connections[connection]?;
+        Some((connection, if one == end { other } else { one }))
     }
 
     pub(crate) fn is_open(&self, connection: usize) -> bool {
@@ -254,24 +285,25 @@ impl<'w> Network<'w> {
     }
 
     /// Holds back the messages on a route until the given time.
-    pub(crate) fn clog(&mut self, (from, to): Pair, until: u64) {
+    pub(crate) fn clog(&mut self, from: usize, to: usize, until: u64) {
         self.hosts[from].routes[to].clogged_until = until;
     }
 
     /// Blocks routes until `end_partition` is called with the same `action`.
     pub(crate) fn partition(&mut self, action: Option<usize>, routes: Vec<Pair>) {
         routes.iter().for_each(|(from, to)| self.hosts[*from].routes[*to].partitions += 1);
-        self.partitions.push((action, routes));
+        self.partitions.push(Partition { action, routes });
     }
 
     pub(crate) fn end_partition(&mut self, action: Option<usize>) {
-        for (from, to) in self.partitions.extract_if(.., |it| it.0 == action).flat_map(|it| it.1) {
+        let ended = self.partitions.extract_if(.., |it| it.action == action);
+        for (from, to) in ended.flat_map(|it| it.routes) {
             self.hosts[from].routes[to].partitions -= 1;
         }
     }
 
     pub(crate) fn partitions(&self) -> impl Iterator<Item = &[Pair]> {
-        self.partitions.iter().map(|(_, routes)| &routes[..])
+        self.partitions.iter().map(|it| &it.routes[..])
     }
 
     /// Whether a partition blocks either direction between two nodes.
@@ -294,8 +326,8 @@ impl<'w> Network<'w> {
     }
 
     fn target(&self, end: End) -> Option<(usize, u32)> {
-        let (_, node, port) = self.hosts[end.node].dialled.iter().find(|it| it.0 == end.link)?;
-        Some((*node, *port))
+        let outbound = self.hosts[end.node].dialled.iter().find(|it| it.link == end.link)?;
+        Some((outbound.target, outbound.port))
     }
 
     fn latency(&mut self) -> u64 {
@@ -310,7 +342,9 @@ impl<'w> Network<'w> {
 
     fn remove(&mut self, connection: usize) -> Option<[End; 2]> {
         let ends = self.connections[connection].take()?;
-        ends.iter().for_each(|end| self.hosts[end.node].links.retain(|it| it.1 != connection));
+        for end in ends {
+            self.hosts[end.node].links.retain(|it| it.connection != connection);
+        }
         Some(ends)
     }
 }

@@ -94,8 +94,16 @@ pub(crate) struct History {
     was_member: bool,
     /// Whether it is given no peers, and waits to be invited.
     awaits_invitation: bool,
-    /// The highest index that it has applied under this node ID, in any process.
-    applied: (NodeId, Index),
+    applied: HighestApplied,
+}
+
+/// How far a node has applied the log under one node ID.
+#[derive(Clone, Copy, Default)]
+struct HighestApplied {
+    /// The node's ID when `index` was recorded.
+    id: NodeId,
+    /// The highest index that the node has applied under that ID, in any process.
+    index: Index,
 }
 
 /// The stored chunks of a held feed, which survive a crash.
@@ -207,7 +215,7 @@ impl Node {
 
     /// The highest index that the node has applied under its current ID, in any process.
     pub(crate) fn highest_applied(&self) -> Index {
-        let (id, index) = self.history.applied;
+        let HighestApplied { id, index } = self.history.applied;
         if self.id() == Some(id) { index } else { Index::ZERO }
     }
 
@@ -235,7 +243,8 @@ impl Node {
 
     pub(crate) fn record_applied(&mut self) {
         if let (Some(id), Some(applied)) = (self.id(), self.applied()) {
-            self.history.applied = (id, self.highest_applied().max(applied));
+            let index = self.highest_applied().max(applied);
+            self.history.applied = HighestApplied { id, index };
         }
     }
 

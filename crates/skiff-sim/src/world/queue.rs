@@ -62,8 +62,13 @@ pub(crate) enum ProcessEvent {
     LogJobDone,
     MachineJobDone,
     SnapshotJobDone,
-    /// A snapshot chunk was read: the transfer ID and the offset.
-    ChunkRead(u64, u64),
+    /// A snapshot chunk was read.
+    ChunkRead {
+        /// The ID of the transfer.
+        transfer: u64,
+        /// The start of the chunk in the snapshot, in bytes.
+        offset: u64,
+    },
     /// Old entries were read.
     Loaded(LoadId),
     PollFreeSpace,
@@ -92,14 +97,23 @@ impl ProcessEvent {
 pub(crate) enum ClientEvent {
     /// A client sends the planned request with this number.
     Call(usize),
-    /// A client retries that request, with the number of tries so far.
-    Retry(usize, u32),
+    /// A client retries a planned request.
+    Retry(PlannedTry),
     /// The session client with this number takes its next step.
     Session(usize),
     /// A client queries the commit status of the in-doubt command with this number.
     QueryStatus(usize),
     /// The backup with this number requests its next chunk.
     Backup(usize),
+}
+
+/// One try of a planned request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PlannedTry {
+    /// The request's number in the plan.
+    pub(crate) number: usize,
+    /// The number of earlier tries.
+    pub(crate) tries: u32,
 }
 
 impl From<ProcessEvent> for Event {
@@ -122,12 +136,22 @@ pub(crate) struct Item {
     pub(crate) event: Event,
 }
 
+/// An item's place in the queue. Keys are compared field by field, in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    /// The simulated time of the event, in nanoseconds.
+    at: u64,
+    /// Keeps simultaneous events in the order of their scheduling.
+    sequence: u64,
+    /// The item's index in `Queue::slots`.
+    slot: usize,
+}
+
 #[derive(Default)]
 pub(crate) struct Queue {
     now: u64,
-    /// The time, sequence number and slot of each item. The sequence number keeps simultaneous
-    /// events in the order of their scheduling. Items are large, so they stay in their slots.
-    heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
+    /// Items are large, so they stay in their slots, and the heap contains only their keys.
+    heap: BinaryHeap<Reverse<Key>>,
     slots: Vec<Option<Item>>,
     free: Vec<usize>,
     sequence: u64,
@@ -160,7 +184,7 @@ impl Queue {
         });
         let incarnation = self.incarnation(node);
         self.slots[slot] = Some(Item { at, node, incarnation, event: event.into() });
-        self.heap.push(Reverse((at, self.sequence, slot)));
+        self.heap.push(Reverse(Key { at, sequence: self.sequence, slot }));
     }
 
     pub(crate) fn after(&mut self, delay: u64, node: usize, event: impl Into<Event>) {
@@ -171,9 +195,9 @@ impl Queue {
     pub(crate) fn expedite_disks(&mut self, delay: u64) {
         use ProcessEvent::{ChunkRead, Loaded, LogJobDone, SnapshotJobDone};
         let mut keys = mem::take(&mut self.heap).into_vec();
-        for Reverse((at, _, slot)) in &mut keys {
+        for Reverse(Key { at, slot, .. }) in &mut keys {
             let Some(item) = &mut self.slots[*slot] else { continue };
-            if let Event::Process(LogJobDone | SnapshotJobDone | ChunkRead(..) | Loaded(_)) =
+            if let Event::Process(LogJobDone | SnapshotJobDone | ChunkRead { .. } | Loaded(_)) =
                 item.event
             {
                 item.at = item.at.min(self.now + delay);
@@ -185,7 +209,7 @@ impl Queue {
 
     /// Takes the next event, and advances the time to it.
     pub(crate) fn pop(&mut self) -> Option<Item> {
-        let Reverse((at, _, slot)) = self.heap.pop()?;
+        let Reverse(Key { at, slot, .. }) = self.heap.pop()?;
         self.now = self.now.max(at);
         self.free.push(slot);
         self.slots[slot].take()

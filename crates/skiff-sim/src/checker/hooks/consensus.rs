@@ -6,7 +6,7 @@ use skiff_replica::{
 };
 
 use crate::checker::{
-    Changed, Checked, Checkers, Observed, commit_rule, durability, leader_append_only,
+    Changed, Checked, Checkers, CommitTime, Observed, commit_rule, durability, leader_append_only,
     leader_completeness,
 };
 
@@ -127,7 +127,7 @@ impl Checkers {
         if new > 0 {
             let at = self.last_committed();
             self.committed_in.insert(raft.term(), at);
-            self.commit_times.push((self.now, at.index));
+            self.commit_times.push(CommitTime { at: self.now, index: at.index });
             // By log matching, a quorum that holds the newest entry holds the earlier ones too.
             let verdict = durability::committed(&self.logs, &self.wiped, raft, at);
             self.strict("durable_before_told", verdict)?;

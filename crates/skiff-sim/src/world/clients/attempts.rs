@@ -8,6 +8,7 @@ use crate::{
     world::{
         cluster::Cluster,
         context::{Response, Step},
+        queue::PlannedTry,
         trace::millis,
     },
 };
@@ -66,15 +67,24 @@ pub(super) struct WorkloadCall {
     pub(super) call: ClientCall,
     /// Empty for a read.
     pub(super) command: Bytes,
-    /// The call's number in the plan and the tries so far; `None` for a probe.
-    pub(super) retry: Option<(usize, u32)>,
+    /// Which try of which planned request this is; `None` for a probe.
+    pub(super) retry: Option<PlannedTry>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SessionAttempt {
     pub(super) client: usize,
-    /// The session and the command's sequence number; `None` while opening or closing a session.
-    pub(super) command: Option<(SessionId, u64)>,
+    /// `None` while opening or closing a session.
+    pub(super) command: Option<CommandId>,
+}
+
+/// Identifies a session's command across its retries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct CommandId {
+    /// The session in which the command is sent.
+    pub(super) session: SessionId,
+    /// The command's sequence number in that session.
+    pub(super) number: u64,
 }
 
 pub(super) struct Attempts {
@@ -105,7 +115,8 @@ impl Attempts {
     pub(super) fn open(
         &mut self,
         node: usize,
-        (invoked, deadline): (u64, u64),
+        invoked: u64,
+        deadline: u64,
         purpose: Purpose,
         read: Option<(Consistency, Index)>,
     ) -> Token {

@@ -43,15 +43,25 @@ pub(super) struct Backup {
     tries: u32,
     /// The time of the latest request, on the node's clock.
     requested_at: Instant,
-    /// The request time of the last successful response, and the node's incarnation. A node that was
-    /// paused meanwhile counts the pin time from then on.
-    served: (Instant, u32),
+    served: Served,
+}
+
+/// The last request that succeeded, or the start of the backup if none has.
+#[derive(Default)]
+struct Served {
+    /// The time of the request, on the node's clock. The node's pin time counts from no earlier.
+    requested_at: Instant,
+    /// The node's incarnation at the response.
+    incarnation: u32,
 }
 
 impl Backup {
     pub(super) fn new(cluster: &Cluster<'_>, number: usize, node: usize, chunk_bytes: u32) -> Self {
         let floor = cluster.cx.checkers.last_committed().index;
-        let served = (cluster.nodes[node].now(&cluster.cx), cluster.cx.queue.incarnation(node));
+        let served = Served {
+            requested_at: cluster.nodes[node].now(&cluster.cx),
+            incarnation: cluster.cx.queue.incarnation(node),
+        };
         Self { number, node, floor, chunk_bytes, served, ..Self::default() }
     }
 
@@ -92,7 +102,8 @@ impl Backup {
                 return Ok(());
             }
         }
-        self.served = (self.requested_at, cx.queue.incarnation(self.node));
+        let incarnation = cx.queue.incarnation(self.node);
+        self.served = Served { requested_at: self.requested_at, incarnation };
         if let Some(info) = self.info.as_ref().filter(|it| self.content.len() as u64 >= it.size) {
             return self.check_complete(cx, node, info);
         }
@@ -105,8 +116,8 @@ impl Backup {
     fn check_snapshot_dropped(&self, cx: &Context<'_>, node: &Node) -> Step {
         let copied = self.info.as_ref().map(|info| info.meta.position.index).unwrap_or_default();
         let is_pinned = node.history().installed <= copied
-            && node.now(cx).since(self.served.0) <= PINNED
-            && cx.queue.incarnation(self.node) == self.served.1;
+            && node.now(cx).since(self.served.requested_at) <= PINNED
+            && cx.queue.incarnation(self.node) == self.served.incarnation;
         // A node that cannot read its snapshot returns the same error.
         cx.require(CHECKER, !is_pinned || node.disk.is_faulty() || cx.checkers.is_relaxed, || {
             format!("n{} deleted a snapshot while a backup was reading it", self.node)

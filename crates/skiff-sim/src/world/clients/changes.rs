@@ -40,8 +40,10 @@ pub(super) struct Target {
     node: usize,
     /// The node's ID at the request and at the response. It may have rejoined in between.
     ids: [NodeId; 2],
-    /// The commit index at the request and at the response.
-    between: (Index, Index),
+    /// The commit index at the request.
+    from: Index,
+    /// The commit index at the response.
+    to: Index,
 }
 
 #[derive(Clone, Copy)]
@@ -56,12 +58,12 @@ impl Target {
         let node: usize = name[1..].parse().expect("nodes are named by number");
         let id = cx.checkers.logs[node].node;
         let committed = cx.checkers.last_committed().index;
-        Self { node, ids: [id; 2], between: (committed, committed) }
+        Self { node, ids: [id; 2], from: committed, to: committed }
     }
 
     /// `committed` is the commit index of the responding node.
     fn at_response(mut self, committed: Index, cx: &Context<'_>) -> Self {
-        self.between.1 = cx.checkers.last_committed().index.max(committed);
+        self.to = cx.checkers.last_committed().index.max(committed);
         self.ids[1] = cx.checkers.logs[self.node].node;
         self
     }
@@ -132,11 +134,11 @@ impl Changes {
     /// Once all memberships are known, checks that each successful demotion or removal took effect.
     pub(super) fn check(&self, cx: &Context<'_>) -> Step {
         let members = &cx.checkers.members;
-        for Target { ids, between, .. } in &self.demotions {
-            cx.checkers.strict("members", members.demoted(*ids, *between))?;
+        for Target { ids, from, to, .. } in &self.demotions {
+            cx.checkers.strict("members", members.demoted(*ids, *from, *to))?;
         }
-        for Target { ids, between, .. } in &self.removals {
-            cx.checkers.strict("members", members.removed(*ids, *between))?;
+        for Target { ids, from, to, .. } in &self.removals {
+            cx.checkers.strict("members", members.removed(*ids, *from, *to))?;
         }
         Ok(())
     }
@@ -163,7 +165,8 @@ pub(super) fn transfer(cluster: &mut Cluster<'_>, node: usize, to: Successor) ->
 pub(super) fn check_transfer(
     cx: &mut Context<'_>,
     node: usize,
-    (to, term): (Option<NodeId>, Term),
+    to: Option<NodeId>,
+    term: Term,
     response: Response,
 ) -> Step {
     use TransferFailure::{Behind, NotTaken};

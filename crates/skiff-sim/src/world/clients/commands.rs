@@ -28,7 +28,8 @@ impl Commands {
     pub(super) fn succeeded(
         &mut self,
         cluster: &mut Cluster<'_>,
-        (attempt, WorkloadCall { call, command, .. }): (&Attempt, &WorkloadCall),
+        attempt: &Attempt,
+        WorkloadCall { call, command, .. }: &WorkloadCall,
         mut index: Option<Index>,
         mut response: Bytes,
     ) -> Step<Bytes> {

@@ -1,8 +1,9 @@
 //! The operations as the clients saw them, for the linearizability check.
 
 use bytes::Bytes;
-use skiff_replica::{Index, SessionId};
+use skiff_replica::Index;
 
+use super::attempts::CommandId;
 use crate::{
     workload::Operation,
     world::context::{Context, Step},
@@ -11,7 +12,7 @@ use crate::{
 /// Identifies the point in the log at which an operation took effect.
 pub(super) enum Effect {
     Command(Bytes),
-    SessionCommand(SessionId, u64),
+    SessionCommand(CommandId),
     /// A read that was served at this applied index.
     Read(Option<Index>),
 }
@@ -27,7 +28,8 @@ impl History {
     pub(super) fn record(
         &mut self,
         seed: u64,
-        (invoked, now): (u64, u64),
+        invoked: u64,
+        now: u64,
         effect: Effect,
         answer: Option<Bytes>,
     ) {
@@ -46,7 +48,7 @@ impl History {
         for (operation, effect) in self.operations.iter_mut().zip(&self.effects) {
             let index = match effect {
                 Effect::Command(command) => cx.checkers.responses.index_of(command),
-                Effect::SessionCommand(id, number) => cx.checkers.sessions.index_of(*id, *number),
+                Effect::SessionCommand(id) => cx.checkers.sessions.index_of(id.session, id.number),
                 Effect::Read(index) => *index,
             };
             // A read at an index comes after the command at that index, and before the next

@@ -17,7 +17,7 @@ use crate::{
         cluster::Cluster,
         context::{Context, Reply, Response, Step},
         driver::Callers,
-        queue::ClientEvent,
+        queue::{ClientEvent, PlannedTry},
     },
 };
 
@@ -51,7 +51,7 @@ impl Callers for Clients {
                 return Ok(());
             }
         };
-        self.route(cluster, (node, token), index, response)
+        self.route(cluster, node, token, index, response)
     }
 }
 
@@ -61,7 +61,8 @@ impl Clients {
     fn route(
         &mut self,
         cluster: &mut Cluster<'_>,
-        (node, token): (usize, Token),
+        node: usize,
+        token: Token,
         index: Option<Index>,
         response: Response,
     ) -> Step {
@@ -83,8 +84,7 @@ impl Clients {
         match (&attempt.purpose, response) {
             (Purpose::Workload(sent), Ok(mut value)) => {
                 if attempt.read.is_none() {
-                    value =
-                        self.commands[node].succeeded(cluster, (attempt, sent), index, value)?;
+                    value = self.commands[node].succeeded(cluster, attempt, sent, index, value)?;
                 }
                 self.record(&cluster.cx, attempt, index, Some(value));
                 self.presumed_leader = node;
@@ -100,10 +100,10 @@ impl Clients {
             (&Purpose::Session(sent), Err(refused)) => {
                 self.redirect(node, Some(&refused.clone().into()));
                 let session = &mut self.sessions[sent.client];
-                session.refused(cx, &self.attempts, &mut self.history, (sent, refused))
+                session.refused(cx, &self.attempts, &mut self.history, sent, refused)
             }
             (&Purpose::Transfer { to, term }, it) => {
-                changes::check_transfer(cx, node, (to, term), it)
+                changes::check_transfer(cx, node, to, term, it)
             }
             (&Purpose::CommitStatus(id), it) => self.in_doubt.responded(cluster, node, id, it),
             (&Purpose::Snapshot { floor }, it) => backup::check_snapshot(cluster, node, floor, it),
@@ -143,9 +143,9 @@ impl Clients {
             cx.checkers.strict("answers", verdict)?;
         }
         self.redirect(attempt.node, Some(&error));
-        if let Some((number, tries @ ..RETRIES_MAX)) = sent.retry {
+        if let Some(PlannedTry { number, tries: tries @ ..RETRIES_MAX }) = sent.retry {
             let delay = cx.random.client.u64(0..50 * MS);
-            cx.queue.after(delay, 0, ClientEvent::Retry(number, tries + 1));
+            cx.queue.after(delay, 0, ClientEvent::Retry(PlannedTry { number, tries: tries + 1 }));
         }
         Ok(())
     }
@@ -182,6 +182,6 @@ impl Clients {
             // A failed read has no effect, and a weaker read need not be linearizable.
             Some(_) => return,
         };
-        self.history.record(sent.call.seed, (attempt.invoked, cx.now()), effect, response);
+        self.history.record(sent.call.seed, attempt.invoked, cx.now(), effect, response);
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use skiff_replica::{Call, CommandError, Outcome, Refused, SessionAsk, SessionId};
 
 use super::{
-    attempts::{Attempts, SessionAttempt},
+    attempts::{Attempts, CommandId, SessionAttempt},
     history::{Effect, History},
 };
 use crate::{
@@ -49,12 +49,21 @@ struct Command {
 /// A client's next step.
 #[derive(Default)]
 pub(super) struct Next {
-    /// A request for the presumed leader, and its timeout.
-    pub(super) request: Option<(Call, u64)>,
+    /// A request for the presumed leader.
+    pub(super) request: Option<SessionRequest>,
     /// Another node that receives the same request.
     pub(super) also_to: Option<usize>,
     /// The time until the following step, if there is one.
     pub(super) delay: Option<u64>,
+}
+
+/// A request that a client is about to send.
+#[derive(Clone)]
+pub(super) struct SessionRequest {
+    /// What the client requests.
+    pub(super) call: Call,
+    /// The time from sending until the deadline, in nanoseconds.
+    pub(super) timeout: u64,
 }
 
 impl Session {
@@ -84,15 +93,18 @@ impl Session {
             let ended = self.id.take().filter(|_| cx.random.client.bool());
             cx.reached.sessions_ended += u64::from(ended.is_some());
             let request = ended.map(|id| Call::Session(SessionAsk::End { session: id.0 }));
-            return Next { request: request.zip(Some(500 * MS)), ..Next::default() };
+            let request = request.map(|call| SessionRequest { call, timeout: 500 * MS });
+            return Next { request, ..Next::default() };
         };
         if self.is_waiting(all) {
             return wait(POLL_INTERVAL);
         }
         self.attempts.clear();
         let PlannedSession { timeout, single, .. } = cx.plan.sessions[self.client];
-        let send =
-            |request| Next { request: Some((request, call.patience)), ..wait(POLL_INTERVAL) };
+        let send = |request| Next {
+            request: Some(SessionRequest { call: request, timeout: call.patience }),
+            ..wait(POLL_INTERVAL)
+        };
         let Some(SessionId(id)) = self.id else {
             let begin = Call::Session(SessionAsk::Begin { timeout_ms: timeout / MS });
             return send(if single { Call::Time } else { begin });
@@ -124,7 +136,8 @@ impl Session {
     /// Records that the attempt with this number is about to be sent.
     pub(super) fn sends(&mut self, attempt: usize) -> SessionAttempt {
         self.attempts.push(attempt);
-        SessionAttempt { client: self.client, command: self.id.map(|id| (id, self.number)) }
+        let command = self.id.map(|session| CommandId { session, number: self.number });
+        SessionAttempt { client: self.client, command }
     }
 
     /// Handles a successful response: that of a command, or else a log time or a new session's ID.
@@ -136,9 +149,9 @@ impl Session {
     ) -> Step {
         let PlannedSession { timeout, single, .. } = cx.plan.sessions[self.client];
         let value = response.as_ref().try_into().map(u64::from_le_bytes).unwrap_or_default();
-        if let Some((id, number)) = sent.command {
+        if let Some(CommandId { session, number }) = sent.command {
             cx.checkers
-                .strict("sessions", cx.checkers.sessions.responded(id, number, &response))?;
+                .strict("sessions", cx.checkers.sessions.responded(session, number, &response))?;
             if let Some(current) = self.unanswered(sent) {
                 current.response = Some(response);
                 cx.reached.session_commands += 1;
@@ -163,9 +176,10 @@ impl Session {
         cx: &mut Context<'_>,
         all: &Attempts,
         history: &mut History,
-        (sent, refused): (SessionAttempt, Refused),
+        sent: SessionAttempt,
+        refused: Refused,
     ) -> Step {
-        let Some((current, (id, number))) = self.unanswered(sent).zip(sent.command) else {
+        let Some((current, id)) = self.unanswered(sent).zip(sent.command) else {
             return Ok(());
         };
         let is_expired = refused == Refused::SessionExpired;
@@ -175,7 +189,8 @@ impl Session {
             // After a retry or a duplicate, another attempt may have been executed before the
             // expiry.
             if !current.may_be_executed && current.tries == 1 {
-                cx.checkers.strict("sessions", cx.checkers.sessions.refused(id, number))?;
+                cx.checkers
+                    .strict("sessions", cx.checkers.sessions.refused(id.session, id.number))?;
             }
             self.finish_command(cx, all, history);
             self.id = None;
@@ -200,8 +215,8 @@ impl Session {
         if let (Some(current), Some(id), Some(call)) = (self.current.take(), self.id, call)
             && (current.response.is_some() || current.may_be_executed || self.is_waiting(all))
         {
-            let effect = Effect::SessionCommand(id, self.number);
-            history.record(call.seed, (current.invoked, cx.now()), effect, current.response);
+            let effect = Effect::SessionCommand(CommandId { session: id, number: self.number });
+            history.record(call.seed, current.invoked, cx.now(), effect, current.response);
         }
     }
 
@@ -217,7 +232,7 @@ impl Session {
 
     /// The current command, if the attempt belongs to it and it has no response yet.
     fn unanswered(&mut self, sent: SessionAttempt) -> Option<&mut Command> {
-        let is_current = sent.command? == (self.id?, self.number);
+        let is_current = sent.command? == CommandId { session: self.id?, number: self.number };
         self.current.as_mut().filter(|current| is_current && current.response.is_none())
     }
 }

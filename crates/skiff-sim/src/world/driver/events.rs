@@ -21,7 +21,7 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
     let Some(replica) = nodes[node].replica() else { return Ok(()) };
     match event {
         Event::SnapshotSent { node: to, .. } => {
-            cx.checkers.in_flight.reset_in_flight((node, *to));
+            cx.checkers.in_flight.reset_in_flight(node, *to);
             Ok(())
         }
         Event::TransferStarted { .. } => {

@@ -27,7 +27,7 @@ pub(super) fn send(cx: &mut Context<'_>, node: &mut Node, from: End, envelope: &
         Body::Raft { term, message } => {
             cx.checkers.sends(from.node, envelope.to, *term, message)?;
             if let Some(raft) = node.raft() {
-                check_leader_message(cx, raft, (from.node, envelope.to), message)?;
+                check_leader_message(cx, raft, from.node, envelope.to, message)?;
             }
         }
         Body::Sleep { last, .. } => {
@@ -56,7 +56,8 @@ pub(super) fn send(cx: &mut Context<'_>, node: &mut Node, from: End, envelope: &
 pub(super) fn receive(
     cx: &mut Context<'_>,
     node: &mut Node,
-    (from, to): (usize, End),
+    from: usize,
+    to: End,
     bytes: Bytes,
 ) -> Step {
     cx.hash.bytes(&bytes);
@@ -82,7 +83,7 @@ pub(super) fn receive(
             transfers.receives_response(envelope.from, now);
             let is_mismatch = matches!(reply.outcome, AppendOutcome::Mismatch { .. });
             cx.reached.mismatches += u64::from(is_mismatch);
-            cx.checkers.in_flight.receives((to.node, envelope.from), *term, reply);
+            cx.checkers.in_flight.receives(to.node, envelope.from, *term, reply);
         }
         _ => {}
     }
@@ -94,7 +95,8 @@ pub(super) fn receive(
 fn check_leader_message(
     cx: &mut Context<'_>,
     raft: &Raft,
-    (from, to): (usize, NodeId),
+    from: usize,
+    to: NodeId,
     message: &Message,
 ) -> Step {
     let now = cx.now();
@@ -108,10 +110,10 @@ fn check_leader_message(
         }
         Message::Append(append) => {
             let window = plan.knobs.window_bytes;
-            let verdict = checkers.in_flight.sends((from, to), raft, append, window);
+            let verdict = checkers.in_flight.sends(from, to, raft, append, window);
             checkers.named("bounds", verdict)?;
             if let Some(checker) = &mut checkers.commit_delay {
-                let delay = checker.sends((to, append.commit), now, plan.commit_interval);
+                let delay = checker.sends(to, append.commit, now, plan.commit_interval);
                 cx.coverage.commits_delayed += u64::from(cx.check("commit_delay", delay)? > 0);
             }
         }

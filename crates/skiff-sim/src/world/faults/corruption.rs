@@ -102,11 +102,11 @@ fn record_gaps(cluster: &mut Cluster<'_>, number: usize, corrupted: &SimDisk) ->
 fn is_recoverable(cluster: &Cluster<'_>) -> bool {
     let is_repairable = |node: &usize| {
         let Some(gaps) = &cluster.nodes[*node].history().gaps else { return false };
-        gaps.iter().flat_map(|(first, last)| first.0..=last.0).map(Index).all(|index| {
-            let Some((term, _)) = cluster.cx.checkers.logs[*node].at(index) else {
+        gaps.iter().flat_map(|gap| gap.first.0..=gap.last.0).map(Index).all(|index| {
+            let Some(entry) = cluster.cx.checkers.logs[*node].at(index) else {
                 return false;
             };
-            let at = Position { term, index };
+            let at = Position { term: entry.term, index };
             cluster.all().any(|other| other != *node && cluster.has_intact_entry(other, at))
         })
     };

@@ -64,7 +64,7 @@ pub(super) fn inject(
                 node.crash(cx, Crash::PowerCut, FOREVER);
                 cx.queue.after(down, number, Event::Start);
             }
-            corrupt(cluster, outsiders, number, (kind, seed));
+            corrupt(cluster, outsiders, number, kind, seed);
         }
         _ => return false,
     }
@@ -82,7 +82,8 @@ fn corrupt(
     cluster: &mut Cluster<'_>,
     outsiders: &mut Outsiders,
     node: usize,
-    (kind, seed): (Damage, u64),
+    kind: Damage,
+    seed: u64,
 ) {
     let Cluster { cx, nodes, .. } = cluster;
     cx.trace(node, || format!("disk is corrupted: {kind:?}"));
@@ -100,7 +101,7 @@ fn corrupt(
             }
             // A node that has lost its last file cannot be distinguished from a wiped one.
             if corruption::looks_unused(cluster.nodes[node].disk.files()) {
-                corrupt(cluster, outsiders, node, (Damage::Wipe, seed));
+                corrupt(cluster, outsiders, node, Damage::Wipe, seed);
             }
         }
     }

@@ -15,13 +15,13 @@ pub(super) fn inject(cluster: &mut Cluster<'_>, number: usize, action: Action) -
             cx.reached.cuts += 1;
             cx.trace(0, || format!("partition: {routes:?}"));
             if reset {
-                routes.iter().for_each(|route| cx.network.reset(&mut cx.queue, *route));
+                routes.iter().for_each(|&(from, to)| cx.network.reset(&mut cx.queue, from, to));
             }
             cx.network.partition(Some(number), routes);
             cx.queue.after(nanos, 0, Event::ActionEnds(number));
         }
         Action::Fault(Fault::Clog { from, to, nanos }) => {
-            cluster.cx.network.clog((from % count, to % count), now.saturating_add(nanos));
+            cluster.cx.network.clog(from % count, to % count, now.saturating_add(nanos));
         }
         Action::Fault(Fault::LateAnswers { who, nanos }) => {
             // The replies arrive late, and the node cannot reach its peers for longer still. A
@@ -32,7 +32,7 @@ pub(super) fn inject(cluster: &mut Cluster<'_>, number: usize, action: Action) -
             let until = now.saturating_add(nanos);
             cx.reached.late_answers += 1;
             cx.trace(node, || "incoming messages are delayed, outgoing messages are lost".into());
-            routes.iter().for_each(|(_, peer)| cx.network.clog((*peer, node), until));
+            routes.iter().for_each(|(_, peer)| cx.network.clog(*peer, node, until));
             cx.network.partition(Some(number), routes);
             cx.queue.after(nanos.saturating_mul(3), 0, Event::ActionEnds(number));
         }

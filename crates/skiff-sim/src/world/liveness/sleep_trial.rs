@@ -13,6 +13,7 @@ use skiff_replica::{
 
 use super::conditions::Subject;
 use crate::{
+    checker::sleep::ReceivedSleep,
     plan::{Feature, MS, Request, SECOND},
     world::{
         context::{ELECTION_TIMEOUT, Step},
@@ -55,8 +56,15 @@ enum Stage {
 pub(super) struct SleepTrial {
     stage: Stage,
     began_at: u64,
-    /// Since when all nodes sleep, and the messages until then.
-    rest: (u64, u64),
+    rest: Rest,
+}
+
+/// The current period in which all healthy nodes sleep and no message is sent.
+struct Rest {
+    /// The simulated time at which the period began, in nanoseconds.
+    since: u64,
+    /// The number of messages that all nodes had sent by then; zero before the first step.
+    messages: u64,
 }
 
 impl SleepTrial {
@@ -71,7 +79,7 @@ impl SleepTrial {
         (plan.has(Feature::Sleep) && is_fair).then_some(Self {
             stage: Stage::Requests,
             began_at: now,
-            rest: (now, 0),
+            rest: Rest { since: now, messages: 0 },
         })
     }
 
@@ -110,10 +118,10 @@ impl SleepTrial {
         // The rest starts again after any activity, and while the group still has work to do.
         if is_outranked
             || awaits_disks
-            || self.rest.1 != messages
+            || self.rest.messages != messages
             || !subject.conditions.healthy.iter().all(sleeps)
         {
-            self.rest = (now, messages);
+            self.rest = Rest { since: now, messages };
         }
         let leader = common_leader(subject);
         // A group with a timer must stay awake, so the remaining stages do not apply.
@@ -122,7 +130,7 @@ impl SleepTrial {
             return Ok(now >= self.began_at + REST / 4);
         }
         let leading = leader.and_then(|leader| Some((leader, cluster.raft(leader)?)));
-        let Some((leader, raft)) = leading.filter(|_| now >= self.rest.0 + REST) else {
+        let Some((leader, raft)) = leading.filter(|_| now >= self.rest.since + REST) else {
             return require(
                 now < self.began_at + TIMEOUT,
                 "the group does not sleep under its preferred leader",
@@ -140,7 +148,7 @@ impl SleepTrial {
         let pre_votes_lost = cluster.cx.reached.pre_votes_lost;
         // The group has rested. The next stage gets a full timeout and needs a rest of its own.
         self.began_at = now;
-        self.rest.0 = now;
+        self.rest.since = now;
         self.stage = match stage {
             Stage::Requests if cluster.cx.plan.knobs.reserve_bytes > Some(SMALL_DISK) => {
                 cluster.nodes.iter().for_each(|it| it.disk.files().limit(Some(SMALL_DISK)));
@@ -217,8 +225,9 @@ fn wake(Subject { cluster, clients, .. }: &mut Subject<'_, '_>, number: usize) -
         replica.notify(now, Notice::Available(false));
         replica.notify(now, Notice::Available(true));
     }
-    if let Some((link, order)) = cx.checkers.processes[number].sleep.order.take() {
-        node.step(cx, Input::Signal { link, signal: Signal::Received(order) });
+    let order = cx.checkers.processes[number].sleep.order.take();
+    if let Some(ReceivedSleep { link, envelope }) = order {
+        node.step(cx, Input::Signal { link, signal: Signal::Received(envelope) });
         let is_awake = node.replica().is_none_or(|it| !it.is_asleep());
         cluster.require("sleep", is_awake, || "a duplicated `Sleep` undoes a wake-up".into())?;
     }

@@ -36,8 +36,17 @@ pub(super) struct Stability {
     until: u64,
     next_requests_at: u64,
     attempts: Vec<usize>,
-    /// Since when the leader's timer is due, and how many timers had fired by then.
-    overdue: Option<(u64, u64)>,
+    /// Present while the leader's timer is due.
+    overdue: Option<Overdue>,
+}
+
+/// A timer that is due and has not fired yet.
+#[derive(Clone, Copy)]
+struct Overdue {
+    /// The simulated time at which the timer was first seen to be due, in nanoseconds.
+    since: u64,
+    /// The number of timers that had fired by then.
+    fired: u64,
 }
 
 pub(super) enum Status {
@@ -123,9 +132,10 @@ impl Stability {
         let time = cluster.raft(leader).map(Raft::last_time);
         let is_due = cluster.nodes[leader].timer().is_some_and(|due| Some(due) <= time);
         // A repeating timer may be due at every step, so each firing restarts the measurement.
-        let earlier = self.overdue.filter(|(_, fired)| *fired == checkers.timers.fired);
-        self.overdue = is_due.then_some(earlier.unwrap_or((now, checkers.timers.fired)));
-        let late = self.overdue.map_or(0, |(since, _)| now - since);
+        let fired = checkers.timers.fired;
+        let earlier = self.overdue.filter(|it| it.fired == fired);
+        self.overdue = is_due.then_some(earlier.unwrap_or(Overdue { since: now, fired }));
+        let late = self.overdue.map_or(0, |it| now - it.since);
         let is_timely = late <= subject.conditions.request_timeout() || checkers.is_relaxed;
         cluster.require("timers", is_timely, || format!("a timer is {} ms overdue", millis(late)))
     }

@@ -68,6 +68,14 @@ enum Stage {
     Transferring,
 }
 
+/// An observation of the leader's commit index.
+struct ObservedCommit {
+    /// The commit index.
+    index: Index,
+    /// The simulated time of the observation, in nanoseconds.
+    at: u64,
+}
+
 pub(super) struct SuccessionTrial {
     cause: Cause,
     handicap: Handicap,
@@ -77,8 +85,8 @@ pub(super) struct SuccessionTrial {
     stage: Stage,
     since: u64,
     command_at: u64,
-    /// When each of the leader's unapplied commit indexes was seen.
-    backlog: VecDeque<(Index, u64)>,
+    /// The observed commit indexes that the leader has not applied, oldest first.
+    backlog: VecDeque<ObservedCommit>,
     /// Since when that backlog has been longer than the stall timeout.
     overdue_since: Option<u64>,
     /// Whether any node has applied more than the leader.
@@ -286,11 +294,13 @@ impl SuccessionTrial {
         let now = cluster.cx.now();
         let applied = cluster.nodes[self.leader].applied();
         self.was_overtaken |= cluster.nodes.iter().any(|node| node.applied() > applied);
-        self.backlog.extend(cluster.raft(self.leader).map(|raft| (raft.committed(), now)));
-        self.backlog.retain(|(index, _)| Some(*index) > applied);
+        if let Some(raft) = cluster.raft(self.leader) {
+            self.backlog.push_back(ObservedCommit { index: raft.committed(), at: now });
+        }
+        self.backlog.retain(|it| Some(it.index) > applied);
         // Clocks drift, and the leader samples its backlog with each heartbeat.
         let limit = timeout + timeout / 10 + ELECTION_TIMEOUT / 3;
-        let is_overdue = self.backlog.front().is_some_and(|(_, at)| now - at > limit);
+        let is_overdue = self.backlog.front().is_some_and(|it| now - it.at > limit);
         self.overdue_since = is_overdue.then(|| self.overdue_since.unwrap_or(now));
         self.overdue_since.map_or(0, |since| now - since)
     }

@@ -32,9 +32,18 @@ const SEED_INTERVAL: u64 = 4;
 struct Probe {
     process: Standalone,
     /// The connections that it has dialled and not closed.
-    dials: Vec<(LinkId, String)>,
+    dials: Vec<Dial>,
     recorded: Option<Successor>,
     refusals: usize,
+}
+
+/// An outbound connection of the member.
+#[derive(Clone)]
+struct Dial {
+    /// The replica's handle for the connection.
+    link: LinkId,
+    /// The address that was dialled.
+    address: String,
 }
 
 pub(super) fn check(Cluster { cx, nodes, .. }: &Cluster<'_>, healthy: &[usize]) -> Step {
@@ -84,7 +93,7 @@ fn check_member(cx: &Context<'_>, original: &Node, node: usize) -> Fallible {
     must(probe.takes_part(), || format!("n{node} ignores the operator's override"))?;
 
     probe.send_hello(link, Hello { name, address, ..member })?;
-    let is_closed = probe.dials.iter().all(|(open, _)| *open != link);
+    let is_closed = probe.dials.iter().all(|dial| dial.link != link);
     Ok(must(is_closed, || format!("n{node} keeps a connection to the wrong node"))?)
 }
 
@@ -107,7 +116,7 @@ impl Probe {
     fn absent_member(&self) -> Option<(LinkId, Hello)> {
         let raft = self.process.replica().raft()?;
         let identity = self.process.replica().identity();
-        let (link, address) = self.dials.first()?.clone();
+        let Dial { link, address } = self.dials.first()?.clone();
         let mut at_address =
             raft.membership().nodes.iter().filter(|(_, one)| one.address == address);
         let (_, member) = at_address.next().filter(|_| at_address.next().is_none())?;
@@ -144,8 +153,8 @@ impl Probe {
     fn run(&mut self, inputs: impl IntoIterator<Item = Input>) -> Fallible {
         for job in self.process.run(inputs)? {
             match job {
-                Job::Connect { link, address } => self.dials.push((link, address)),
-                Job::Close { link } => self.dials.retain(|(open, _)| *open != link),
+                Job::Connect { link, address } => self.dials.push(Dial { link, address }),
+                Job::Close { link } => self.dials.retain(|dial| dial.link != link),
                 Job::Refuse { .. } => self.refusals += 1,
                 Job::Event(Event::Superseded { instance, .. }) => {
                     self.recorded = Some(Successor::new(instance));

@@ -16,12 +16,20 @@ pub(crate) struct Disk {
     files: SimDisk,
     /// An earlier copy of the files, for rollbacks and stale reads.
     image: Option<SimDisk>,
-    /// The extra latency of each operation, and when it ends.
-    slowdown: (u64, u64),
+    slowdown: Slowdown,
     may_fail: bool,
     is_corrupt: bool,
     is_newly_corrupt: bool,
     tail: TailEvidence,
+}
+
+/// A period in which a disk is slow.
+#[derive(Default)]
+struct Slowdown {
+    /// The extra latency of each operation, in nanoseconds.
+    delay: u64,
+    /// The simulated time at which the period ends, in nanoseconds.
+    until: u64,
 }
 
 /// The two witnesses of a log's end: its last batch, and the record of the synced position.
@@ -89,7 +97,7 @@ impl Disk {
     }
 
     pub(crate) const fn slow_down(&mut self, delay: u64, until: u64) {
-        self.slowdown = (delay, until);
+        self.slowdown = Slowdown { delay, until };
     }
 
     pub(super) fn roll_back(&mut self) {
@@ -116,7 +124,7 @@ impl Disk {
     }
 
     pub(super) const fn extra_latency(&self, now: u64) -> u64 {
-        if now < self.slowdown.1 { self.slowdown.0 } else { 0 }
+        if now < self.slowdown.until { self.slowdown.delay } else { 0 }
     }
 
     pub(super) fn write_latency(&self, cx: &mut Context<'_>) -> u64 {

@@ -8,7 +8,7 @@ use crate::{
     plan::{MS, Point},
     random::one_in,
     world::{
-        context::{Context, ELECTION_TIMEOUT, Reply, Step},
+        context::{Context, ELECTION_TIMEOUT, PendingReply, Reply, Step},
         queue::Event,
         trace::millis,
     },
@@ -250,7 +250,7 @@ impl Node {
     fn clean_up(&mut self, cx: &mut Context<'_>, down: u64) {
         self.inbox.clear();
         self.shutdown = None;
-        cx.replies.push_back((self.number, Reply::Exited));
+        cx.replies.push_back(PendingReply { node: self.number, reply: Reply::Exited });
         cx.queue.process_ended(self.number);
         cx.checkers.ended(self.number, self.history.was_member);
         // A durable state machine keeps its last checkpoint and possibly some later batches.

@@ -241,7 +241,7 @@ impl Node {
 
     pub(crate) fn finish_chunk_read(&mut self, cx: &Context<'_>, transfer: u64, offset: u64) {
         if let Some(Process { snapshots, log, .. }) = &mut self.process
-            && let Some(input) = snapshots.finish_read(log.snapshots(), (transfer, offset))
+            && let Some(input) = snapshots.finish_read(log.snapshots(), transfer, offset)
         {
             self.step(cx, input);
         }
@@ -340,7 +340,7 @@ impl Node {
             (_, Input::Reloaded { result: Ok(log) }) => {
                 // A repair reloads the log, which must pass the same checks as after a recovery.
                 cx.checkers.recovered(node, cx.checkers.logs[node].node, log)?;
-                recovery::read_back(cx, node, &self.disk, (process.log.reader(), log), u64::MAX)?;
+                recovery::read_back(cx, node, &self.disk, process.log.reader(), log, u64::MAX)?;
                 // Repairing entries does not repair other corruption in the directory.
                 if let Some(gaps) = &mut self.history.gaps {
                     *gaps = recovery::gaps(log, &cx.checkers.logs[node]);

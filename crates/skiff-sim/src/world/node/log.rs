@@ -34,7 +34,15 @@ pub(super) struct LogIo {
     /// Jobs that change the directory. They run in order.
     writes: VecDeque<Job>,
     /// Reads of old entries. They complete in any order.
-    loads: Vec<(LoadId, Job)>,
+    loads: Vec<PendingLoad>,
+}
+
+/// A read of old entries that is in flight.
+struct PendingLoad {
+    /// The ID by which `ProcessEvent::Loaded` completes the read.
+    id: LoadId,
+    /// The `Job::Load` with that ID.
+    job: Job,
 }
 
 impl LogIo {
@@ -63,7 +71,7 @@ impl LogIo {
     pub(super) fn enqueue(&mut self, cx: &mut Context<'_>, disk: &Disk, job: Job) -> Step {
         if let Job::Load { load, .. } = job {
             cx.reached.loads += 1;
-            self.loads.push((load, job));
+            self.loads.push(PendingLoad { id: load, job });
             let latency = disk.read_latency(cx);
             cx.queue.after(latency, self.node, ProcessEvent::Loaded(load));
             return Ok(());
@@ -92,7 +100,7 @@ impl LogIo {
     }
 
     pub(super) fn take_load(&mut self, load: LoadId) -> Option<Job> {
-        self.loads.extract_if(.., |(id, _)| *id == load).next().map(|(_, job)| job)
+        self.loads.extract_if(.., |it| it.id == load).next().map(|it| it.job)
     }
 
     /// Returns whether the synced position is now recorded.

@@ -19,7 +19,7 @@ use crate::{
     erased::AnyApplier,
     plan::{Feature, MS},
     world::{
-        context::{Context, Reply, Response, Step},
+        context::{Context, PendingReply, Reply, Response, Step},
         queue::ProcessEvent,
     },
 };
@@ -333,7 +333,8 @@ impl Machine {
             if is_remote(token) {
                 host.replica.step(host.now, Input::Responded { token, result });
             } else if token.0 & UNAWAITED == 0 {
-                cx.replies.push_back((node, Reply::Applied(token, entry.index, result)));
+                let reply = Reply::Applied(token, entry.index, result);
+                cx.replies.push_back(PendingReply { node, reply });
             }
         }
         let verdict = cx.checkers.feed.applied(replayed, index, self.applier.emitted());

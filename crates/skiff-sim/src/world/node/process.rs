@@ -31,17 +31,31 @@ pub(super) struct Process {
 }
 
 /// The contents of a data directory at startup.
-pub(super) struct Contents(Identity, Recovered, Snapshots<SimDisk>, Directory);
+pub(super) struct Contents {
+    /// The node and the cluster to which the directory belongs.
+    identity: Identity,
+    /// The state of the log that recovery found.
+    recovered: Recovered,
+    /// The directory's snapshot store.
+    snapshots: Snapshots<SimDisk>,
+    /// The open log, or its remains after data loss.
+    directory: Directory,
+}
 
 impl From<Opened<SimDisk>> for Contents {
     fn from(Opened { identity, recovered, snapshots, log, .. }: Opened<SimDisk>) -> Self {
-        Self(identity, recovered, snapshots, Directory::Open(Box::new(log)))
+        Self { identity, recovered, snapshots, directory: Directory::Open(Box::new(log)) }
     }
 }
 
 impl From<Lost<SimDisk>> for Contents {
     fn from(lost: Lost<SimDisk>) -> Self {
-        Self(lost.identity().clone(), lost.recovered(), lost.snapshots(), Directory::Lost(lost))
+        Self {
+            identity: lost.identity().clone(),
+            recovered: lost.recovered(),
+            snapshots: lost.snapshots(),
+            directory: Directory::Lost(lost),
+        }
     }
 }
 
@@ -52,7 +66,7 @@ impl Process {
         files: Contents,
         store: &Store,
     ) -> Result<Self, String> {
-        let Contents(identity, recovered, snapshots, directory) = files;
+        let Contents { identity, recovered, snapshots, directory } = files;
         let store = launcher.plan.knobs.marks.map(|_| store.clone());
         let applier = launcher.workload.open(store).map_err(|error| error.to_string())?;
         let start = Start::of(identity, recovered, &snapshots, applier.opened_at());

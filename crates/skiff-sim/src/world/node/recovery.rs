@@ -26,19 +26,30 @@ const OPEN_MARKER_BYTES: usize = PAGE;
 /// How many of the newest entries are read back after recovery. The others are read when applied.
 const READ_BACK: u64 = 16;
 
-/// The first and last index of each range of a log that was lost to corruption.
-pub(crate) type Gaps = Vec<(Index, Index)>;
+/// The ranges of a log that were lost to corruption.
+pub(crate) type Gaps = Vec<LostRange>;
+
+/// Consecutive entries that a log has lost.
+pub(crate) struct LostRange {
+    /// The index of the first lost entry.
+    pub(crate) first: Index,
+    /// The index of the last lost entry.
+    pub(crate) last: Index,
+}
 
 /// The entries of `model` that `log` has lost. If a lost batch replaced entries, recovery finds the
 /// replaced ones again, so the loss starts before the gap that it reports.
 pub(crate) fn gaps(log: &Recovered, model: &DurableLog) -> Gaps {
     let is_replaced =
-        |index: &Index| model.at(*index).is_some_and(|(term, _)| log.term_at(*index) != Some(term));
+        |index: &Index| model.at(*index).is_some_and(|it| log.term_at(*index) != Some(it.term));
     let start = |first: Index| {
         let earlier = (log.base.index.next().0..first.0).rev().map(Index);
         earlier.take_while(is_replaced).last().unwrap_or(first)
     };
-    log.holes.iter().map(|gap| (start(gap.first), gap.last.index)).collect()
+    log.holes
+        .iter()
+        .map(|gap| LostRange { first: start(gap.first), last: gap.last.index })
+        .collect()
 }
 
 /// Compares a recovered directory with the model of the node's durable state.
@@ -73,7 +84,7 @@ pub(super) fn check(
             format!("a snapshot at {durable} was durable, but the newest is {newest:?}")
         })?;
     }
-    read_back(cx, node, disk, (&opened.log.reader(), log), READ_BACK)
+    read_back(cx, node, disk, &opened.log.reader(), log, READ_BACK)
 }
 
 /// Checks that the newest `count` entries are read as they were written.
@@ -81,7 +92,8 @@ pub(super) fn read_back(
     cx: &Context<'_>,
     node: usize,
     disk: &Disk,
-    (reader, log): (&impl LogReader, &Recovered),
+    reader: &impl LogReader,
+    log: &Recovered,
     count: u64,
 ) -> Step {
     let last = log.last.index;

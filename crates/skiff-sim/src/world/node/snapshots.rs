@@ -65,17 +65,21 @@ impl SnapshotIo {
 
     pub(super) fn begin_read(&mut self, cx: &mut Context<'_>, disk: &Disk, read: ChunkRead) {
         let latency = disk.read_latency(cx);
-        cx.queue.after(latency, self.node, ProcessEvent::ChunkRead(read.transfer, read.offset));
+        let event = ProcessEvent::ChunkRead { transfer: read.transfer, offset: read.offset };
+        cx.queue.after(latency, self.node, event);
         self.reads.push(read);
     }
 
     pub(super) fn finish_read(
         &mut self,
         store: &dyn SnapshotStore,
-        id: (u64, u64),
+        transfer: u64,
+        offset: u64,
     ) -> Option<Input> {
-        let ChunkRead { transfer, position, offset, bytes_max } =
-            self.reads.extract_if(.., |read| (read.transfer, read.offset) == id).next()?;
+        let ChunkRead { position, bytes_max, .. } = self
+            .reads
+            .extract_if(.., |it| it.transfer == transfer && it.offset == offset)
+            .next()?;
         let result = read_piece(store, position, offset, bytes_max).map_err(|it| it.to_string());
         Some(Input::PieceRead { transfer, offset, result })
     }

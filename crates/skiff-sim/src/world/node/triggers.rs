@@ -8,23 +8,33 @@ use crate::{
     world::context::Context,
 };
 
-/// The power cuts that a plan has armed: the point, the occurrences to skip, and the downtime.
+/// The power cuts that a plan has armed.
 #[derive(Default)]
-pub(crate) struct Triggers(Vec<(Point, u32, u64)>);
+pub(crate) struct Triggers(Vec<Trigger>);
+
+/// An armed power cut.
+struct Trigger {
+    /// The point in the node's work at which the power fails.
+    point: Point,
+    /// How many more times the node passes the point without a power cut.
+    skipped: u32,
+    /// The downtime after the power cut, in nanoseconds.
+    down: u64,
+}
 
 impl Triggers {
     pub(crate) fn arm(&mut self, point: Point, skipped: u32, down: u64) {
-        self.0.push((point, skipped, down));
+        self.0.push(Trigger { point, skipped, down });
     }
 
     /// The node passes a point. Returns it and the downtime, if a power cut is due.
     pub(super) fn pass(&mut self, is_here: impl Fn(Point) -> bool) -> Option<(Point, u64)> {
-        let position = self.0.iter().position(|(point, ..)| is_here(*point))?;
-        if let Some(remaining) = self.0[position].1.checked_sub(1) {
-            self.0[position].1 = remaining;
+        let position = self.0.iter().position(|it| is_here(it.point))?;
+        if let Some(remaining) = self.0[position].skipped.checked_sub(1) {
+            self.0[position].skipped = remaining;
             return None;
         }
-        let (point, _, down) = self.0.remove(position);
+        let Trigger { point, down, .. } = self.0.remove(position);
         Some((point, down))
     }
 }
