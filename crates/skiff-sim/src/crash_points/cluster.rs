@@ -32,8 +32,16 @@ pub(crate) struct ClusterScript {
     expects: &'static [Expected],
 }
 
-/// An expected event: its name, its counter and the minimum count.
-pub(super) type Expected = (&'static str, fn(&Reached) -> u64, u64);
+/// An event that must occur in a run without a power cut.
+#[derive(Debug)]
+pub(super) struct Expected {
+    /// The event's name in a failure message.
+    pub(super) name: &'static str,
+    /// Returns how often the event occurred.
+    pub(super) count: fn(&Reached) -> u64,
+    /// The lowest acceptable count.
+    pub(super) min: u64,
+}
 
 /// The library's registers, with commands that are longer than a sector.
 struct LongCommands;
@@ -95,8 +103,7 @@ impl ClusterScript {
     }
 
     fn missing(&self, reached: &Reached) -> Option<String> {
-        let (name, ..) =
-            self.expects.iter().find(|(_, count, minimum)| count(reached) < *minimum)?;
+        let name = self.expects.iter().find(|it| (it.count)(reached) < it.min)?.name;
         Some(format!("the script did not reach an expected state: {name}"))
     }
 
@@ -144,9 +151,9 @@ impl ClusterScript {
     /// Leadership is transferred under load, then the new leader shuts down gracefully.
     pub(crate) fn transfer() -> Self {
         let expects: &[Expected] = &[
-            ("transfers", |reached| reached.transfers_done, 2),
-            ("a leader shutdown", |reached| reached.leaders_left, 1),
-            ("commands", |reached| reached.commands_answered, 3),
+            Expected { name: "transfers", count: |it| it.transfers_done, min: 2 },
+            Expected { name: "a leader shutdown", count: |it| it.leaders_left, min: 1 },
+            Expected { name: "commands", count: |it| it.commands_answered, min: 3 },
         ];
         let to = Successor::Node(Who::Follower(0));
         Self::new(3, BOOTSTRAPPED_BY, 1_500 * MS, expects)
@@ -158,8 +165,8 @@ impl ClusterScript {
     /// Three nodes discover each other, agree on the initial state and elect a leader.
     pub(crate) fn bootstrap() -> Self {
         let expects: &[Expected] = &[
-            ("a cluster", |reached| reached.clusters_formed, 1),
-            ("a leader", |reached| reached.leaders_elected, 1),
+            Expected { name: "a cluster", count: |it| it.clusters_formed, min: 1 },
+            Expected { name: "a leader", count: |it| it.leaders_elected, min: 1 },
         ];
         Self::new(3, 0, BOOTSTRAPPED_BY, expects)
     }
@@ -167,8 +174,8 @@ impl ClusterScript {
     /// Like `bootstrap`, but the nodes discover each other one at a time.
     pub(crate) fn join() -> Self {
         let expects: &[Expected] = &[
-            ("a cluster", |reached| reached.formed_by_joins, 1),
-            ("a leader", |reached| reached.leaders_elected, 1),
+            Expected { name: "a cluster", count: |it| it.formed_by_joins, min: 1 },
+            Expected { name: "a leader", count: |it| it.leaders_elected, min: 1 },
         ];
         let mut script = Self::new(3, 0, 5_000 * MS, expects);
         script.plan.knobs.forming = Forming::Joins;
@@ -177,13 +184,15 @@ impl ClusterScript {
 
     /// A single-node cluster.
     pub(crate) fn single_node() -> Self {
-        let expects: &[Expected] = &[("answers", |reached| reached.commands_answered, 4)];
+        let expects: &[Expected] =
+            &[Expected { name: "answers", count: |it| it.commands_answered, min: 4 }];
         Self::new(1, 0, BOOTSTRAPPED_BY + 20 * MS, expects).calls(BOOTSTRAPPED_BY, 2 * MS, 4)
     }
 
     /// The leader is isolated, the other nodes elect a new one, and the old leader reconnects.
     pub(crate) fn elect() -> Self {
-        let expects: &[Expected] = &[("a second leader", |reached| reached.leaders_elected, 2)];
+        let expects: &[Expected] =
+            &[Expected { name: "a second leader", count: |it| it.leaders_elected, min: 2 }];
         let cut = Cut::Isolate(Who::Leader);
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 600 * MS, expects)
             .fault(BOOTSTRAPPED_BY + 10 * MS, Fault::Cut { cut, reset: true, nanos: 500 * MS })
@@ -194,8 +203,8 @@ impl ClusterScript {
     /// when node 3 rejects a heartbeat. It then votes in a term that it has already stored.
     pub(crate) fn competing_candidates() -> Self {
         let expects: &[Expected] = &[
-            ("a transfer", |reached| reached.transfers_done, 1),
-            ("a third leader", |reached| reached.leaders_elected, 3),
+            Expected { name: "a transfer", count: |it| it.transfers_done, min: 1 },
+            Expected { name: "a third leader", count: |it| it.leaders_elected, min: 3 },
         ];
         let at = BOOTSTRAPPED_BY + 100 * MS;
         let to = Successor::Node(Who::Node(0));
@@ -213,7 +222,8 @@ impl ClusterScript {
 
     /// Runs commands and reads until the log rolls over to a new segment.
     pub(crate) fn replicate() -> Self {
-        let expects: &[Expected] = &[("answers", |reached| reached.commands_answered, 12)];
+        let expects: &[Expected] =
+            &[Expected { name: "answers", count: |it| it.commands_answered, min: 12 }];
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 60 * MS, expects).calls(
             BOOTSTRAPPED_BY + 10 * MS,
             3 * MS,
@@ -223,7 +233,8 @@ impl ClusterScript {
 
     /// The leader's disk is slow, so the followers persist entries before the leader does.
     pub(crate) fn slow_leader_disk() -> Self {
-        let expects: &[Expected] = &[("answers", |reached| reached.commands_answered, 8)];
+        let expects: &[Expected] =
+            &[Expected { name: "answers", count: |it| it.commands_answered, min: 8 }];
         let who = Who::Leader;
         let each = 5 * MS;
         let nanos = 100 * MS;
@@ -236,9 +247,9 @@ impl ClusterScript {
     /// entries at those indexes, and the old leader truncates its own.
     pub(crate) fn conflict() -> Self {
         let expects: &[Expected] = &[
-            ("a truncation", |reached| reached.truncations, 1),
-            ("a second leader", |reached| reached.leaders_elected, 2),
-            ("responses", |reached| reached.commands_answered, 4),
+            Expected { name: "a truncation", count: |it| it.truncations, min: 1 },
+            Expected { name: "a second leader", count: |it| it.leaders_elected, min: 2 },
+            Expected { name: "responses", count: |it| it.commands_answered, min: 4 },
         ];
         let cut = Cut::Isolate(Who::Leader);
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 700 * MS, expects)
@@ -251,9 +262,9 @@ impl ClusterScript {
     /// A follower and the leader lose power during a write, then all nodes lose power at once.
     pub(crate) fn restart() -> Self {
         let expects: &[Expected] = &[
-            ("recoveries", |reached| reached.recoveries, 5),
-            ("power cuts within a write", |reached| reached.crashes_in_write, 2),
-            ("responses", |reached| reached.commands_answered, 4),
+            Expected { name: "recoveries", count: |it| it.recoveries, min: 5 },
+            Expected { name: "power cuts within a write", count: |it| it.crashes_in_write, min: 2 },
+            Expected { name: "responses", count: |it| it.commands_answered, min: 4 },
         ];
         let in_write =
             |who| Fault::CrashAt { who, point: Point::InWrite(1), after: 0, down: 20 * MS };
@@ -272,9 +283,13 @@ impl ClusterScript {
     /// A node loses power during a write, then repeatedly during recovery.
     pub(crate) fn recover() -> Self {
         let expects: &[Expected] = &[
-            ("power cuts during recovery", |reached| reached.crashes_in_recovery, 6),
-            ("torn tails", |reached| reached.torn_tails, 1),
-            ("responses", |reached| reached.commands_answered, 4),
+            Expected {
+                name: "power cuts during recovery",
+                count: |it| it.crashes_in_recovery,
+                min: 6,
+            },
+            Expected { name: "torn tails", count: |it| it.torn_tails, min: 1 },
+            Expected { name: "responses", count: |it| it.commands_answered, min: 4 },
         ];
         let who = Who::Node(0);
         let in_write = Fault::CrashAt { who, point: Point::InWrite(1), after: 0, down: 10 * MS };

@@ -16,9 +16,9 @@ impl ClusterScript {
     /// A member is removed, under load.
     pub(crate) fn remove() -> Self {
         let expects: &[Expected] = &[
-            ("a removal", |reached| reached.changes_done, 1),
-            ("a node that learns of its removal", |reached| reached.removals, 1),
-            ("responses", |reached| reached.commands_answered, 6),
+            Expected { name: "a removal", count: |it| it.changes_done, min: 1 },
+            Expected { name: "a node that learns of its removal", count: |it| it.removals, min: 1 },
+            Expected { name: "responses", count: |it| it.commands_answered, min: 6 },
         ];
         let asked = Who::Follower(1);
         let who = Who::Follower(0);
@@ -30,9 +30,9 @@ impl ClusterScript {
     /// The leader removes itself: it leads until the change completes, then transfers leadership.
     pub(crate) fn remove_leader() -> Self {
         let expects: &[Expected] = &[
-            ("a removal", |reached| reached.changes_done, 1),
-            ("another leader", |reached| reached.leaders_elected, 2),
-            ("responses", |reached| reached.commands_answered, 3),
+            Expected { name: "a removal", count: |it| it.changes_done, min: 1 },
+            Expected { name: "another leader", count: |it| it.leaders_elected, min: 2 },
+            Expected { name: "responses", count: |it| it.commands_answered, min: 3 },
         ];
         let asked = Who::Leader;
         let who = Who::Leader;
@@ -45,10 +45,14 @@ impl ClusterScript {
     /// A removed member rejoins as a new node: as a learner from a snapshot, then as a voter.
     pub(crate) fn rejoin() -> Self {
         let expects: &[Expected] = &[
-            ("a removal", |reached| reached.removals, 1),
-            ("a join from a snapshot", |reached| reached.snapshots_begun_with, 1),
-            ("an admission", |reached| reached.admissions, 1),
-            ("a promotion", |reached| reached.promotions, 1),
+            Expected { name: "a removal", count: |it| it.removals, min: 1 },
+            Expected {
+                name: "a join from a snapshot",
+                count: |it| it.snapshots_begun_with,
+                min: 1,
+            },
+            Expected { name: "an admission", count: |it| it.admissions, min: 1 },
+            Expected { name: "a promotion", count: |it| it.promotions, min: 1 },
         ];
         let asked = Who::Leader;
         let who = Who::Follower(0);
@@ -62,8 +66,8 @@ impl ClusterScript {
     /// A removed member is reset with no join addresses. It is invited as a learner, then a voter.
     pub(crate) fn invite() -> Self {
         let expects: &[Expected] = &[
-            ("a removal and two invitations", |reached| reached.changes_done, 3),
-            ("a promotion", |reached| reached.promotions, 1),
+            Expected { name: "a removal and two invitations", count: |it| it.changes_done, min: 3 },
+            Expected { name: "a promotion", count: |it| it.promotions, min: 1 },
         ];
         let asked = Who::Follower(1);
         let who = Who::Follower(0);
@@ -79,9 +83,9 @@ impl ClusterScript {
     /// A removed member rejoins as a new node and immediately replaces another member.
     pub(crate) fn replace() -> Self {
         let expects: &[Expected] = &[
-            ("a replacement", |reached| reached.replaced, 1),
-            ("removals", |reached| reached.removals, 2),
-            ("a promotion", |reached| reached.promotions, 1),
+            Expected { name: "a replacement", count: |it| it.replaced, min: 1 },
+            Expected { name: "removals", count: |it| it.removals, min: 2 },
+            Expected { name: "a promotion", count: |it| it.promotions, min: 1 },
         ];
         let asked = Who::Leader;
         let who = Who::Follower(0);
@@ -96,13 +100,13 @@ impl ClusterScript {
     /// configuration cannot commit without that follower.
     pub(crate) fn joint() -> Self {
         let expects: &[Expected] = &[
-            (
-                "a snapshot installed during joint consensus",
-                |reached| reached.installed_while_joint,
-                1,
-            ),
-            ("a removal", |reached| reached.changes_done, 1),
-            ("responses", |reached| reached.commands_answered, 8),
+            Expected {
+                name: "a snapshot installed during joint consensus",
+                count: |it| it.installed_while_joint,
+                min: 1,
+            },
+            Expected { name: "a removal", count: |it| it.changes_done, min: 1 },
+            Expected { name: "responses", count: |it| it.commands_answered, min: 8 },
         ];
         let asked = Who::Leader;
         let who = Who::Follower(2);
@@ -120,8 +124,12 @@ impl ClusterScript {
     /// agree to proceed without it, it quarantines its remaining data and rejoins as a new node.
     pub(crate) fn lose_file(place: u64) -> Self {
         let expects: &[Expected] = &[
-            ("a rejoin after data loss", |reached| reached.begun_after_loss, 1),
-            ("a promotion after data loss", |reached| reached.back_after_loss, 1),
+            Expected { name: "a rejoin after data loss", count: |it| it.begun_after_loss, min: 1 },
+            Expected {
+                name: "a promotion after data loss",
+                count: |it| it.back_after_loss,
+                min: 1,
+            },
         ];
         let who = Who::Node(1);
         let damage = Damage::LoseFile;
@@ -138,8 +146,8 @@ impl ClusterScript {
     /// detect the stale directory, and its data is treated as lost.
     pub(crate) fn stale_directory() -> Self {
         let expects: &[Expected] = &[
-            ("a stale data directory", |reached| reached.old_copies, 1),
-            ("a rejoin after data loss", |reached| reached.begun_after_loss, 1),
+            Expected { name: "a stale data directory", count: |it| it.old_copies, min: 1 },
+            Expected { name: "a rejoin after data loss", count: |it| it.begun_after_loss, min: 1 },
         ];
         let who = Who::Node(1);
         let damage = Damage::RollBack;
@@ -154,8 +162,8 @@ impl ClusterScript {
     /// A member loses its data directory, and rejoins once it has been absent for long enough.
     pub(crate) fn wipe() -> Self {
         let expects: &[Expected] = &[
-            ("a wiped data directory", |reached| reached.wiped, 1),
-            ("a rejoin after the wipe", |reached| reached.back_after_wipe, 1),
+            Expected { name: "a wiped data directory", count: |it| it.wiped, min: 1 },
+            Expected { name: "a rejoin after the wipe", count: |it| it.back_after_wipe, min: 1 },
         ];
         let who = Who::Node(1);
         let damage = Damage::Wipe;

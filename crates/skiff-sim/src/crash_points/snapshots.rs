@@ -28,9 +28,9 @@ impl ClusterScript {
     /// segment by segment.
     pub(crate) fn snapshot() -> Self {
         let expects: &[Expected] = &[
-            ("snapshots", |reached| reached.snapshots_taken, 6),
-            ("compactions", |reached| reached.compactions, 6),
-            ("answers", |reached| reached.commands_answered, 12),
+            Expected { name: "snapshots", count: |it| it.snapshots_taken, min: 6 },
+            Expected { name: "compactions", count: |it| it.compactions, min: 6 },
+            Expected { name: "answers", count: |it| it.commands_answered, min: 12 },
         ];
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 80 * MS, expects)
             .with(snapshot_every(4))
@@ -47,9 +47,9 @@ impl ClusterScript {
     /// Takes snapshots only on request: on the leader, on a follower, then on the leader again.
     pub(crate) fn requested_snapshots() -> Self {
         let expects: &[Expected] = &[
-            ("snapshots", |reached| reached.snapshots_asked, 3),
-            ("compactions", |reached| reached.compactions, 3),
-            ("answers", |reached| reached.commands_answered, 8),
+            Expected { name: "snapshots", count: |it| it.snapshots_asked, min: 3 },
+            Expected { name: "compactions", count: |it| it.compactions, min: 3 },
+            Expected { name: "answers", count: |it| it.commands_answered, min: 8 },
         ];
         let snapshot = |who| Fault::Snapshot { who };
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 90 * MS, expects)
@@ -63,8 +63,8 @@ impl ClusterScript {
     /// Backs up the leader and a follower, chunk by chunk, under load.
     pub(crate) fn backup() -> Self {
         let expects: &[Expected] = &[
-            ("backups", |reached| reached.backups, 2),
-            ("answers", |reached| reached.commands_answered, 8),
+            Expected { name: "backups", count: |it| it.backups, min: 2 },
+            Expected { name: "answers", count: |it| it.commands_answered, min: 8 },
         ];
         let back_up = |who| Fault::BackUp { who, piece: 60 };
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 100 * MS, expects)
@@ -77,8 +77,8 @@ impl ClusterScript {
     /// A follower is isolated until the entries it lacks are compacted, so it receives a snapshot.
     pub(crate) fn install() -> Self {
         let expects: &[Expected] = &[
-            ("a snapshot installed", |reached| reached.snapshots_installed, 1),
-            ("responses", |reached| reached.commands_answered, 10),
+            Expected { name: "a snapshot installed", count: |it| it.snapshots_installed, min: 1 },
+            Expected { name: "responses", count: |it| it.commands_answered, min: 10 },
         ];
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 420 * MS, expects)
             .with(snapshot_every(3))
@@ -91,9 +91,13 @@ impl ClusterScript {
     /// Like `install`, but a second partition interrupts the transfer, which then resumes.
     pub(crate) fn resume() -> Self {
         let expects: &[Expected] = &[
-            ("a snapshot installed", |reached| reached.snapshots_installed, 1),
-            ("a resumed snapshot transfer", |reached| reached.snapshots_resumed, 1),
-            ("responses", |reached| reached.commands_answered, 8),
+            Expected { name: "a snapshot installed", count: |it| it.snapshots_installed, min: 1 },
+            Expected {
+                name: "a resumed snapshot transfer",
+                count: |it| it.snapshots_resumed,
+                min: 1,
+            },
+            Expected { name: "responses", count: |it| it.commands_answered, min: 8 },
         ];
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 700 * MS, expects)
             .with(snapshot_every(3))
@@ -115,7 +119,7 @@ impl ClusterScript {
 
     /// A follower that has only stubs loses its state machine's data, and fetches a snapshot.
     pub(crate) fn lost_machine() -> Self {
-        let expects: &[Expected] = &[("a repair", |reached| reached.mends, 1)];
+        let expects: &[Expected] = &[Expected { name: "a repair", count: |it| it.mends, min: 1 }];
         let lost_at = BOOTSTRAPPED_BY + 50 * MS;
         let mut script = Self::new(3, lost_at, lost_at + 500 * MS, expects)
             .with(snapshot_every(3))
@@ -134,10 +138,10 @@ impl ClusterScript {
     /// Durable state machines take checkpoints, including a final one at graceful shutdown.
     pub(crate) fn checkpoint() -> Self {
         let expects: &[Expected] = &[
-            ("checkpoints", |reached| reached.checkpoints, 9),
-            ("compactions", |reached| reached.compactions, 3),
-            ("a checkpoint at shutdown", |reached| reached.last_marks, 1),
-            ("responses", |reached| reached.commands_answered, 12),
+            Expected { name: "checkpoints", count: |it| it.checkpoints, min: 9 },
+            Expected { name: "compactions", count: |it| it.compactions, min: 3 },
+            Expected { name: "a checkpoint at shutdown", count: |it| it.last_marks, min: 1 },
+            Expected { name: "responses", count: |it| it.commands_answered, min: 12 },
         ];
         let marks = MarkKnobs { entries: 5, bytes: 1 << 30, idle: 3600 * SECOND };
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 250 * MS, expects)

@@ -15,9 +15,26 @@ use crate::{
 pub(super) struct Workers<'s> {
     settings: CrashPoints,
     scripts: &'s [Script],
-    /// The crash points to try, each with the index of its script.
-    points: Vec<(usize, Spot)>,
+    /// The crash points to try.
+    points: Vec<ScriptPoint>,
     reports: Vec<ScriptReport>,
+}
+
+/// A crash point of one script.
+#[derive(Clone, Copy)]
+struct ScriptPoint {
+    /// The index in `Workers::scripts`.
+    script: usize,
+    /// Where the power fails.
+    spot: Spot,
+}
+
+/// A crash point that has been tried.
+struct Tried {
+    /// The index in `Workers::points`.
+    point: usize,
+    /// The results of the power cuts at that point.
+    trial: Trial,
 }
 
 impl<'s> Workers<'s> {
@@ -37,7 +54,7 @@ impl<'s> Workers<'s> {
                 Some(failure) => report.fail(FailedCase { case: None, failure }),
                 None => {
                     let sample = crash_points.into_iter().step_by(settings.every.max(1));
-                    points.extend(sample.map(|point| (number, point)));
+                    points.extend(sample.map(|spot| ScriptPoint { script: number, spot }));
                 }
             }
             reports.push(report);
@@ -63,7 +80,7 @@ impl<'s> Workers<'s> {
         keep_going: &(impl Fn() -> bool + Sync),
     ) -> Vec<ScriptReport> {
         let mut trials = self.trials(threads, &|progress| progress.failed == 0 && keep_going());
-        if let Some(first) = trials.iter().position(|(_, trial)| !trial.failed.is_empty()) {
+        if let Some(first) = trials.iter().position(|it| !it.trial.failed.is_empty()) {
             trials.truncate(first + 1);
         }
         self.finish(trials)
@@ -75,28 +92,31 @@ impl<'s> Workers<'s> {
         &self,
         threads: usize,
         keep_going: &(impl Fn(&Progress) -> bool + Sync),
-    ) -> Vec<(usize, Trial)> {
+    ) -> Vec<Tried> {
         let mut progress = Progress { places: self.points.len() as u64, ..Progress::default() };
         let mut trials = Vec::new();
-        let script = |index: usize| &self.scripts[self.points[index].0];
-        let run = |index| (index, Trial::of(script(index), self.points[index].1, &self.settings));
-        parallel::for_each(threads, 0..self.points.len(), run, |(index, trial)| {
-            progress.add(script(index).name, &trial);
-            trials.push((index, trial));
+        let script = |index: usize| &self.scripts[self.points[index].script];
+        let run = |point: usize| {
+            let trial = Trial::of(script(point), self.points[point].spot, &self.settings);
+            Tried { point, trial }
+        };
+        parallel::for_each(threads, 0..self.points.len(), run, |tried: Tried| {
+            progress.add(script(tried.point).name, &tried.trial);
+            trials.push(tried);
             keep_going(&progress)
         });
-        trials.sort_by_key(|(index, _)| *index);
+        trials.sort_by_key(|it| it.point);
         trials
     }
 
-    fn finish(mut self, trials: Vec<(usize, Trial)>) -> Vec<ScriptReport> {
+    fn finish(mut self, trials: Vec<Tried>) -> Vec<ScriptReport> {
         for (number, report) in self.reports.iter_mut().enumerate() {
-            let all = self.points.iter().filter(|(of, _)| *of == number).count();
-            let done = trials.iter().filter(|(index, _)| self.points[*index].0 == number).count();
+            let all = self.points.iter().filter(|it| it.script == number).count();
+            let done = trials.iter().filter(|it| self.points[it.point].script == number).count();
             report.stopped = done < all;
         }
-        for (index, trial) in trials {
-            self.reports[self.points[index].0].add(trial);
+        for Tried { point, trial } in trials {
+            self.reports[self.points[point].script].add(trial);
         }
         self.reports
     }
