@@ -13,21 +13,39 @@ use crate::random::mix;
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
     /// The leader of each term, in order of election.
-    leaders: Vec<(Term, Node)>,
-    /// For each committed entry in log order, its term and the term in which it was committed.
-    committed: Vec<(Term, Term)>,
+    leaders: Vec<Leader>,
+    /// The committed entries, in log order.
+    committed: Vec<Committed>,
+}
+
+/// The winner of an election.
+#[derive(Clone, Debug)]
+struct Leader {
+    /// The term of the election.
+    term: Term,
+    /// The node that won.
+    node: Node,
+}
+
+/// A committed entry.
+#[derive(Clone, Debug)]
+struct Committed {
+    /// The entry's own term.
+    term: Term,
+    /// The term in which the entry was committed.
+    in_term: Term,
 }
 
 impl History {
     /// Returns the fingerprint, with nodes numbered from `first` in direction `direction`.
     pub(super) fn fingerprint(&self, direction: Direction, first: Node) -> u64 {
-        let led = self
-            .leaders
-            .iter()
-            .map(|(term, node)| mix(term.0 << 8 | u64::from(direction.position(first, *node))));
-        let committed = self.committed.iter().fold(1, |fingerprint: u64, (term, in_term)| {
-            mix(fingerprint ^ term.0 << 32 ^ in_term.0)
+        let led = self.leaders.iter().map(|Leader { term, node }| {
+            mix(term.0 << 8 | u64::from(direction.position(first, *node)))
         });
+        let committed =
+            self.committed.iter().fold(1, |fingerprint: u64, Committed { term, in_term }| {
+                mix(fingerprint ^ term.0 << 32 ^ in_term.0)
+            });
         // A sum does not depend on the order in which the leaders were elected.
         led.fold(committed, u64::wrapping_add)
     }
@@ -56,33 +74,33 @@ impl History {
     }
 
     /// Checks that a term has at most one leader. Returns the leader if it is newly elected.
-    fn newly_elected(&self, raft: &Raft, node: Node) -> Result<Option<(Term, Node)>, Invariant> {
+    fn newly_elected(&self, raft: &Raft, node: Node) -> Result<Option<Leader>, Invariant> {
         if !raft.is_leader() {
             return Ok(None);
         }
         let term = raft.term();
-        match self.leaders.iter().find(|(led, _)| *led == term) {
-            None => Ok(Some((term, node))),
-            Some((_, first)) if *first == node => Ok(None),
-            Some((_, first)) => Err(format!(
+        match self.leaders.iter().find(|leader| leader.term == term).map(|leader| leader.node) {
+            None => Ok(Some(Leader { term, node })),
+            Some(first) if first == node => Ok(None),
+            Some(first) => Err(format!(
                 "a term has at most one leader: {} and {} both led term {term}",
-                name(*first),
+                name(first),
                 name(node)
             )),
         }
     }
 
     /// Checks that all nodes agree on the committed entries. Returns the newly committed ones.
-    fn newly_committed(&self, raft: &Raft) -> Result<Vec<(Term, Term)>, Invariant> {
+    fn newly_committed(&self, raft: &Raft) -> Result<Vec<Committed>, Invariant> {
         let mut more = Vec::new();
         for offset in 0..raft.committed().0 {
             let index = Index(offset + 1);
             let known = usize::try_from(offset).unwrap_or(usize::MAX);
             let term = raft.term_at(index).unwrap_or_default();
-            match self.committed.get(known) {
-                None => more.push((term, raft.term())),
-                Some((first, _)) if *first == term => {}
-                Some((first, _)) => {
+            match self.committed.get(known).map(|entry| entry.term) {
+                None => more.push(Committed { term, in_term: raft.term() }),
+                Some(first) if first == term => {}
+                Some(first) => {
                     return Err(format!(
                         "committed entries are the same on all nodes: entry {index} was committed \
                          with term {first} and with term {term}"
@@ -96,7 +114,7 @@ impl History {
     /// Leader completeness: a leader has every entry committed in or before its term.
     fn check_leader_completeness(&self, members: &Members) -> Result<(), Invariant> {
         for raft in members.iter().map(|member| &member.raft).filter(|raft| raft.is_leader()) {
-            for (index, (term, in_term)) in (1..).map(Index).zip(&self.committed) {
+            for (index, Committed { term, in_term }) in (1..).map(Index).zip(&self.committed) {
                 if *in_term <= raft.term() && raft.term_at(index) != Some(*term) {
                     return Err(format!(
                         "a leader has every committed entry: the leader of term {} lacks entry \
@@ -111,7 +129,7 @@ impl History {
 
     /// Checks that every committed entry is durable on a majority.
     fn check_durability(&self, members: &Members) -> Result<(), Invariant> {
-        for (index, (term, _)) in (1..).map(Index).zip(&self.committed) {
+        for (index, Committed { term, .. }) in (1..).map(Index).zip(&self.committed) {
             let holds =
                 |member: &&std::sync::Arc<Member>| member.disk.term_at(index) == Some(*term);
             if members.iter().filter(holds).count() <= NODES / 2 {

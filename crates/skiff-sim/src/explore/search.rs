@@ -21,8 +21,13 @@ struct Origin {
     step: u16,
 }
 
-/// A state to expand, with its index in discovery order.
-type Pending = (u32, State);
+/// A state to expand.
+struct Pending {
+    /// The state's index in discovery order.
+    number: u32,
+    /// The state itself.
+    state: State,
+}
 
 /// A successor state.
 struct Child {
@@ -31,12 +36,20 @@ struct Child {
     state: State,
 }
 
+/// A step that violates an invariant.
+struct ViolatingStep {
+    /// The step, and the state from which it was taken.
+    origin: Origin,
+    /// The invariant that the step violates.
+    invariant: Invariant,
+}
+
 /// The result of expanding a chunk of states.
 #[derive(Default)]
 struct Expanded {
     children: Vec<Child>,
     transitions: u64,
-    violated: Option<(Origin, Invariant)>,
+    violated: Option<ViolatingStep>,
 }
 
 #[derive(Debug)]
@@ -112,9 +125,9 @@ impl Search {
             }
             let mut all = self.expand(memos, batch);
             // Check before counting, so that the report does not depend on the chunk boundaries.
-            if let Some((origin, violated)) = all.iter_mut().find_map(|one| one.violated.take()) {
-                let path = self.path(origin);
-                return Err(self.record_violation(&path, violated));
+            if let Some(step) = all.iter_mut().find_map(|one| one.violated.take()) {
+                let path = self.path(step.origin);
+                return Err(self.record_violation(&path, step.invariant));
             }
             for expanded in all {
                 self.report.transitions += expanded.transitions;
@@ -150,7 +163,7 @@ impl Search {
     fn expand_chunk(&self, memo: &mut Memo, chunk: &[Pending]) -> Expanded {
         let mut expanded = Expanded::default();
         let mut fresh: HashSet<u64, BuildIdentityHasher> = HashSet::default();
-        for (from, state) in chunk {
+        for Pending { number: from, state } in chunk {
             for (step, number) in state.steps(&self.setup.bounds).into_iter().zip(0..) {
                 let origin = Origin { from: *from, step: number };
                 match state.transition(step, &self.setup, memo) {
@@ -162,8 +175,8 @@ impl Search {
                             expanded.children.push(Child { fingerprint, origin, state });
                         }
                     }
-                    Err(violated) => {
-                        expanded.violated = Some((origin, violated));
+                    Err(invariant) => {
+                        expanded.violated = Some(ViolatingStep { origin, invariant });
                         return expanded;
                     }
                 }
@@ -179,7 +192,7 @@ impl Search {
             if self.seen.insert(fingerprint) {
                 let number = u32::try_from(self.origins.len()).unwrap_or(u32::MAX);
                 self.origins.push(origin);
-                pending.push((number, state));
+                pending.push(Pending { number, state });
             }
         }
         self.report.distinct = self.origins.len() as u64;

@@ -42,7 +42,7 @@ pub(super) fn violation<M: Model>(
         }
     }
     let invoked = prefixes.prefix(bad);
-    let culprit = prefixes.responses[bad - 1].1;
+    let culprit = prefixes.responses[bad - 1].number;
     let counterexample =
         Counterexample { model, invoked, prefix: prefixes.prefix(ordered), order, culprit };
     counterexample.violation(key)
@@ -51,13 +51,23 @@ pub(super) fn violation<M: Model>(
 /// A history that can be truncated at any response.
 struct Prefixes<'h, M: Model> {
     items: Vec<Item<'h, M>>,
-    /// The time of each response, and the index of its operation in the history.
-    responses: Vec<(u64, usize)>,
+    /// In ascending order.
+    responses: Vec<Response>,
+}
+
+/// The response to an operation. Responses are ordered by time, then by operation.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Response {
+    /// The time of the response.
+    at: u64,
+    /// The operation's index in the history.
+    number: usize,
 }
 
 impl<'h, M: Model> Prefixes<'h, M> {
     fn new(items: Vec<Item<'h, M>>) -> Self {
-        let response = |item: &Item<'h, M>| item.returned.map(|(at, _)| (at, item.number));
+        let response =
+            |item: &Item<'h, M>| item.returned.map(|(at, _)| Response { at, number: item.number });
         let mut responses: Vec<_> = items.iter().filter_map(response).collect();
         responses.sort_unstable();
         Self { items, responses }
@@ -68,9 +78,10 @@ impl<'h, M: Model> Prefixes<'h, M> {
         let Some(end) = count.checked_sub(1).map(|last| self.responses[last]) else {
             return Vec::new();
         };
-        let invoked = self.items.iter().copied().filter(|item| item.invoked <= end.0);
+        let invoked = self.items.iter().copied().filter(|item| item.invoked <= end.at);
         let known = invoked.map(|mut item| {
-            item.returned = item.returned.filter(|(at, _)| (*at, item.number) <= end);
+            item.returned =
+                item.returned.filter(|&(at, _)| Response { at, number: item.number } <= end);
             item
         });
         known.collect()

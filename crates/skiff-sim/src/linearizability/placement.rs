@@ -8,7 +8,7 @@ use super::{
     memo::op_hash,
     model::{Leaves, Model, Needs},
     problem::Problem,
-    window::Window,
+    window::{Interval, Window},
 };
 
 /// The placed and the remaining operations.
@@ -41,7 +41,7 @@ impl<'p, 'h, M: Model> Placement<'p, 'h, M> {
         let states = problem.states.len();
         let completed = (0..count).filter_map(|op| {
             let item = &problem.items[op];
-            item.returned.map(|(returned, _)| (op, item.invoked, returned))
+            item.returned.map(|(returned, _)| Interval { op, invoked: item.invoked, returned })
         });
         let completed: Vec<_> = completed.collect();
         let mut placement = Self {
@@ -58,7 +58,7 @@ impl<'p, 'h, M: Model> Placement<'p, 'h, M> {
             irreplaceable: Bits::new(states),
         };
         let unknown = problem.unknown.iter().copied();
-        for op in unknown.chain(completed.iter().map(|(op, _, _)| *op)) {
+        for op in unknown.chain(completed.iter().map(|it| it.op)) {
             placement.add(op);
         }
         placement

@@ -53,6 +53,15 @@ struct Frame<S> {
     chain: usize,
 }
 
+/// An operation that may be placed next.
+#[derive(Debug)]
+struct Candidate<S> {
+    /// The operation's index in the problem.
+    op: usize,
+    /// The state after the operation.
+    after: S,
+}
+
 /// How useful an unknown operation is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Usefulness {
@@ -73,8 +82,8 @@ struct Search<'p, 'h, M: Model> {
     /// A stack of untried operations. Each frame's part starts at its `choices`, with the best
     /// last.
     choices: Vec<usize>,
-    /// A reusable buffer for the candidates and their resulting states.
-    next: Vec<(usize, M::State)>,
+    /// A reusable buffer for the candidates.
+    next: Vec<Candidate<M::State>>,
     chain_max: usize,
     /// Whether `chain_max` caused a candidate to be skipped.
     hit_chain_limit: bool,
@@ -158,7 +167,7 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
             self.find_unknown(state, &mut next);
             match self.find_unobservable(&next) {
                 Some(only) => self.choices.push(only),
-                None => self.choices.extend(next.iter().rev().map(|(op, _)| *op)),
+                None => self.choices.extend(next.iter().rev().map(|it| it.op)),
             }
         }
         self.next = next;
@@ -177,7 +186,11 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
 
     /// Adds the completed candidates to `next`. Returns early with one that is unobservable and
     /// changes nothing, since no alternative need be tried (rule 1).
-    fn find_completed(&self, state: &M::State, next: &mut Vec<(usize, M::State)>) -> Option<usize> {
+    fn find_completed(
+        &self,
+        state: &M::State,
+        next: &mut Vec<Candidate<M::State>>,
+    ) -> Option<usize> {
         for op in self.placement.window.candidates() {
             let Some(after) = self.problem.step(state, op) else { continue };
             if !self.depends_on_unknown(op, &after) {
@@ -186,25 +199,26 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
             if after == *state && self.placement.is_unobservable(op) {
                 return Some(op);
             }
-            next.push((op, after));
+            next.push(Candidate { op, after });
         }
         None
     }
 
     /// Rule 1: finds a completed candidate that is unobservable and affects no other candidate.
-    fn find_unobservable(&self, next: &[(usize, M::State)]) -> Option<usize> {
+    fn find_unobservable(&self, next: &[Candidate<M::State>]) -> Option<usize> {
         let mut unobservable = next
             .iter()
-            .filter(|(op, _)| !self.problem.is_unknown(*op) && self.placement.is_unobservable(*op));
-        let found = unobservable.find(|(op, after)| {
-            let mut others = next.iter().filter(|(other, _)| other != op);
-            others.all(|(other, then)| self.problem.step(after, *other).as_ref() == Some(then))
+            .filter(|it| !self.problem.is_unknown(it.op) && self.placement.is_unobservable(it.op));
+        let found = unobservable.find(|it| {
+            let mut others = next.iter().filter(|other| other.op != it.op);
+            others
+                .all(|other| self.problem.step(&it.after, other.op).as_ref() == Some(&other.after))
         });
-        found.map(|(op, _)| *op)
+        found.map(|it| it.op)
     }
 
     /// Adds the useful unknown candidates to `next` (rules 2, 3 and 4).
-    fn find_unknown(&mut self, state: &M::State, next: &mut Vec<(usize, M::State)>) {
+    fn find_unknown(&mut self, state: &M::State, next: &mut Vec<Candidate<M::State>>) {
         let limit = self.placement.window.limit();
         let problem = self.problem;
         for op in problem.unknown.iter().copied() {
@@ -235,7 +249,7 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
                 self.hit_chain_limit = true;
                 continue;
             }
-            next.push((op, after));
+            next.push(Candidate { op, after });
         }
     }
 

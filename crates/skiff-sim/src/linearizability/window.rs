@@ -12,6 +12,17 @@ pub(super) struct Window {
     times: Vec<u64>,
 }
 
+/// A completed operation and the time during which it was in flight.
+#[derive(Clone, Copy)]
+pub(super) struct Interval {
+    /// The operation's index in the problem.
+    pub(super) op: usize,
+    /// The time of the invocation.
+    pub(super) invoked: u64,
+    /// The time of the response.
+    pub(super) returned: u64,
+}
+
 /// Returns the list indexes of an operation's invocation and response.
 const fn indexes(op: usize) -> (usize, usize) {
     (2 * op, 2 * op + 1)
@@ -22,12 +33,12 @@ const fn is_response(index: usize) -> bool {
 }
 
 impl Window {
-    /// Builds the list from `(op, invoked, returned)` tuples, where each `op` is below `bound`.
-    pub(super) fn new(bound: usize, ops: impl Iterator<Item = (usize, u64, u64)>) -> Self {
+    /// Builds the list from the completed operations. Each `op` must be below `bound`.
+    pub(super) fn new(bound: usize, ops: impl Iterator<Item = Interval>) -> Self {
         let end = 2 * bound;
         let mut times = vec![u64::MAX; end + 1];
         let mut order = Vec::new();
-        for (op, invoked, returned) in ops {
+        for Interval { op, invoked, returned } in ops {
             let (invocation, response) = indexes(op);
             times[invocation] = invoked;
             times[response] = returned;
