@@ -95,6 +95,8 @@ fn states(totals: &Totals, coverage: Coverage) -> impl Iterator<Item = (&'static
         ("forwarded indexed commands", coverage.indexed_forwarded),
         ("timers fired", coverage.timers_fired),
         ("timers that survived a restart of all nodes", coverage.timer_trials),
+        ("restrictions that a driver reported", coverage.restrictions),
+        ("applied batches that were reported late", coverage.batches_delayed),
         ("voters demoted", coverage.demotions),
         ("leaders demoted", coverage.leader_demotions),
         ("leaders placed by priority", coverage.leaders_placed),

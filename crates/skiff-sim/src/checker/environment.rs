@@ -1,5 +1,5 @@
 //! Where leaders write their environment into the log, each does so before its first command,
-//! and with the date that its driver has reported.
+//! and with a date that is not before the start of the run.
 
 use skiff_replica::{
     Environment, Term,

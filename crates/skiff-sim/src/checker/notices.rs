@@ -21,6 +21,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Notices {
     active: Vec<Active>,
+    /// The index up to which a request to trim the log must have compacted it, until that is checked.
+    trimmed_to: Option<Index>,
 }
 
 #[derive(Debug)]
@@ -69,8 +71,23 @@ impl Notices {
         Ok(())
     }
 
+    /// A member was just asked to trim its log. The check waits for the end of the turn, because an
+    /// earlier event of the turn may have stopped the core.
+    pub(crate) fn trimmed(&mut self, raft: &Raft) {
+        // A leader may keep entries for its peers.
+        if !raft.is_leader() && raft.blocking_hold().is_none() {
+            self.trimmed_to = Some(raft.compactable());
+        }
+    }
+
     /// Checks a replica after a turn.
-    pub(crate) fn observe(&self, replica: &Replica) -> Verdict {
+    pub(crate) fn observe(&mut self, replica: &Replica) -> Verdict {
+        if let Some((raft, index)) = replica.raft().zip(self.trimmed_to.take()) {
+            let base = raft.base().index;
+            must(base >= index, || {
+                format!("a trimmed log starts after {base}, but could start after {index}")
+            })?;
+        }
         let is_kept_awake = self.active.iter().any(|it| it.restriction == Restriction::KeptAwake);
         let is_sleeping_leader = replica.is_asleep() && replica.raft().is_some_and(Raft::is_leader);
         must(!(is_kept_awake && is_sleeping_leader), || {
@@ -85,14 +102,5 @@ pub(crate) fn measured(replica: &Replica, written: u64) -> Verdict {
     // A node without its files does not report its disk as full too.
     must(health.disk_full || health.detached.is_some(), || {
         format!("the {written} bytes written during a measurement still count as free")
-    })
-}
-
-/// Checks a member that was just asked to trim its log. A leader may keep entries for its peers.
-pub(crate) fn trimmed(raft: &Raft) -> Verdict {
-    let base = raft.base().index;
-    let compactable = raft.compactable();
-    must(raft.is_leader() || raft.blocking_hold().is_some() || base >= compactable, || {
-        format!("a trimmed log starts after {base}, but could start after {compactable}")
     })
 }

@@ -65,7 +65,8 @@ pub enum Restriction {
     FilesDetached,
     /// The state machine has used up its quota. This needs [`Accounting`](super::Feature::Accounting).
     QuotaReached,
-    /// The node's queues are limited to this many bytes.
+    /// The node's queues are limited to this many bytes. One notice sets the limit of all queues, so
+    /// each has the plan's [`uncommitted_bytes`](super::Knobs::uncommitted_bytes) afterwards.
     MemoryLimit(usize),
     /// A leader task prevents the group's sleep.
     KeptAwake,

@@ -16,7 +16,7 @@ use crate::{
     erased::AnyWorkload,
     failure::{Failure, must},
     hash,
-    plan::{CommandKind, Feature, MS, SimPlan},
+    plan::{Feature, MS, SimPlan},
     random::{Streams, mix},
     reached::Reached,
 };
@@ -62,7 +62,7 @@ pub(crate) struct Context<'w> {
     /// The replies that the clients have yet to receive.
     pub(crate) replies: VecDeque<PendingReply>,
     pub(crate) activity: Activity,
-    /// Whether the plan's commands may set the state machine's timer.
+    /// Whether any state machine has set its timer so far.
     pub(crate) has_timers: bool,
     tracer: Option<Tracer<'w>>,
     is_fault_phase: bool,
@@ -98,7 +98,7 @@ impl<'w> Context<'w> {
             hash: hash::Running::default(),
             replies: VecDeque::new(),
             activity: Activity::default(),
-            has_timers: plan.calls.iter().any(|it| matches!(it.kind, CommandKind::Timer { .. })),
+            has_timers: false,
             tracer,
             is_fault_phase: true,
         }

@@ -110,7 +110,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
                 "sleep",
                 cx.checkers.processes[self.node].sleep.observe(replica, node.now(cx)),
             )?;
-            cx.check("notices", cx.checkers.processes[self.node].notices.observe(replica))?;
+            let verdict = cx.checkers.processes[self.node].notices.observe(replica);
+            cx.check("notices", verdict)?;
         }
         // A stall is reported by a job, so it can be checked only now.
         if let (Some(timeout), Some(_)) = (cx.plan.stall_timeout, node.raft())
@@ -230,7 +231,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             ProcessEvent::FeedTask(task) => node.run_feed_task(cx, *task)?,
             ProcessEvent::RestrictionBegins(it) => node.begin_restriction(cx, it),
             ProcessEvent::RestrictionEnds(it) => node.end_restriction(cx, it)?,
-            ProcessEvent::TrimLog => node.trim_log(cx)?,
+            ProcessEvent::TrimLog => node.trim_log(cx),
             // The caller has already reported the delayed batch.
             ProcessEvent::Tick => {}
         }

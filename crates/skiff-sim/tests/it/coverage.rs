@@ -98,6 +98,8 @@ fn every_extension_is_reached() {
         coverage.indexed_commands,
         coverage.indexed_forwarded,
         coverage.timers_fired,
+        coverage.restrictions,
+        coverage.batches_delayed,
         coverage.timer_trials,
         coverage.demotions,
         coverage.leader_demotions,

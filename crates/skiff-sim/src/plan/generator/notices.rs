@@ -34,7 +34,10 @@ impl SimPlan {
         let restriction = match random.u32(0..7) {
             0 => Restriction::FilesDetached,
             1 => Restriction::QuotaReached,
-            2 => Restriction::MemoryLimit(pick(random, &[1, 200, 400])),
+            // A small limit on uncommitted bytes would go on restricting the other queues afterwards.
+            2 if self.knobs.uncommitted_bytes >= 1 << 20 => {
+                Restriction::MemoryLimit(pick(random, &[1, 200, 400]))
+            }
             3 => Restriction::KeptAwake,
             4 => Restriction::SlowMeasurement,
             5 => Restriction::CrowdedHost,

@@ -48,6 +48,8 @@ impl Node {
             // The delay must not outlast the fault phase.
             at = at.saturating_add(WAKEUP_DELAY).min(cx.plan.nanos).max(at);
             process.delayed_until = at.min(cx.plan.nanos);
+        } else {
+            process.delayed_until = process.delayed_until.min(cx.now());
         }
         // Scheduled events cannot be cancelled. A later deadline needs no event yet, because the
         // earlier wake-up schedules the next.

@@ -26,7 +26,7 @@ use crate::{
 
 /// Token flag for entries that no client awaits, so that every response can be checked.
 const UNAWAITED: u64 = 1 << 62;
-/// The longest delay of the report of an applied batch, which is the interval of the real driver's ticks.
+/// The longest delay of the report of an applied batch: the interval of a standalone node's ticks.
 const TICK_INTERVAL: u64 = 50 * MS;
 
 pub(crate) struct Machine {
@@ -260,6 +260,7 @@ impl Machine {
         is_valid: bool,
     ) -> Step {
         let timer = cx.check("timers", self.applier.timer())?;
+        cx.has_timers |= timer.is_some();
         if is_valid {
             let verdict = cx.checkers.timers.reported(self.applier.applied(), &timer);
             cx.checkers.strict("timers", verdict)?;

@@ -68,11 +68,12 @@ impl Node {
         Ok(())
     }
 
-    pub(crate) fn trim_log(&mut self, cx: &mut Context<'_>) -> Step {
+    pub(crate) fn trim_log(&mut self, cx: &mut Context<'_>) {
         cx.trace(self.number, || "is asked to trim its log".to_owned());
         self.notify(cx, Notice::TrimLog);
-        let Some(raft) = self.raft() else { return Ok(()) };
-        cx.check("notices", notices::trimmed(raft))
+        if let Some(raft) = self.raft() {
+            cx.checkers.processes[self.number].notices.trimmed(raft);
+        }
     }
 
     /// Counts a write of this size that completes during a slow measurement, if there is one. Call it
@@ -94,7 +95,7 @@ impl Node {
         if written > 0 {
             self.history.was_reported_full = true;
             // The reserve of so small a volume is a twentieth of its size. The measured space is
-            // twice that, so it does not count as full by itself.
+            // twice that, so it counts as full by itself only beside a durable state machine.
             let room = DiskSpace {
                 free: written,
                 total: 10 * written,
