@@ -181,7 +181,12 @@ pub(crate) fn check_space(
 /// Whether a leader with a quota has yet to apply the entries of earlier terms, so that its usage
 /// is unknown.
 pub(crate) fn awaits_quota_usage(raft: &Raft, local: &Local) -> bool {
-    local.policy.quota_bytes.is_some() && raft.is_leader() && !raft.is_caught_up_leader()
+    // Without the no-op, only a command of this term can commit those entries. A leader that held
+    // its commands back would wait for ever.
+    local.policy.quota_bytes.is_some()
+        && local.settings.core.options.noop
+        && raft.is_leader()
+        && !raft.is_caught_up_leader()
 }
 
 /// Refuses a command that may add data, if `used` and the `pending` bytes reach the quota.
