@@ -87,6 +87,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
 
     /// Runs all of the replica's jobs, checks its state, and schedules its next wake-up.
     pub(crate) fn run_jobs(&mut self) -> Step {
+        let (node, cx) = self.cluster.node(self.node);
+        node.complete_notices(cx);
         self.drain_jobs(|_| Ok(()))?;
         // Like the real driver, this one asks only once no job is left.
         let (node, cx) = self.cluster.node(self.node);

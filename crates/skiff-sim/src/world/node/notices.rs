@@ -33,8 +33,8 @@ impl Node {
             Restriction::MemoryLimit(bytes) => self.notify(cx, Notice::MemoryLimit(bytes)),
             Restriction::KeptAwake => {
                 self.notify(cx, Notice::PreventSleep(true));
-                // The notice takes effect with the next input.
-                self.step(cx, Input::Timeout);
+                let Some(process) = &mut self.process else { return };
+                process.needs_input = true;
             }
             Restriction::SlowMeasurement => {
                 let Some(process) = &mut self.process else { return };
@@ -47,6 +47,15 @@ impl Node {
         cx.trace(self.number, || format!("is restricted: {restriction:?}"));
         cx.coverage.restrictions += 1;
         cx.checkers.processes[self.number].notices.begin(restriction, last);
+    }
+
+    /// Gives the replica an input if a notice needs one. That input is a timeout, so it must follow
+    /// all other events of the turn.
+    pub(crate) fn complete_notices(&mut self, cx: &Context<'_>) {
+        let Some(process) = &mut self.process else { return };
+        if std::mem::take(&mut process.needs_input) {
+            self.step(cx, Input::Timeout);
+        }
     }
 
     pub(crate) fn end_restriction(

@@ -26,6 +26,8 @@ pub(super) struct Process {
     pub(super) free_bytes: Option<u64>,
     /// Present during a slow measurement of the free space: the bytes of entries written since.
     pub(super) written_while_measuring: Option<u64>,
+    /// Whether a notice waits for the next input to take effect.
+    pub(super) needs_input: bool,
     /// A deadline of the replica may have passed unnoticed until this time.
     pub(super) delayed_until: u64,
 }
@@ -78,6 +80,7 @@ impl Process {
             wake_at: None,
             free_bytes: None,
             written_while_measuring: None,
+            needs_input: false,
             delayed_until: 0,
         })
     }
