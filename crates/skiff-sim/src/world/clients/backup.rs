@@ -112,14 +112,16 @@ impl Backup {
     }
 
     /// Checks that the node was allowed to drop the snapshot. It must keep it while it stays up,
-    /// installs no newer snapshot, and keeps receiving requests.
+    /// installs no newer snapshot, has no state to rescue, and keeps receiving requests.
     fn check_snapshot_dropped(&self, cx: &Context<'_>, node: &Node) -> Step {
         let copied = self.info.as_ref().map(|info| info.meta.position.index).unwrap_or_default();
         let is_pinned = node.history().installed <= copied
             && node.now(cx).since(self.served.requested_at) <= PINNED
             && cx.queue.incarnation(self.node) == self.served.incarnation;
-        // A node that cannot read its snapshot returns the same error.
-        cx.require(CHECKER, !is_pinned || node.disk.is_faulty() || cx.checkers.is_relaxed, || {
+        // A node that cannot read its snapshot returns the same error. A node whose files are
+        // detached must save its state at once, even if that displaces the snapshot of a backup.
+        let is_excused = node.disk.is_faulty() || node.history().was_detached;
+        cx.require(CHECKER, !is_pinned || is_excused || cx.checkers.is_relaxed, || {
             format!("n{} deleted a snapshot while a backup was reading it", self.node)
         })
     }
