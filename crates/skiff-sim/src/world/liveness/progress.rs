@@ -232,6 +232,9 @@ fn unsettled_membership(cluster: &Cluster<'_>, leader: usize) -> Option<&'static
     if is_changing {
         return Some("a membership change is stuck");
     }
+    if is_being_replaced(cluster, leader) {
+        return Some("the leader's replacement is not promoted");
+    }
     if cluster.has_wiped_member() && !outside.clone().all(|node| node.is(Standing::Removed)) {
         return Some("a wiped node has not rejoined");
     }
@@ -239,4 +242,12 @@ fn unsettled_membership(cluster: &Cluster<'_>, leader: usize) -> Option<&'static
         .filter_map(|node| node.raft())
         .any(|raft| raft.memberships_from(Index::ZERO).any(|members| members.contains(raft.id())))
         .then_some("a removed node has not learned of its removal")
+}
+
+/// Whether a running learner is to replace the leader. Its promotion may wait for a copy of the held
+/// feed, and then ends the leader's term.
+fn is_being_replaced(cluster: &Cluster<'_>, leader: usize) -> bool {
+    let Some(raft) = cluster.raft(leader) else { return false };
+    let wishes = &raft.membership().wishes;
+    cluster.rafts().any(|learner| wishes.get(&learner.id()) == Some(&Some(raft.id())))
 }
