@@ -49,6 +49,8 @@ mod credentials;
 mod der;
 mod endpoint;
 mod error;
+#[doc(hidden)]
+pub mod handshake;
 mod identity;
 mod pem;
 mod proof;

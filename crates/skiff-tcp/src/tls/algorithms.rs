@@ -16,9 +16,11 @@ const P256: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
 const P384: &[u8] = b"\x06\x05\x2b\x81\x04\x00\x22";
 const P521: &[u8] = b"\x06\x05\x2b\x81\x04\x00\x23";
 
-/// rustls's process-wide default provider panics in a program that links two.
+/// The provider of every TLS configuration. rustls's process-wide default provider panics in a
+/// program that links two.
 #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but builds without CMake")]
-pub(super) fn provider() -> CryptoProvider {
+#[must_use]
+pub fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 

@@ -3,12 +3,12 @@
 use std::{fmt, path::Path, sync::Arc};
 
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig,
+    ClientConfig, ServerConfig,
     client::{Resumption, WebPkiServerVerifier, danger::ServerCertVerifier},
     pki_types::{
         CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime,
     },
-    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
+    server::danger::ClientCertVerifier,
     sign::{CertifiedKey, SingleCertAndKey},
     version::TLS13,
 };
@@ -19,6 +19,7 @@ use super::{
     algorithms::{load_key, provider},
     certificate::{self, Chain, date, rejection},
     der::to_vecs,
+    handshake::{client_verifier, root_store, server_config},
     pem::{CA, CERT, CRL, KEY, sections},
     trust::{expired_issuer, has_signed_list, parse_lists},
 };
@@ -81,15 +82,12 @@ impl Credentials {
         key.keys_match().map_err(|_| TlsError::invalid(KEY, mismatch))?;
         let key = Arc::new(SingleCertAndKey::from(key));
 
-        // rustls never checks a root against the revocation lists, so it gets only the CAs that
-        // `Trust` has not found to be revoked.
         let trust = Trust::new(&der)?;
-        let mut roots = RootCertStore::empty();
+        let roots = root_store(&trust).map_err(invalid(CA))?;
         let mut status = TlsStatus::default();
         for anchor in trust.anchors() {
             let parsed = certificate::parse(anchor).map_err(invalid(CA))?;
             status.authorities.push(certificate::summarize(&parsed));
-            roots.add(anchor.into()).map_err(invalid(CA))?;
         }
         status.revoked = count_revoked(&der.crls, &trust).map_err(invalid(CRL))?;
         status.revoked_authorities.clone_from(&trust.revoked);
@@ -97,27 +95,18 @@ impl Credentials {
         status.mode = pem.mode.to_string();
         status.certificate = own;
 
-        let roots = Arc::new(roots);
-        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
-        let clients = clients.clear_root_hint_subjects().with_crls(crls.clone()).build();
-        let clients = clients.map_err(invalid(CRL))?;
+        let clients = client_verifier(roots.clone(), &der.crls).build().map_err(invalid(CRL))?;
         let servers = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
         let servers = servers.with_crls(crls).build().map_err(invalid(CRL))?;
 
         // A resumed session would skip the check against changed trust.
-        let mut client = ClientConfig::builder_with_provider(provider.clone())
+        let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(invalid(CERT))?
             .with_webpki_verifier(servers.clone())
             .with_client_cert_resolver(key.clone());
         client.resumption = Resumption::disabled();
-        let mut server = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])
-            .map_err(invalid(CERT))?
-            .with_client_cert_verifier(clients.clone())
-            .with_cert_resolver(key);
-        server.session_storage = Arc::new(NoServerSessionStorage {});
-        server.send_tls13_tickets = 0;
+        let server = server_config(&[&TLS13], clients.clone(), key).map_err(invalid(CERT))?;
 
         let chain = chain.into();
         let client = Arc::new(client);

@@ -3,14 +3,17 @@
 use std::{error::Error, sync::Arc};
 
 use rustls::{
-    RootCertStore, ServerConfig,
-    crypto::CryptoProvider,
+    DEFAULT_VERSIONS, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
-    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
+    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use skiff::{
     Condition, Impact, Tls,
-    tls::{Der, Mode, TlsError, Trust},
+    tls::{
+        Der, Mode, TlsError, Trust,
+        handshake::{client_verifier, provider, root_store, server_config},
+    },
 };
 
 use crate::{Config, ConfigError};
@@ -120,20 +123,14 @@ impl Sources {
     }
 
     pub(super) fn load(self, config: &Config) -> Result<Arc<Credentials>, ConfigError> {
-        // rustls's process-wide default provider panics in a program that links two.
-        #[allow(
-            deprecated,
-            reason = "ring lacks post-quantum key exchange, but builds without CMake"
-        )]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let trust = self.trust(config)?;
-        let verifier = self.verifier(config, &trust, &provider).map_err(|reason| {
+        let verifier = self.verifier(config, &trust).map_err(|reason| {
             ConfigError::invalid(format_args!(
                 "cannot use the CAs for etcd clients: {reason}; a CA needs an X.509 version 3 \
                  certificate"
             ))
         })?;
-        let server = self.server(verifier.clone(), provider).map_err(|reason| {
+        let server = self.server(verifier.clone()).map_err(|reason| {
             ConfigError::invalid(format_args!(
                 "cannot use the certificate and key for etcd clients: {reason}; check that the key \
                  belongs to the first certificate in the file"
@@ -159,45 +156,27 @@ impl Sources {
 
     /// The verifier cannot tell the lists of two CAs with one name apart, so with the CAs of the
     /// options, only `trust` applies the lists.
-    fn verifier(
-        &self,
-        config: &Config,
-        trust: &Trust,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<Option<Verifier>, Box<dyn Error>> {
-        let mut roots = RootCertStore::empty();
-        for anchor in trust.anchors() {
-            roots.add(anchor.into())?;
-        }
+    fn verifier(&self, config: &Config, trust: &Trust) -> Result<Option<Verifier>, Box<dyn Error>> {
+        let roots = root_store(trust)?;
         if roots.is_empty() {
             return Ok(None);
         }
-        let crls = self.node.crls.iter().filter(|_| config.trusted_ca_file.is_none());
-        let mut verifier =
-            WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(provider))
-                .clear_root_hint_subjects()
-                .with_crls(crls.cloned().map(Into::into));
+        let crls: &[Vec<u8>] = if config.trusted_ca_file.is_none() { &self.node.crls } else { &[] };
+        let mut verifier = client_verifier(roots, crls);
         if config.anonymous.is_some() {
             verifier = verifier.allow_unauthenticated();
         }
         Ok(Some(verifier.build()?))
     }
 
-    fn server(
-        &self,
-        verifier: Option<Verifier>,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<ServerConfig, Box<dyn Error>> {
+    fn server(&self, verifier: Option<Verifier>) -> Result<ServerConfig, Box<dyn Error>> {
         let chain = self.server.chain.iter().cloned().map(Into::into).collect();
+        let key = PrivateKeyDer::try_from(self.server.key.clone())?;
+        let key = CertifiedKey::from_der(chain, key, &provider())?;
+        let key = Arc::new(SingleCertAndKey::from(key));
         let verifier = verifier.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
-        let mut server = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(chain, PrivateKeyDer::try_from(self.server.key.clone())?)?;
+        let mut server = server_config(DEFAULT_VERSIONS, verifier, key)?;
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        // A resumed session would skip the check against changed trust.
-        server.session_storage = Arc::new(NoServerSessionStorage {});
-        server.send_tls13_tickets = 0;
         Ok(server)
     }
 }
