@@ -120,7 +120,8 @@ impl Security {
         std::future::pending().await
     }
 
-    /// An unusable file holds up no other, so a revocation or a renewal always takes effect.
+    /// An unusable file holds up no other, so a revocation or a renewal always takes effect. The
+    /// node's own reload differs: it replaces all files or none, and only after they have settled.
     fn reload_once(&self) -> Result<(), ConfigError> {
         let Some(current) = self.loaded() else { return Ok(()) };
         let old = &current.sources;

@@ -1,4 +1,5 @@
 //! Reads the certificates and lists of the client port, and builds the rustls configuration.
+//! `skiff::tls::handshake` has the settings that this port shares with the node's own port.
 
 use std::{error::Error, sync::Arc};
 
@@ -43,6 +44,8 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
+    /// Unlike the node's own port, this always asks `trust`, and not only after a CA has expired:
+    /// with `--trusted-ca-file`, the verifier has no revocation lists.
     pub(super) fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
         let (verifier, (own, intermediates)) =
             self.verifier.as_ref().zip(chain.split_first()).ok_or("no CA is trusted")?;
@@ -169,12 +172,15 @@ impl Sources {
         Ok(Some(verifier.build()?))
     }
 
+    /// Unlike the node's own certificate, that of `--cert-file` needs no Skiff identity and is not
+    /// verified: the CAs here are those of the clients, and need not have issued it.
     fn server(&self, verifier: Option<Verifier>) -> Result<ServerConfig, Box<dyn Error>> {
         let chain = self.server.chain.iter().cloned().map(Into::into).collect();
         let key = PrivateKeyDer::try_from(self.server.key.clone())?;
         let key = CertifiedKey::from_der(chain, key, &provider())?;
         let key = Arc::new(SingleCertAndKey::from(key));
         let verifier = verifier.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
+        // These versions include TLS 1.2, which the node's own port refuses.
         let mut server = server_config(DEFAULT_VERSIONS, verifier, key)?;
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(server)
