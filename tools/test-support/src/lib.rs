@@ -7,6 +7,7 @@ mod cluster;
 mod environment;
 mod example;
 mod process;
+mod relay;
 mod wait;
 
 pub use self::{
@@ -15,5 +16,6 @@ pub use self::{
     environment::{rng, say, skip},
     example::example,
     process::{Program, Server, end_of, finish, path, said},
+    relay::Relay,
     wait::{Attempt, PATIENCE, Wait, eventually, eventually_async, such_that},
 };

@@ -7,9 +7,6 @@ mod common;
 #[cfg(feature = "tls")]
 #[path = "../../../skiff-tcp/tests/it/support/pki.rs"]
 mod pki;
-#[cfg(feature = "tls")]
-#[path = "../../../skiff-tcp/tests/it/support/relay.rs"]
-mod relay;
 
 mod addresses;
 mod application;

@@ -11,12 +11,11 @@ use std::{
 use skiff::{
     Builder, Client, Consistency, MemberChange, Node, Outcome, StartError, Tls, tls::Mode,
 };
-use skiff_test_support::free_address;
+use skiff_test_support::{Relay, free_address};
 
 use crate::{
     common::{Counter, PATIENCE, leader, soon, until},
     pki::Ca,
-    relay::Relay,
 };
 
 const NAMES: [&str; 3] = ["a", "b", "c"];

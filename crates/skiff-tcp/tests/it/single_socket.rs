@@ -3,10 +3,10 @@
 use std::net::TcpListener;
 
 use skiff_tcp::TcpTransport;
-use skiff_test_support::eventually;
+use skiff_test_support::{Relay, eventually};
 use skiff_transport::Signal;
 
-use crate::support::{Node, RawPeer, bulk, framed, heartbeat, piece, relay::Relay};
+use crate::support::{Node, RawPeer, bulk, framed, heartbeat, piece};
 
 #[test]
 fn a_client_passes_through_a_round_robin_balancer() {

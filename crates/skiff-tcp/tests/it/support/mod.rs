@@ -5,7 +5,6 @@
 
 #[cfg(feature = "tls")]
 pub(crate) mod pki;
-pub(crate) mod relay;
 
 use std::{
     collections::HashMap,

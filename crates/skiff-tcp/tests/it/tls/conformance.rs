@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use skiff_tcp::TcpTransport;
+use skiff_test_support::Relay;
 use skiff_transport::{
     Accepted, Connection, Local, Transport, TransportError, conformance::Medium,
     transport_conformance,
@@ -10,7 +11,7 @@ use skiff_transport::{
 use socket2::{Domain, Socket, Type};
 use tokio::runtime::Runtime;
 
-use crate::support::{pki::Ca, relay::Relay, runtime};
+use crate::support::{pki::Ca, runtime};
 
 #[derive(Clone)]
 struct Secured {

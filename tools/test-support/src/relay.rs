@@ -1,7 +1,5 @@
 //! A TCP relay that records the traffic, and can act as a round-robin load balancer.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-
 use std::{
     io::{Read, Write},
     net::{Shutdown, TcpListener, TcpStream},
@@ -9,15 +7,18 @@ use std::{
     thread,
 };
 
-pub(crate) struct Relay {
-    pub(crate) address: String,
+/// A running relay. Its threads end with the process.
+#[derive(Debug)]
+pub struct Relay {
+    /// The address at which the relay accepts sockets.
+    pub address: String,
     /// The bytes of each direction of each socket.
     seen: Arc<Mutex<Vec<Vec<u8>>>>,
 }
 
 impl Relay {
     /// Passes each socket to the next of `targets`, in writes of at most `chunk` bytes.
-    pub(crate) fn start(targets: Vec<String>, chunk: usize, listener: TcpListener) -> Self {
+    pub fn start(targets: Vec<String>, chunk: usize, listener: TcpListener) -> Self {
         let address = listener.local_addr().unwrap().to_string();
         let seen = Arc::new(Mutex::new(Vec::new()));
         let record = Arc::clone(&seen);
@@ -35,18 +36,19 @@ impl Relay {
         Self { address, seen }
     }
 
-    pub(crate) fn to(targets: &[&str]) -> Self {
+    /// Starts a relay to `targets` on a free loopback port.
+    pub fn to(targets: &[&str]) -> Self {
         let targets = targets.iter().map(|target| (*target).to_owned()).collect();
         Self::start(targets, 64 << 10, TcpListener::bind("127.0.0.1:0").unwrap())
     }
 
     /// The number of sockets that have passed.
-    pub(crate) fn sockets(&self) -> usize {
+    pub fn sockets(&self) -> usize {
         self.seen.lock().unwrap().len() / 2
     }
 
     /// The number of streams that contain `marker`.
-    pub(crate) fn streams_with(&self, marker: &[u8]) -> usize {
+    pub fn streams_with(&self, marker: &[u8]) -> usize {
         let seen = self.seen.lock().unwrap();
         seen.iter().filter(|bytes| bytes.windows(marker.len()).any(|part| part == marker)).count()
     }
