@@ -1,4 +1,4 @@
-//! Processes, clusters and polling for the integration tests of the other crates.
+//! Processes, clusters, polling and certificates for the integration tests of the other crates.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -6,6 +6,8 @@ mod address;
 mod cluster;
 mod environment;
 mod example;
+#[cfg(feature = "pki")]
+pub mod pki;
 mod process;
 mod relay;
 mod wait;

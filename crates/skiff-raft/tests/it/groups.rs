@@ -461,7 +461,11 @@ async fn series_grow_with_the_groups_only_on_request() {
 #[cfg(feature = "tls")]
 #[tokio::test]
 async fn roles_and_closed_state_machines_hold_on_a_host() {
-    let ca = crate::pki::Ca::new("CA");
+    use skiff_test_support::pki::Ca;
+
+    use crate::pki::CaExt;
+
+    let ca = Ca::new("CA");
     let site = Site::new();
     let hosts = ["peer/a", "peer/b", "peer/c"].into_iter().enumerate();
     let hosts =

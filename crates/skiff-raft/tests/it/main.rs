@@ -5,7 +5,6 @@
 #[path = "../common/mod.rs"]
 mod common;
 #[cfg(feature = "tls")]
-#[path = "../../../skiff-tcp/tests/it/support/pki.rs"]
 mod pki;
 
 mod addresses;

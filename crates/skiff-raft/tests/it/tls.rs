@@ -11,11 +11,11 @@ use std::{
 use skiff::{
     Builder, Client, Consistency, MemberChange, Node, Outcome, StartError, Tls, tls::Mode,
 };
-use skiff_test_support::{Relay, free_address};
+use skiff_test_support::{Relay, free_address, pki::Ca};
 
 use crate::{
     common::{Counter, PATIENCE, leader, soon, until},
-    pki::Ca,
+    pki::{CaExt, HolderExt},
 };
 
 const NAMES: [&str; 3] = ["a", "b", "c"];

@@ -18,14 +18,14 @@ use skiff_tcp::{
     TcpTransport,
     tls::{PEER_DNS_NAME, Role, Tls},
 };
-use skiff_test_support::{eventually, such_that};
+use skiff_test_support::{
+    eventually,
+    pki::{Ca, Holder},
+    such_that,
+};
 use skiff_transport::{Body, Envelope, Hello, Standing, Transport};
 
-use crate::support::{
-    DEADLINE, Node, heartbeat,
-    pki::{Ca, Holder},
-    raw,
-};
+use crate::support::{DEADLINE, Node, heartbeat, raw};
 
 /// A node or a client, according to the certificate's role.
 fn party(tls: &Tls) -> Node {

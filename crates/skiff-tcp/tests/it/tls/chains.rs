@@ -2,9 +2,10 @@
 
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, pem::PemObject};
 use skiff_tcp::tls::{Der, Pem, Tls, TlsError, Trust};
+use skiff_test_support::pki::{Ca, Holder, bundle};
 
 use super::{party, reports};
-use crate::support::pki::{Ca, Holder, bundle};
+use crate::support::pki::HolderExt;
 
 fn with_chain(mut holder: Holder, intermediate: &Ca) -> Holder {
     holder.cert += &intermediate.pem;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use skiff_tcp::TcpTransport;
-use skiff_test_support::Relay;
+use skiff_test_support::{Relay, pki::Ca};
 use skiff_transport::{
     Accepted, Connection, Local, Transport, TransportError, conformance::Medium,
     transport_conformance,
@@ -11,7 +11,7 @@ use skiff_transport::{
 use socket2::{Domain, Socket, Type};
 use tokio::runtime::Runtime;
 
-use crate::support::{pki::Ca, runtime};
+use crate::support::{pki::CaExt, runtime};
 
 #[derive(Clone)]
 struct Secured {

@@ -3,11 +3,11 @@
 use std::{fs, path::Path};
 
 use skiff_tcp::tls::{Mode, Tls};
+use skiff_test_support::pki::{Ca, bundle};
 use skiff_transport::Transport;
 use tempfile::tempdir;
 
 use super::{eventually, party};
-use crate::support::pki::{Ca, bundle};
 
 const FILES: [&str; 5] = ["ca.crt", "tls.crt", "tls.key", "crl.pem", "mode"];
 

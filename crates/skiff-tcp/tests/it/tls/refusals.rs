@@ -9,12 +9,14 @@ use std::{
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use skiff_tcp::{TcpTransport, tls::Tls};
-use skiff_test_support::Relay;
+use skiff_test_support::{Relay, pki::Ca};
 use skiff_transport::{Accepted, Local, Signal, Transport};
 
 use super::{SINGLE, der, flagged_preamble, party, provider, raw_tls, reports};
 use crate::support::{
-    DEADLINE, LANES, Node, bulk, heartbeat, piece, pki::Ca, preamble, raw, runtime,
+    DEADLINE, LANES, Node, bulk, heartbeat, piece,
+    pki::{CaExt, HolderExt},
+    preamble, raw, runtime,
 };
 
 #[test]

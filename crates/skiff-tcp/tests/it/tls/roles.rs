@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use skiff_tcp::tls::Role;
+use skiff_test_support::pki::Ca;
 use skiff_transport::{Ask, Body, Envelope, Outcome, Request, Signal, Standing, wire};
 
 use super::{envelope, hello, party};
-use crate::support::{Node, pki::Ca};
+use crate::support::{Node, pki::CaExt};
 
 const ROLES: [Role; 4] = [Role::Read, Role::Write, Role::Admin, Role::Peer];
 

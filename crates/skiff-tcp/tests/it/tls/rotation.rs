@@ -8,11 +8,15 @@ use std::{
 };
 
 use skiff_tcp::tls::{Mode, Tls};
-use skiff_test_support::Relay;
+use skiff_test_support::{Relay, pki::Ca};
 use skiff_transport::{Connection, Signal, Standing, Transport};
 
 use super::{RENEWAL, SINGLE, eventually, flagged_preamble, hello, party, raw_tls, reports};
-use crate::support::{Node, bulk, frame, framed, heartbeat, number, piece, pki::Ca, raw};
+use crate::support::{
+    Node, bulk, frame, framed, heartbeat, number, piece,
+    pki::{CaExt, HolderExt},
+    raw,
+};
 
 /// Waits until every link of each node has a remote certificate from this CA, or none.
 #[track_caller]
