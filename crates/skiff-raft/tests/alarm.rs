@@ -5,10 +5,10 @@
 
 mod common;
 
-use common::soon;
+use common::{soon, start_machines};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use serde::{Deserialize, Serialize};
-use skiff::{At, Event, Node, StateMachine, transport::MemoryNetwork};
+use skiff::{At, Event, StateMachine, transport::MemoryNetwork};
 
 /// Generates its own random numbers, so that the replicas diverge.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -37,13 +37,9 @@ async fn divergence_of_all_state_machines_is_logged_as_error_and_counted() {
     let metrics = PrometheusBuilder::new().install_recorder().unwrap();
 
     let network = MemoryNetwork::new();
-    let names = ["a", "b"];
-    let mut nodes = Vec::new();
-    for name in names {
-        let builder = Node::builder().state_machine(Gambler::default()).id(name).peers(names);
-        let builder = builder.transport(network.transport()).forward_commands(true);
-        nodes.push(builder.start().await.unwrap());
-    }
+    let nodes =
+        start_machines::<Gambler>(&network, &["a", "b"], |builder| builder.forward_commands(true))
+            .await;
     let node = &nodes[0];
     let mut events = nodes[0].events();
     soon("ready", node.ready()).await.unwrap();

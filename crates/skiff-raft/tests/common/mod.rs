@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use skiff::{At, Builder, Node, Snapshots, StateMachine, Status, transport::MemoryNetwork};
+use skiff::{At, Builder, Events, Node, Snapshots, StateMachine, Status, transport::MemoryNetwork};
 use skiff_test_support::{Attempt, Wait};
 
 /// Sums its commands.
@@ -23,6 +23,9 @@ impl StateMachine for Counter {
         self.value
     }
 }
+
+/// The node IDs of a cluster of three.
+pub const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// An operation that takes longer than this is considered hung.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -44,31 +47,53 @@ pub fn eventually<A: Attempt>(
     Wait::within(PATIENCE).max_pause_ms(1).eventually_async(what, attempt)
 }
 
+/// A builder for the node `name` on `network`. The caller says how it becomes a member.
+pub fn node_on<M: Snapshots>(network: &MemoryNetwork, name: &str, machine: M) -> Builder<M> {
+    Node::builder().state_machine(machine).id(name).transport(network.transport())
+}
+
 /// Starts a node for each name on one network, with all the names as its peers.
-pub async fn start(
+pub async fn start_machines<M: Snapshots + Default>(
     network: &MemoryNetwork,
     names: &[&str],
-    configure: impl Fn(Builder<Counter>) -> Builder<Counter>,
-) -> Vec<Node<Counter>> {
+    configure: impl Fn(Builder<M>) -> Builder<M>,
+) -> Vec<Node<M>> {
     let mut nodes = Vec::new();
     for name in names {
-        let builder = Node::builder()
-            .state_machine(Counter::default())
-            .id(*name)
-            .transport(network.transport())
-            .peers(names.iter().copied());
+        let builder = node_on(network, name, M::default()).peers(names.iter().copied());
         nodes.push(configure(builder).start().await.unwrap());
     }
     nodes
 }
 
+/// [`start_machines`] for counters.
+pub async fn start(
+    network: &MemoryNetwork,
+    names: &[&str],
+    configure: impl Fn(Builder<Counter>) -> Builder<Counter>,
+) -> Vec<Node<Counter>> {
+    start_machines(network, names, configure).await
+}
+
 /// Starts a cluster of three nodes, and waits until it has a leader.
 pub async fn three(network: &MemoryNetwork) -> Vec<Node<Counter>> {
-    let nodes = start(network, &["a", "b", "c"], |builder| builder).await;
-    for node in &nodes {
+    let nodes = start(network, &NAMES, |builder| builder).await;
+    all_ready(&nodes).await;
+    nodes
+}
+
+/// Starts a node, with a subscription that also receives the events of its startup.
+pub async fn start_with_events<M: Snapshots>(builder: Builder<M>) -> (Node<M>, Events) {
+    let idle = builder.build().unwrap();
+    let events = idle.events();
+    (idle.start().await.unwrap(), events)
+}
+
+/// Waits until each of the nodes is ready.
+pub async fn all_ready<M: Snapshots>(nodes: &[Node<M>]) {
+    for node in nodes {
         soon("ready", node.ready()).await.unwrap();
     }
-    nodes
 }
 
 /// Waits for a leader, and returns it.

@@ -24,7 +24,7 @@ use skiff::{
     transport::MemoryNetwork,
 };
 
-use crate::common::{eventually, soon};
+use crate::common::{NAMES, eventually, node_on, soon};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -85,8 +85,6 @@ impl Queries for Clockwork {
     }
 }
 
-const NAMES: [&str; 3] = ["a", "b", "c"];
-
 type Configure = fn(usize, Builder<Clockwork>) -> Builder<Clockwork>;
 
 struct Cluster {
@@ -114,9 +112,8 @@ impl Cluster {
 
     async fn start_node(&self, at: usize) -> Node<Clockwork> {
         let machine = Clockwork { tap: Arc::clone(&self.taps[at]), ..Clockwork::default() };
-        let builder =
-            Node::builder().state_machine(machine).answer_queries().id(NAMES[at]).peers(NAMES);
-        let builder = builder.transport(self.network.transport()).forward_commands(true);
+        let builder = node_on(&self.network, NAMES[at], machine).peers(NAMES);
+        let builder = builder.answer_queries().forward_commands(true);
         let builder = builder.persistence(Arc::clone(&self.stores[at]));
         (self.configure)(at, builder).start().await.unwrap()
     }

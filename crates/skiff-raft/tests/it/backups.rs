@@ -10,7 +10,7 @@ use skiff::{
     transport::MemoryNetwork,
 };
 
-use crate::common::{Counter, leader, soon, start, until};
+use crate::common::{Counter, all_ready, leader, soon, start, until};
 
 fn wish(name: &str) -> Restore {
     Restore { name: name.to_owned(), address: name.to_owned(), cluster: None }
@@ -41,9 +41,7 @@ async fn restored<M: Snapshots>(file: &Path, dir: &Path) -> Result<Restored, Res
 /// Three nodes that forward commands, because leadership may move on a busy host.
 async fn forwarding(network: &MemoryNetwork) -> Vec<Node<Counter>> {
     let nodes = start(network, &["a", "b", "c"], |builder| builder.forward_commands(true)).await;
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     nodes
 }
 
@@ -56,9 +54,7 @@ async fn session_resumes_after_restore_from_backup() {
     let network = MemoryNetwork::new();
     let quick = Duration::from_secs(1);
     let nodes = start(&network, &["a", "b"], |builder| builder.command_timeout(quick)).await;
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     let first = soon("a leader", leader(&nodes)).await;
     let mut session = first.session().await.unwrap();
     assert_eq!(session.command(2).await.unwrap(), 2);

@@ -8,7 +8,7 @@ use std::{
 
 use skiff::{Client, CommandError, Consistency, Node, Outcome, transport::MemoryNetwork};
 
-use crate::common::{Counter, soon};
+use crate::common::{Counter, all_ready, soon};
 
 /// A stopped node must not reject requests as busy, because callers would retry them.
 #[tokio::test]
@@ -48,9 +48,7 @@ async fn client_is_pinned_to_the_first_cluster_instance() {
         let builder = Node::builder().state_machine(Counter::default()).id(name).bootstrap();
         nodes.push(builder.transport(network.transport()).start().await.unwrap());
     }
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     let client =
         Client::<Counter>::with_transport(network.transport(), "skiff", ["a", "b"]).unwrap();
     // A command dials both nodes, and either may finish its handshake first, so this request pins

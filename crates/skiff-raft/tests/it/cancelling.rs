@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use skiff::{Builder, Consistency, transport::MemoryNetwork};
 
-use crate::common::{leader, soon, start, until};
+use crate::common::{all_ready, leader, soon, start, until};
 
 /// A request without a caller is not executed once a leader is available again.
 #[tokio::test]
@@ -15,9 +15,7 @@ async fn request_waiting_for_leader_is_cancelled_with_its_caller() {
     let long = Duration::from_secs(600);
     let forwarding = |builder: Builder<_>| builder.forward_commands(true).command_timeout(long);
     let nodes = start(&network, &names, forwarding).await;
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     let leading = soon("a leader", leader(&nodes)).await;
     let away = nodes.iter().find(|node| node.id() != leading.id()).unwrap();
     let mut session = away.session().await.unwrap();

@@ -7,11 +7,10 @@ use std::sync::{
 
 use serde::{Deserialize, Serialize};
 use skiff::{
-    At, CommandError, Consistency, Node, NodeError, ReadError, StateMachine,
-    transport::MemoryNetwork,
+    At, CommandError, Consistency, NodeError, ReadError, StateMachine, transport::MemoryNetwork,
 };
 
-use crate::common::{leader, soon, three};
+use crate::common::{NAMES, all_ready, leader, soon, start_machines, three};
 
 /// Sums its commands. A test can corrupt its digest through `flaw`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -38,21 +37,14 @@ impl StateMachine for Sum {
 #[tokio::test]
 async fn diverged_node_is_detected_and_stops_serving() {
     let network = MemoryNetwork::new();
-    let names = ["a", "b", "c"];
-    let mut nodes = Vec::new();
-    for name in names {
-        let builder = Node::builder().state_machine(Sum::default()).id(name);
-        let builder = builder.transport(network.transport()).peers(names);
-        nodes.push(builder.forward_commands(true).start().await.unwrap());
-    }
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    let nodes =
+        start_machines::<Sum>(&network, &NAMES, |builder| builder.forward_commands(true)).await;
+    all_ready(&nodes).await;
     let [one, other, sick] = &nodes[..] else { unreachable!() };
     one.command(5_u64).await.unwrap();
     let found = soon("a comparison", sick.compare()).await.unwrap();
     assert!(found.is_equal(), "{found:?}");
-    assert_eq!(found.equal, names);
+    assert_eq!(found.equal, NAMES);
     assert_eq!(one.status().await.equal, Some(found.index.0));
 
     let spoil = |machine: &Sum| machine.flaw.store(1, Ordering::Relaxed);

@@ -15,7 +15,7 @@ use skiff::{
     transport::MemoryNetwork,
 };
 
-use crate::common::{eventually, soon};
+use crate::common::{all_ready, eventually, soon, start_machines};
 
 /// A number that always decodes, but fails to encode if it is odd.
 #[derive(Debug, PartialEq, Eq)]
@@ -140,15 +140,10 @@ impl StateMachine for Spikes {
 #[tokio::test]
 async fn responses_that_make_decoding_panic_are_lost() {
     let network = MemoryNetwork::new();
-    let mut nodes = Vec::new();
-    for name in ["a", "b"] {
-        let builder = Node::builder().state_machine(Spikes).id(name).peers(["a", "b"]);
-        let builder = builder.transport(network.transport()).forward_commands(true);
-        nodes.push(builder.start().await.unwrap());
-    }
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    let nodes =
+        start_machines::<Spikes>(&network, &["a", "b"], |builder| builder.forward_commands(true))
+            .await;
+    all_ready(&nodes).await;
     let leader = nodes[0].leader().unwrap().name;
     let follower = nodes.iter().find(|node| node.id() != leader).unwrap();
     let error = soon("an answer", follower.command(3_u64)).await.unwrap_err();

@@ -7,7 +7,7 @@ use skiff::{
     transport::{Connection, MemoryNetwork, MemoryTransport, Transport, TransportError},
 };
 
-use crate::common::{Counter, PATIENCE, leader, soon, start, three};
+use crate::common::{Counter, PATIENCE, all_ready, leader, soon, start, three};
 
 #[tokio::test]
 async fn a_node_without_options_works() {
@@ -40,9 +40,7 @@ async fn three_nodes_agree_and_followers_name_the_leader() {
 async fn follower_forwards_commands_when_forwarding_is_enabled() {
     let network = MemoryNetwork::new();
     let nodes = start(&network, &["a", "b", "c"], |builder| builder.forward_commands(true)).await;
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     let mut sum = 0;
     for node in &nodes {
         sum += 1;

@@ -10,9 +10,8 @@ use skiff::{
 };
 use tokio::task::JoinSet;
 
-use crate::common::soon;
+use crate::common::{NAMES, all_ready, soon, start_machines};
 
-const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The number of requests in flight when the leader is deposed.
 const CALLS: u64 = 16;
 /// The variable that sets the number of deposed leaders for a long run.
@@ -54,12 +53,8 @@ impl Ledger {
 }
 
 async fn three(network: &MemoryNetwork) -> Vec<Node<Seen>> {
-    let mut nodes = Vec::new();
-    for name in NAMES {
-        let builder = Node::builder()
-            .state_machine(Seen::default())
-            .id(name)
-            .transport(network.transport())
+    let nodes = start_machines::<Seen>(network, &NAMES, |builder| {
+        builder
             .heartbeat_interval(Duration::from_millis(10))
             .min_election_timeout(Duration::from_millis(50))
             .max_election_timeout(Duration::from_millis(100))
@@ -67,12 +62,9 @@ async fn three(network: &MemoryNetwork) -> Vec<Node<Seen>> {
             // the log.
             .snapshot_after(Some(40), None)
             .log_keep(10, 0)
-            .peers(NAMES);
-        nodes.push(builder.start().await.unwrap());
-    }
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    })
+    .await;
+    all_ready(&nodes).await;
     nodes
 }
 

@@ -12,7 +12,7 @@ use skiff::{
     storage::MemoryPersistence, transport::MemoryNetwork,
 };
 
-use crate::common::{Counter, eventually, leader, soon, start, three, until};
+use crate::common::{Counter, all_ready, eventually, leader, soon, start, three, until};
 
 /// The bug: after aborted operations, responses were sent twice, never, or to the next caller. Here
 /// leadership changes a hundred times, mostly by transfer and sometimes by a partition.
@@ -20,9 +20,7 @@ use crate::common::{Counter, eventually, leader, soon, start, three, until};
 async fn each_call_answered_once() {
     let network = MemoryNetwork::new();
     let nodes = start(&network, &["a", "b", "c"], |builder| builder.forward_commands(true)).await;
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     let mut calls = Vec::new();
     for call in 0..10_000 {
         let node = nodes[call % 3].clone();

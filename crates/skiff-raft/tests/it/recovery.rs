@@ -13,7 +13,7 @@ use skiff::{
 };
 use skiff_replica::ReplicaError;
 
-use crate::common::{soon, until};
+use crate::common::{node_on, soon, until};
 
 /// Keeps each command's random number, and panics at zero.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -31,8 +31,8 @@ impl StateMachine for Tokens {
 
 fn builder(network: &MemoryNetwork, root: &Path, name: &str) -> Builder<Tokens> {
     let disk = DiskPersistence::new(root.join(name)).segment_size(1 << 18);
-    let builder = Node::builder().state_machine(Tokens::default()).id(name).persistence(disk);
-    builder.transport(network.transport()).forbid_bootstrap().forward_commands(true)
+    let builder = node_on(network, name, Tokens::default()).persistence(disk);
+    builder.forbid_bootstrap().forward_commands(true)
 }
 
 /// Starts `first` and invites a new node `second`.

@@ -9,7 +9,7 @@ use std::{
 
 use skiff::{Client, CommandError, Node, Outcome, transport::MemoryNetwork};
 
-use crate::common::{self, Counter, leader, soon, start, three};
+use crate::common::{self, Counter, all_ready, leader, soon, start, three};
 
 /// Polls a future once, and asserts that it is still pending.
 async fn begin<T>(mut it: Pin<&mut impl Future<Output = T>>) {
@@ -41,9 +41,7 @@ async fn retry_after_unknown_outcome_executes_once() {
     let network = MemoryNetwork::new();
     let quick = Duration::from_millis(300);
     let nodes = start(&network, &["a", "b", "c"], |builder| builder.command_timeout(quick)).await;
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     let first = soon("a leader", leader(&nodes)).await;
     let mut session = soon("a session", first.session()).await.unwrap();
     assert_eq!(session.command(1).await.unwrap(), 1);

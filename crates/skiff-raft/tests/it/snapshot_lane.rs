@@ -18,7 +18,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use crate::common::{leader, soon, until};
+use crate::common::{all_ready, leader, soon, start_with_events, until};
 
 /// Stores numbered blocks of bytes, so that its state grows quickly.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -114,7 +114,7 @@ async fn addresses(count: usize, counted: &Arc<Counted>) -> Addresses {
 
 async fn start(folder: &std::path::Path, all: &Addresses, place: usize) -> (Node<Blocks>, Events) {
     let name = format!("n{place}");
-    let idle = Node::builder()
+    let builder = Node::builder()
         .state_machine(Blocks::default())
         .id(&name)
         .listen(&all.listen[place])
@@ -128,11 +128,8 @@ async fn start(folder: &std::path::Path, all: &Addresses, place: usize) -> (Node
         // Long timeouts, so that a busy host causes no election.
         .heartbeat_interval(Duration::from_millis(100))
         .min_election_timeout(Duration::from_millis(800))
-        .max_election_timeout(Duration::from_millis(1600))
-        .build()
-        .unwrap();
-    let events = idle.events();
-    (idle.start().await.unwrap(), events)
+        .max_election_timeout(Duration::from_millis(1600));
+    start_with_events(builder).await
 }
 
 async fn fill(node: &Node<Blocks>, numbers: std::ops::Range<u64>) {
@@ -159,9 +156,7 @@ async fn concurrent_snapshot_transfers_resume_after_disconnect() {
     for place in 0..5 {
         nodes.push(start(folder.path(), &all, place).await.0);
     }
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     // The leader must not be one of the two nodes that stop.
     for node in nodes.split_off(3) {
         node.stop().await.unwrap();

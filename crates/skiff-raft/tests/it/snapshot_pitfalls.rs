@@ -20,7 +20,7 @@ use skiff::{
 };
 use tempfile::TempDir;
 
-use crate::common::{self, soon, until};
+use crate::common::{self, NAMES, node_on, soon, start_with_events, until};
 
 /// The phase in which a test blocks a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,13 +104,11 @@ impl Snapshots for Slow {
 /// Three nodes with a minimum election timeout of `timeout` milliseconds.
 async fn three(network: &MemoryNetwork, timeout: u64) -> Vec<(Node<Slow>, Arc<Gate>)> {
     let mut nodes = Vec::new();
-    for name in ["a", "b", "c"] {
+    for name in NAMES {
         let gate = Arc::<Gate>::default();
         let machine = Slow { value: 0, gate: Arc::clone(&gate) };
-        let builder = Node::builder().state_machine(machine).id(name);
-        let builder = builder
-            .transport(network.transport())
-            .peers(["a", "b", "c"])
+        let builder = node_on(network, name, machine)
+            .peers(NAMES)
             .min_election_timeout(Duration::from_millis(timeout))
             .max_election_timeout(Duration::from_millis(2 * timeout));
         nodes.push((builder.start().await.unwrap(), gate));
@@ -214,19 +212,13 @@ impl StateMachine for Blocks {
 }
 
 async fn blocks(network: &MemoryNetwork, folder: &TempDir, name: &str) -> (Node<Blocks>, Events) {
-    let idle = Node::builder()
-        .state_machine(Blocks::default())
-        .id(name)
-        .transport(network.transport())
+    let builder = node_on(network, name, Blocks::default())
         .data_dir(folder.path().join(name))
-        .peers(["a", "b", "c"])
+        .peers(NAMES)
         .forward_commands(true)
         .snapshot_after(Some(50), None)
-        .log_keep(5, usize::MAX)
-        .build()
-        .unwrap();
-    let events = idle.events();
-    (idle.start().await.unwrap(), events)
+        .log_keep(5, usize::MAX);
+    start_with_events(builder).await
 }
 
 /// Returns two of three nodes. The third is stopped, and the next entries that it needs are only in

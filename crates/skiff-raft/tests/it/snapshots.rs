@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use skiff::{At, Consistency, Event, Events, Node, StateMachine, transport::MemoryNetwork};
 
-use crate::common::{soon, until};
+use crate::common::{NAMES, node_on, soon, start_with_events, until};
 
 /// Stores numbered blocks of bytes, so that its state grows quickly.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,26 +26,18 @@ impl StateMachine for Blocks {
     }
 }
 
-const NAMES: [&str; 3] = ["a", "b", "c"];
-
 async fn start(
     network: &MemoryNetwork,
     folder: &std::path::Path,
     name: &str,
 ) -> (Node<Blocks>, Events) {
-    let idle = Node::builder()
-        .state_machine(Blocks::default())
-        .id(name)
-        .transport(network.transport())
+    let builder = node_on(network, name, Blocks::default())
         .data_dir(folder.join(name))
         .peers(NAMES)
         .forward_commands(true)
         .snapshot_after(Some(100), None)
-        .log_keep(20, usize::MAX)
-        .build()
-        .unwrap();
-    let events = idle.events();
-    (idle.start().await.unwrap(), events)
+        .log_keep(20, usize::MAX);
+    start_with_events(builder).await
 }
 
 async fn fill(node: &Node<Blocks>, numbers: std::ops::Range<u64>) {
@@ -131,9 +123,7 @@ impl StateMachine for Length {
 async fn alone(bytes: Option<u64>) -> (Node<Length>, Events) {
     let machine = Length::default();
     let builder = Node::builder().state_machine(machine).snapshot_after(None, bytes);
-    let idle = builder.log_keep(5, usize::MAX).build().unwrap();
-    let events = idle.events();
-    (idle.start().await.unwrap(), events)
+    start_with_events(builder.log_keep(5, usize::MAX)).await
 }
 
 async fn write(node: &Node<Length>, mebibytes: usize) {

@@ -14,11 +14,9 @@ use skiff::{
 use skiff_test_support::{Relay, free_address, pki::Ca};
 
 use crate::{
-    common::{Counter, PATIENCE, leader, soon, until},
+    common::{Counter, NAMES, PATIENCE, leader, soon, until},
     pki::{CaExt, HolderExt},
 };
-
-const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// Election timeouts are long, so that a busy test host causes no election.
 async fn cluster(

@@ -8,7 +8,7 @@ use skiff::{
     storage::MemoryPersistence, transport::MemoryNetwork,
 };
 
-use crate::common::{PATIENCE, eventually, soon, until};
+use crate::common::{NAMES, PATIENCE, eventually, node_on, soon, until};
 
 /// Commands are an amount and a bonus. Version 0 ignores the bonus.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -29,27 +29,29 @@ impl<const VERSION: u32> StateMachine for Account<VERSION> {
     }
 }
 
-const NAMES: [&str; 3] = ["a", "b", "c"];
-
-struct Cluster(MemoryNetwork, [Arc<MemoryPersistence>; 3]);
+/// Three members that keep their logs when they restart with another version.
+struct Cluster {
+    network: MemoryNetwork,
+    stores: [Arc<MemoryPersistence>; 3],
+}
 
 impl Cluster {
     async fn start<const VERSION: u32>(&self, node: usize) -> Node<Account<VERSION>> {
-        let builder = Node::builder().state_machine(Account(0)).id(NAMES[node]).peers(NAMES);
-        let builder = builder.transport(self.0.transport()).persistence(Arc::clone(&self.1[node]));
+        let builder = node_on(&self.network, NAMES[node], Account(0)).peers(NAMES);
+        let builder = builder.persistence(Arc::clone(&self.stores[node]));
         builder.forward_commands(true).command_timeout(PATIENCE).start().await.unwrap()
     }
 }
 
 #[tokio::test]
 async fn a_command_is_refused_while_a_member_is_older() {
-    let cluster = Cluster(MemoryNetwork::new(), Default::default());
+    let cluster = Cluster { network: MemoryNetwork::new(), stores: Default::default() };
     let old = cluster.start::<0>(0).await;
     let b = cluster.start::<1>(1).await;
     let c = cluster.start::<1>(2).await;
     soon("members", async { tokio::try_join!(old.ready(), b.ready(), c.ready()) }).await.unwrap();
     let client =
-        Client::<Account<1>>::with_transport(cluster.0.transport(), "skiff", NAMES).unwrap();
+        Client::<Account<1>>::with_transport(cluster.network.transport(), "skiff", NAMES).unwrap();
     let client = client.with_timeout(PATIENCE);
     for leader in ["a", "b"] {
         eventually("a transfer", async || client.transfer_leadership(Some(leader)).await).await;

@@ -5,7 +5,7 @@ use std::{net::IpAddr, path::Path};
 use serde::{Deserialize, Serialize};
 use skiff::{At, Consistency, Event, Node, Outcome, StateMachine, transport::MemoryNetwork};
 
-use crate::common::soon;
+use crate::common::{all_ready, node_on, soon};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "op")]
@@ -50,14 +50,12 @@ async fn start(dir: &Path, names: &[&str]) -> Vec<Node<Items>> {
     let network = MemoryNetwork::new();
     let mut nodes = Vec::new();
     for name in names {
-        let node = Node::builder().state_machine(Items::default()).id(*name);
+        let node = node_on(&network, name, Items::default());
         let node = node.data_dir(dir.join(name)).log_keep(0, 0).forward_commands(true);
         let node = if names.len() == 1 { node.bootstrap() } else { node.peers(names.to_vec()) };
-        nodes.push(node.transport(network.transport()).start().await.unwrap());
+        nodes.push(node.start().await.unwrap());
     }
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     nodes
 }
 

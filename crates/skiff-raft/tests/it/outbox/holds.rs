@@ -16,7 +16,7 @@ use super::{
     machines::{Engine, Mailer, Subject},
     send, start_with,
 };
-use crate::common::{Counter, eventually, leader, soon, until};
+use crate::common::{Counter, eventually, leader, node_on, soon, until};
 
 /// On the paused clock, twice the time after which a copy without answers counts as stalled.
 const BEYOND_STALL: Duration = Duration::from_secs(25);
@@ -52,8 +52,8 @@ impl<M: Subject> Cluster<M> {
     }
 
     fn builder(&self, name: &str, disk: &SimDisk) -> Builder<M> {
-        let builder = Node::builder().state_machine(M::open(disk)).id(name).log_keep(0, 0);
-        let builder = builder.transport(self.network.transport()).forward_commands(true);
+        let builder = node_on(&self.network, name, M::open(disk));
+        let builder = builder.log_keep(0, 0).forward_commands(true);
         let store = DiskPersistence::on(disk.clone()).segment_size(256 << 10);
         (self.configure)(builder.persistence(store))
     }

@@ -7,7 +7,7 @@ use skiff::{
     transport::{Body, MemoryNetwork},
 };
 
-use crate::common::{Counter, eventually, leader, soon, start, three, until};
+use crate::common::{Counter, all_ready, eventually, leader, soon, start, three, until};
 
 /// The bug: one error covered a missing leader, overload and every other cause, so callers reacted
 /// wrongly.
@@ -20,9 +20,7 @@ async fn reason_with_the_refusal() {
         builder.max_queue_bytes(2_000).max_command_bytes(4)
     })
     .await;
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     let old = soon("a leader", leader(&nodes)).await;
     let others: Vec<_> = nodes.iter().filter(|node| node.id() != old.id()).collect();
     let mut codes = BTreeSet::new();

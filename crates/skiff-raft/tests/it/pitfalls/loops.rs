@@ -18,7 +18,7 @@ use skiff_test_support::free_address;
 use tokio::{runtime, sync::watch};
 
 use super::Shared;
-use crate::common::{Counter, leader, soon, start, until};
+use crate::common::{Counter, NAMES, all_ready, leader, node_on, soon, start, until};
 
 fn is_heartbeat(envelope: &Envelope) -> bool {
     matches!(envelope.body, Body::Raft { message: Message::Append(_), .. })
@@ -49,11 +49,7 @@ async fn so_many_more(count: &mut watch::Receiver<u64>, more: u64) {
 async fn queue_before_timer() {
     let network = MemoryNetwork::new();
     let own = runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let names = ["a", "b", "c"];
-    let builder = |name: &str| {
-        let builder = Node::builder().state_machine(Counter::default()).id(name).peers(names);
-        builder.transport(network.transport())
-    };
+    let builder = |name: &str| node_on(&network, name, Counter::default()).peers(NAMES);
     let held = builder("b");
     let held = own.spawn(held.start()).await.unwrap().unwrap();
     let others = [builder("a").start().await.unwrap(), builder("c").start().await.unwrap()];
@@ -128,9 +124,7 @@ async fn full_executor_keeps_heartbeats() {
             .command_timeout(span(60))
     })
     .await;
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     let leading = soon("a leader", leader(&nodes)).await;
     let term = leading.status().await.term;
     let mut calls: Vec<Pin<Box<_>>> = (0..20_000).map(|_| Box::pin(leading.command(1))).collect();
@@ -166,9 +160,7 @@ async fn hung_call_isolated() {
     for at in 0..3 {
         nodes.push(begin(at).await.unwrap());
     }
-    for node in &nodes {
-        soon("ready", node.ready()).await.unwrap();
-    }
+    all_ready(&nodes).await;
     let leading = soon("a leader", leader(&nodes)).await;
     let hung = nodes.iter().position(|node| node.id() != leading.id()).unwrap();
     nodes[hung].stop().await.unwrap();

@@ -13,7 +13,7 @@ use skiff::{
 };
 
 use super::Shared;
-use crate::common::{eventually, soon, until};
+use crate::common::{NAMES, eventually, node_on, soon, until};
 
 /// Records the index of each command, and blocks while its gate is locked.
 #[derive(Clone, Default)]
@@ -62,10 +62,9 @@ impl Snapshots for Recorder {
 /// Three nodes with their state machines. The leader comes first.
 async fn three(network: &MemoryNetwork) -> Vec<(Node<Recorder>, Recorder)> {
     let mut nodes = Vec::new();
-    for name in ["a", "b", "c"] {
+    for name in NAMES {
         let machine = Recorder::default();
-        let builder = Node::builder().state_machine(machine.clone()).id(name);
-        let builder = builder.transport(network.transport()).peers(["a", "b", "c"]);
+        let builder = node_on(network, name, machine.clone()).peers(NAMES);
         nodes.push((builder.start().await.unwrap(), machine));
     }
     for (node, _) in &nodes {
