@@ -12,9 +12,11 @@
 //! This file only reads: [`walk`] visits the batches, [`replay`] builds the state from them, and
 //! [`repair`] supplies the entries that other members have sent for a gap. [`open`] then makes the
 //! result writable, with the help of [`tail_copy`], or leaves the directory [`lost`].
+//! [`remark`] words the warnings about the defects that were found.
 
 pub(crate) mod lost;
 pub(crate) mod open;
+mod remark;
 pub(crate) mod repair;
 pub(crate) mod replay;
 pub(crate) mod tail_copy;
@@ -38,7 +40,7 @@ use crate::{
         identity::IdentityFile,
         location::{LogId, Place},
         segment,
-        synced::{self, Watermark},
+        synced::Watermark,
     },
     read::read_buffer::ReadBuffer,
     snapshot,
@@ -176,14 +178,14 @@ pub(crate) fn recover_to<D: Disk>(
     }
     // In a recycled segment, the remains of a torn batch cannot be told from stale bytes.
     let fragments_end = past_end.data_end.filter(|_| !log_files.is_recycled(end.place.segment));
-    let mut remarks = log_files.remarks(&end, fragments_end);
+    let mut remarks = Vec::new();
+    if let Some(header) = end.header {
+        remarks.push(remark::torn_write(header.number, end.place, end.reason.text()));
+    } else if fragments_end.is_some() {
+        remarks.push(remark::fragments(end.place));
+    }
     if watermark.is_some_and(|it| it.is_degraded) {
-        remarks.push(format!(
-            "{} is missing or corrupt, so a loss of entries after index {} cannot be ruled out; \
-             starting the node recreates the file",
-            synced::NAME,
-            replay.recovered.last.index
-        ));
+        remarks.push(remark::lost_watermark(replay.recovered.last.index));
     }
     let mut recovery = log_files.finish(replay, last, end.place, past_end.highest, remarks);
     recovery.fragments_end = fragments_end;
@@ -331,29 +333,6 @@ impl<D: Disk> LogFiles<'_, D> {
         header.is_some_and(|header| header.recycled)
     }
 
-    /// Returns the warning about a dropped last write, if there was one.
-    fn remarks(&self, end: &End, fragments_end: Option<u64>) -> Vec<String> {
-        let name = segment::name(end.place.segment);
-        let cause = "this is expected after a crash during a write; if the disk corrupted it \
-                     instead, it may have been acknowledged";
-        let mut remarks = Vec::new();
-        if let Some(torn) = end.header {
-            remarks.push(format!(
-                "the last write, batch {} at byte {} of {name}, looks torn ({}) and is dropped: \
-                 {cause}",
-                torn.number,
-                end.place.offset,
-                end.reason.text(),
-            ));
-        } else if fragments_end.is_some() {
-            remarks.push(format!(
-                "fragments of the last write at byte {} of {name} are dropped: {cause}",
-                end.place.offset
-            ));
-        }
-        remarks
-    }
-
     /// Builds the result from a complete replay, and sorts the files into those that the log needs
     /// and those that may be removed. `last` is the last valid batch, and `highest` is the highest
     /// batch number found after it.
@@ -366,14 +345,9 @@ impl<D: Disk> LogFiles<'_, D> {
         remarks: Vec<String>,
     ) -> Recovery {
         let mut recovered = replay.recovered;
-        recovered.remarks.extend(replay.corruptions.iter().map(|corruption| {
-            format!(
-                "{} is corrupt at byte {}: {}",
-                corruption.path.display(),
-                corruption.offset,
-                corruption.reason
-            )
-        }));
+        for Corruption { path, offset, reason } in &replay.corruptions {
+            recovered.remarks.push(remark::corruption(path, *offset, reason));
+        }
         recovered.remarks.extend(remarks);
         recovered.hard_state = replay::raise_term(recovered.hard_state, &recovered);
         let mut segments = BTreeMap::new();

@@ -284,8 +284,7 @@ impl Run<'_, '_> {
             return Err(format!("recovered {found:?}, expected one of {:?}", self.possible));
         }
         // A false corruption report would make an operator replace a healthy disk.
-        let reports_corruption = |it: &&String| it.contains("is corrupt") || it.contains("SYNCED");
-        if let Some(remark) = opened.recovered.remarks.iter().find(reports_corruption) {
+        if let Some(remark) = opened.corruption_remark() {
             return Err(format!("a power cut was reported as corruption: {remark}"));
         }
         // A node acts on the recovered state, so recovery must have synced all of it.

@@ -34,14 +34,8 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
 /// Findings that do not affect the integrity of the log.
 pub(super) fn remarks(diagnosis: &Diagnosis) -> Vec<String> {
     let found = diagnosis.examined.as_ref();
-    let mut remarks = found.map(|found| found.recovered.remarks.clone()).unwrap_or_default();
     // Gaps are reported separately.
-    let is_gap = |remark: &String| {
-        diagnosis.gaps().iter().any(|gap| {
-            remark.contains(&gap.reason) && remark.contains(&*gap.path.to_string_lossy())
-        })
-    };
-    remarks.retain(|remark| !is_gap(remark));
+    let mut remarks = found.map(Examined::remarks_without_gaps).unwrap_or_default();
     let strangers = diagnosis.inspection.strangers().iter();
     remarks.extend(strangers.map(|name| format!("{name} is not a log file")));
     if let Some((_, older)) = diagnosis.snapshots.split_last() {
