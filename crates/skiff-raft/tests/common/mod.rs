@@ -2,7 +2,7 @@
 
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "shared by several tests")]
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use skiff::{At, Builder, Events, Node, Snapshots, StateMachine, Status, transport::MemoryNetwork};
@@ -21,6 +21,22 @@ impl StateMachine for Counter {
     fn apply(&mut self, by: i64, _: At) -> i64 {
         self.value += by;
         self.value
+    }
+}
+
+/// Stores a block of `SIZE` bytes under each command's number, so that its state grows quickly.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct TextBlocks<const SIZE: usize> {
+    pub blocks: BTreeMap<u64, String>,
+}
+
+impl<const SIZE: usize> StateMachine for TextBlocks<SIZE> {
+    type Command = u64;
+    type Response = usize;
+
+    fn apply(&mut self, number: u64, _: At) -> usize {
+        self.blocks.insert(number, "x".repeat(SIZE));
+        self.blocks.len()
     }
 }
 

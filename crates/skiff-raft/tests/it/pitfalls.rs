@@ -12,6 +12,7 @@ use skiff::{
     storage::MemoryPersistence, transport::MemoryNetwork,
 };
 
+use self::machines::Recorder;
 use crate::common::{Counter, all_ready, eventually, leader, soon, start, three, until};
 
 /// The bug: after aborted operations, responses were sent twice, never, or to the next caller. Here
@@ -194,45 +195,16 @@ async fn dropped_caller_after_deadline_is_not_applied() {
     assert_eq!(node.read(Consistency::Linearizable, |machine| machine.value).await.unwrap(), 0);
 }
 
-/// A state machine that blocks in `apply` while its gate is locked.
-struct Gated(Arc<std::sync::Mutex<()>>);
-
-impl StateMachine for Gated {
-    type Command = u64;
-    type Response = u64;
-
-    fn apply(&mut self, command: u64, _: At) -> u64 {
-        let _gate = self.0.lock().unwrap();
-        command
-    }
-}
-
-impl skiff::Snapshots for Gated {
-    fn snapshot(&self) -> Result<skiff::SnapshotWriter, skiff::MachineError> {
-        Ok(Box::new(|_| Ok(())))
-    }
-
-    fn restore(
-        &mut self,
-        _: &mut dyn std::io::Read,
-        _: u32,
-        _: skiff::Mark,
-    ) -> Result<(), skiff::MachineError> {
-        Ok(())
-    }
-}
-
 /// The bug: a request whose command was in a slow state machine outlived its deadline, and a slow
 /// state machine delayed heartbeats.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::await_holding_lock, reason = "the machine waits for it, not this task")]
 async fn full_machine_keeps_deadlines_and_heartbeats() {
-    let gate = Arc::new(std::sync::Mutex::new(()));
-    let machine = Gated(Arc::clone(&gate));
-    let node = Node::builder().state_machine(machine).bootstrap().start().await.unwrap();
+    let machine = Recorder::default();
+    let node = Node::builder().state_machine(machine.clone()).bootstrap().start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
     let term = node.status().await.term;
-    let shut = gate.lock().unwrap();
+    let shut = machine.shut();
     let calling = node.command_within(1_u64, Duration::from_millis(400));
     let error = soon("an answer", calling).await.unwrap_err();
     drop(shut);
@@ -290,7 +262,7 @@ async fn lone_node_replays() {
         let node = Node::builder()
             .state_machine(Counter::default())
             .id("lone")
-            .persistence(Shared(Arc::clone(&store)))
+            .persistence(Arc::clone(&store))
             .bootstrap()
             .start()
             .await
@@ -303,18 +275,6 @@ async fn lone_node_replays() {
         }
         node.stop().await.unwrap();
         drop(node);
-    }
-}
-
-/// A store that outlives its node.
-struct Shared(Arc<MemoryPersistence>);
-
-impl skiff::storage::Persistence for Shared {
-    fn open(
-        &self,
-        opening: &skiff::storage::Opening,
-    ) -> Result<skiff::storage::Store, skiff::storage::StoreError> {
-        self.0.open(opening)
     }
 }
 

@@ -2,7 +2,6 @@
 //! after a broken connection.
 
 use std::{
-    collections::BTreeMap,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},
@@ -10,33 +9,16 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
-use skiff::{At, Consistency, Event, Events, Node, StateMachine};
+use skiff::{Consistency, Event, Events, Node};
 use skiff_test_support::free_address;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
 };
 
-use crate::common::{all_ready, leader, soon, start_with_events, until};
+use crate::common::{TextBlocks, all_ready, leader, soon, start_with_events, until};
 
-/// Stores numbered blocks of bytes, so that its state grows quickly.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Blocks {
-    blocks: BTreeMap<u64, String>,
-}
-
-const BLOCK: usize = 64 << 10;
-
-impl StateMachine for Blocks {
-    type Command = (u64, char);
-    type Response = usize;
-
-    fn apply(&mut self, (number, letter): (u64, char), _: At) -> usize {
-        self.blocks.insert(number, letter.to_string().repeat(BLOCK));
-        self.blocks.len()
-    }
-}
+type Blocks = TextBlocks<{ 64 << 10 }>;
 
 /// The number of the snapshot lane.
 const SNAPSHOTS: u8 = 2;
@@ -134,7 +116,7 @@ async fn start(folder: &std::path::Path, all: &Addresses, place: usize) -> (Node
 
 async fn fill(node: &Node<Blocks>, numbers: std::ops::Range<u64>) {
     for number in numbers {
-        soon("a response", node.command((number, 'x'))).await.unwrap();
+        soon("a response", node.command(number)).await.unwrap();
     }
 }
 

@@ -2,7 +2,6 @@
 //! pitfall.
 
 use std::{
-    collections::BTreeMap,
     io::{self, Read, Write},
     sync::{
         Arc, Mutex,
@@ -12,7 +11,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde::{Deserialize, Serialize};
 use skiff::{
     At, Consistency, Event, Events, MachineError, Mark, Node, SnapshotError, SnapshotWriter,
     Snapshots, StateMachine,
@@ -20,7 +18,7 @@ use skiff::{
 };
 use tempfile::TempDir;
 
-use crate::common::{self, NAMES, node_on, soon, start_with_events, until};
+use crate::common::{self, NAMES, TextBlocks, node_on, soon, start_with_events, until};
 
 /// The phase in which a test blocks a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,21 +193,7 @@ async fn stop_meets_snapshot() {
     }
 }
 
-/// Stores numbered blocks of bytes, so that its state grows quickly.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Blocks {
-    blocks: BTreeMap<u64, String>,
-}
-
-impl StateMachine for Blocks {
-    type Command = u64;
-    type Response = usize;
-
-    fn apply(&mut self, number: u64, _: At) -> usize {
-        self.blocks.insert(number, "x".repeat(128 << 10));
-        self.blocks.len()
-    }
-}
+type Blocks = TextBlocks<{ 128 << 10 }>;
 
 async fn blocks(network: &MemoryNetwork, folder: &TempDir, name: &str) -> (Node<Blocks>, Events) {
     let builder = node_on(network, name, Blocks::default())

@@ -17,7 +17,6 @@ use skiff::{
 use skiff_test_support::free_address;
 use tokio::{runtime, sync::watch};
 
-use super::Shared;
 use crate::common::{Counter, NAMES, all_ready, leader, node_on, soon, start, until};
 
 fn is_heartbeat(envelope: &Envelope) -> bool {
@@ -153,7 +152,7 @@ async fn hung_call_isolated() {
     let stores: Vec<_> = (0..3).map(|_| Arc::new(MemoryPersistence::new())).collect();
     let begin = |at: usize| {
         let builder = Node::builder().state_machine(Counter::default()).id(format!("n{at}"));
-        let builder = builder.listen(&addresses[at]).persistence(Shared(Arc::clone(&stores[at])));
+        let builder = builder.listen(&addresses[at]).persistence(Arc::clone(&stores[at]));
         builder.peers(addresses.iter().cloned()).start()
     };
     let mut nodes = Vec::new();

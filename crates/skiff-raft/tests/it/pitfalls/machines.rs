@@ -12,19 +12,18 @@ use skiff::{
     transport::MemoryNetwork,
 };
 
-use super::Shared;
 use crate::common::{NAMES, eventually, node_on, soon, until};
 
 /// Records the index of each command, and blocks while its gate is locked.
 #[derive(Clone, Default)]
-struct Recorder {
+pub(super) struct Recorder {
     gate: Arc<Mutex<()>>,
     seen: Arc<Mutex<Vec<u64>>>,
     mark: Option<Mark>,
 }
 
 impl Recorder {
-    fn shut(&self) -> MutexGuard<'_, ()> {
+    pub(super) fn shut(&self) -> MutexGuard<'_, ()> {
         self.gate.lock().unwrap()
     }
 
@@ -168,11 +167,11 @@ async fn old_engine_new_directory() {
 
     let store = Arc::new(MemoryPersistence::new());
     let node = Node::builder().state_machine(Recorder::default()).id("a").bootstrap();
-    let node = node.persistence(Shared(Arc::clone(&store))).start().await.unwrap();
+    let node = node.persistence(Arc::clone(&store)).start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
     let other = node.status().await.instance.unwrap();
     node.stop().await.unwrap();
-    let again = Node::builder().state_machine(old()).id("a").persistence(Shared(store));
+    let again = Node::builder().state_machine(old()).id("a").persistence(store);
     let error = again.start().await.unwrap_err().to_string();
     assert!(error.contains(&instance.to_string()) && error.contains(&other[..8]), "{error}");
 }
