@@ -325,14 +325,13 @@ async fn wait_for_free_space(
 }
 
 /// Whether the state machine failed on a full disk. Log failures are excluded: they are final and
-/// must be reported. A `MachineError` holds only text, so this looks for the operating system's own
-/// description of the error, which no wording of an engine changes.
+/// must be reported.
 fn is_engine_full(failure: &Failure) -> bool {
     use ReplicaError::{Machine, MachineState};
     match (failure.error.downcast_ref(), failure.error.downcast_ref()) {
         (Some(StartError::Machine { reason }), _)
         | (_, Some(NodeError::Fatal(Machine { reason, .. } | MachineState { reason, .. }))) => {
-            reason.contains(&platform::disk_full().to_string())
+            engine::reports_full_disk(reason)
         }
         _ => false,
     }
