@@ -2,6 +2,9 @@
 
 use skiff::{NodeStanding, Role, Snapshots, Status};
 
+/// The library names the other state machine's codec, but does not know the flag that selects it.
+const ETCD_HINT: &str = "set --etcd on all nodes or on none";
+
 /// The state that was last reported.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeTracker {
@@ -37,12 +40,7 @@ impl ChangeTracker {
     fn diff_waiting(&mut self, status: &Status, lines: &mut Vec<String>) {
         if status.waiting_for != self.waiting_for {
             let new = status.waiting_for.iter().filter(|reason| !self.waiting_for.contains(reason));
-            // The library names the other state machine's codec, but does not know the flag that
-            // selects it.
-            lines.extend(new.map(|reason| match reason.contains(skiff_etcd::Store::CODEC) {
-                true => format!("waiting: {reason}; set --etcd on all nodes or on none"),
-                false => format!("waiting: {reason}"),
-            }));
+            lines.extend(new.map(|reason| describe_waiting(reason)));
             self.waiting_for.clone_from(&status.waiting_for);
         }
     }
@@ -88,8 +86,24 @@ impl ChangeTracker {
     }
 }
 
+/// The line for one item of `Status::waiting_for`.
+fn describe_waiting(reason: &str) -> String {
+    // The status holds only text. The library may reword a mismatch of codecs as long as it names
+    // both, which a test checks with real nodes.
+    if reason.contains(skiff_etcd::Store::CODEC) {
+        format!("waiting: {reason}; {ETCD_HINT}")
+    } else {
+        format!("waiting: {reason}")
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use skiff::{Node, transport::MemoryNetwork};
+    use skiff_kv::Kv;
+
     use super::*;
 
     /// The default status with these JSON fields replaced.
@@ -99,6 +113,35 @@ mod tests {
             value[name] = changed.clone();
         }
         serde_json::from_value(value).unwrap()
+    }
+
+    /// Starts two nodes of a new cluster, and waits until the second one reports the hint. The
+    /// first node has the lower name, so it bootstraps the cluster and sends its state.
+    async fn expect_etcd_hint(first: impl Snapshots, second: impl Snapshots) {
+        const NAMES: [&str; 2] = ["a", "b"];
+        let network = MemoryNetwork::new();
+        let builder = Node::builder().state_machine(first).id("a");
+        let first = builder.transport(network.transport()).peers(NAMES).start().await.unwrap();
+        let builder = Node::builder().state_machine(second).id("b");
+        let second = builder.transport(network.transport()).peers(NAMES).start().await.unwrap();
+
+        let mut tracker = ChangeTracker::default();
+        let mut lines = Vec::new();
+        let mut watch = second.watch();
+        let hinted = watch.wait_for(|status| {
+            lines.extend(tracker.update(status));
+            lines.iter().any(|line| line.ends_with(ETCD_HINT))
+        });
+        let hinted = tokio::time::timeout(Duration::from_secs(30), hinted).await;
+        assert!(matches!(hinted, Ok(Some(_))), "{lines:?}");
+        second.stop().await.unwrap();
+        first.stop().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_node_that_differs_in_the_etcd_flag_gets_a_hint() {
+        expect_etcd_hint(Kv::new(), skiff_etcd::Store::new()).await;
+        expect_etcd_hint(skiff_etcd::Store::new(), Kv::new()).await;
     }
 
     #[test]
