@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum, ValueHint};
-use skiff::{Address, Tls, tls::Role};
+use skiff::{Address, AddressError, Tls, tls::Role};
 use skiff_etcd::{Config, ConfigError, Retention, SnapshotFormat};
 
 use crate::{
@@ -147,9 +147,17 @@ fn parse_listen(text: &str) -> Result<Address, String> {
             "give the address without a scheme, as in {}; TLS is on with --tls or --cert-file",
             address.trim_end_matches('/').escape_debug()
         )),
-        // The general error suggests the port of `--listen`.
-        _ => Address::listen(text).map_err(|error| error.to_string().replace(":7001", ":2379")),
+        _ => Address::listen(text).map_err(with_etcd_port),
     }
+}
+
+/// The error's message, with etcd's port in its example instead of the port of `--listen`.
+///
+/// `AddressError` has no field for the example. A test checks that the replacement still applies.
+fn with_etcd_port(mut error: AddressError) -> String {
+    // Only the reason is changed, because the address must appear as the user gave it.
+    error.reason = error.reason.replace(":7001", ":2379");
+    error.to_string()
 }
 
 impl EtcdArgs {
@@ -226,5 +234,24 @@ impl From<ConfigError> for Failure {
             }
             error => Self::usage(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_example_of_an_address_has_the_etcd_port() {
+        for text in ["", "80", "host", ":80", "[host]:80", "::1:80"] {
+            let message = parse_listen(text).unwrap_err();
+            assert!(message.contains(":2379") && !message.contains("7001"), "{message}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_address_is_quoted_as_given() {
+        let message = parse_listen("[host]:7001").unwrap_err();
+        assert!(message.contains("[host]:7001"), "{message}");
     }
 }
