@@ -1,50 +1,84 @@
 //! The conditions that the nodes report themselves.
+//!
+//! A condition is omitted if this program derives the same code from the node's status, because
+//! another check then describes the problem. Those checks also work for releases without
+//! conditions, and choose their remedies by the rest of the cluster. Any other condition becomes a
+//! finding with the code `condition`. [`rules`] lists the exceptions.
 
 use std::collections::BTreeMap;
 
-use skiff::{Condition, Impact, Problem, UnreadyCause};
+use skiff::{Condition, Impact, Problem};
 
 use super::{Finding, Survey, remedy::Command};
 use crate::output::text::names;
 
-/// The codes of the server's conditions, and their commands.
-fn commands() -> [(&'static str, Command); 17] {
+/// What becomes of a condition, whether or not this program derives it too.
+enum Rule {
+    /// A finding with the condition's code and this command.
+    Specific(Command),
+    /// A finding with the code `condition`, although the problem can be derived: no other check
+    /// describes it.
+    Generic,
+    /// No finding.
+    Omit,
+}
+
+/// The rule for each code that needs one.
+fn rules() -> Vec<(&'static str, Rule)> {
     use Command::{ServerOnly, WithoutGroup};
-    [
-        ("ca-revoked", "skiff cert show TLS_DIR".into()),
-        ("data-unsaved", WithoutGroup("skiff backup FILE")),
-        ("disk-hung", "dmesg --level=err,warn".into()),
-        ("engine-files-displaced", "systemctl restart skiff".into()),
-        ("etcd-alarm-corrupt", "etcdctl alarm disarm".into()),
-        ("etcd-alarm-nospace", "etcdctl alarm disarm".into()),
-        ("etcd-ca-expiring", "cp NEW_FILE TRUSTED_CA_FILE".into()),
-        ("etcd-ca-revoked", "cp NEW_FILE TRUSTED_CA_FILE".into()),
-        ("etcd-certificate-expired", "cp NEW_FILE CERT_FILE".into()),
-        ("etcd-certificate-expiring", "cp NEW_FILE CERT_FILE".into()),
-        ("etcd-peer-port-open", "skiff cert init --help".into()),
-        ("etcd-quota-low", "etcdctl compact REVISION".into()),
-        ("etcd-quota-reached", "etcdctl compact REVISION".into()),
-        ("etcd-tls-reload-failed", ServerOnly("skiff serve --config FILE --check-config".into())),
-        ("memory-low", "systemctl set-property skiff MemoryMax=SIZE".into()),
-        ("quota-low", ServerOnly("skiff delete KEY".into())),
-        ("quota-reached", ServerOnly("skiff delete KEY".into())),
+    use Rule::{Generic, Omit, Specific};
+    vec![
+        ("ca-revoked", Specific("skiff cert show TLS_DIR".into())),
+        ("data-unsaved", Specific(WithoutGroup("skiff backup FILE"))),
+        ("disk-hung", Specific("dmesg --level=err,warn".into())),
+        ("engine-files-displaced", Specific("systemctl restart skiff".into())),
+        ("etcd-alarm-corrupt", Specific("etcdctl alarm disarm".into())),
+        ("etcd-alarm-nospace", Specific("etcdctl alarm disarm".into())),
+        ("etcd-ca-expiring", Specific("cp NEW_FILE TRUSTED_CA_FILE".into())),
+        ("etcd-ca-revoked", Specific("cp NEW_FILE TRUSTED_CA_FILE".into())),
+        ("etcd-certificate-expired", Specific("cp NEW_FILE CERT_FILE".into())),
+        ("etcd-certificate-expiring", Specific("cp NEW_FILE CERT_FILE".into())),
+        ("etcd-peer-port-open", Specific("skiff cert init --help".into())),
+        ("etcd-quota-low", Specific("etcdctl compact REVISION".into())),
+        ("etcd-quota-reached", Specific("etcdctl compact REVISION".into())),
+        (
+            "etcd-tls-reload-failed",
+            Specific(ServerOnly("skiff serve --config FILE --check-config".into())),
+        ),
+        ("feed-hold-copying", Generic),
+        ("feed-hold-lagging", Generic),
+        ("feed-hold-lost", Generic),
+        ("memory-low", Specific("systemctl set-property skiff MemoryMax=SIZE".into())),
+        ("quota-low", Specific(ServerOnly("skiff delete KEY".into()))),
+        ("quota-reached", Specific(ServerOnly("skiff delete KEY".into()))),
+        // These depend on the node's clock. The check of certificates uses this program's clock,
+        // and so may derive other codes from the same status.
+        ("ca-expired", Omit),
+        ("ca-expiring", Omit),
+        ("certificate-expired", Omit),
+        ("certificate-expiring", Omit),
     ]
 }
 
-/// Conditions that depend on the node's clock. The check of certificates uses this program's clock,
-/// and so may derive other codes from the same status.
-const EXPIRIES: [&str; 4] =
-    ["ca-expired", "ca-expiring", "certificate-expired", "certificate-expiring"];
+/// The rule for a code, with the code as the `'static` string that a finding needs.
+fn rule(code: &str) -> Option<(&'static str, Rule)> {
+    rules().into_iter().find(|(known, _)| *known == code)
+}
 
 /// The conditions without a check of their own, each with the nodes that report it.
 pub(crate) fn reported(survey: &Survey) -> Vec<(&Condition, Vec<&String>)> {
     let mut found = BTreeMap::<_, (_, Vec<_>)>::new();
     for status in survey.statuses() {
-        let problems = survey.problems(status).into_iter().filter(has_own_check);
-        let checked: Vec<_> = problems.filter_map(Problem::condition).map(|it| it.code).collect();
-        let is_data_missing = checked.iter().any(|code| code == "data-missing");
+        let problems = survey.problems(status).into_iter();
+        let derived: Vec<_> = problems.filter_map(Problem::condition).map(|it| it.code).collect();
+        let is_data_missing = derived.iter().any(|code| code == "data-missing");
         for one in &status.conditions {
-            if checked.contains(&one.code) || EXPIRIES.contains(&one.code.as_str()) {
+            let is_omitted = match rule(&one.code) {
+                Some((_, Rule::Specific(_) | Rule::Generic)) => false,
+                Some((_, Rule::Omit)) => true,
+                None => derived.contains(&one.code),
+            };
+            if is_omitted {
                 continue;
             }
             // The missing data is the cause. Its finding is as severe, and has the same command.
@@ -59,26 +93,12 @@ pub(crate) fn reported(survey: &Survey) -> Vec<(&Condition, Vec<&String>)> {
     found.into_values().collect()
 }
 
-/// Whether another check describes this problem. Those also work for releases without conditions,
-/// and choose their remedies by the rest of the cluster.
-const fn has_own_check(problem: &Problem<'_>) -> bool {
-    !matches!(
-        problem,
-        Problem::Unready { cause: UnreadyCause::DiskHung, .. }
-            | Problem::QuotaLow { .. }
-            | Problem::QuotaReached { .. }
-            | Problem::HoldCopying(_)
-            | Problem::HoldLost(_)
-            | Problem::HoldLagging(_)
-            | Problem::CaRevoked(_)
-    )
-}
-
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let finding = |(condition, nodes): (&Condition, Vec<&String>)| {
-        let known = commands().into_iter().find(|(code, _)| *code == condition.code);
-        let show_status = || format!("skiff status {}", survey.flags).into();
-        let (code, command) = known.unwrap_or_else(|| ("condition", show_status()));
+        let (code, command) = match rule(&condition.code) {
+            Some((code, Rule::Specific(command))) => (code, command),
+            _ => ("condition", format!("skiff status {}", survey.flags).into()),
+        };
         let node = nodes.first().filter(|_| nodes.len() == 1).map(|name| (*name).clone());
         let problem = format!("{} (on {})", condition.problem, names(nodes));
         let finding = Finding::warning(code, problem, survey.remedy(&condition.remedy, command));

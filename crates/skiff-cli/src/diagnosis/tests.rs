@@ -188,6 +188,26 @@ fn a_condition_is_not_repeated_beside_its_own_check() {
 }
 
 #[test]
+fn a_derived_condition_without_its_own_check_is_reported() {
+    let hold = skiff::FeedHoldStatus::default();
+    let problems = [
+        skiff::Problem::HoldCopying(&hold),
+        skiff::Problem::HoldLagging(&hold),
+        skiff::Problem::HoldLost(&hold),
+    ];
+    let conditions = problems.map(|problem| problem.condition().unwrap());
+    let found = codes(|all| {
+        all[2]["feed_holds"] = json!([
+            { "copying": true },
+            { "available": true, "bytes": 9, "limit_bytes": 10 },
+            { "available": false },
+        ]);
+        all[2]["conditions"] = json!(conditions);
+    });
+    assert_eq!(found, ["condition"; 3]);
+}
+
+#[test]
 fn no_transfer_is_suggested_that_a_priority_would_undo() {
     let command = |priority: u32| {
         let found = findings(|all| {
