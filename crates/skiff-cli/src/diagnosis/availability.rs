@@ -54,7 +54,7 @@ pub(super) fn absent_members(cluster: &Cluster<'_>, findings: &mut Vec<Finding>)
             ),
             cluster.survey.remedy(
                 "start or reconnect the missing voters. If their data is gone for good, stop the \
-             survivors and see what a recovery would keep",
+                 survivors and see what a recovery would keep",
                 Command::WithoutGroup("skiff recover DATA_DIR --dry-run"),
             ),
         ));
@@ -102,7 +102,7 @@ pub(super) fn consequences(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             "a majority of the voters runs, but has elected no leader, so reads and writes fail",
             cluster.survey.remedy(
                 "look for overloaded hosts and for errors in the logs. If the network is slow, \
-             restart each node with its usual options and longer timeouts",
+                 restart each node with its usual options and longer timeouts",
                 Command::serve("--min-election-timeout-ms 1000 --max-election-timeout-ms 2000"),
             ),
         )),

@@ -27,9 +27,9 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
             ),
             retire_instance(
                 survey,
-                "stop the old instance's nodes, start them on new directories, and add them to the new \
-             instance. To keep the old one instead, see --clear-superseded-mark in `skiff recover \
-             --help`. To save the writes that only an old directory has",
+                "stop the old instance's nodes, start them on new directories, and add them to the \
+                 new instance. To keep the old one instead, see --clear-superseded-mark in `skiff \
+                 recover --help`. To save the writes that only an old directory has",
                 Command::WithoutGroup("skiff backup FILE --data-dir DATA_DIR"),
             ),
         ));
@@ -63,8 +63,8 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
         format!("two instances of the cluster are running, with separate data ({evidence})"),
         retire_instance(
             survey,
-            "stop the nodes of the wrong instance and keep their data directories, which may hold the \
-         only copy of some writes. Start each on a new directory with --wait, then run",
+            "stop the nodes of the wrong instance and keep their data directories, which may hold \
+             the only copy of some writes. Start each on a new directory with --wait, then run",
             format!("skiff member replace NAME NEW_ADDRESS {}", survey.flags),
         ),
     ))

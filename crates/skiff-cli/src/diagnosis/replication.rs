@@ -53,7 +53,7 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             format!("the states of {members} differ at index {index}, and no majority agrees"),
             cluster.survey.remedy(
                 "stop writing, and find the cause. Then back up the member with the correct state, \
-             and restore the cluster from that file",
+                 and restore the cluster from that file",
                 Command::WithoutGroup("skiff backup FILE --data-dir DATA_DIR"),
             ),
         ));

@@ -42,7 +42,7 @@ fn space(cluster: &Cluster<'_>, name: &str, problem: Problem<'_>) -> Option<Find
             format!("`{name}` has lost its files: {reason}"),
             cluster.survey.remedy(
                 "do not restart the node before you have a backup, because its memory may hold the \
-             only copy. Then replace the node, or restore the backup if it is the only one",
+                 only copy. Then replace the node, or restore the backup if it is the only one",
                 cluster.command("backup FILE"),
             ),
         ),
