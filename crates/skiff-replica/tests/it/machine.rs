@@ -6,30 +6,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use skiff_core::{Entry, Membership, NodeId, Payload};
 use skiff_replica::{
-    Applier, Apply, At, Batch, Encoded, Index, InstanceId, KeepsNothing, Limits, LogTime,
-    MachineError, MachineFormat, Malformed, Mark, Opened, Position, Raw, SessionEntry, SessionId,
-    SnapshotWriter, Snapshots, StateMachine, Term, Token,
+    Applier, Apply, At, Batch, Encoded, Index, InstanceId, KeepsNothing, Limits, MachineError,
+    MachineFormat, Malformed, Mark, Opened, Position, Raw, SessionEntry, SessionId, SnapshotWriter,
+    Snapshots, StateMachine, Token,
 };
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Sum {
-    value: i64,
-}
-
-impl StateMachine for Sum {
-    type Command = i64;
-    type Response = i64;
-
-    fn apply(&mut self, by: i64, _: At) -> i64 {
-        assert!(by != 666, "no evil");
-        self.value += by;
-        self.value
-    }
-}
-
-fn entry(index: u64, payload: Payload) -> Entry {
-    Entry { term: Term(1), index: Index(index), time: LogTime(index * 10), payload }
-}
+use crate::fixtures::{Sum, entry, mark};
 
 fn command(index: u64, command: impl Encoded) -> Entry {
     entry(index, Payload::Command(command.encode().expect("it can be encoded")))
@@ -38,11 +20,6 @@ fn command(index: u64, command: impl Encoded) -> Entry {
 fn apply(entries: Vec<Entry>, tokens: &[(u64, u64)]) -> Apply {
     let tokens = tokens.iter().map(|(index, token)| (Index(*index), Token(*token))).collect();
     Apply { entries, tokens }
-}
-
-fn mark(index: u64) -> Mark {
-    let membership = Membership::of([NodeId(5)]);
-    Mark::new(InstanceId(9), NodeId(5), Position::new(1, index), membership)
 }
 
 #[test]

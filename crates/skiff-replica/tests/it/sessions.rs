@@ -1,36 +1,18 @@
 //! Sessions: a command is executed once, however often, wherever and in whatever order it is sent.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use skiff_core::{Entry, Membership, NodeId, Payload};
+use skiff_core::{Entry, Payload};
 use skiff_replica::{
-    Applier, Apply, At, Batch, Call, Encoded, Event, Index, InstanceId, Limits, LogTime,
-    MachineError, Mark, Opened, Position, Refused, SessionAsk, SessionEntry, SessionId, Snapshots,
-    StateMachine, Term, Token,
+    Applier, Apply, At, Batch, Call, Encoded, Event, Index, Limits, MachineError, Mark, Opened,
+    Refused, SessionAsk, SessionEntry, SessionId, Snapshots, StateMachine, Token,
 };
 
-use crate::world::{self, Answer, CallId, PATIENCE, SECOND, Spec, World, followers};
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Sum {
-    value: i64,
-}
-
-impl StateMachine for Sum {
-    type Command = i64;
-    type Response = i64;
-
-    fn apply(&mut self, by: i64, _: At) -> i64 {
-        self.value += by;
-        self.value
-    }
-}
+use crate::{
+    fixtures::{Sum, entry, mark},
+    world::{self, Answer, CallId, PATIENCE, SECOND, Spec, World, followers},
+};
 
 const LIMITS: Limits = Limits { sessions: 10, bytes: 1000 };
-
-fn entry(index: u64, payload: Payload) -> Entry {
-    Entry { term: Term(1), index: Index(index), time: LogTime(index * 10), payload }
-}
 
 fn begin(index: u64) -> Entry {
     let begin = SessionEntry::Begin { timeout: 1_000_000, limits: LIMITS };
@@ -61,11 +43,6 @@ where
     let done = applier.apply(&Apply { entries, tokens }, &mut Vec::new());
     assert_eq!(done, Ok(last));
     applier.take_answers().into_iter().map(|answer| answer.result).collect()
-}
-
-fn mark(index: u64) -> Mark {
-    let membership = Membership::of([NodeId(5)]);
-    Mark::new(InstanceId(9), NodeId(5), Position::new(1, index), membership)
 }
 
 #[test]
