@@ -64,7 +64,7 @@ pub use self::extract::Inspection;
 pub(crate) use self::reserve::{create_reserve_file, is_reserve};
 use self::{
     layout::Layout,
-    queue::Queue,
+    queue::{PendingChanges, Queue},
     reading::Logs,
     record::{Phase, Record, State},
     store::GroupPersistence,
@@ -186,7 +186,7 @@ impl Journal {
             host,
             layout,
             logs: Arc::clone(&writer.logs),
-            queue: Queue::default(),
+            queue: Queue::new(PendingChanges::default()),
             claims: Mutex::default(),
             health: Mutex::default(),
         });
@@ -266,7 +266,7 @@ impl Journal {
     #[doc(hidden)]
     #[must_use]
     pub fn blocked_for(&self) -> Duration {
-        self.shared.queue.lock().busy_for()
+        self.shared.queue.busy_for()
     }
 
     /// Deletes a group's log and directory, also on a full volume. Blocks.
@@ -412,11 +412,8 @@ impl Thread {
 
 impl Drop for Thread {
     fn drop(&mut self) {
-        self.shared.queue.close();
-        let Some(handle) = self.handle.take() else { return };
-        // A callback may drop the journal on its own thread, which cannot wait for itself.
-        if handle.thread().id() != thread::current().id() {
-            let _caught = handle.join();
+        if let Some(handle) = self.handle.take() {
+            self.shared.queue.close(handle);
         }
     }
 }

@@ -6,8 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     mem,
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Condvar, Mutex, MutexGuard, PoisonError, mpsc},
+    sync::{MutexGuard, mpsc},
     thread,
     time::{Duration, Instant},
 };
@@ -15,11 +14,13 @@ use std::{
 use skiff_storage::{Done, StoreError};
 
 use super::{
-    lock,
     reclaim::Reclaimer,
     writer::{Change, Writer},
 };
-use crate::disk::files::FileDisk;
+use crate::{
+    disk::files::FileDisk,
+    write::queue::{Pending, Waiting, WriterQueue, fail_all},
+};
 
 /// A round takes no further change beyond this size, so that it usually is one batch.
 const ROUND_BYTES: usize = 768 << 10;
@@ -50,63 +51,56 @@ struct Round {
     bytes: usize,
 }
 
-#[derive(Default)]
-pub(super) struct Queue {
-    waiting: Mutex<Waiting>,
-    wake: Condvar,
-}
+pub(super) type Queue = WriterQueue<PendingChanges>;
 
+/// The changes that wait for the journal's thread.
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(super) struct PendingChanges {
     changes: VecDeque<Queued>,
     /// How often the changes of all groups were revoked, and how often those of a single group.
     revocations: u64,
     group_revocations: BTreeMap<u64, u64>,
-    /// The failure that has ended the journal.
-    failure: Option<StoreError>,
-    is_closing: bool,
-    /// Whether the thread waits for a change. Only then does a new one need to wake it.
-    is_idle: bool,
     /// When the thread began its present work; `None` while it waits for a change.
     busy_since: Option<Instant>,
 }
 
-impl Waiting {
+impl PendingChanges {
     /// How often a group's queued changes were revoked, because they may depend on a failed one.
     pub(super) fn revocations(&self, group: u64) -> u64 {
         self.revocations + self.group_revocations.get(&group).unwrap_or(&0)
     }
+}
 
-    /// For how long the thread has been in one round and its upkeep.
-    pub(super) fn busy_for(&self) -> Duration {
-        self.busy_since.map_or(Duration::ZERO, |since| since.elapsed())
+impl Pending for PendingChanges {
+    fn is_empty(&self) -> bool {
+        self.changes.is_empty()
     }
 
-    /// Fails if the journal has ended.
-    pub(super) fn check(&self) -> Result<(), StoreError> {
-        match &self.failure {
-            Some(error) => Err(error.clone()),
-            None => Ok(()),
-        }
+    fn revoke(&mut self) -> Vec<Done> {
+        self.revocations += 1;
+        self.changes.drain(..).map(|queued| queued.done).collect()
     }
 }
 
 impl Queue {
-    pub(super) fn lock(&self) -> MutexGuard<'_, Waiting> {
-        lock(&self.waiting)
+    /// For how long the thread has been in one round and its upkeep.
+    pub(super) fn busy_for(&self) -> Duration {
+        let waiting = self.lock();
+        // A failed journal has no thread, and must not count as hung.
+        if waiting.check().is_err() {
+            return Duration::ZERO;
+        }
+        waiting.pending.busy_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     pub(super) fn push(
         &self,
-        mut waiting: MutexGuard<'_, Waiting>,
+        mut waiting: MutexGuard<'_, Waiting<PendingChanges>>,
         queued: Queued,
     ) -> Result<(), StoreError> {
         waiting.check()?;
-        waiting.changes.push_back(queued);
-        if mem::take(&mut waiting.is_idle) {
-            drop(waiting);
-            self.wake.notify_one();
-        }
+        waiting.pending.changes.push_back(queued);
+        self.unlock_and_wake(waiting);
         Ok(())
     }
 
@@ -118,23 +112,10 @@ impl Queue {
         result.recv().unwrap_or_else(|_| Err(panicked()))
     }
 
-    /// Makes the thread finish the queued changes and end.
-    pub(super) fn close(&self) {
-        self.lock().is_closing = true;
-        self.wake.notify_one();
-    }
-
     /// The body of the journal's thread. After a failure or a panic, every change is refused.
     /// `on_recovery` is called when a shortage of space ends, before a write benefits from that.
     pub(super) fn run(&self, mut writer: Writer<FileDisk>, on_recovery: &dyn Fn()) {
-        let caught = catch_unwind(AssertUnwindSafe(|| self.serve(&mut writer, on_recovery)));
-        if let Err(error) = caught.unwrap_or_else(|_| Err(panicked())) {
-            let mut waiting = self.lock();
-            waiting.failure = Some(error.clone());
-            waiting.busy_since = None;
-            drop(waiting);
-            self.revoke(Vec::new(), &error);
-        }
+        self.supervise(|| self.serve(&mut writer, on_recovery), panicked);
     }
 
     fn serve(
@@ -190,27 +171,21 @@ impl Queue {
     /// Waits up to `delay` for a round's changes. `None` once the queue is closed and empty.
     fn take(&self, delay: Duration) -> Option<Round> {
         let mut waiting = self.lock();
-        waiting.busy_since = None;
-        let waited = self.wake.wait_timeout_while(waiting, delay, |waiting| {
-            waiting.is_idle = waiting.changes.is_empty() && !waiting.is_closing;
-            waiting.is_idle
-        });
-        let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        if waiting.changes.is_empty() && waiting.is_closing {
-            return None;
-        }
-        waiting.busy_since = Some(Instant::now());
+        waiting.pending.busy_since = None;
+        let mut waiting = self.wait(waiting, Some(delay))?;
+        let pending = &mut waiting.pending;
+        pending.busy_since = Some(Instant::now());
         // A record is built from the group's durable state, so a round ends before a group's second
         // change. A node has one write in flight, so that rarely shortens it.
         let mut groups = BTreeSet::new();
         let mut bytes = 0;
-        for queued in &waiting.changes {
+        for queued in &pending.changes {
             if bytes >= ROUND_BYTES || !groups.insert(queued.group) {
                 break;
             }
             bytes += queued.change.size();
         }
-        let changes = waiting.changes.drain(..groups.len()).collect();
+        let changes = pending.changes.drain(..groups.len()).collect();
         Some(Round { changes, bytes })
     }
 
@@ -252,33 +227,28 @@ impl Queue {
     fn revoke_group(&self, group: u64, done: Done, error: &StoreError) {
         let mut failed = vec![done];
         let mut waiting = self.lock();
-        *waiting.group_revocations.entry(group).or_default() += 1;
+        let pending = &mut waiting.pending;
+        *pending.group_revocations.entry(group).or_default() += 1;
         // Rarely true, and rebuilding the queue for each of many refusals would be slow.
-        if waiting.changes.iter().any(|queued| queued.group == group) {
-            for queued in mem::take(&mut waiting.changes) {
+        if pending.changes.iter().any(|queued| queued.group == group) {
+            for queued in mem::take(&mut pending.changes) {
                 if queued.group == group {
                     failed.push(queued.done);
                 } else {
-                    waiting.changes.push_back(queued);
+                    pending.changes.push_back(queued);
                 }
             }
         }
         drop(waiting);
-        for done in failed {
-            done.call(Err(error.clone()));
-        }
+        fail_all(failed, error);
     }
 
     /// Fails these changes and all queued ones, which may follow them in their groups' logs.
     fn revoke(&self, mut failed: Vec<Done>, error: &StoreError) {
         let mut waiting = self.lock();
-        waiting.revocations += 1;
-        failed.extend(waiting.changes.drain(..).map(|queued| queued.done));
-        // A callback may queue its next write.
+        failed.extend(waiting.pending.revoke());
         drop(waiting);
-        for done in failed {
-            done.call(Err(error.clone()));
-        }
+        fail_all(failed, error);
     }
 }
 

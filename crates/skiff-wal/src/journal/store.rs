@@ -138,7 +138,7 @@ impl LogStore for GroupLog {
         let group = self.reader.group;
         // Held until the write is queued, so that no revocation comes between.
         let waiting = queue.lock();
-        let revocations = waiting.revocations(group);
+        let revocations = waiting.pending.revocations(group);
         let before = match self.accepted {
             Some(accepted) if accepted.revocations == revocations => accepted.span,
             _ => self.state().span(),

@@ -8,9 +8,9 @@
 //! that the node can repair it, reload it or quarantine it.
 
 use std::{
-    fmt, mem,
+    mem,
     path::PathBuf,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     thread::{self, JoinHandle},
 };
 
@@ -35,6 +35,7 @@ use crate::{
     write::{
         allocator::Preallocator,
         log::{self, Log, Options},
+        queue::{Pending, WriterQueue, fail_all},
     },
 };
 
@@ -109,7 +110,8 @@ pub(crate) fn options(segment_size: u64) -> Result<Options, StoreError> {
 
 /// The open log. Dropping it completes the accepted writes and appends a close marker.
 struct DiskLog<D: Disk> {
-    queue: Arc<Queue<D>>,
+    directory: Arc<Directory<D>>,
+    queue: Arc<WriterQueue<PendingWrites>>,
     reader: Reader<D>,
     /// The result of opening, until the first `load` takes it. Later calls read the disk again.
     recovered: Option<Recovered>,
@@ -120,39 +122,58 @@ struct DiskLog<D: Disk> {
     segment_size: u64,
 }
 
-/// The writer thread's queue.
-struct Queue<D: Disk> {
-    directory: Arc<Directory<D>>,
-    waiting: Mutex<Waiting>,
-    wake: Condvar,
-}
-
-struct Waiting {
+/// The writes that wait for the writer thread.
+struct PendingWrites {
     writes: Vec<Write>,
     /// One callback for each of `writes`, in the same order.
     done: Vec<Done>,
     /// The log's index range once all accepted writes are durable.
     span: Span,
-    is_closing: bool,
-    /// The writer sleeps, or is about to. Only then does a new write need to wake it.
-    is_idle: bool,
+}
+
+impl PendingWrites {
+    const fn after(span: Span) -> Self {
+        Self { writes: Vec::new(), done: Vec::new(), span }
+    }
+}
+
+impl Pending for PendingWrites {
+    fn is_empty(&self) -> bool {
+        self.writes.is_empty()
+    }
+
+    fn revoke(&mut self) -> Vec<Done> {
+        self.writes.clear();
+        mem::take(&mut self.done)
+    }
 }
 
 impl<D: Disk> DiskLog<D> {
     fn new(log: Log<D>, recovered: Recovered, segment_size: u64) -> Result<Self, StoreError> {
-        let monitor = Some(Monitor::start(Arc::clone(log.directory()))?);
-        let queue = Queue::new(Arc::clone(log.directory()), log.tail().span());
-        let reader = log.reader();
-        let recovered = Some(recovered);
-        let log = Some(Box::new(log));
-        Ok(Self { queue, reader, recovered, log, writer: None, monitor, segment_size })
+        let monitor = Monitor::start(Arc::clone(log.directory()))?;
+        Ok(Self {
+            directory: Arc::clone(log.directory()),
+            queue: Arc::new(WriterQueue::new(PendingWrites::after(log.tail().span()))),
+            reader: log.reader(),
+            recovered: Some(recovered),
+            log: Some(Box::new(log)),
+            writer: None,
+            monitor: Some(monitor),
+            segment_size,
+        })
     }
 
     fn lost(lost: &Lost<D>, segment_size: u64) -> Self {
-        let queue = Queue::new(Arc::clone(lost.directory()), Span::default());
-        let reader = lost.reader();
-        let recovered = Some(lost.recovered());
-        Self { queue, reader, recovered, log: None, writer: None, monitor: None, segment_size }
+        Self {
+            directory: Arc::clone(lost.directory()),
+            queue: Arc::new(WriterQueue::new(PendingWrites::after(Span::default()))),
+            reader: lost.reader(),
+            recovered: Some(lost.recovered()),
+            log: None,
+            writer: None,
+            monitor: None,
+            segment_size,
+        }
     }
 
     /// Returns the log, unless the writer has started or the log is lost.
@@ -168,10 +189,10 @@ impl<D: Disk> DiskLog<D> {
         }
         let lost = || StoreError::Misuse("cannot write to a log that has lost data".to_owned());
         let log = self.log.take().ok_or_else(lost)?;
-        let path = self.queue.directory.disk().path("");
-        let writer = Writer { log: Some(*log), queue: Arc::clone(&self.queue) };
+        let path = self.directory.disk().path("");
+        let queue = Arc::clone(&self.queue);
         let thread = thread::Builder::new().name("skiff-log".to_owned());
-        let thread = thread.spawn(move || writer.run());
+        let thread = thread.spawn(move || write_until_closed(*log, &queue));
         let thread = thread.map_err(|error| StoreError::io("start a thread for", path, error))?;
         self.writer = Some(thread);
         Ok(())
@@ -184,7 +205,8 @@ impl<D: Disk> LogStore for DiskLog<D> {
             return Ok(recovered);
         }
         let recovered = self.idle_log("reloaded")?.reload()?;
-        self.queue.lock().span = Span { base: recovered.base.index, last: recovered.last.index };
+        let span = Span { base: recovered.base.index, last: recovered.last.index };
+        self.queue.lock().pending.span = span;
         Ok(recovered)
     }
 
@@ -197,7 +219,7 @@ impl<D: Disk> LogStore for DiskLog<D> {
     }
 
     fn write(&mut self, write: Write, done: Done) -> Result<Written, StoreError> {
-        self.queue.directory.check()?;
+        self.directory.check()?;
         // Write inline while the log has gaps: it is reloaded once a snapshot covers them.
         let is_in_repair = |log: &&mut Box<Log<D>>| log.has_gaps && write.begin_after.is_none();
         if let Some(log) = self.log.as_mut().filter(is_in_repair) {
@@ -205,14 +227,14 @@ impl<D: Disk> LogStore for DiskLog<D> {
         }
         self.start()?;
         let mut waiting = self.queue.lock();
+        // The writer may have panicked since the directory was checked.
+        waiting.check()?;
+        let pending = &mut waiting.pending;
         // The write must continue the queued writes, which may not be durable yet.
-        waiting.span = log::check(waiting.span, &write)?;
-        waiting.writes.push(write);
-        waiting.done.push(done);
-        if mem::take(&mut waiting.is_idle) {
-            drop(waiting);
-            self.queue.wake.notify_one();
-        }
+        pending.span = log::check(pending.span, &write)?;
+        pending.writes.push(write);
+        pending.done.push(done);
+        self.queue.unlock_and_wake(waiting);
         Ok(Written::Later)
     }
 
@@ -221,19 +243,19 @@ impl<D: Disk> LogStore for DiskLog<D> {
     }
 
     fn feed(&self) -> Arc<dyn FeedStore> {
-        Arc::new(FeedFiles::new(Arc::clone(&self.queue.directory)))
+        Arc::new(FeedFiles::new(Arc::clone(&self.directory)))
     }
 
     fn identify(&mut self, identity: &Identity) -> Result<(), StoreError> {
-        self.queue.directory.identify(identity)
+        self.directory.identify(identity)
     }
 
     fn successor(&self) -> Result<Option<Successor>, StoreError> {
-        successor::read(self.queue.directory.disk())
+        successor::read(self.directory.disk())
     }
 
     fn set_successor(&mut self, successor: Successor) -> Result<(), StoreError> {
-        successor::write(self.queue.directory.disk(), successor)
+        successor::write(self.directory.disk(), successor)
     }
 
     fn begin_anew(&mut self, identity: &Identity) -> Result<Recovered, StoreError> {
@@ -243,7 +265,7 @@ impl<D: Disk> LogStore for DiskLog<D> {
         }
         self.monitor = None;
         self.log = None;
-        let directory = &self.queue.directory;
+        let directory = &self.directory;
         let allocator = Box::new(Preallocator::new(directory.disk().clone())?);
         let options = options(self.segment_size)?;
         let opened = Lost::of(directory).rejoin_with(identity, options, allocator)?;
@@ -259,99 +281,58 @@ impl<D: Disk> Drop for DiskLog<D> {
         if let Some(log) = self.log.take() {
             log.close();
         }
-        self.queue.lock().is_closing = true;
-        self.queue.wake.notify_one();
-        let Some(writer) = self.writer.take() else { return };
-        // A callback may drop this on the writer thread, which then exits without a join.
-        if writer.thread().id() != thread::current().id() {
-            // If the writer panicked, it has already failed the pending writes.
-            let _ = writer.join();
+        if let Some(writer) = self.writer.take() {
+            self.queue.close(writer);
         }
     }
 }
 
-impl<D: Disk> Queue<D> {
-    fn new(directory: Arc<Directory<D>>, span: Span) -> Arc<Self> {
-        let writes = Vec::new();
-        let done = Vec::new();
-        let waiting = Waiting { writes, done, span, is_closing: false, is_idle: false };
-        Arc::new(Self { directory, waiting: Mutex::new(waiting), wake: Condvar::new() })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Takes all queued writes, blocking while there are none. `None` once the store is closed.
-    fn take(&self) -> Option<(Vec<Write>, Vec<Done>)> {
-        let mut waiting = self.lock();
-        while waiting.writes.is_empty() {
-            if waiting.is_closing {
-                return None;
-            }
-            waiting.is_idle = true;
-            waiting = self.wake.wait(waiting).unwrap_or_else(PoisonError::into_inner);
+/// The body of the writer thread.
+fn write_until_closed<D: Disk>(log: Log<D>, queue: &WriterQueue<PendingWrites>) {
+    let directory = Arc::clone(log.directory());
+    // `serve` only borrows the log. Dropping the log waits for its allocator, which must not delay
+    // the report of a panic.
+    let mut log = Some(log);
+    let serve = || {
+        if let Some(log) = &mut log {
+            commit_queued(log, queue);
         }
-        waiting.is_idle = false;
-        Some((mem::take(&mut waiting.writes), mem::take(&mut waiting.done)))
-    }
-
-    /// Cancels all queued writes, since they depend on a failed one, and resets the span to `span`.
-    /// Returns their callbacks.
-    fn revoke(&self, span: Span) -> Vec<Done> {
-        let mut waiting = self.lock();
-        waiting.writes.clear();
-        waiting.span = span;
-        mem::take(&mut waiting.done)
-    }
-}
-
-impl<D: Disk> fmt::Debug for Queue<D> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Queue").field("directory", &self.directory).finish_non_exhaustive()
-    }
-}
-
-/// The writer thread.
-struct Writer<D: Disk> {
-    /// `Some` until the log is closed.
-    log: Option<Log<D>>,
-    queue: Arc<Queue<D>>,
-}
-
-impl<D: Disk> Writer<D> {
-    /// Commits the queued writes until the store closes, and reports each result in order.
-    fn run(mut self) {
-        while let Some((writes, done)) = self.queue.take() {
-            let Some(log) = &mut self.log else { return };
-            let appended = log.append(&writes);
-            drop(writes);
-            let mut done = done.into_iter();
-            // The queue is reset before any callback runs. A callback may cause a retry, which must
-            // be checked against the durable log and must not be cancelled with the writes that
-            // depend on the failed one.
-            let revoked = appended.error.as_ref().map(|_| self.queue.revoke(log.tail().span()));
-            done.by_ref().take(appended.durable).for_each(|done| done.call(Ok(())));
-            if let Some(error) = appended.error {
-                let rest = done.chain(revoked.unwrap_or_default());
-                rest.for_each(|done| done.call(Err(error.clone())));
-            }
-        }
-        if let Some(log) = self.log.take() {
+        if let Some(log) = log.take() {
             log.close();
         }
-    }
+        Ok(())
+    };
+    let on_panic = || {
+        let reason = "the log writer thread panicked".to_owned();
+        directory.poison(&reason);
+        StoreError::Poisoned { reason }
+    };
+    queue.supervise(serve, on_panic);
 }
 
-impl<D: Disk> Drop for Writer<D> {
-    fn drop(&mut self) {
-        if thread::panicking() {
-            // A callback panicked. Fail the queued writes so that their callers do not hang.
-            let reason = "the log writer thread panicked".to_owned();
-            self.queue.directory.poison(&reason);
-            for done in self.queue.revoke(Span::default()) {
-                done.call(Err(StoreError::Poisoned { reason: reason.clone() }));
-            }
+/// Commits the queued writes until the store closes, and reports each result in order.
+fn commit_queued<D: Disk>(log: &mut Log<D>, queue: &WriterQueue<PendingWrites>) {
+    while let Some(mut waiting) = queue.wait(queue.lock(), None) {
+        let writes = mem::take(&mut waiting.pending.writes);
+        let mut callbacks = mem::take(&mut waiting.pending.done);
+        drop(waiting);
+        let appended = log.append(&writes);
+        drop(writes);
+
+        // The queue is reset before any callback runs. A callback may cause a retry, which must be
+        // checked against the durable log and must not be cancelled with the writes that depend on
+        // the failed one.
+        if appended.error.is_some() {
+            let mut waiting = queue.lock();
+            waiting.pending.span = log.tail().span();
+            callbacks.extend(waiting.pending.revoke());
+        }
+        let mut callbacks = callbacks.into_iter();
+        for done in callbacks.by_ref().take(appended.durable) {
+            done.call(Ok(()));
+        }
+        if let Some(error) = appended.error {
+            fail_all(callbacks, &error);
         }
     }
 }
