@@ -22,7 +22,7 @@
 //! | `store` | Presents one group as a `LogStore` |
 //! | `queue` | Collects the changes of all groups, and runs the journal's thread |
 //! | `writer`, `record` | Appends rounds; their encoding |
-//! | `table`, `runs` | The state of each group, and the location of its entries |
+//! | `table`, `extents` | The state of each group, and the location of its entries |
 //! | `reading` | Reads a group's entries |
 //! | `replay` | Rebuilds the table at the start, and finds the groups that corruption affects |
 //! | `reclaim` | Frees segments |
@@ -30,6 +30,7 @@
 //! | `layout` | The directories of the host and of its groups |
 //! | `extract` | Converts between a group and a standalone node's directory |
 
+mod extents;
 mod extract;
 mod layout;
 mod queue;
@@ -38,7 +39,6 @@ mod reclaim;
 mod record;
 mod replay;
 mod reserve;
-mod runs;
 mod space;
 mod store;
 mod table;
@@ -382,7 +382,7 @@ fn stored_groups(table: &Table) -> Vec<StoredGroup> {
     for (&number, group) in &table.groups {
         if group.state.phase != Phase::Deleted {
             let standing = group.state.standing;
-            stored.push(StoredGroup { group: number, standing, log_bytes: group.runs.bytes() });
+            stored.push(StoredGroup { group: number, standing, log_bytes: group.extents.bytes() });
         }
     }
     stored

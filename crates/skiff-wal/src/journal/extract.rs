@@ -244,7 +244,7 @@ pub(super) fn write_log<D: Disk>(
         found.compact_to(snapshot);
     }
     let table = lock(&logs.table);
-    let bytes = table.groups.get(&group).map_or(0, |it| it.runs.bytes());
+    let bytes = table.groups.get(&group).map_or(0, |it| it.extents.bytes());
     let mut identity = table.state(group).identity(host);
     drop(table);
     if !found.holes.is_empty() {

@@ -1,8 +1,8 @@
 //! Reads the logs of groups, concurrently with writes and relocations.
 //!
-//! A reader looks a run up in the table, unlocks the table, and then reads the disk. Meanwhile
-//! reclaiming may move the run and reuse its segment. A failed read therefore counts only if the
-//! table still has the run at that place; otherwise the reader looks it up again.
+//! A reader looks an extent up in the table, unlocks the table, and then reads the disk. Meanwhile
+//! reclaiming may move the extent and reuse its segment. A failed read therefore counts only if the
+//! table still has the extent at that place; otherwise the reader looks it up again.
 
 use std::sync::Mutex;
 
@@ -10,9 +10,9 @@ use skiff_core::{Entry, Index, Payload, Position};
 use skiff_storage::{Gap, Recovered, StoreError};
 
 use super::{
+    extents::{Extent, Part},
     lock,
     record::Record,
-    runs::{Part, Run},
     table::Table,
 };
 use crate::{
@@ -37,40 +37,43 @@ impl<D: Disk> Logs<D> {
         }
     }
 
-    /// `None` if a run has moved or proved corrupt meanwhile.
+    /// `None` if an extent has moved or proved corrupt meanwhile.
     fn try_load(&self, group: u64) -> Result<Option<Recovered>, StoreError> {
         let table = lock(&self.table);
         let state = table.state(group);
-        let parts = table.groups.get(&group).map(|it| it.runs.chain(state.base, state.last));
+        let parts = table.groups.get(&group).map(|it| it.extents.chain(state.base, state.last));
         drop(table);
         let mut file = None;
         let mut log = Recovered::default();
         log.begin_after(state.base);
         for part in parts.into_iter().flatten() {
             let first = log.last.index.next();
-            let run = match part {
-                Part::Run(run) => run,
+            let extent = match part {
+                Part::Extent(extent) => extent,
                 Part::Gap(last) => {
                     let path = self.journal.path();
                     log.open_hole(Gap { first, last, path, offset: 0, reason: LOST.to_owned() });
                     continue;
                 }
             };
-            if run.has_membership || run.last == state.last {
-                let Some(entries) = self.read_run(group, run, &mut file)? else { return Ok(None) };
+            if extent.has_membership || extent.last == state.last {
+                let Some(entries) = self.read_extent(group, extent, &mut file)? else {
+                    return Ok(None);
+                };
                 for entry in &entries {
                     log.append(entry);
                 }
             } else {
-                // The summary needs only the run's term and range, so a placeholder saves the read.
-                let term = run.last.term;
+                // The summary needs only the extent's term and range, so a placeholder saves the
+                // read.
+                let term = extent.last.term;
                 log.append(&Entry {
                     term,
                     index: first,
                     time: log.last_time,
                     payload: Payload::Noop,
                 });
-                log.last = run.last;
+                log.last = extent.last;
             }
         }
         log.hard_state = crate::recovery::replay::raise_term(state.hard_state, &log);
@@ -90,7 +93,7 @@ impl<D: Disk> Logs<D> {
         let mut file = None;
         loop {
             let last = entries.last().map(Entry::position);
-            let Some(run) = self.next_run(group, from, last)? else {
+            let Some(extent) = self.next_extent(group, from, last)? else {
                 // The caller gets the entries before a gap, and the error with its next read.
                 if !entries.is_empty() {
                     return Ok(entries);
@@ -99,7 +102,7 @@ impl<D: Disk> Logs<D> {
                 let reason = LOST.to_owned();
                 return Err(StoreError::Corrupt { path, offset: 0, index: Some(from), reason });
             };
-            for entry in self.read_run(group, run, &mut file)?.into_iter().flatten() {
+            for entry in self.read_extent(group, extent, &mut file)?.into_iter().flatten() {
                 let is_last = entry.index.next() >= to;
                 bytes += entry.size();
                 if bytes <= bytes_max || entries.is_empty() {
@@ -112,56 +115,59 @@ impl<D: Disk> Logs<D> {
         }
     }
 
-    /// The intact run that continues a read from `from`, whose last entry so far is `last`.
-    fn next_run(
+    /// The intact extent that continues a read from `from`, whose last entry so far is `last`.
+    fn next_extent(
         &self,
         group: u64,
         from: Index,
         last: Option<Position>,
-    ) -> Result<Option<Run>, StoreError> {
+    ) -> Result<Option<Extent>, StoreError> {
         let table = lock(&self.table);
         table.state(group).span().check(from)?;
         let after = last.map_or_else(|| from.prev(), |last| last.index);
-        let run = table.groups.get(&group).and_then(|found| found.runs.after(after).next());
-        // The log may have been truncated since the previous run, so the term must match too.
-        let follows = |run: &Run| run.prev.index == after && last.is_none_or(|it| it == run.prev);
-        Ok(run.filter(|run| follows(run) && !run.is_corrupt))
+        let extent = table.groups.get(&group).and_then(|found| found.extents.after(after).next());
+        // The log may have been truncated since the previous extent, so the term must match too.
+        let follows =
+            |extent: &Extent| extent.prev.index == after && last.is_none_or(|it| it == extent.prev);
+        Ok(extent.filter(|extent| follows(extent) && !extent.is_corrupt))
     }
 
-    /// Returns `None` if the run has moved, or is corrupt and now marked as such.
-    pub(super) fn read_run(
+    /// Returns `None` if the extent has moved, or is corrupt and now marked as such.
+    pub(super) fn read_extent(
         &self,
         group: u64,
-        run: Run,
+        extent: Extent,
         file: &mut Option<OpenSegment<D::File>>,
     ) -> Result<Option<Vec<Entry>>, StoreError> {
         let mut read =
-            || self.journal.read_payload(file, run.at.place, run.at.record, run.at.length);
+            || self.journal.read_payload(file, extent.at.place, extent.at.record, extent.at.length);
         // A transient bad read must not discard entries.
         let error = match read().or_else(|_| read()).map(Record::decode) {
             Ok(Some(Record::Group { mut entries, .. })) => {
-                entries.retain(|it| run.prev.index < it.index && it.index <= run.last.index);
+                entries.retain(|it| extent.prev.index < it.index && it.index <= extent.last.index);
                 return Ok(Some(entries));
             }
-            Ok(_) => self.journal.corrupt(run.at.place, run.at.record, "a record is malformed"),
+            Ok(_) => {
+                self.journal.corrupt(extent.at.place, extent.at.record, "a record is malformed")
+            }
             Err(error) => error,
         };
         if error.is_damage() {
-            self.discard(group, run, &error);
+            self.discard(group, extent, &error);
             return Ok(None);
         }
-        if self.has_moved(group, run) { Ok(None) } else { Err(error) }
+        if self.has_moved(group, extent) { Ok(None) } else { Err(error) }
     }
 
-    fn has_moved(&self, group: u64, run: Run) -> bool {
+    fn has_moved(&self, group: u64, extent: Extent) -> bool {
         let table = lock(&self.table);
         let Some(found) = table.groups.get(&group) else { return true };
-        found.runs.after(run.prev.index).all(|now| now.at != run.at)
+        found.extents.after(extent.prev.index).all(|now| now.at != extent.at)
     }
 
-    /// Makes a run's record a gap in the group's log, unless its entries have moved.
-    pub(super) fn discard(&self, group: u64, run: Run, error: &StoreError) {
-        let was_used = lock(&self.table).mark_corrupt(group, run.at.record);
+    /// Makes an extent's record a gap in the group's log, unless its entries have moved.
+    pub(super) fn discard(&self, group: u64, extent: Extent, error: &StoreError) {
+        let was_used = lock(&self.table).mark_corrupt(group, extent.at.record);
         if was_used {
             tracing::error!(
                 group,

@@ -10,9 +10,10 @@
 //!
 //! A crash between two steps loses nothing: a copy only duplicates its original.
 //!
-//! With ample space, a segment is due once the journal exceeds twice its live data, which bounds the
-//! copying. On a filling volume that is too late, so a *pass* then frees every segment in turn. Each
-//! pass needs new garbage: copies have padding too, and no fixed size is certain to be reached.
+//! With ample space, a segment is due once the journal exceeds twice its live data, which bounds
+//! the copying. On a filling volume that is too late, so a *pass* then frees every segment in turn.
+//! Each pass needs new garbage: copies have padding too, and no fixed size is certain to be
+//! reached.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +21,9 @@ use skiff_core::{Entry, Index};
 use skiff_storage::StoreError;
 
 use super::{
+    extents::Extent,
     lock,
     record::{Phase, Record, State},
-    runs::Run,
     table::Table,
     writer::Writer,
 };
@@ -32,7 +33,7 @@ use crate::disk::Disk;
 const SLACK_SEGMENTS: u64 = 4;
 /// The copies of each state that count as live, since summaries repeat it.
 const STATE_COPIES: usize = 8;
-/// Consecutive runs are copied into one record, up to this size.
+/// Consecutive extents are copied into one record, up to this size.
 const MERGED_BYTES: usize = 64 << 10;
 /// A bad sector must not keep its segment, and so all later ones, for good. Its records count as
 /// corrupt once this many steps could sync a round but not read them, which takes five minutes.
@@ -55,13 +56,13 @@ pub(super) struct Reclaimer {
 
 /// Entries in the oldest segment that their group still needs.
 #[derive(Clone, Copy)]
-struct LiveRun {
+struct LiveExtent {
     state: State,
-    run: Run,
+    extent: Extent,
 }
 
 struct Unreadable {
-    live: LiveRun,
+    live: LiveExtent,
     error: StoreError,
 }
 
@@ -109,13 +110,13 @@ impl Reclaimer {
     ) -> Result<(), StoreError> {
         let segment_rest = writer.segment_rest();
         let table = lock(&writer.logs.table);
-        let mut runs = self.live_runs(&table, end, budget);
-        fit_into(&mut runs, segment_rest);
-        let states = if runs.is_empty() { live_states(&table, end, budget) } else { Vec::new() };
+        let mut extents = self.live_extents(&table, end, budget);
+        fit_into(&mut extents, segment_rest);
+        let states = if extents.is_empty() { live_states(&table, end, budget) } else { Vec::new() };
         drop(table);
 
-        if !runs.is_empty() {
-            return self.copy_runs(writer, &runs);
+        if !extents.is_empty() {
+            return self.copy_extents(writer, &extents);
         }
         self.unreadable.clear();
         if !states.is_empty() {
@@ -124,35 +125,35 @@ impl Reclaimer {
         self.free_segment(writer, end)
     }
 
-    /// The next runs in the records up to `end`, until they have `budget` bytes.
-    fn live_runs(&self, table: &Table, end: Index, budget: usize) -> Vec<LiveRun> {
-        let mut runs = Vec::new();
+    /// The next extents in the records up to `end`, until they have `budget` bytes.
+    fn live_extents(&self, table: &Table, end: Index, budget: usize) -> Vec<LiveExtent> {
+        let mut extents = Vec::new();
         let mut bytes = 0;
         for (_, group) in table.groups.range(self.next_group..) {
-            for run in group.runs.after(Index::ZERO) {
-                if run.at.record > end || run.is_corrupt {
+            for extent in group.extents.after(Index::ZERO) {
+                if extent.at.record > end || extent.is_corrupt {
                     continue;
                 }
                 if bytes >= budget {
-                    return runs;
+                    return extents;
                 }
-                bytes += run.at.length;
-                runs.push(LiveRun { state: group.state, run });
+                bytes += extent.at.length;
+                extents.push(LiveExtent { state: group.state, extent });
             }
         }
-        runs
+        extents
     }
 
-    fn copy_runs<D: Disk>(
+    fn copy_extents<D: Disk>(
         &mut self,
         writer: &mut Writer<D>,
-        runs: &[LiveRun],
+        extents: &[LiveExtent],
     ) -> Result<(), StoreError> {
         let mut copies = Copies::default();
         let mut unreadable = Vec::new();
         let mut file = None;
-        for &live in runs {
-            match writer.logs.read_run(live.state.group, live.run, &mut file) {
+        for &live in extents {
+            match writer.logs.read_extent(live.state.group, live.extent, &mut file) {
                 Ok(Some(entries)) => copies.add(live, entries),
                 // The record is corrupt, and now a gap in the group's log.
                 Ok(None) => {}
@@ -165,7 +166,7 @@ impl Reclaimer {
         // Written even without copies: a read error counts only while the disk accepts writes.
         writer.commit(copies.records, None)?;
         self.count_failed_reads(writer, unreadable)?;
-        if let Some(last) = runs.last() {
+        if let Some(last) = extents.last() {
             self.next_group = last.state.group;
         }
         Ok(())
@@ -180,11 +181,11 @@ impl Reclaimer {
         let earlier = std::mem::take(&mut self.unreadable);
         let mut result = Ok(());
         for Unreadable { live, error } in unreadable {
-            let record = live.run.at.record;
+            let record = live.extent.at.record;
             let attempts = earlier.get(&record).unwrap_or(&0) + 1;
             self.unreadable.insert(record, attempts);
             if attempts >= READ_ATTEMPTS {
-                writer.logs.discard(live.state.group, live.run, &error);
+                writer.logs.discard(live.state.group, live.extent, &error);
             } else {
                 result = Err(error);
             }
@@ -209,7 +210,7 @@ impl Reclaimer {
     }
 }
 
-/// The records of one step. Merging small runs saves a state for each, and memory in the table.
+/// The records of one step. Merging small extents saves a state for each, and memory in the table.
 #[derive(Default)]
 struct Copies {
     records: Vec<Record>,
@@ -218,35 +219,35 @@ struct Copies {
 }
 
 impl Copies {
-    fn add(&mut self, LiveRun { state, run }: LiveRun, mut entries: Vec<Entry>) {
-        self.merged_bytes += run.at.length;
+    fn add(&mut self, LiveExtent { state, extent }: LiveExtent, mut entries: Vec<Entry>) {
+        self.merged_bytes += extent.at.length;
         if let Some(Record::Group { state: last_state, entries: last, .. }) =
             self.records.last_mut()
             && *last_state == state
             && self.merged_bytes <= MERGED_BYTES
-            && last.last().map(Entry::position) == Some(run.prev)
+            && last.last().map(Entry::position) == Some(extent.prev)
         {
             last.append(&mut entries);
             return;
         }
-        self.merged_bytes = run.at.length;
-        self.records.push(Record::Group { state, prev: run.prev, entries, is_copy: true });
+        self.merged_bytes = extent.at.length;
+        self.records.push(Record::Group { state, prev: extent.prev, entries, is_copy: true });
     }
 }
 
-/// Keeps the runs that fit into the rest of the current segment, if there are any. A round that did
-/// not fit would leave that rest empty, and the copies would need more segments than they free.
-fn fit_into(runs: &mut Vec<LiveRun>, mut rest: u64) {
+/// Keeps the extents that fit into the rest of the current segment, if there are any. A round that
+/// did not fit would leave that rest empty, and the copies would need more segments than they free.
+fn fit_into(extents: &mut Vec<LiveExtent>, mut rest: u64) {
     let mut fitting = 0;
-    for live in runs.iter() {
+    for live in extents.iter() {
         // A copy has a record's header, and summaries repeat its state.
-        let bytes = (live.run.at.length + 2 * State::BYTES) as u64;
+        let bytes = (live.extent.at.length + 2 * State::BYTES) as u64;
         let Some(left) = rest.checked_sub(bytes) else { break };
         rest = left;
         fitting += 1;
     }
     if fitting > 0 {
-        runs.truncate(fitting);
+        extents.truncate(fitting);
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use skiff_core::{Entry, Index, Payload};
 use skiff_storage::{Recovered, StoreError};
 
-use super::{record::Record, runs::Location, table::Table};
+use super::{extents::Location, record::Record, table::Table};
 use crate::{disk::Disk, format::location::Place, read::reader::Reader};
 
 const READ_BYTES: usize = 4 << 20;

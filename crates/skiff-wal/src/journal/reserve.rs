@@ -55,14 +55,14 @@ pub(super) struct Reserve<D> {
     disk: D,
     segment_size: u64,
     segments: Vec<String>,
-    /// Never reused in a run, since the log may still hold an earlier name.
+    /// Never reused while the journal is open, since the log may still have an earlier name.
     next_number: u64,
     has_ballast: bool,
     missing_start_files: Vec<String>,
 }
 
 impl<D: Disk> Reserve<D> {
-    /// Finds the files of an earlier run, and deletes those that a crash has left incomplete.
+    /// Finds the existing files, and deletes those that a crash has left incomplete.
     pub(super) fn open(disk: D, segment_size: u64) -> Self {
         let mut names = disk.list().unwrap_or_default();
         names.sort_unstable();

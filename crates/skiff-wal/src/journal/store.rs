@@ -52,7 +52,7 @@ pub(super) fn open(claim: Claim, opening: &Opening) -> Result<Store, StoreError>
         let fresh = State::new(group, &opening.fresh());
         shared.edit(group, move |_| fresh)?;
     } else if !claim.is_first {
-        // Peers tell the runs of a replica apart by its boot counter.
+        // Peers detect the restart of a replica by its boot counter.
         shared.edit(group, |state| State { boot: state.boot.saturating_add(1), ..state })?;
     }
     shared.layout.prepare(group)?;
@@ -219,7 +219,7 @@ impl LogReader for GroupReader {
     fn room(&self) -> Option<DiskSpace> {
         let room = lock(&self.shared.health).room.clone()?;
         let free = room.free.saturating_sub(room.own);
-        let log = lock(&self.shared.logs.table).groups.get(&self.group)?.runs.bytes();
+        let log = lock(&self.shared.logs.table).groups.get(&self.group)?.extents.bytes();
         Some(DiskSpace { free, own: 0, step: 0, log, ..room })
     }
 

@@ -6,14 +6,14 @@ use skiff_core::{Index, Payload};
 use skiff_storage::Standing;
 
 use super::{
+    extents::{Extent, Extents, Location},
     record::{Phase, Record, State},
-    runs::{Location, Run, Runs},
 };
 
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) state: State,
-    pub(super) runs: Runs,
+    pub(super) extents: Extents,
     /// The record that the state is taken from.
     record: Index,
 }
@@ -35,7 +35,7 @@ pub(super) struct Table {
     pub(super) segments: VecDeque<Segment>,
     /// The size of the records with entries that a log still has.
     pub(super) live_bytes: u64,
-    /// The groups that may have corrupt runs. The others need not be searched.
+    /// The groups that may have corrupt extents. The others need not be searched.
     corrupt: BTreeSet<u64>,
 }
 
@@ -64,16 +64,16 @@ impl Table {
             _ => self.segments.push_back(Segment { number: at.place.segment, last: at.record }),
         }
         let &Record::Group { state, mut prev, ref entries, is_copy } = record else { return };
-        self.update(state, at.record, |runs| {
+        self.update(state, at.record, |extents| {
             // A write replaces the rest of the log.
             if !is_copy {
-                runs.remove(prev.index, Index(u64::MAX));
+                extents.remove(prev.index, Index(u64::MAX));
             }
             for entries in entries.chunk_by(|one, next| one.term == next.term) {
                 let last = entries[entries.len() - 1].position();
                 let has_membership =
                     entries.iter().any(|it| matches!(it.payload, Payload::Membership(_)));
-                runs.insert(Run { prev, last, at, has_membership, is_corrupt: false });
+                extents.insert(Extent { prev, last, at, has_membership, is_corrupt: false });
                 prev = last;
             }
         });
@@ -84,18 +84,18 @@ impl Table {
         self.update(state, record, |_| {});
     }
 
-    fn update(&mut self, state: State, record: Index, change: impl FnOnce(&mut Runs)) {
+    fn update(&mut self, state: State, record: Index, change: impl FnOnce(&mut Extents)) {
         let group = self.groups.entry(state.group).or_default();
-        self.live_bytes -= group.runs.bytes();
+        self.live_bytes -= group.extents.bytes();
         // The record that deleted or reset the previous replica may be lost, so the ID decides.
         if group.state.node != state.node {
-            group.runs = Runs::default();
+            group.extents = Extents::default();
         }
-        change(&mut group.runs);
+        change(&mut group.extents);
         // The state also reflects the compactions and truncations of lost records.
-        group.runs.remove(Index::ZERO, state.base.index);
-        group.runs.remove(state.last.index, Index(u64::MAX));
-        self.live_bytes += group.runs.bytes();
+        group.extents.remove(Index::ZERO, state.base.index);
+        group.extents.remove(state.last.index, Index(u64::MAX));
+        self.live_bytes += group.extents.bytes();
         self.by_record.remove(&Changed { record: group.record, group: state.group });
         self.by_record.insert(Changed { record, group: state.group });
         group.state = state;
@@ -104,7 +104,7 @@ impl Table {
 
     /// Marks a group's entries in this record as corrupt. Returns whether the group still needs any.
     pub(super) fn mark_corrupt(&mut self, group: u64, record: Index) -> bool {
-        let is_used = self.groups.get_mut(&group).is_some_and(|it| it.runs.mark_corrupt(record));
+        let is_used = self.groups.get_mut(&group).is_some_and(|it| it.extents.mark_corrupt(record));
         if is_used {
             self.corrupt.insert(group);
         }
@@ -114,7 +114,7 @@ impl Table {
     /// The last entry of a group's log that is known to be corrupt.
     pub(super) fn corrupt_through(&self, group: u64) -> Option<Index> {
         self.corrupt.get(&group)?;
-        self.groups.get(&group)?.runs.corrupt_through()
+        self.groups.get(&group)?.extents.corrupt_through()
     }
 
     /// The groups with corrupt entries, and once more each group that has got rid of them.

@@ -44,7 +44,7 @@ impl Replica {
 
 type Model = BTreeMap<u64, Replica>;
 
-struct Run {
+struct Harness {
     rng: fastrand::Rng,
     writer: Writer<SimDisk>,
     reclaimer: Reclaimer,
@@ -53,7 +53,7 @@ struct Run {
     attempted: Model,
 }
 
-impl Run {
+impl Harness {
     fn open(disk: &SimDisk, seed: u64, model: &Model) -> Result<Self, StoreError> {
         Self::with_segments(32 << 10, disk, seed, model)
     }
@@ -213,20 +213,24 @@ fn a_power_cut_at_any_point_keeps_every_acknowledged_write() {
     for seed in seeds(2) {
         for point in 0.. {
             let disk = SimDisk::new();
-            let mut run = Run::open(&disk, seed, &Model::new()).unwrap();
+            let mut harness = Harness::open(&disk, seed, &Model::new()).unwrap();
             disk.halt_after(point);
-            if run.rounds(40).is_ok() {
-                assert!(run.writer.log.tail.base.index > Index::ZERO, "no space was reclaimed");
+            if harness.rounds(40).is_ok() {
+                assert!(harness.writer.log.tail.base.index > Index::ZERO, "no space was reclaimed");
                 break;
             }
             for survival in [0, 1, 2] {
                 let disk = disk.fork();
                 disk.crash(|_| {
-                    if run.rng.u8(..2) < survival { CrashOutcome::Keep } else { CrashOutcome::Drop }
+                    if harness.rng.u8(..2) < survival {
+                        CrashOutcome::Keep
+                    } else {
+                        CrashOutcome::Drop
+                    }
                 });
-                let found = Run::open(&disk, seed, &Model::new()).unwrap().model();
+                let found = Harness::open(&disk, seed, &Model::new()).unwrap().model();
                 for group in 1..=GROUPS {
-                    let allowed = [run.acknowledged.get(&group), run.attempted.get(&group)];
+                    let allowed = [harness.acknowledged.get(&group), harness.attempted.get(&group)];
                     assert!(allowed.contains(&found.get(&group)), "seed {seed}, point {point}");
                 }
             }
@@ -239,26 +243,26 @@ fn a_corrupt_page_loses_no_vote_and_affects_only_its_groups() {
     let mut repairs = 0;
     for seed in seeds(12) {
         let disk = SimDisk::new();
-        let mut run = Run::open(&disk, seed, &Model::new()).unwrap();
-        run.rounds(5 + usize::try_from(seed).unwrap() * 7 % 90).unwrap();
+        let mut harness = Harness::open(&disk, seed, &Model::new()).unwrap();
+        harness.rounds(5 + usize::try_from(seed).unwrap() * 7 % 90).unwrap();
         for page in pages(&disk) {
             let disk = disk.fork();
             corrupt(&disk, &page);
-            let opened = Run::open(&disk, !seed, &run.acknowledged);
+            let opened = Harness::open(&disk, !seed, &harness.acknowledged);
             let mut again = opened.unwrap_or_else(|error| panic!("seed {seed}, {page:?}: {error}"));
             for group in (1..=GROUPS).filter(|group| again.repair(*group)) {
-                let table = lock(&run.writer.logs.table);
-                let is_in_batch = table.groups[&group].runs.after(Index::ZERO).any(|it| {
+                let table = lock(&harness.writer.logs.table);
+                let is_in_batch = table.groups[&group].extents.after(Index::ZERO).any(|it| {
                     crate::format::segment::name(it.at.place.segment) == page.0
                         && it.at.place.offset.abs_diff(page.1 as u64) < 3 * PAGE as u64
                 });
                 assert!(is_in_batch, "seed {seed}, {page:?}: group {group} was not there");
                 repairs += 1;
             }
-            assert_eq!(again.model(), run.acknowledged, "seed {seed}, {page:?}");
+            assert_eq!(again.model(), harness.acknowledged, "seed {seed}, {page:?}");
             again.rounds(page.1 / PAGE * 5).unwrap();
             assert_eq!(
-                Run::open(&disk.fork(), 0, &Model::new()).unwrap().model(),
+                Harness::open(&disk.fork(), 0, &Model::new()).unwrap().model(),
                 again.acknowledged
             );
         }
@@ -271,16 +275,16 @@ fn wider_corruption_is_repaired_or_reported_for_good() {
     let mut lost = 0;
     for seed in seeds(12).flat_map(|seed| 40 * seed..40 * (seed + 1)) {
         let disk = SimDisk::new();
-        let mut run = Run::open(&disk, seed, &Model::new()).unwrap();
-        run.rounds(20 + usize::try_from(seed % 30).unwrap()).unwrap();
+        let mut harness = Harness::open(&disk, seed, &Model::new()).unwrap();
+        harness.rounds(20 + usize::try_from(seed % 30).unwrap()).unwrap();
         let (disk, mut pages) = (disk.fork(), pages(&disk));
-        pages.retain(|_| run.rng.u64(..4) <= seed % 3);
+        pages.retain(|_| harness.rng.u64(..4) <= seed % 3);
         pages.iter().for_each(|page| corrupt(&disk, page));
-        if let Err(error) = Run::open(&disk, 0, &Model::new()) {
+        if let Err(error) = Harness::open(&disk, 0, &Model::new()) {
             assert!(error.is_damage(), "seed {seed}: {error}");
             continue;
         }
-        let mut again = Run::open(&disk, 0, &run.acknowledged).unwrap();
+        let mut again = Harness::open(&disk, 0, &harness.acknowledged).unwrap();
         for group in 1..=GROUPS {
             let state = lock(&again.writer.logs.table).groups.get(&group).map(|it| it.state);
             // The directory of an unknown group shows that it is lost.
@@ -289,7 +293,11 @@ fn wider_corruption_is_repaired_or_reported_for_good() {
                 continue;
             }
             again.repair(group);
-            assert_eq!(again.stored(group).as_ref(), run.acknowledged.get(&group), "seed {seed}");
+            assert_eq!(
+                again.stored(group).as_ref(),
+                harness.acknowledged.get(&group),
+                "seed {seed}"
+            );
         }
     }
     assert!(lost > 0);
@@ -299,17 +307,17 @@ fn wider_corruption_is_repaired_or_reported_for_good() {
 #[test]
 fn a_power_cut_during_the_start_after_corruption_forgets_no_lost_group() {
     let lost_groups = |disk: &SimDisk| -> Result<Vec<u64>, StoreError> {
-        let run = Run::open(disk, 0, &Model::new())?;
-        let table = lock(&run.writer.logs.table);
+        let harness = Harness::open(disk, 0, &Model::new())?;
+        let table = lock(&harness.writer.logs.table);
         Ok((1..=GROUPS).filter(|group| table.state(*group).standing == Standing::Lost).collect())
     };
     let mut checked = 0;
     for seed in 0..120 {
         let disk = SimDisk::new();
-        let mut run = Run::open(&disk, seed, &Model::new()).unwrap();
-        run.rounds(20 + usize::try_from(seed % 30).unwrap()).unwrap();
+        let mut harness = Harness::open(&disk, seed, &Model::new()).unwrap();
+        harness.rounds(20 + usize::try_from(seed % 30).unwrap()).unwrap();
         let disk = disk.fork();
-        for page in pages(&disk).iter().filter(|_| run.rng.bool()) {
+        for page in pages(&disk).iter().filter(|_| harness.rng.bool()) {
             corrupt(&disk, page);
         }
         let expected = lost_groups(&disk.fork()).unwrap_or_default();
@@ -346,17 +354,18 @@ fn reclaiming_retries_an_unreadable_sector_and_then_leaves_a_gap() {
 #[test]
 fn reclaiming_loses_nothing_to_a_brief_read_error() {
     let disk = SimDisk::new();
-    let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
-    run.rounds(20).unwrap();
-    let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
+    let mut harness = Harness::open(&disk, 1, &Model::new()).unwrap();
+    harness.rounds(20).unwrap();
+    let first =
+        lock(&harness.writer.logs.table).groups[&1].extents.after(Index::ZERO).next().unwrap();
     let name = crate::format::segment::name(first.at.place.segment);
     let mut failures = 0;
     disk.break_sector(&name, first.at.place.offset);
     for _ in 0..200 {
-        run.commit(Vec::new()).unwrap();
-        while run
+        harness.commit(Vec::new()).unwrap();
+        while harness
             .reclaimer
-            .step(&mut run.writer, 1 << 20)
+            .step(&mut harness.writer, 1 << 20)
             .inspect_err(|_| failures += 1)
             .unwrap_or(false)
         {}
@@ -365,16 +374,20 @@ fn reclaiming_loses_nothing_to_a_brief_read_error() {
         }
     }
     assert_eq!(failures, 50);
-    assert!(run.writer.log.tail.base.index >= first.at.record, "the segment was kept");
-    assert_eq!(Run::open(&disk.fork(), 0, &Model::new()).unwrap().model(), run.acknowledged);
+    assert!(harness.writer.log.tail.base.index >= first.at.record, "the segment was kept");
+    assert_eq!(
+        Harness::open(&disk.fork(), 0, &Model::new()).unwrap().model(),
+        harness.acknowledged
+    );
 }
 
 #[test]
 fn each_unreadable_record_has_its_own_attempts() {
     let disk = SimDisk::new();
-    let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
-    run.rounds(20).unwrap();
-    let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
+    let mut harness = Harness::open(&disk, 1, &Model::new()).unwrap();
+    harness.rounds(20).unwrap();
+    let first =
+        lock(&harness.writer.logs.table).groups[&1].extents.after(Index::ZERO).next().unwrap();
     let name = crate::format::segment::name(first.at.place.segment);
     let mut failures = 0;
     for offset in (0..disk.content(&name).unwrap().len() as u64).step_by(512) {
@@ -382,22 +395,23 @@ fn each_unreadable_record_has_its_own_attempts() {
     }
     // With this budget, only the first record is tried.
     for _ in 0..500 {
-        run.commit(Vec::new()).unwrap();
-        failures += u32::from(run.reclaimer.step(&mut run.writer, 1).is_err());
+        harness.commit(Vec::new()).unwrap();
+        failures += u32::from(harness.reclaimer.step(&mut harness.writer, 1).is_err());
         if failures == 59 {
             break;
         }
     }
     assert_eq!(failures, 59);
-    assert!(run.reclaimer.step(&mut run.writer, 1 << 20).is_err());
+    assert!(harness.reclaimer.step(&mut harness.writer, 1 << 20).is_err());
 }
 
 /// Corrupts the oldest record of group 1. Returns the failed steps, and the groups that had gaps.
 fn reclaim_after(corrupt: fn(&SimDisk, &str, u64)) -> (u32, Vec<u64>) {
     let disk = SimDisk::new();
-    let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
-    run.rounds(20).unwrap();
-    let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
+    let mut harness = Harness::open(&disk, 1, &Model::new()).unwrap();
+    harness.rounds(20).unwrap();
+    let first =
+        lock(&harness.writer.logs.table).groups[&1].extents.after(Index::ZERO).next().unwrap();
     corrupt(
         &disk,
         &crate::format::segment::name(first.at.place.segment),
@@ -405,18 +419,18 @@ fn reclaim_after(corrupt: fn(&SimDisk, &str, u64)) -> (u32, Vec<u64>) {
     );
     let mut failures = 0;
     for _ in 0..200 {
-        run.commit(Vec::new()).unwrap();
-        while run
+        harness.commit(Vec::new()).unwrap();
+        while harness
             .reclaimer
-            .step(&mut run.writer, 1 << 20)
+            .step(&mut harness.writer, 1 << 20)
             .inspect_err(|_| failures += 1)
             .unwrap_or(false)
         {}
     }
     assert!(pages(&disk).len() * PAGE <= 9 * (32 << 10), "the journal keeps growing");
-    let mut again = Run::open(&disk.fork(), 0, &run.acknowledged).unwrap();
+    let mut again = Harness::open(&disk.fork(), 0, &harness.acknowledged).unwrap();
     let repaired = (1..=GROUPS).filter(|group| again.repair(*group)).collect();
-    assert_eq!(again.model(), run.acknowledged);
+    assert_eq!(again.model(), harness.acknowledged);
     (failures, repaired)
 }
 
@@ -424,14 +438,17 @@ fn reclaim_after(corrupt: fn(&SimDisk, &str, u64)) -> (u32, Vec<u64>) {
 fn a_full_disk_refuses_writes_until_it_has_space() {
     for kibibytes in (36..160).step_by(12) {
         let disk = SimDisk::new();
-        let mut run = Run::open(&disk, kibibytes, &Model::new()).unwrap();
+        let mut harness = Harness::open(&disk, kibibytes, &Model::new()).unwrap();
         disk.limit(Some(kibibytes << 10));
-        assert!(matches!(run.rounds(100), Err(StoreError::Full { .. })));
-        assert_eq!(run.model(), run.acknowledged);
+        assert!(matches!(harness.rounds(100), Err(StoreError::Full { .. })));
+        assert_eq!(harness.model(), harness.acknowledged);
         disk.limit(None);
-        run.attempted = run.acknowledged.clone();
-        run.rounds(40).unwrap();
-        assert_eq!(Run::open(&disk.fork(), 0, &Model::new()).unwrap().model(), run.acknowledged);
+        harness.attempted = harness.acknowledged.clone();
+        harness.rounds(40).unwrap();
+        assert_eq!(
+            Harness::open(&disk.fork(), 0, &Model::new()).unwrap().model(),
+            harness.acknowledged
+        );
     }
 }
 

@@ -13,11 +13,11 @@ use skiff_core::{Entry, HardState, Index, LogTime, Payload, Position, Term, Writ
 use skiff_storage::{Recovered, StoreError};
 
 use super::{
+    extents::Location,
     lock,
     reading::Logs,
     record::{Record, State},
     replay::replay,
-    runs::Location,
     space::Space,
     table::Table,
 };
@@ -85,9 +85,9 @@ fn position_at(index: Index, state: &State, table: &Table) -> Option<Position> {
             return Some(end);
         }
     }
-    let runs = &table.groups.get(&state.group)?.runs;
-    let run = runs.after(index.prev()).next()?;
-    Some(run.within(index.prev(), index)?.last)
+    let extents = &table.groups.get(&state.group)?.extents;
+    let extent = extents.after(index.prev()).next()?;
+    Some(extent.within(index.prev(), index)?.last)
 }
 
 /// The journal indexes of the last two summaries of one level.

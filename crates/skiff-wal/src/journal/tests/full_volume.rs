@@ -3,7 +3,7 @@
 use skiff_core::{Entry, HardState, LogTime, NodeId, Payload, Term, Write};
 use skiff_storage::StoreError;
 
-use super::{GROUPS, Model, Replica, Run};
+use super::{GROUPS, Harness, Model, Replica};
 use crate::{
     disk::{
         Disk, DiskFile,
@@ -28,21 +28,21 @@ fn fill(disk: &SimDisk) {
     disk.limit(Some(used(disk)));
 }
 
-impl Run {
+impl Harness {
     /// Five groups of about three segments each. Those of group 1 are the oldest.
     fn with_logs(disk: &SimDisk) -> Self {
         disk.limit(Some(VOLUME));
-        let mut run = Self::with_segments(SEGMENT, disk, 1, &Model::new()).unwrap();
+        let mut harness = Self::with_segments(SEGMENT, disk, 1, &Model::new()).unwrap();
         for group in 1..=GROUPS {
             let node = NodeId(group.into());
-            run.attempted.insert(group, Replica { node, ..Replica::default() });
+            harness.attempted.insert(group, Replica { node, ..Replica::default() });
             let create = move |_| State { group, node, ..State::default() };
-            run.commit(vec![(group, Change::State(Box::new(create)))]).unwrap();
+            harness.commit(vec![(group, Change::State(Box::new(create)))]).unwrap();
             for _ in 0..21 {
-                run.append(group, command(LARGE)).unwrap();
+                harness.append(group, command(LARGE)).unwrap();
             }
         }
-        run
+        harness
     }
 
     fn append(&mut self, group: u64, payload: Payload) -> Result<(), StoreError> {
@@ -94,81 +94,81 @@ fn command(bytes: usize) -> Payload {
 #[test]
 fn a_short_journal_refuses_large_writes_first_and_noops_never() {
     let disk = SimDisk::new();
-    let mut run = Run::with_logs(&disk);
+    let mut harness = Harness::with_logs(&disk);
     fill(&disk);
-    assert!(matches!(run.append(1, command(LARGE)), Err(StoreError::Full { .. })));
-    run.append(1, command(10)).unwrap();
-    run.exhaust(&disk);
-    run.append(1, Payload::Noop).unwrap();
+    assert!(matches!(harness.append(1, command(LARGE)), Err(StoreError::Full { .. })));
+    harness.append(1, command(10)).unwrap();
+    harness.exhaust(&disk);
+    harness.append(1, Payload::Noop).unwrap();
 
     disk.limit(Some(VOLUME));
-    run.append(1, command(LARGE)).unwrap();
-    assert_eq!(run.model(), run.acknowledged);
+    harness.append(1, command(LARGE)).unwrap();
+    assert_eq!(harness.model(), harness.acknowledged);
 }
 
 #[test]
 fn the_journal_leaves_space_for_snapshots() {
     let disk = SimDisk::new();
-    let mut run = Run::with_logs(&disk);
-    let is_refused = (0..VOLUME / LARGE as u64).any(|_| run.append(1, command(LARGE)).is_err());
+    let mut harness = Harness::with_logs(&disk);
+    let is_refused = (0..VOLUME / LARGE as u64).any(|_| harness.append(1, command(LARGE)).is_err());
     assert!(is_refused);
     assert!(VOLUME - used(&disk) >= SEGMENT / 2, "{}", used(&disk));
 
     // Once another program has taken that space, the journal gives up some of its own.
     fill(&disk);
     let full = used(&disk);
-    run.writer.update_space();
+    harness.writer.update_space();
     assert_eq!(full - used(&disk), SEGMENT / 2);
 }
 
 #[test]
 fn a_deletion_frees_space_although_live_entries_must_move_first() {
     let disk = SimDisk::new();
-    let mut run = Run::with_logs(&disk);
-    run.exhaust(&disk);
+    let mut harness = Harness::with_logs(&disk);
+    harness.exhaust(&disk);
     let before = used(&disk);
     // Too little for the rule that applies with ample space. The first part refills the reserve.
-    run.delete(GROUPS - 1).unwrap();
-    run.delete(GROUPS).unwrap();
-    run.reclaim_while_full(&disk).unwrap();
+    harness.delete(GROUPS - 1).unwrap();
+    harness.delete(GROUPS).unwrap();
+    harness.reclaim_while_full(&disk).unwrap();
     assert!(used(&disk) + 2 * SEGMENT <= before, "{} of {before}", used(&disk));
-    assert_eq!(run.model(), run.acknowledged);
+    assert_eq!(harness.model(), harness.acknowledged);
 }
 
 #[test]
 fn endless_votes_do_not_use_up_the_reserve() {
     let disk = SimDisk::new();
-    let mut run = Run::with_logs(&disk);
-    run.exhaust(&disk);
+    let mut harness = Harness::with_logs(&disk);
+    harness.exhaust(&disk);
     for _ in 0..250 {
-        run.commit(vec![(1, Change::State(Box::new(|state| state)))]).unwrap();
-        run.reclaim_while_full(&disk).unwrap();
+        harness.commit(vec![(1, Change::State(Box::new(|state| state)))]).unwrap();
+        harness.reclaim_while_full(&disk).unwrap();
     }
-    assert_eq!(run.model(), run.acknowledged);
+    assert_eq!(harness.model(), harness.acknowledged);
 }
 
 #[test]
 fn a_power_cut_on_a_full_volume_loses_nothing_and_leaves_it_recoverable() {
     for point in (0..).step_by(23) {
         let disk = SimDisk::new();
-        let mut run = Run::with_logs(&disk);
-        run.exhaust(&disk);
+        let mut harness = Harness::with_logs(&disk);
+        harness.exhaust(&disk);
         let before = used(&disk);
-        run.delete(GROUPS - 1).unwrap();
-        run.delete(GROUPS).unwrap();
+        harness.delete(GROUPS - 1).unwrap();
+        harness.delete(GROUPS).unwrap();
         disk.halt_after(point);
-        match run.reclaim_while_full(&disk) {
+        match harness.reclaim_while_full(&disk) {
             Ok(()) => return assert!(point > 100, "{point}"),
             // Only the power cut may fail a step, or this loop would never end.
             Err(error) => assert!(!matches!(error, StoreError::Full { .. }), "{error}"),
         }
         let disk = disk.fork();
-        disk.crash(|_| if run.rng.bool() { CrashOutcome::Keep } else { CrashOutcome::Drop });
+        disk.crash(|_| if harness.rng.bool() { CrashOutcome::Keep } else { CrashOutcome::Drop });
         // Opening needs a few small files, for which a host deletes its ballast.
         disk.limit(Some(used(&disk) + SEGMENT));
-        let mut again = Run::with_segments(SEGMENT, &disk, 1, &run.acknowledged).unwrap();
+        let mut again = Harness::with_segments(SEGMENT, &disk, 1, &harness.acknowledged).unwrap();
         again.reclaim_while_full(&disk).unwrap();
         assert!(used(&disk) + SEGMENT <= before, "point {point}");
-        assert_eq!(again.model(), run.acknowledged, "point {point}");
+        assert_eq!(again.model(), harness.acknowledged, "point {point}");
     }
 }
