@@ -57,6 +57,10 @@ pub use lineage::Lineage;
 pub use lineage::{heir_of, inherit};
 pub use local::LEAVING_TIMEOUTS;
 #[doc(hidden)]
+pub use log_io::space_policy::{
+    free_outside_log, is_below_snapshot_floor, min_free_after_snapshot,
+};
+#[doc(hidden)]
 pub use machine::Step;
 pub use machine::{
     Answer, Applier, ApplyError, At, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted,

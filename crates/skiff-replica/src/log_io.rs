@@ -3,6 +3,7 @@
 mod lag;
 mod latency;
 mod space;
+pub(crate) mod space_policy;
 
 use std::collections::{BTreeMap, BTreeSet};
 

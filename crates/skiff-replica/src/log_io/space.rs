@@ -25,8 +25,7 @@
 //! the disk, so with one, each byte of log counts three times, and the watermark rises to hold the
 //! data that the state machine has yet to write.
 //!
-//! In a measurement (`DiskSpace`), `step` is the size of a segment, and `own` is the part of `free` that
-//! is preallocated for the log.
+//! [`space_policy`] has the thresholds and their arithmetic. This module keeps the state.
 //!
 //! # An example
 //!
@@ -44,19 +43,13 @@ use std::fmt;
 use skiff_core::Entry;
 use skiff_storage::DiskSpace;
 
+use super::space_policy::{self, Budget, MACHINE_AMPLIFICATION, PAGE};
 use crate::event::Event;
 
-/// The watermark is at most this fraction of the volume, so that a small disk stays usable.
-const WATERMARK_DIVISOR: u64 = 20;
-/// A store that grows by segments of at least `SEGMENT_MIN` bytes is assumed to write whole pages.
-const PAGE: u64 = 4096;
+/// A store that grows by segments of at least this size is assumed to write whole pages.
 const SEGMENT_MIN: u64 = 1 << 20;
 /// The share of padding is averaged over about this much of the log.
 const RECENT_BYTES: u64 = 64 << 20;
-/// Commands that free space leave this fraction of the reserve for elections.
-const LAST_RESERVE_DIVISOR: u64 = 8;
-/// A durable state machine is assumed to store this many bytes per byte of command.
-const MACHINE_AMPLIFICATION: u64 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Space {
@@ -95,26 +88,6 @@ struct RecentWrites {
     disk_bytes: u64,
 }
 
-/// The bytes that the log could use at the last measurement, including the reserve.
-#[derive(Clone, Copy, Debug)]
-struct Budget {
-    usable: u64,
-    reserve: u64,
-}
-
-impl Budget {
-    /// The log grows by whole segments, so it cannot use a remainder smaller than one.
-    fn of(room: &DiskSpace, watermark: u64) -> Self {
-        let remainder = room.free.saturating_sub(room.own).checked_rem(room.step);
-        match remainder.filter(|_| room.own > 0) {
-            Some(remainder) => {
-                Self { usable: room.free - remainder, reserve: watermark.min(room.step / 2) }
-            }
-            None => Self { usable: room.free, reserve: watermark },
-        }
-    }
-}
-
 impl Space {
     /// Why all commands are refused, if they are.
     pub(crate) fn why_full(&self) -> Option<&str> {
@@ -127,57 +100,48 @@ impl Space {
     }
 
     /// Why a command of this size is refused. Counts the log written since the last measurement,
-    /// because a second of writes can exceed the reserve. A command may reach into the first half
-    /// of the reserve, so that the next measurement reports the disk as full.
+    /// because a second of writes can exceed the reserve.
     pub(crate) fn refuses(&self, size: usize) -> Option<String> {
         if let Some(reason) = self.why_full() {
             return Some(reason.to_owned());
         }
         let (budget, room) = self.budget.zip(self.room.as_ref())?;
         let left = self.left(budget);
-        (left.saturating_add(PAGE) < budget.reserve || left < size as u64 + budget.reserve / 2)
-            .then(|| {
-                format!(
-                    "no space left for the log in {}: {} are usable, of which {} are reserved; \
-                 delete data or enlarge the volume",
-                    room.path.display(),
-                    Bytes(left),
-                    Bytes(budget.reserve)
-                )
-            })
+        if left.fits_command(size as u64) {
+            return None;
+        }
+        Some(format!(
+            "no space left for the log in {}: {} are usable, of which {} are reserved; \
+             delete data or enlarge the volume",
+            room.path.display(),
+            Bytes(left.usable),
+            Bytes(left.reserve)
+        ))
     }
 
     /// Whether entries of this size leave the reserve untouched, so that none would be refused.
     pub(crate) fn holds_run(&self, size: usize) -> bool {
-        let holds = |budget| self.left(budget) >= self.copies() * size as u64 + budget.reserve;
-        self.why_full().is_none() && self.budget.is_none_or(holds)
+        let fits = |budget| self.left(budget).fits_above_reserve(self.copies() * size as u64);
+        self.why_full().is_none() && self.budget.is_none_or(fits)
     }
 
     /// Whether the reserve has space for a command of this size.
     pub(crate) fn reserve_holds(&self, size: usize) -> bool {
-        let holds =
-            |budget| self.left(budget) >= size as u64 + budget.reserve / LAST_RESERVE_DIVISOR;
         // The state machine must still be able to write what it has cached.
-        let uncached = |budget: Budget| Budget {
-            usable: budget.usable.saturating_sub(self.machine_cache.unwrap_or(0)),
-            ..budget
-        };
-        !self.is_unwritable() && self.budget.map(uncached).is_some_and(holds)
+        let cache = self.machine_cache.unwrap_or(0);
+        let fits = |budget| self.left(budget).after(cache).fits_in_reserve(size as u64);
+        !self.is_unwritable() && self.budget.is_some_and(fits)
     }
 
     /// Whether a snapshot file of this size would leave the log its next segment and its reserve.
     pub(crate) fn holds_snapshot(&self, size: u64) -> bool {
-        let holds = |room: &DiskSpace| {
-            room.free.saturating_sub(room.own) >= size.saturating_add(2 * room.step)
-        };
-        self.why_full().is_none() && self.room.as_ref().is_none_or(holds)
+        let fits = |room: &DiskSpace| space_policy::fits_snapshot(room, size);
+        self.why_full().is_none() && self.room.as_ref().is_none_or(fits)
     }
 
     /// The space that the log has or could have.
     pub(crate) fn available(&self) -> u64 {
-        let available =
-            |room: &DiskSpace| room.free.saturating_sub(room.own).saturating_add(room.log);
-        self.room.as_ref().map_or(u64::MAX, available)
+        self.room.as_ref().map_or(u64::MAX, space_policy::available_to_log)
     }
 
     /// The disk space that a byte of log may take.
@@ -185,9 +149,9 @@ impl Space {
         if self.machine_cache.is_some() { 1 + MACHINE_AMPLIFICATION } else { 1 }
     }
 
-    /// The estimate of the usable bytes that remain, including the reserve.
-    const fn left(&self, budget: Budget) -> u64 {
-        budget.usable.saturating_sub(self.copies() * (self.appended + self.writing + self.written))
+    /// The estimate of what remains of the measured budget.
+    const fn left(&self, budget: Budget) -> Budget {
+        budget.after(self.copies() * (self.appended + self.writing + self.written))
     }
 
     pub(super) const fn unsubmitted(&self) -> u64 {
@@ -222,17 +186,18 @@ impl Space {
     /// Notes that a durable state machine shares the disk. It cannot use the log's files, and may
     /// only have cached the last `uncheckpointed` bytes of entries.
     pub(super) fn share_with_machine(&mut self, room: &mut DiskSpace, uncheckpointed: u64) {
-        self.log_growth = room.step.saturating_mul(2).saturating_sub(room.own).min(room.step);
+        self.log_growth = space_policy::log_growth(room);
         room.free = room.free.saturating_sub(std::mem::take(&mut room.own));
         self.machine_cache = Some(uncheckpointed.saturating_mul(MACHINE_AMPLIFICATION));
     }
 
-    /// A durable state machine stalls or stops the node if it runs out of space. So even a small disk must
-    /// hold its cache, after the log has taken another segment.
     fn watermark(&self, room: &DiskSpace, reserve: u64) -> u64 {
-        let watermark = watermark(room, reserve);
-        let margin = self.log_growth.saturating_add(watermark.min(room.step));
-        self.machine_cache.map_or(watermark, |cache| watermark.max(cache.saturating_add(margin)))
+        match self.machine_cache {
+            Some(cache) => {
+                space_policy::watermark_with_machine(room, reserve, cache, self.log_growth)
+            }
+            None => space_policy::watermark(room, reserve),
+        }
     }
 
     /// The leader appended a command of this size.
@@ -275,30 +240,25 @@ impl Space {
         // deducted.
         self.written -= self.covered.take().unwrap_or(self.written);
         self.budget = room.map(|room| Budget::of(room, self.watermark(room, reserve)));
-        let low = room.zip(self.budget).and_then(|(room, budget)| {
-            let watermark = self.watermark(room, reserve);
-            let enough = watermark.saturating_add(watermark / 4);
-            let is_low = room.free < if self.low.is_some() { enough } else { watermark };
-            // Free space above the watermark does not help if the log has nearly filled its own
-            // files and the rest is too small for another segment.
-            let needs_segment = room.own > 0 && budget.usable < budget.reserve;
-            let enough =
-                enough.max(if needs_segment { room.own + room.step + budget.reserve } else { 0 });
-            (is_low || needs_segment).then(|| {
-                let free = Bytes(room.free);
-                let enough = Bytes(enough);
-                format!(
-                    "no space left for the log in {} ({free} are free, {enough} are needed); \
-                     free some disk space, and the node resumes automatically",
-                    room.path.display()
-                )
-            })
-        });
+        let low = room.and_then(|room| self.why_low(room, reserve));
         let event = low.clone().filter(|_| !self.is_reported).map(|reason| Event::Full { reason });
         self.low = low;
         self.room = room.cloned();
         self.is_reported |= event.is_some();
         event.or_else(|| self.recovered())
+    }
+
+    /// The reason to refuse commands, if this measurement makes or keeps the disk full.
+    fn why_low(&self, room: &DiskSpace, reserve: u64) -> Option<String> {
+        let watermark = self.watermark(room, reserve);
+        let needed = space_policy::needed_if_low(room, watermark, self.is_low())?;
+        Some(format!(
+            "no space left for the log in {} ({} are free, {} are needed); \
+             free some disk space, and the node resumes automatically",
+            room.path.display(),
+            Bytes(room.free),
+            Bytes(needed)
+        ))
     }
 
     /// Records a refused write. Returns whether it is the first in a row.
@@ -324,11 +284,6 @@ impl Space {
     }
 }
 
-/// The space kept for entries already accepted, for votes and for compaction.
-fn watermark(room: &DiskSpace, reserve: u64) -> u64 {
-    room.step.saturating_mul(2).saturating_add(reserve).min(room.total / WATERMARK_DIVISOR).max(1)
-}
-
 /// Formats a size for messages.
 struct Bytes(u64);
 
@@ -351,15 +306,6 @@ mod tests {
 
     fn room(free: u64, total: u64) -> DiskSpace {
         DiskSpace { path: "/data".into(), free, own: 0, total, step: 16 * MEBI, log: 0 }
-    }
-
-    #[test]
-    fn watermark_is_two_segments_plus_reserve_capped_on_small_disks() {
-        assert_eq!(watermark(&room(0, 1 << 40), RESERVE), 96 * MEBI);
-        assert_eq!(watermark(&room(0, 1 << 40), 0), 32 * MEBI);
-        assert_eq!(watermark(&room(0, 40 * MEBI), RESERVE), 2 * MEBI);
-        assert_eq!(watermark(&room(0, 0), RESERVE), 1, "with nothing at all it is full");
-        assert_eq!(watermark(&room(0, u64::MAX), u64::MAX), u64::MAX / WATERMARK_DIVISOR);
     }
 
     #[test]

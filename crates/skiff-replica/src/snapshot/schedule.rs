@@ -3,34 +3,23 @@
 //! The configured policy counts entries and their bytes. The disk can fill sooner, because each
 //! write is rounded up to whole pages. That *padding* is counted separately, and also makes a
 //! snapshot due. A *stub* is a snapshot without content, which stands for a durable state machine's
-//! own files.
-
-use std::ops::Range;
+//! own files. [`space_policy`] has the limits that depend on the free space.
 
 use skiff_core::{Index, Instant, Position, Run};
 use skiff_storage::SnapshotInfo;
 
-use crate::{context::Context, local::Local, log_io::Space, types::GENESIS};
+use crate::{
+    context::Context,
+    local::Local,
+    log_io::{Space, space_policy},
+    types::GENESIS,
+};
 
 /// The delay after a failed snapshot doubles at most this often.
 const DOUBLINGS_MAX: u32 = 6;
-/// Small writes take far more disk space than their entries. A snapshot is also due after this much
-/// padding, or after padding has taken this fraction of the available space.
-const PADDING_MAX: u64 = 256 << 20;
-const PADDING_DIVISOR: u64 = 4;
-/// A stub costs little, so less padding justifies one.
-const STUB_PADDING_MAX: u64 = 64 << 20;
-/// The default limit of the log retained for a slow member, unless the snapshot is large.
-const RETAINED_BYTES: u64 = 128 << 20;
-/// The retained log takes at most this fraction of the space available to the log.
-const RETAINED_DIVISOR: u64 = 2;
-/// Entries of this mean size replay quickly, and the disk's bandwidth limits their rate.
-const BULK_ENTRY: u64 = 128 << 10;
-/// A log of such entries may grow to this many times the snapshot, within these sizes, while this
-/// much space is free. A smaller log is due only at a limit that the application has lowered.
-const BULK_FACTOR: u64 = 8;
-const BULK_LOG: Range<u64> = 64 << 20..256 << 20;
-const BULK_SPACE: u64 = 4 << 30;
+/// After a snapshot that is meant to free space, the trailing window keeps at most this fraction of
+/// the entries since the previous one.
+const WINDOW_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
@@ -129,7 +118,7 @@ impl Schedule {
         // stub writes nothing.
         let cost = if self.uses_stubs(&cx.local) { 0 } else { self.newest.size };
         let free = cx.space().room().map_or(0, |room| room.free);
-        let cost = log_per_snapshot(cost, count, self.bytes, free);
+        let cost = space_policy::log_per_snapshot(cost, count, self.bytes, free);
         count > 0 && (is_wasteful || cx.local.settings.snapshots.is_due(count, self.bytes, cost))
     }
 
@@ -198,7 +187,7 @@ impl Schedule {
         // The trailing window is measured in entries, so it could keep all the padding.
         let mut keep = cx.local.settings.core.keep_entries;
         if self.is_wasteful(cx) || cx.space().is_low() {
-            keep = keep.min(self.entries_until(info.meta.position.index) / PADDING_DIVISOR);
+            keep = keep.min(self.entries_until(info.meta.position.index) / WINDOW_DIVISOR);
         }
         self.bytes = self.bytes.saturating_sub(bytes);
         self.padding = 0;
@@ -227,9 +216,8 @@ impl Schedule {
 
     /// The most log to retain for slow members, in bytes.
     pub(super) fn retained_log_limit(&self, cx: &Context) -> u64 {
-        let default = RETAINED_BYTES.max(self.full_size.saturating_mul(2));
-        let limit = cx.local.policy.retained_log_bytes.unwrap_or(default);
-        limit.min(cx.space().available() / RETAINED_DIVISOR)
+        let configured = cx.local.policy.retained_log_bytes;
+        space_policy::retained_log_limit(configured, self.full_size, cx.space().available())
     }
 
     const fn entries_until(&self, index: Index) -> u64 {
@@ -239,23 +227,15 @@ impl Schedule {
     /// Whether the log should be compacted early: it has too much padding, or its host wants space
     /// back and the log has outgrown the snapshot.
     fn is_wasteful(&self, cx: &Context) -> bool {
-        let limit = match self.uses_stubs(&cx.local) {
-            true => STUB_PADDING_MAX,
-            false => PADDING_MAX.max(self.newest.size),
-        };
-        self.padding > limit.min(cx.space().available() / PADDING_DIVISOR)
-            || (self.is_trim_wanted && self.bytes >= self.newest.size)
+        let uses_stubs = self.uses_stubs(&cx.local);
+        let available = cx.space().available();
+        let limit = space_policy::padding_limit(uses_stubs, self.newest.size, available);
+        self.padding > limit || (self.is_trim_wanted && self.bytes >= self.newest.size)
     }
 }
 
 fn is_automatic(local: &Local) -> bool {
     local.settings.snapshots.entries.or(local.settings.snapshots.bytes).is_some()
-}
-
-/// The bytes of log that justify a snapshot of `size`, given the log's growth and the free space.
-fn log_per_snapshot(size: u64, entries: u64, bytes: u64, free: u64) -> u64 {
-    let is_bulk = BULK_LOG.contains(&bytes) && bytes / BULK_ENTRY >= entries && free >= BULK_SPACE;
-    if is_bulk { size.saturating_mul(BULK_FACTOR) } else { size }
 }
 
 #[cfg(test)]
@@ -274,15 +254,5 @@ mod tests {
             DiskSpace { path: "d".into(), free: 6 << 20, own: 0, total: 1 << 30, step: 1, log: 0 };
         cx.log.space_measured(Some(room), 0, &mut cx.local);
         assert_eq!(limit(1 << 30, &cx), 3 << 20);
-    }
-
-    #[test]
-    fn large_entries_postpone_a_snapshot_only_on_a_large_disk() {
-        let needed = |entries, mebibytes: u64, free| {
-            log_per_snapshot(40 << 20, entries, mebibytes << 20, free) >> 20
-        };
-        assert_eq!([63, 64, 255, 256].map(|log| needed(100, log, 4 << 30)), [40, 320, 320, 40]);
-        assert_eq!(needed(513, 64, 4 << 30), 40);
-        assert_eq!(needed(100, 64, 3 << 30), 40);
     }
 }

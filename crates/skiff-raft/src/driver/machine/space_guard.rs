@@ -8,6 +8,8 @@
 //!
 //! For example, with 20 MiB free on a disk of 1 GiB, 5 MiB must stay free. A snapshot of 15 MiB is
 //! stored. One of 16 MiB fails after writing only its first MiB.
+//!
+//! The floor, and the space that must stay free, come from the replica's `log_io/space_policy.rs`.
 
 use std::{
     io::{self, Write},
@@ -15,20 +17,14 @@ use std::{
 };
 
 use skiff_replica::{
-    SnapshotWriter,
-    storage::{DiskSpace, LogReader},
+    SnapshotWriter, free_outside_log, is_below_snapshot_floor, min_free_after_snapshot,
+    storage::LogReader,
 };
 
 use crate::driver::mailbox::Mailbox;
 
 /// Bytes written between two checks.
 const CHECK_INTERVAL: usize = 1 << 20;
-/// The space to leave free, and the largest fraction of a small disk that it may be.
-const FLOOR: u64 = 32 << 20;
-const FLOOR_DIVISOR: u64 = 32;
-/// Only a snapshot frees a full node's log. So one may go below the floor, if all of it leaves this
-/// fraction of the space that was free at its start.
-const LEFT_DIVISOR: u64 = 4;
 
 /// Wraps a snapshot's writer in the guard. `is_stored` says whether the output goes to the node's
 /// disk. If not, the writer is ended only for its own temporary files, so that a backup works on a
@@ -42,14 +38,14 @@ pub(crate) fn guarded(
     let log = Arc::clone(log);
     let mailbox = mailbox.clone();
     Box::new(move |to| {
-        let free = log.room().as_ref().map_or(0, available);
+        let free = log.room().as_ref().map_or(0, free_outside_log);
         let mut guard = Guard {
             to,
             log,
             mailbox,
             is_stored,
             free,
-            left_min: free / LEFT_DIVISOR,
+            left_min: min_free_after_snapshot(free),
             tail: None,
             unchecked: 0,
             written: 0,
@@ -88,8 +84,8 @@ impl Guard<'_> {
     /// tail, and fails if that no longer fits.
     fn check(&mut self) -> io::Result<()> {
         let room = self.log.room();
-        self.free = room.as_ref().map_or(0, available);
-        let Some(room) = room.filter(|room| self.is_stored && is_low(room)) else {
+        self.free = room.as_ref().map_or(0, free_outside_log);
+        let Some(room) = room.filter(|room| self.is_stored && is_below_snapshot_floor(room)) else {
             return self.write_tail();
         };
         let held = self.tail.get_or_insert_default().len() as u64;
@@ -146,8 +142,8 @@ impl Write for Guard<'_> {
         // record must not pay for a check each time. The guard's unchecked output explains a loss
         // of one `CHECK_INTERVAL`, so a loss of over two is attributed to temporary files.
         if self.flushed.replace(self.written).is_none_or(|before| before == self.written)
-            && let Some(room) = self.log.room().filter(is_low)
-            && self.free.saturating_sub(available(&room)) > 2 * CHECK_INTERVAL as u64
+            && let Some(room) = self.log.room().filter(is_below_snapshot_floor)
+            && self.free.saturating_sub(free_outside_log(&room)) > 2 * CHECK_INTERVAL as u64
         {
             self.refusal = Some(format!(
                 "no space left for a snapshot's temporary files in {}: delete data, or enlarge \
@@ -160,15 +156,6 @@ impl Write for Guard<'_> {
     }
 }
 
-/// The free space without the part that is preallocated for the log.
-const fn available(room: &DiskSpace) -> u64 {
-    room.free.saturating_sub(room.own)
-}
-
-fn is_low(room: &DiskSpace) -> bool {
-    available(room) < FLOOR.min(room.total / FLOOR_DIVISOR)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::{
@@ -176,7 +163,11 @@ mod tests {
         atomic::{AtomicU64, Ordering::Relaxed},
     };
 
-    use skiff_replica::{Index, core::Entry, storage::StoreError};
+    use skiff_replica::{
+        Index,
+        core::Entry,
+        storage::{DiskSpace, StoreError},
+    };
 
     use super::*;
 

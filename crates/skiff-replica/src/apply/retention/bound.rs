@@ -7,13 +7,10 @@
 //! That *protected size* belongs to the volume, so the groups of a host share it. With 20 MiB and
 //! 1,000 groups that have holds, every hold is kept while all together free less than 20 MiB.
 //! Beyond that, a group can rely on 20 KiB.
+//!
+//! [`space_policy`] computes the disk's limit and the protected size.
 
-use crate::context::Context;
-
-/// Holds take at most this fraction of the space available to the log.
-const SPACE_DIVISOR: u64 = 2;
-/// The protected size is at most this fraction of the volume, like the free-space watermark.
-const VOLUME_DIVISOR: u64 = 20;
+use crate::{context::Context, log_io::space_policy};
 
 /// The holds of the other groups on the node's host. Internal: it is not part of the API.
 #[doc(hidden)]
@@ -54,23 +51,17 @@ pub(super) fn limit(others: OtherHolds, cx: &Context) -> u64 {
     disk_limit(cx, 0).max(protected_bytes(others, cx)).min(cx.local.policy.feed_hold_bytes)
 }
 
-/// The space of `copied_bytes` is available to holds too, but the store does not count it.
+/// The size from which a hold takes too much of the disk. On a full disk, every hold does.
 fn disk_limit(cx: &Context, copied_bytes: u64) -> u64 {
     let space = cx.space();
     if space.why_full().is_some() && space.detached().is_none() {
         return 0;
     }
-    space.available().saturating_add(copied_bytes) / SPACE_DIVISOR
+    space_policy::hold_limit(space.available(), copied_bytes)
 }
 
 /// Dropping a smaller hold would not restore the free space that the node needs for commands.
 fn protected_bytes(others: OtherHolds, cx: &Context) -> u64 {
     let reserve = cx.local.settings.reserve_bytes;
-    let Some(room) = cx.space().room() else { return reserve.max(1) };
-    let watermark = room.step.saturating_mul(2).saturating_add(reserve);
-    let whole = watermark.min(room.total / VOLUME_DIVISOR);
-    let equal_part = whole / others.groups.saturating_add(1);
-    let unused = whole.saturating_sub(others.bytes);
-    // The log frees whole segments. One that lacks its next segment has filled half of the last.
-    equal_part.max(unused).max(room.step / 2).max(1)
+    space_policy::protected_hold_bytes(cx.space().room(), reserve, others.groups, others.bytes)
 }

@@ -14,7 +14,7 @@ use skiff_core::{Index, Instant, NodeId};
 use skiff_transport::{Body, FeedChunk, FeedFetch, Fitness};
 
 use super::{CopiedChunk, FeedTask, chunks::Chunks};
-use crate::{apply::Member, context::Context};
+use crate::{apply::Member, context::Context, log_io::space_policy::free_outside_log};
 
 /// The copy has stalled after this many requests without an answer, of eight election timeouts each.
 const UNANSWERED_MAX: u32 = 5;
@@ -238,7 +238,7 @@ impl FeedCopy {
     /// The copy never takes the free space that the log needs, and cannot use the log's files.
     fn has_space(&self, chunk_bytes: usize, cx: &Context) -> bool {
         let bytes = self.unmeasured + chunk_bytes as u64;
-        let fits = cx.space().room().is_none_or(|room| room.free.saturating_sub(room.own) >= bytes);
+        let fits = cx.space().room().is_none_or(|room| free_outside_log(room) >= bytes);
         fits && cx.space().holds_run(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
