@@ -55,9 +55,9 @@ impl Context {
         self.refuse(token, Refused::Stopped { outcome, position });
     }
 
-    /// Holds a request until there is a leader, or refuses it if too many are held.
-    pub(crate) fn hold(&mut self, token: Token, operation: Operation) {
-        if let Err(reason) = self.requests.hold(token, operation, &self.local) {
+    /// Defers a request until there is a leader, or refuses it if too many are deferred.
+    pub(crate) fn defer(&mut self, token: Token, operation: Operation) {
+        if let Err(reason) = self.requests.defer(token, operation, &self.local) {
             self.refuse(token, reason);
         }
     }

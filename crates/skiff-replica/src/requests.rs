@@ -7,7 +7,7 @@
 //!
 //! For example, a command on the leader goes from `New` to `Appended` to `Committed`. A timeout in
 //! `Appended` has an unknown outcome, because the entry may still be committed. On a follower, the
-//! command is `Held` until a leader is reachable, and then `Forwarded`.
+//! command is `Deferred` until a leader is reachable, and then `Forwarded`.
 //!
 //! Replying closes the request, and a reply to a closed request does nothing. A timeout and a late
 //! response can therefore race without the caller getting both.
@@ -93,10 +93,10 @@ pub(crate) struct Requests {
     /// Local commands in the state machine.
     committed: VecDeque<CommittedRun>,
     /// Requests that wait for a leader, and when to look for one again.
-    held: VecDeque<Token>,
+    deferred: VecDeque<Token>,
     retry_at: Option<Instant>,
     order: Order,
-    /// The size of held and forwarded requests.
+    /// The size of deferred and forwarded requests.
     waiting_bytes: usize,
     /// The size of remote requests.
     remote_bytes: usize,
@@ -444,15 +444,15 @@ mod tests {
         let mut requests = Requests::default();
         let command = Bytes::from_static(&[0; 100]);
         let command = Proposal::Command(command);
-        let held = Stage::Held(Operation::Command(command.clone()));
+        let deferred = Stage::Deferred(Operation::Command(command.clone()));
         requests.open(Token(1), Instant(10), false);
-        requests.advance(Token(1), held.clone());
+        requests.advance(Token(1), deferred.clone());
         assert_eq!(requests.waiting_bytes(), 100 + OVERHEAD);
         requests.advance(Token(1), Stage::Forwarded { link: LinkId::Dialled(1), command });
         assert_eq!(requests.waiting_bytes(), 100 + OVERHEAD);
         requests.advance(Token(1), Stage::Appended { position: POSITION, in_session: false });
         assert_eq!(requests.waiting_bytes(), 0);
-        requests.advance(Token(1), held);
+        requests.advance(Token(1), deferred);
         requests.close(Token(1));
         assert_eq!(requests.waiting_bytes(), 0);
     }

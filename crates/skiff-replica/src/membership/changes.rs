@@ -27,7 +27,7 @@ use crate::{
 /// Why a change cannot be made.
 type Invalid = (ChangeRejection, String);
 
-/// Starts a change on the leader; elsewhere forwards it or holds it.
+/// Starts a change on the leader; elsewhere forwards it or defers it.
 pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &mut Context) {
     if raft.is_leader() {
         return match change {
@@ -48,7 +48,7 @@ pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &m
             let request = cx.requests.forward_change(token, link, change, cx.local.now);
             cx.send(link, request);
         }
-        None => cx.hold(token, Operation::Change(change)),
+        None => cx.defer(token, Operation::Change(change)),
     }
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn answered(token: Token, on: LinkId, result: Result<Bytes, Refused>,
         Ok(_) => cx.respond(token, Bytes::new()),
         // The change has not started, so it simply waits for the next leader.
         Err(Refused::NotLeader { .. } | Refused::Stopped { outcome: Outcome::NotApplied, .. }) => {
-            cx.hold(token, Operation::Change(change));
+            cx.defer(token, Operation::Change(change));
         }
         Err(Refused::Stopped { .. } | Refused::Disconnected) => retry_in_doubt(token, change, cx),
         Err(refused) => refuse(token, &change, refused, cx),
@@ -148,7 +148,7 @@ pub(crate) fn connection_lost(link: LinkId, cx: &mut Context) {
 
 fn retry_in_doubt(token: Token, change: ChangeRequest, cx: &mut Context) {
     cx.requests.set_in_doubt(token);
-    cx.hold(token, Operation::Change(change));
+    cx.defer(token, Operation::Change(change));
 }
 
 /// Refuses a change, unless it is a retried removal whose first attempt succeeded.
@@ -334,7 +334,7 @@ pub(crate) fn rejected(
 ) {
     let name = |id| view.name_of(id);
     let (why, message) = match reason {
-        Reject::NotLeader { .. } => return cx.hold(token, Operation::Change(change)),
+        Reject::NotLeader { .. } => return cx.defer(token, Operation::Change(change)),
         // The change may be in the log, and the next leader may complete it.
         Reject::LeadershipLost { .. } => return retry_in_doubt(token, change, cx),
         Reject::ChangeInProgress => {

@@ -37,7 +37,7 @@ pub(crate) struct Transfers {
     /// When each voter was last chosen. If this node still leads, that transfer has failed.
     tried: BTreeMap<NodeId, Instant>,
     /// Whether this leader's disk is full, and commands wait for its first search for a successor.
-    holds_commands: bool,
+    defers_commands: bool,
 }
 
 impl Transfers {
@@ -77,8 +77,8 @@ impl Transfers {
 
     /// Whether a full leader is about to make its first choice. Commands then wait for the next
     /// leader instead of being refused.
-    pub(crate) const fn holds_commands(&self) -> bool {
-        self.holds_commands
+    pub(crate) const fn defers_commands(&self) -> bool {
+        self.defers_commands
     }
 
     /// A voter has replied with its applied index.
@@ -111,10 +111,10 @@ impl Transfers {
         let now = cx.local.now;
         // The search is stored again only at the end, so each early return ends it.
         let previous = self.search.take();
-        // Only the first search holds commands. If it finds no successor, callers should learn of
+        // Only the first search defers commands. If it finds no successor, callers should learn of
         // the full disk instead of timing out.
         let is_first =
-            mem::take(&mut self.holds_commands) || (previous.is_none() && self.tried.is_empty());
+            mem::take(&mut self.defers_commands) || (previous.is_none() && self.tried.is_empty());
         let Some(reason) = self.reason(member, application, is_stopping, cx) else { return };
         let mut search = Search::resume(previous, reason, &member.raft, now);
         let mut candidates = successor::candidates(&member.raft, cx);
@@ -147,7 +147,7 @@ impl Transfers {
                 }
             }
             Choice::Pending => {
-                self.holds_commands = is_first && reason == Reason::Disk && !is_futile;
+                self.defers_commands = is_first && reason == Reason::Disk && !is_futile;
             }
         }
         search.poll(&candidates, member, cx);

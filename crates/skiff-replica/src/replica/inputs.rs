@@ -222,7 +222,7 @@ impl Replica {
             member.check_stall(&mut self.cx);
         }
         if self.cx.requests.is_retry_due(now) {
-            self.release_held();
+            self.route_deferred();
         }
         // Other timers can fire during sleep, but must cause no heartbeat or election.
         if !self.is_asleep() && self.raft().and_then(Raft::deadline).is_some_and(|at| at <= now) {

@@ -11,13 +11,13 @@ impl Replica {
     /// Called with each timeout, and with the events that should not wait for one.
     pub(super) fn seek_successor(&mut self) {
         let Some(member) = self.phase.member() else { return };
-        let was_holding = self.transfers.holds_commands();
+        let was_deferring = self.transfers.defers_commands();
         member.sample_backlog(&self.cx.local);
         self.transfers.advance(member, &self.application, self.shutdown.is_some(), &mut self.cx);
-        // A leader with a full disk held its commands during the search. They are now routed or
+        // A leader with a full disk deferred its commands during the search. They are now routed or
         // refused.
-        if was_holding && !self.transfers.holds_commands() {
-            self.release_held();
+        if was_deferring && !self.transfers.defers_commands() {
+            self.route_deferred();
         }
     }
 

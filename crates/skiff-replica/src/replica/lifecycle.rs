@@ -213,7 +213,7 @@ impl Replica {
         for link in waiting.map(|(link, _)| link).collect::<Vec<_>>() {
             self.welcome(link, &members);
         }
-        self.release_held();
+        self.route_deferred();
     }
 
     /// Drops the core, and keeps its durable progress for the node's remaining hellos.
@@ -248,11 +248,11 @@ impl Replica {
                     Stage::Changing(change)
                     | Stage::AbsenceCheck(change)
                     | Stage::ChangeForwarded { change, .. }
-                    | Stage::Held(Operation::Change(change)),
+                    | Stage::Deferred(Operation::Change(change)),
                 ) if change.removes() == Some(&cx.local.identity.name) => {
                     cx.respond(token, Bytes::new())
                 }
-                Some(Stage::Held(_)) => cx.refuse(token, Refused::NotLeader { leader: None }),
+                Some(Stage::Deferred(_)) => cx.refuse(token, Refused::NotLeader { leader: None }),
                 _ => cx.refuse_stopped(token),
             }
         }
@@ -363,7 +363,7 @@ impl Replica {
                 }
                 if shutdown.announce() {
                     self.broadcast_hello();
-                    self.release_held();
+                    self.route_deferred();
                 }
                 Shutdown::is_drained(&self.cx)
                     && !self.raft().is_some_and(|raft| self.timer.delays_stop(raft))

@@ -307,9 +307,9 @@ impl Replica {
             removal::notify(link, node, &mut member.raft, &mut self.cx);
             admission::voter_returned(node, &mut member.raft, &self.cx.local);
         }
-        // This peer may be the leader that held requests wait for, a source of lost entries, or the
-        // receiver of an interrupted snapshot.
-        self.release_held();
+        // This peer may be the leader that deferred requests wait for, a source of lost entries, or
+        // the receiver of an interrupted snapshot.
+        self.route_deferred();
         self.request_repair();
         self.snapshots.peer_heard(node, before.is_none(), self.phase.member(), &mut self.cx);
         if before.is_none() {

@@ -159,7 +159,7 @@ impl Replica {
                 }
                 self.seek_successor();
                 // Requests that waited for a leader can be routed if one is known.
-                self.release_held();
+                self.route_deferred();
                 Event::LeaderChanged {
                     leader: leader.and_then(|id| self.phase.view().contact(id)),
                     term,
@@ -186,7 +186,7 @@ impl Replica {
             }
             core::Event::WriteRefused { write } => {
                 let event = cx.log.write_refused(write);
-                self.refuse_held_commands();
+                self.refuse_deferred_commands();
                 event?
             }
             core::Event::TransferStarted { to } => {
@@ -195,9 +195,9 @@ impl Replica {
             core::Event::TransferDone { to } => {
                 Event::TransferDone { to: named(self.phase.view(), to) }
             }
-            // The commands that were held for the next leader must be routed again.
+            // The commands that were deferred for the next leader must be routed again.
             core::Event::TransferAborted { to, why } => {
-                self.release_held();
+                self.route_deferred();
                 Event::TransferAborted { to: named(self.phase.view(), to), why }
             }
             core::Event::ElectionTimeout => Event::ElectionTimeout,

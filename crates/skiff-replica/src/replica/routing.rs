@@ -3,7 +3,7 @@
 //! Every request passes `handle_request`, which applies the rules that concern the whole node, and
 //! then `serve`, which dispatches by kind. A request that needs the leader continues to `route`.
 //!
-//! A request that cannot proceed yet is *held*, and routed again when a leader is reachable.
+//! A request that cannot proceed yet is *deferred*, and routed again when a leader is reachable.
 //! `route` may therefore see a request several times, but a command must enter the log at most
 //! once. A forwarded command is retried only if the answer proves that it was not appended.
 //!
@@ -98,14 +98,14 @@ impl Replica {
             // The core is gone, so the replay will never finish.
             self.cx.refuse(token, Refused::NotReplayed);
         } else if let Some(replay) = &mut self.replay {
-            replay.hold(token, operation, &mut self.cx.requests);
+            replay.defer(token, operation, &mut self.cx.requests);
         }
     }
 
     /// Whether a request would be answered from a state that is not replayed yet.
     fn needs_replay(&self, operation: &Operation) -> bool {
-        // A node that repairs its log or has lost its data refuses such requests instead of holding
-        // them.
+        // A node that repairs its log or has lost its data refuses such requests instead of
+        // deferring them.
         self.is_replaying()
             && !self.is_repairing()
             && !self.bootstrap.is_lost()
@@ -129,7 +129,7 @@ impl Replica {
             self.replay.take_if(|replay| replay.is_complete(&member.raft, applied, stored, links));
         let Some(replay) = done else { return };
         for token in replay.into_waiting() {
-            if let Some(operation) = self.cx.requests.held_operation(token) {
+            if let Some(operation) = self.cx.requests.deferred_operation(token) {
                 self.serve(token, operation);
             }
         }
@@ -233,15 +233,15 @@ impl Replica {
                 if let Operation::Command(_) = operation {
                     self.bootstrap_alone();
                 }
-                self.hold(token, operation);
+                self.defer(token, operation);
             }
-            (operation, _) => self.hold_or_refuse(token, operation),
+            (operation, _) => self.defer_or_refuse(token, operation),
         }
     }
 
     /// On a member, appends a command if this node leads, and otherwise forwards it to the leader.
     ///
-    /// An arm of the `match` that does not return leaves the command to be held at the end.
+    /// An arm of the `match` that does not return leaves the command to be deferred at the end.
     fn route_command(&mut self, token: Token, proposal: Proposal) {
         if let Some(refused) = self.check_command(token, &proposal) {
             return self.refuse_command(token, proposal, refused);
@@ -254,10 +254,10 @@ impl Replica {
             || validation::awaits_quota_usage(&member.raft, &cx.local);
         match member.raft.leader() {
             _ if must_wait => {}
-            None => return self.hold_or_refuse(token, Operation::Command(proposal)),
+            None => return self.defer_or_refuse(token, Operation::Command(proposal)),
             // During a leadership transfer, commands wait for the next leader.
             Some(_) if member.raft.is_leader() && member.raft.holds_proposals() => {}
-            // An ordered command waits while an earlier one is held or was forwarded.
+            // An ordered command waits while an earlier one is deferred or was forwarded.
             Some(_) if member.raft.is_leader() && cx.requests.would_overtake(token, None) => {}
             // Too much is uncommitted for the environment entry. A smaller command might fit, but
             // must not overtake that entry.
@@ -298,7 +298,7 @@ impl Replica {
                 }
             }
         }
-        self.hold(token, Operation::Command(proposal));
+        self.defer(token, Operation::Command(proposal));
     }
 
     /// The reason to refuse a command that this node would now append or forward.
@@ -306,7 +306,7 @@ impl Replica {
         let raft = self.raft()?;
         let cx = &self.cx;
         if !raft.is_leader() {
-            // A follower that will not forward the command holds or redirects it unchecked.
+            // A follower that will not forward the command defers or redirects it unchecked.
             let leader = raft
                 .leader()
                 .filter(|_| cx.requests.may_forward_proposal(token, proposal, &cx.local))?;
@@ -335,24 +335,24 @@ impl Replica {
         validation::check_versions(proposal, raft.membership(), &cx.peers, &cx.local)
     }
 
-    /// Refuses a command. A leader without space holds it instead if a leadership transfer may
+    /// Refuses a command. A leader without space defers it instead if a leadership transfer may
     /// succeed, so that the next leader can append it.
     fn refuse_command(&mut self, token: Token, proposal: Proposal, refused: Refused) {
         if let Refused::Full { .. } = refused {
-            let was_holding = self.transfers.holds_commands();
+            let was_deferring = self.transfers.defers_commands();
             let is_new = self.cx.requests.is_new(token);
             // A leader that is measured as full has sought a successor since that measurement.
             if is_new && self.cx.space().why_full().is_none() {
                 self.seek_successor();
             }
-            // A command that was held before does not wait for a transfer in progress again.
-            if self.transfers.holds_commands()
+            // A command that was deferred before does not wait for a transfer in progress again.
+            if self.transfers.defers_commands()
                 || (is_new && self.raft().is_some_and(Raft::holds_proposals))
             {
-                if !was_holding {
+                if !was_deferring {
                     self.broadcast_hello();
                 }
-                return self.hold(token, Operation::Command(proposal));
+                return self.defer(token, Operation::Command(proposal));
             }
         }
         self.cx.refuse(token, refused);
@@ -379,13 +379,13 @@ impl Replica {
             // Only this refusal proves that the command was not appended, so a retry is safe.
             // An ordered command is not retried, because a later one may have been appended.
             Err(Refused::NotLeader { .. }) if !self.cx.requests.is_ordered(token) => {
-                self.hold(token, Operation::Command(command));
+                self.defer(token, Operation::Command(command));
             }
             Err(refused) => self.cx.refuse(token, refused),
         }
         // Ordered commands may have waited for this answer.
         if self.cx.requests.can_resume_order() {
-            self.release_held();
+            self.route_deferred();
         }
         // A peer that shuts down waits for a `farewell`, which is due with its last answer.
         if report::is_done_with(on, &self.cx) {
@@ -407,7 +407,7 @@ impl Replica {
             {
                 let consistency = Consistency::Linearizable;
                 let read = query.clone().map(|query| Operation::Query { query, consistency });
-                self.cx.hold(token, read.unwrap_or(Operation::Read(consistency)));
+                self.cx.defer(token, read.unwrap_or(Operation::Read(consistency)));
             }
             _ => {
                 let refused = self.cx.requests.refusal_for(token, reason, view, &self.cx.local);
@@ -431,7 +431,7 @@ impl Replica {
     }
 
     /// Handles a request that needs a leader while none is known.
-    fn hold_or_refuse(&mut self, token: Token, operation: Operation) {
+    fn defer_or_refuse(&mut self, token: Token, operation: Operation) {
         // Changes of the membership and of feed holds are forwarded even if forwarding is off.
         let may_wait =
             matches!(operation, Operation::Change(_) | Operation::Command(Proposal::Hold(_)))
@@ -439,13 +439,13 @@ impl Replica {
         if !may_wait || matches!(self.phase, Phase::New | Phase::Exiting(..)) {
             return self.cx.refuse(token, Refused::NotLeader { leader: None });
         }
-        self.hold(token, operation);
+        self.defer(token, operation);
     }
 
-    fn hold(&mut self, token: Token, operation: Operation) {
+    fn defer(&mut self, token: Token, operation: Operation) {
         match self.cannot_lead().filter(|_| matches!(operation, Operation::Command(_))) {
             Some(full) => self.cx.refuse(token, full),
-            None => self.cx.hold(token, operation),
+            None => self.cx.defer(token, operation),
         }
     }
 
@@ -455,22 +455,22 @@ impl Replica {
         self.is_sole_voter().then(|| Refused::Full { reason: reason.to_owned() })
     }
 
-    /// Refuses the held commands if this node is the sole voter and its store takes no writes.
-    pub(super) fn refuse_held_commands(&mut self) {
+    /// Refuses the deferred commands if this node is the sole voter and its store takes no writes.
+    pub(super) fn refuse_deferred_commands(&mut self) {
         let Some(full) = self.cannot_lead() else { return };
         for token in
-            self.cx.requests.find(|stage| matches!(stage, Stage::Held(Operation::Command(_))))
+            self.cx.requests.find(|stage| matches!(stage, Stage::Deferred(Operation::Command(_))))
         {
             self.cx.refuse(token, full.clone());
         }
     }
 
-    /// Routes the held requests again, if there is a leader now.
-    pub(super) fn release_held(&mut self) {
+    /// Routes the deferred requests again, if there is a leader now.
+    pub(super) fn route_deferred(&mut self) {
         let is_reachable = |id| id == self.cx.local.id() || self.link_to_leader(id).is_some();
         let has_leader = self.raft().and_then(Raft::leader).is_some_and(is_reachable);
         for token in self.cx.requests.release(has_leader, &self.cx.local) {
-            if let Some(operation) = self.cx.requests.held_operation(token) {
+            if let Some(operation) = self.cx.requests.deferred_operation(token) {
                 self.route(token, operation);
             }
         }
@@ -488,7 +488,7 @@ impl Replica {
     /// This node no longer leads, so its comparisons start again with the next leader.
     pub(super) fn retry_comparisons(&mut self) {
         for token in self.cx.requests.find(|stage| matches!(stage, Stage::Comparing { .. })) {
-            self.hold_or_refuse(token, Operation::Command(Proposal::Digest));
+            self.defer_or_refuse(token, Operation::Command(Proposal::Digest));
         }
     }
 
@@ -504,7 +504,9 @@ impl Replica {
         let refused = match self.cx.requests.stage(token) {
             None => return,
             Some(Stage::Inviting(change)) => changes::unanswered(change, self.cx.links()),
-            Some(Stage::Held(operation)) if self.needs_replay(operation) => Refused::NotReplayed,
+            Some(Stage::Deferred(operation)) if self.needs_replay(operation) => {
+                Refused::NotReplayed
+            }
             Some(stage) => {
                 if stage.is_in_core() {
                     self.phase.step_core(self.cx.local.now, core::Input::Cancel { token });

@@ -13,7 +13,7 @@
 //!
 //! This is only a fast path, and it is all or nothing. A run is appended only if `routing` would
 //! append each of its commands at once. Otherwise each command goes through `routing`, which alone
-//! holds, forwards and refuses commands. The checks here may therefore be stricter than those in
+//! defers, forwards and refuses commands. The checks here may therefore be stricter than those in
 //! `routing`, but never weaker: a new reason to refuse or delay a command must be added to both.
 //!
 //! # An example
@@ -66,7 +66,7 @@ impl Replica {
         };
         let raft = &member.raft;
         let local = &cx.local;
-        // An ordered command must not overtake an earlier one that is held or was forwarded.
+        // An ordered command must not overtake an earlier one that is deferred or was forwarded.
         let is_ordered = |one: &LocalCommand| one.mode == CommandMode::Ordered;
         if !raft.is_leader()
             || self.environment.is_blocked()

@@ -1,4 +1,4 @@
-//! Forwards a request to the leader, or holds it until there is one.
+//! Forwards a request to the leader, or defers it until there is one.
 
 use std::{collections::VecDeque, mem};
 
@@ -52,7 +52,8 @@ impl Requests {
         local: &Local,
     ) -> Result<Body, Refused> {
         let bytes = self.waiting_bytes;
-        // A command of any size passes if no other waits. One that was held is already admitted.
+        // A command of any size passes if no other waits. One that was deferred is already
+        // admitted.
         if bytes > 0 && bytes + command.size() > local.settings.waiting_bytes && self.is_new(token)
         {
             return Err(Refused::Busy { bytes });
@@ -95,8 +96,8 @@ impl Requests {
         self.find(|stage| matches!(stage, Stage::Forwarded { link, .. } if *link == on))
     }
 
-    /// Holds a request until there is a leader or its deadline passes.
-    pub(crate) fn hold(
+    /// Defers a request until there is a leader or its deadline passes.
+    pub(crate) fn defer(
         &mut self,
         token: Token,
         operation: Operation,
@@ -105,9 +106,9 @@ impl Requests {
         if self.is_new(token) && self.waiting_bytes > local.settings.waiting_bytes {
             return Err(Refused::Busy { bytes: self.waiting_bytes });
         }
-        self.advance(token, Stage::Held(operation));
-        self.held.push_back(token);
-        self.held_in_order(token);
+        self.advance(token, Stage::Deferred(operation));
+        self.deferred.push_back(token);
+        self.deferred_in_order(token);
         self.retry_at
             .get_or_insert_with(|| local.now.after(local.settings.core.heartbeat_interval));
         Ok(())
@@ -117,26 +118,26 @@ impl Requests {
         self.retry_at.is_some_and(|at| at <= now)
     }
 
-    /// Returns the held requests if a leader is reachable, and otherwise schedules a retry.
+    /// Returns the deferred requests if a leader is reachable, and otherwise schedules a retry.
     pub(crate) fn release(&mut self, has_leader: bool, local: &Local) -> VecDeque<Token> {
         self.retry_at = None;
-        let mut held = mem::take(&mut self.held);
+        let mut deferred = mem::take(&mut self.deferred);
         if has_leader {
-            self.none_held();
-            return held;
+            self.none_deferred();
+            return deferred;
         }
-        held.retain(|token| self.stage(*token).is_some());
-        if held.is_empty() {
-            self.none_held();
+        deferred.retain(|token| self.stage(*token).is_some());
+        if deferred.is_empty() {
+            self.none_deferred();
         }
         let retry_at = local.now.after(local.settings.core.heartbeat_interval);
-        self.retry_at = (!held.is_empty()).then_some(retry_at);
-        self.held = held;
+        self.retry_at = (!deferred.is_empty()).then_some(retry_at);
+        self.deferred = deferred;
         VecDeque::new()
     }
 
-    pub(crate) fn held_operation(&self, token: Token) -> Option<Operation> {
-        let Stage::Held(operation) = self.stage(token)? else { return None };
+    pub(crate) fn deferred_operation(&self, token: Token) -> Option<Operation> {
+        let Stage::Deferred(operation) = self.stage(token)? else { return None };
         Some(operation.clone())
     }
 }
@@ -147,13 +148,13 @@ mod tests {
     use crate::{error::Outcome, testing::context};
 
     #[test]
-    fn a_held_command_is_not_applied_but_a_forwarded_one_is_in_doubt() {
+    fn a_deferred_command_is_not_applied_but_a_forwarded_one_is_in_doubt() {
         let local = context().local;
         let mut requests = Requests::default();
         let token = Token(1);
         let command = Proposal::Command("x".into());
         requests.open(token, Instant(1_500_000), false);
-        requests.hold(token, Operation::Command(command.clone()), &local).unwrap();
+        requests.defer(token, Operation::Command(command.clone()), &local).unwrap();
         assert!(requests.release(false, &local).is_empty());
         assert_eq!(requests.outcome(token, &local).0, Outcome::NotApplied);
         assert_eq!(requests.release(true, &local), [token]);

@@ -1,7 +1,8 @@
 //! Keeps [ordered](crate::LocalRequest::OrderedCommand) commands in order until the leader appends them.
 //!
-//! A command waits while an earlier one is held, or is in flight on another path. It is sent to one
-//! leader only, marked as out of hops, so that the receiver keeps the order and cannot pass it on.
+//! A command waits while an earlier one is deferred, or is in flight on another path. It is sent to
+//! one leader only, marked as out of hops, so that the receiver keeps the order and cannot pass it
+//! on.
 
 use std::collections::VecDeque;
 
@@ -21,8 +22,8 @@ pub(crate) struct Path {
 
 #[derive(Debug, Default)]
 pub(super) struct Order {
-    /// Whether a local, and a remote, ordered command was held since the last release.
-    is_holding: [bool; 2],
+    /// Whether a local, and a remote, ordered command was deferred since the last release.
+    has_deferred: [bool; 2],
     /// The forwarded commands, oldest first. All of them took `path`.
     in_flight: VecDeque<Token>,
     path: Option<Path>,
@@ -42,16 +43,16 @@ impl Requests {
 
     /// Like [`would_overtake`](Self::would_overtake), for any ordered command of this origin.
     pub(crate) fn is_order_blocked(&mut self, token: Token, path: Option<Path>) -> bool {
-        self.order.is_holding[usize::from(is_remote(token))]
+        self.order.has_deferred[usize::from(is_remote(token))]
             || (!is_remote(token) && !self.is_drained() && self.order.path != path)
     }
 
-    pub(super) fn held_in_order(&mut self, token: Token) {
-        self.order.is_holding[usize::from(is_remote(token))] |= self.is_ordered(token);
+    pub(super) fn deferred_in_order(&mut self, token: Token) {
+        self.order.has_deferred[usize::from(is_remote(token))] |= self.is_ordered(token);
     }
 
-    pub(super) const fn none_held(&mut self) {
-        self.order.is_holding = [false; 2];
+    pub(super) const fn none_deferred(&mut self) {
+        self.order.has_deferred = [false; 2];
     }
 
     pub(super) fn forwarded_in_order(&mut self, token: Token, path: Path) {
@@ -59,9 +60,9 @@ impl Requests {
         self.order.path = Some(path);
     }
 
-    /// Whether local ordered commands are held although none is in flight any more.
+    /// Whether local ordered commands are deferred although none is in flight any more.
     pub(crate) fn can_resume_order(&mut self) -> bool {
-        self.is_drained() && self.order.is_holding[0]
+        self.is_drained() && self.order.has_deferred[0]
     }
 
     fn is_drained(&mut self) -> bool {

@@ -14,7 +14,7 @@ impl Requests {
     pub(crate) fn outcome(&self, token: Token, local: &Local) -> (Outcome, Option<EntryPosition>) {
         let at = |position: &_| Some(EntryPosition::new(local.instance(), *position));
         match self.stage(token).unwrap_or(&Stage::Done) {
-            Stage::Held(_) | Stage::AbsenceCheck(_) if self.is_in_doubt(token) => {
+            Stage::Deferred(_) | Stage::AbsenceCheck(_) if self.is_in_doubt(token) => {
                 (Outcome::Unknown, None)
             }
             Stage::Appended { position, .. } => (Outcome::Unknown, at(position)),
@@ -28,7 +28,7 @@ impl Requests {
             | Stage::Changing(_)
             | Stage::Transferring => (Outcome::Unknown, None),
             Stage::New
-            | Stage::Held(_)
+            | Stage::Deferred(_)
             | Stage::Inviting(_)
             | Stage::Reading(_)
             | Stage::BackupBarrier

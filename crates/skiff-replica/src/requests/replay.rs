@@ -1,4 +1,4 @@
-//! Holds local reads and snapshots until a restarted node has replayed its log.
+//! Defers local reads and snapshots until a restarted node has replayed its log.
 //!
 //! The commit index is not stored, so a restarted node applies its log only once a leader confirms
 //! it. Until then its state machine may lack data that the node itself acknowledged.
@@ -30,17 +30,17 @@ impl Replay {
         has_cluster.then_some(Self { end, waiting: Vec::new() })
     }
 
-    /// Holds a request until the replay is complete.
-    pub(crate) fn hold(&mut self, token: Token, operation: Operation, requests: &mut Requests) {
+    /// Defers a request until the replay is complete.
+    pub(crate) fn defer(&mut self, token: Token, operation: Operation, requests: &mut Requests) {
         // Expired requests would otherwise pile up during a long replay.
         if self.waiting.len() > 2 * requests.len() {
             self.waiting.retain(|token| requests.stage(*token).is_some());
         }
         self.waiting.push(token);
-        requests.advance(token, Stage::Held(operation));
+        requests.advance(token, Stage::Deferred(operation));
     }
 
-    /// Whether the replay is complete. `stored` is the index that a durable state machine held at
+    /// Whether the replay is complete. `stored` is the index that a durable state machine had at
     /// start-up.
     pub(crate) fn is_complete(
         &mut self,

@@ -190,7 +190,7 @@ impl BackupRead {
 pub(crate) enum Stage {
     New,
     /// Waiting for a leader, or for the log to be replayed.
-    Held(Operation),
+    Deferred(Operation),
     /// A command that was sent to the leader.
     Forwarded {
         link: LinkId,
@@ -251,10 +251,10 @@ impl Stage {
     /// The bytes that the stage keeps in memory.
     pub(super) fn size(&self) -> usize {
         match self {
-            Self::Held(Operation::Command(command)) | Self::Forwarded { command, .. } => {
+            Self::Deferred(Operation::Command(command)) | Self::Forwarded { command, .. } => {
                 OVERHEAD + command.size()
             }
-            Self::Held(Operation::Query { query, .. }) => OVERHEAD + query.len(),
+            Self::Deferred(Operation::Query { query, .. }) => OVERHEAD + query.len(),
             _ => 0,
         }
     }

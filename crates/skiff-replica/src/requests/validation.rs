@@ -181,8 +181,8 @@ pub(crate) fn check_space(
 /// Whether a leader with a quota has yet to apply the entries of earlier terms, so that its usage
 /// is unknown.
 pub(crate) fn awaits_quota_usage(raft: &Raft, local: &Local) -> bool {
-    // Without the no-op, only a command of this term can commit those entries. A leader that held
-    // its commands back would wait for ever.
+    // Without the no-op, only a command of this term can commit those entries. A leader that
+    // deferred its commands would wait for ever.
     local.policy.quota_bytes.is_some()
         && local.settings.core.options.noop
         && raft.is_leader()
