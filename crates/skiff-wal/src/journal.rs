@@ -7,10 +7,10 @@
 //! group.
 //!
 //! For example, groups 3 and 7 each append an entry while a sync is in flight. Both writes wait in
-//! the queue. The journal's thread then appends them as one *round* and syncs once:
+//! the queue. The journal's thread then appends them in one *flush*, with one sync:
 //!
 //! ```text
-//! ... | summary of the previous round | group 3: state, entry 12 | group 7: state, entry 5 |
+//! ... | summary of the previous flush | group 3: state, entry 12 | group 7: state, entry 5 |
 //! ```
 //!
 //! The *table* in memory now locates entry 12 of group 3 in that record. When group 3 compacts its
@@ -21,7 +21,7 @@
 //! |---|---|
 //! | `store` | Presents one group as a `LogStore` |
 //! | `queue` | Collects the changes of all groups, and runs the journal's thread |
-//! | `writer`, `record` | Appends rounds; their encoding |
+//! | `writer`, `record` | Flushes records; their encoding |
 //! | `table`, `extents` | The state of each group, and the location of its entries |
 //! | `reading` | Reads a group's entries |
 //! | `replay` | Rebuilds the table at the start, and finds the groups that corruption affects |
@@ -254,8 +254,8 @@ impl Journal {
         lock(&self.shared.health).room.clone()
     }
 
-    /// Internal. The groups that should ask their readers for corrupt entries: those that have some,
-    /// and those that had some at the last call.
+    /// Internal. The groups that should ask their readers for corrupt entries: those that have
+    /// some, and those that had some at the last call.
     #[doc(hidden)]
     #[must_use]
     pub fn take_corrupt_groups(&self) -> BTreeSet<u64> {
@@ -287,8 +287,8 @@ impl Journal {
             begun => begun?,
         }
         let recorded = self.shared.edit(group, move |_| State::tombstone(group));
-        // If the tombstone has failed, this returns the files. Should it prove durable after all, the
-        // next start finds a lost replica, which can be deleted again.
+        // If the tombstone has failed, this returns the files. Should it prove durable after all,
+        // the next start finds a lost replica, which can be deleted again.
         let ended = layout.end_deletion(&self.shared.state(group));
         recorded.and(ended)
     }

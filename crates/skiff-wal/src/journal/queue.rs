@@ -1,7 +1,7 @@
 //! The changes that wait for the journal's thread, and that thread's loop.
 //!
-//! The thread takes a round of changes, makes it durable, and calls the groups back. Between two
-//! rounds it does one bounded step of upkeep, so that upkeep delays no write for long.
+//! The thread takes the changes for one flush, makes them durable, and calls the groups back.
+//! Between two flushes it does one bounded step of upkeep, so that upkeep delays no write for long.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -22,12 +22,13 @@ use crate::{
     write::queue::{Pending, Waiting, WriterQueue, fail_all},
 };
 
-/// A round takes no further change beyond this size, so that it usually is one batch.
-const ROUND_BYTES: usize = 768 << 10;
-/// A round of this many groups lasts at least `BUSY_ROUND`, so that more writes share the next sync.
+/// A flush takes no further change beyond this size, so that it usually is one batch.
+const FLUSH_BYTES: usize = 768 << 10;
+/// A flush of this many groups lasts at least `BUSY_FLUSH_MIN`, so that more writes share the next
+/// sync.
 const BUSY_GROUPS: usize = 4;
-const BUSY_ROUND: Duration = Duration::from_millis(2);
-/// The least that one step of reclaiming copies. It keeps pace with larger rounds.
+const BUSY_FLUSH_MIN: Duration = Duration::from_millis(2);
+/// The least that one step of reclaiming copies. It keeps pace with larger flushes.
 const RECLAIM_BYTES: usize = 256 << 10;
 /// The most, so that a step takes little of the reserve and delays writes only briefly.
 const RECLAIM_BYTES_MAX: usize = 2 << 20;
@@ -46,7 +47,7 @@ pub(super) struct Queued {
 }
 
 /// The changes that share a sync.
-struct Round {
+struct Flush {
     changes: Vec<Queued>,
     bytes: usize,
 }
@@ -83,7 +84,7 @@ impl Pending for PendingChanges {
 }
 
 impl Queue {
-    /// For how long the thread has been in one round and its upkeep.
+    /// For how long the thread has been in one flush and its upkeep.
     pub(super) fn busy_for(&self) -> Duration {
         let waiting = self.lock();
         // A failed journal has no thread, and must not count as hung.
@@ -129,10 +130,10 @@ impl Queue {
         // How long the thread may wait for a change before upkeep is due.
         let mut delay = Duration::ZERO;
         let mut was_short = false;
-        while let Some(round) = self.take(delay) {
-            // Twice the round, so that reclaiming gains on the writes even if half of what it frees
+        while let Some(flush) = self.take(delay) {
+            // Twice the flush, so that reclaiming gains on the writes even if half of what it frees
             // must be copied.
-            let reclaim_bytes = (2 * round.bytes).clamp(RECLAIM_BYTES, RECLAIM_BYTES_MAX);
+            let reclaim_bytes = (2 * flush.bytes).clamp(RECLAIM_BYTES, RECLAIM_BYTES_MAX);
             writer.update_space();
             if was_short && !writer.space().is_short() {
                 on_recovery();
@@ -140,8 +141,8 @@ impl Queue {
             was_short = writer.space().is_short();
             // The errors that are ignored below either poison the directory, which ends the loop,
             // or are retried by a later iteration.
-            if !round.changes.is_empty() {
-                self.write_paced(writer, round);
+            if !flush.changes.is_empty() {
+                self.write_paced(writer, flush);
             } else if !delay.is_zero() {
                 let _retried = writer.seal();
             }
@@ -168,33 +169,33 @@ impl Queue {
         writer.seal()
     }
 
-    /// Waits up to `delay` for a round's changes. `None` once the queue is closed and empty.
-    fn take(&self, delay: Duration) -> Option<Round> {
+    /// Waits up to `delay` for a flush's changes. `None` once the queue is closed and empty.
+    fn take(&self, delay: Duration) -> Option<Flush> {
         let mut waiting = self.lock();
         waiting.pending.busy_since = None;
         let mut waiting = self.wait(waiting, Some(delay))?;
         let pending = &mut waiting.pending;
         pending.busy_since = Some(Instant::now());
-        // A record is built from the group's durable state, so a round ends before a group's second
+        // A record is built from the group's durable state, so a flush ends before a group's second
         // change. A node has one write in flight, so that rarely shortens it.
         let mut groups = BTreeSet::new();
         let mut bytes = 0;
         for queued in &pending.changes {
-            if bytes >= ROUND_BYTES || !groups.insert(queued.group) {
+            if bytes >= FLUSH_BYTES || !groups.insert(queued.group) {
                 break;
             }
             bytes += queued.change.size();
         }
         let changes = pending.changes.drain(..groups.len()).collect();
-        Some(Round { changes, bytes })
+        Some(Flush { changes, bytes })
     }
 
-    fn write_paced(&self, writer: &mut Writer<FileDisk>, round: Round) {
+    fn write_paced(&self, writer: &mut Writer<FileDisk>, flush: Flush) {
         let began = Instant::now();
-        let is_busy = round.changes.len() >= BUSY_GROUPS && round.bytes < ROUND_BYTES;
-        self.write(writer, round.changes);
+        let is_busy = flush.changes.len() >= BUSY_GROUPS && flush.bytes < FLUSH_BYTES;
+        self.write(writer, flush.changes);
         if is_busy {
-            thread::sleep(BUSY_ROUND.saturating_sub(began.elapsed()));
+            thread::sleep(BUSY_FLUSH_MIN.saturating_sub(began.elapsed()));
         }
     }
 
@@ -210,11 +211,11 @@ impl Queue {
                 Err(error) => self.revoke_group(group, done, &error),
             }
         }
-        // Followers retry refused writes all the time, and empty rounds would use up the reserve.
+        // Followers retry refused writes all the time, and empty flushes would use up the reserve.
         if records.is_empty() {
             return;
         }
-        let appended = writer.round(records, None);
+        let appended = writer.flush(records, None);
         for done in callbacks.drain(..appended.durable) {
             done.call(Ok(()));
         }

@@ -36,7 +36,7 @@ const STATE_COPIES: usize = 8;
 /// Consecutive extents are copied into one record, up to this size.
 const MERGED_BYTES: usize = 64 << 10;
 /// A bad sector must not keep its segment, and so all later ones, for good. Its records count as
-/// corrupt once this many steps could sync a round but not read them, which takes five minutes.
+/// corrupt once this many steps could write to the disk but not read them: after five minutes.
 const READ_ATTEMPTS: u32 = 60;
 
 #[derive(Default)]
@@ -198,7 +198,7 @@ impl Reclaimer {
         writer: &mut Writer<D>,
         end: Index,
     ) -> Result<(), StoreError> {
-        // The compaction has its own round, whose summary covers the last copies.
+        // The compaction has its own flush, whose summary covers the last copies.
         writer.commit(Vec::new(), Some(end))?;
         let mut table = lock(&writer.logs.table);
         table.segments.pop_front();
@@ -235,7 +235,7 @@ impl Copies {
     }
 }
 
-/// Keeps the extents that fit into the rest of the current segment, if there are any. A round that
+/// Keeps the extents that fit into the rest of the current segment, if there are any. A flush that
 /// did not fit would leave that rest empty, and the copies would need more segments than they free.
 fn fit_into(extents: &mut Vec<LiveExtent>, mut rest: u64) {
     let mut fitting = 0;

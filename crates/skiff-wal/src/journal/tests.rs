@@ -49,7 +49,7 @@ struct Harness {
     writer: Writer<SimDisk>,
     reclaimer: Reclaimer,
     acknowledged: Model,
-    /// The model if the round in flight is durable.
+    /// The model if the flush in flight is durable.
     attempted: Model,
 }
 
@@ -134,7 +134,7 @@ impl Harness {
                 record => records.push(record.unwrap()),
             }
         }
-        let appended = self.writer.round(records, None);
+        let appended = self.writer.flush(records, None);
         for group in &groups[..appended.durable] {
             self.acknowledged.remove(group);
             self.acknowledged.extend(self.attempted.get(group).map(|it| (*group, it.clone())));
@@ -143,7 +143,7 @@ impl Harness {
     }
 
     /// Groups with higher numbers write less often, so their data must be relocated.
-    fn rounds(&mut self, count: usize) -> Result<(), StoreError> {
+    fn flushes(&mut self, count: usize) -> Result<(), StoreError> {
         for _ in 0..count {
             let groups: Vec<_> =
                 (1..=GROUPS).filter(|it| self.rng.u64(..2 * it - 1) == 0).collect();
@@ -215,7 +215,7 @@ fn a_power_cut_at_any_point_keeps_every_acknowledged_write() {
             let disk = SimDisk::new();
             let mut harness = Harness::open(&disk, seed, &Model::new()).unwrap();
             disk.halt_after(point);
-            if harness.rounds(40).is_ok() {
+            if harness.flushes(40).is_ok() {
                 assert!(harness.writer.log.tail.base.index > Index::ZERO, "no space was reclaimed");
                 break;
             }
@@ -244,7 +244,7 @@ fn a_corrupt_page_loses_no_vote_and_affects_only_its_groups() {
     for seed in seeds(12) {
         let disk = SimDisk::new();
         let mut harness = Harness::open(&disk, seed, &Model::new()).unwrap();
-        harness.rounds(5 + usize::try_from(seed).unwrap() * 7 % 90).unwrap();
+        harness.flushes(5 + usize::try_from(seed).unwrap() * 7 % 90).unwrap();
         for page in pages(&disk) {
             let disk = disk.fork();
             corrupt(&disk, &page);
@@ -260,7 +260,7 @@ fn a_corrupt_page_loses_no_vote_and_affects_only_its_groups() {
                 repairs += 1;
             }
             assert_eq!(again.model(), harness.acknowledged, "seed {seed}, {page:?}");
-            again.rounds(page.1 / PAGE * 5).unwrap();
+            again.flushes(page.1 / PAGE * 5).unwrap();
             assert_eq!(
                 Harness::open(&disk.fork(), 0, &Model::new()).unwrap().model(),
                 again.acknowledged
@@ -276,7 +276,7 @@ fn wider_corruption_is_repaired_or_reported_for_good() {
     for seed in seeds(12).flat_map(|seed| 40 * seed..40 * (seed + 1)) {
         let disk = SimDisk::new();
         let mut harness = Harness::open(&disk, seed, &Model::new()).unwrap();
-        harness.rounds(20 + usize::try_from(seed % 30).unwrap()).unwrap();
+        harness.flushes(20 + usize::try_from(seed % 30).unwrap()).unwrap();
         let (disk, mut pages) = (disk.fork(), pages(&disk));
         pages.retain(|_| harness.rng.u64(..4) <= seed % 3);
         pages.iter().for_each(|page| corrupt(&disk, page));
@@ -315,7 +315,7 @@ fn a_power_cut_during_the_start_after_corruption_forgets_no_lost_group() {
     for seed in 0..120 {
         let disk = SimDisk::new();
         let mut harness = Harness::open(&disk, seed, &Model::new()).unwrap();
-        harness.rounds(20 + usize::try_from(seed % 30).unwrap()).unwrap();
+        harness.flushes(20 + usize::try_from(seed % 30).unwrap()).unwrap();
         let disk = disk.fork();
         for page in pages(&disk).iter().filter(|_| harness.rng.bool()) {
             corrupt(&disk, page);
@@ -355,7 +355,7 @@ fn reclaiming_retries_an_unreadable_sector_and_then_leaves_a_gap() {
 fn reclaiming_loses_nothing_to_a_brief_read_error() {
     let disk = SimDisk::new();
     let mut harness = Harness::open(&disk, 1, &Model::new()).unwrap();
-    harness.rounds(20).unwrap();
+    harness.flushes(20).unwrap();
     let first =
         lock(&harness.writer.logs.table).groups[&1].extents.after(Index::ZERO).next().unwrap();
     let name = crate::format::segment::name(first.at.place.segment);
@@ -385,7 +385,7 @@ fn reclaiming_loses_nothing_to_a_brief_read_error() {
 fn each_unreadable_record_has_its_own_attempts() {
     let disk = SimDisk::new();
     let mut harness = Harness::open(&disk, 1, &Model::new()).unwrap();
-    harness.rounds(20).unwrap();
+    harness.flushes(20).unwrap();
     let first =
         lock(&harness.writer.logs.table).groups[&1].extents.after(Index::ZERO).next().unwrap();
     let name = crate::format::segment::name(first.at.place.segment);
@@ -409,7 +409,7 @@ fn each_unreadable_record_has_its_own_attempts() {
 fn reclaim_after(corrupt: fn(&SimDisk, &str, u64)) -> (u32, Vec<u64>) {
     let disk = SimDisk::new();
     let mut harness = Harness::open(&disk, 1, &Model::new()).unwrap();
-    harness.rounds(20).unwrap();
+    harness.flushes(20).unwrap();
     let first =
         lock(&harness.writer.logs.table).groups[&1].extents.after(Index::ZERO).next().unwrap();
     corrupt(
@@ -440,11 +440,11 @@ fn a_full_disk_refuses_writes_until_it_has_space() {
         let disk = SimDisk::new();
         let mut harness = Harness::open(&disk, kibibytes, &Model::new()).unwrap();
         disk.limit(Some(kibibytes << 10));
-        assert!(matches!(harness.rounds(100), Err(StoreError::Full { .. })));
+        assert!(matches!(harness.flushes(100), Err(StoreError::Full { .. })));
         assert_eq!(harness.model(), harness.acknowledged);
         disk.limit(None);
         harness.attempted = harness.acknowledged.clone();
-        harness.rounds(40).unwrap();
+        harness.flushes(40).unwrap();
         assert_eq!(
             Harness::open(&disk.fork(), 0, &Model::new()).unwrap().model(),
             harness.acknowledged

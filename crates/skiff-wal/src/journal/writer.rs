@@ -1,10 +1,12 @@
-//! Appends records in rounds. It blocks only on disk I/O, and reads no clock.
+//! Appends records to the journal. It blocks only on disk I/O, and reads no clock.
 //!
-//! Each round starts with a summary of the states that earlier rounds changed. So if a batch is
+//! A *flush* appends several records together, normally as one batch with one sync.
+//!
+//! Each flush starts with a summary of the states that earlier flushes changed. So if a batch is
 //! corrupt, a later one shows which groups it concerned, and their votes. Without the summary, any
 //! group might have voted in that batch, and all would have to rejoin as new nodes.
 //!
-//! No later round covers the last one. So an idle journal is *sealed* by a round that holds only a
+//! No later flush covers the last one. So an idle journal is *sealed* by a flush that holds only a
 //! summary, and whose loss is therefore harmless.
 
 use std::sync::{Arc, Mutex};
@@ -29,7 +31,7 @@ use crate::{
 
 /// The journal is never truncated, so one term suffices.
 const TERM: Term = Term(1);
-/// Every 8^n-th summary covers 2 × 8^n rounds, against the loss of several batches in a row.
+/// Every 8^n-th summary covers 2 × 8^n flushes, against the loss of several batches in a row.
 const LEVELS: usize = 6;
 
 /// A change of one group.
@@ -101,12 +103,12 @@ pub(super) struct Writer<D: Disk> {
     pub(super) log: Log<D>,
     pub(super) logs: Arc<Logs<D>>,
     space: Space<D>,
-    /// The number of rounds since the journal was opened.
-    rounds: u64,
+    /// The number of flushes since the journal was opened.
+    flushes: u64,
     summaries: [Summaries; LEVELS],
-    /// Whether the last round holds only a summary, so that its loss is harmless.
+    /// Whether the last flush holds only a summary, so that its loss is harmless.
     is_sealed: bool,
-    /// The last batch before the last round.
+    /// The last batch before the last flush.
     watermark: u64,
 }
 
@@ -127,7 +129,7 @@ impl<D: Disk> Writer<D> {
         let logs = Arc::new(Logs { table: Mutex::new(table), journal: log.reader() });
         let summaries = [Summaries::default(); LEVELS];
         let mut writer =
-            Self { log, logs, space, rounds: 0, summaries, is_sealed: false, watermark: 0 };
+            Self { log, logs, space, flushes: 0, summaries, is_sealed: false, watermark: 0 };
         writer.commit(Vec::new(), None)?;
         writer.seal()?;
         Ok(writer)
@@ -167,13 +169,13 @@ impl<D: Disk> Writer<D> {
         written.saturating_sub(lock(&self.logs.table).live_bytes)
     }
 
-    /// Like [`round`](Self::round), for a caller that repeats all records after an error.
+    /// Like [`flush`](Self::flush), for a caller that repeats all records after an error.
     pub(super) fn commit(
         &mut self,
         records: Vec<Record>,
         compact_to: Option<Index>,
     ) -> Result<(), StoreError> {
-        match self.round(records, compact_to).error {
+        match self.flush(records, compact_to).error {
             Some(error) => Err(error),
             None => Ok(()),
         }
@@ -181,13 +183,13 @@ impl<D: Disk> Writer<D> {
 
     /// Makes records durable, normally with one sync, and then compacts the journal. The records
     /// must be based on the current table. The result counts the durable ones.
-    pub(super) fn round(
+    pub(super) fn flush(
         &mut self,
         mut records: Vec<Record>,
         compact_to: Option<Index>,
     ) -> Appended {
-        // Every 8th round has level 1, every 64th level 2, and so on.
-        let level = (LEVELS - 1).min(self.rounds.trailing_zeros() as usize / 3);
+        // Every 8th flush has level 1, every 64th level 2, and so on.
+        let level = (LEVELS - 1).min(self.flushes.trailing_zeros() as usize / 3);
         records.insert(0, self.summary(level, records.is_empty()));
 
         // One write for each record, so that the log reports which ones are durable.
@@ -208,13 +210,13 @@ impl<D: Disk> Writer<D> {
         if let Some(StoreError::Full { .. }) = error {
             self.space.write_refused(&mut self.log);
         }
-        // The round may have used the log's next segment, or freed one.
+        // The flush may have used the log's next segment, or freed one.
         self.update_space();
         if durable > 0 {
             for summaries in &mut self.summaries[..=level] {
                 *summaries = Summaries { last: first, before_last: summaries.last };
             }
-            self.rounds += 1;
+            self.flushes += 1;
             self.is_sealed = false;
         }
         if !self.is_sealed {
@@ -224,12 +226,12 @@ impl<D: Disk> Writer<D> {
         Appended { durable: durable.saturating_sub(1), error }
     }
 
-    /// The summary that starts a round of this level.
+    /// The summary that starts a flush of this level.
     fn summary(&self, level: usize, is_alone: bool) -> Record {
         let since = if level > 0 {
             self.summaries[level].before_last
         } else if is_alone {
-            // No round may follow for a long time, so this summary covers at least eight.
+            // No flush may follow for a long time, so this summary covers at least eight.
             self.summaries[1].before_last
         } else {
             self.summaries[0].last
@@ -253,7 +255,7 @@ impl<D: Disk> Writer<D> {
         self.is_sealed
     }
 
-    /// Follows the last round with a summary, and records both copies of the watermark.
+    /// Follows the last flush with a summary, and records both copies of the watermark.
     pub(super) fn seal(&mut self) -> Result<(), StoreError> {
         let summarised = if self.is_sealed { Ok(()) } else { self.commit(Vec::new(), None) };
         self.is_sealed = summarised.is_ok();
@@ -262,7 +264,7 @@ impl<D: Disk> Writer<D> {
         summarised
     }
 
-    /// The watermark excludes the last round. Otherwise one corrupt page there would cost every
+    /// The watermark excludes the last flush. Otherwise one corrupt page there would cost every
     /// group its data. Returns whether one of its copies was outdated.
     pub(super) fn record_watermark(&self) -> Result<bool, StoreError> {
         self.log.directory.set_synced(self.watermark);
