@@ -3,7 +3,7 @@
 use std::fmt;
 
 use skiff_core::{Entry, Index, Position};
-use skiff_storage::{Identity, SnapshotSource, StoreError};
+use skiff_storage::{Gap, Identity, SnapshotSource, StoreError};
 
 use super::Backup;
 use crate::{
@@ -17,6 +17,7 @@ pub struct Survivor<D: Disk = FileDisk> {
     identity: Option<Identity>,
     snapshot: Backup<D>,
     survey: Survey<D>,
+    /// The [problems](problem) of `IDENTITY` and of the snapshots that were skipped.
     corruption: Vec<String>,
     /// Why a node could not open the log.
     log_error: Option<String>,
@@ -41,7 +42,7 @@ impl<D: Disk> Survivor<D> {
         let mut files = Files::find(disk)?;
         files.check_format(disk)?;
         let inspection = Inspection::of(disk.clone())?;
-        let mut corruption = Vec::new();
+        let mut corruption = Vec::<StoreError>::new();
         let identity = tolerate(inspection.identity(), &mut corruption)?.flatten().cloned();
         let instance = identity.as_ref().and_then(|identity| identity.instance);
         if instance.is_none() && files.snapshots.is_empty() {
@@ -49,7 +50,7 @@ impl<D: Disk> Survivor<D> {
         }
         let names = disk.list().map_err(|error| StoreError::io("list", disk.path(""), error))?;
         let has_machine_files = names.iter().any(|name| name.starts_with(MACHINE_PREFIX));
-        let log_error = inspection.examine().err().map(|error| error.to_string());
+        let log_error = inspection.examine().err().as_ref().map(problem);
         files.snapshots.sort_unstable();
         let newest = files.snapshots.last().map_or(Index::ZERO, |name| name.position().index);
         // An older snapshot serves if the newer ones are corrupt or belong to another instance.
@@ -66,12 +67,13 @@ impl<D: Disk> Survivor<D> {
                     log_error,
                     newest,
                     has_machine_files,
-                    corruption,
+                    corruption: corruption.iter().map(problem).collect(),
                 }));
             }
         }
-        corruption.push("it has no intact snapshot".to_owned());
-        Err(StoreError::Lost { path: disk.path(""), reason: corruption.join("; ") })
+        let mut reasons: Vec<_> = corruption.iter().map(ToString::to_string).collect();
+        reasons.push("it has no intact snapshot".to_owned());
+        Err(StoreError::Lost { path: disk.path(""), reason: reasons.join("; ") })
     }
 
     /// The directory's owner, if `IDENTITY` is readable.
@@ -127,8 +129,8 @@ impl<D: Disk> Survivor<D> {
             _ if ended || result.is_err() => {}
             // A gap that the snapshot covers costs nothing.
             Part::Missing { last: Some(missing), .. } if missing <= last.index => {}
-            Part::Missing { reason, .. } => {
-                corruption.push(reason);
+            Part::Missing { first, reason, .. } => {
+                corruption.push(self.problem_at(first).unwrap_or(reason));
                 ended = true;
             }
             Part::Entry { entry, .. } if entry.index < last.index => {}
@@ -167,30 +169,73 @@ impl<D: Disk> Survivor<D> {
         if last.index < self.newest {
             corruption.extend_from_slice(&self.corruption);
         }
-        // The store's advice, after the semicolon, is meant for a node that starts.
-        let cause =
-            |text: &String| text.rsplit_once("; ").map_or(&**text, |parts| parts.0).to_owned();
-        result.map(|()| corruption.iter().map(cause).collect())
+        result.map(|()| corruption)
+    }
+
+    /// The [`problem`] that made the entry unreadable. `None` if the survey found no defect there,
+    /// and only the later read of the entry failed.
+    fn problem_at(&self, index: Index) -> Option<String> {
+        if index > self.survey.last().index {
+            return self.log_error.clone();
+        }
+        self.gap_at(index).map(|gap| problem(&gap.to_error()))
     }
 
     /// Whether the entry was salvaged from a corrupt part of the log.
     fn follows_corruption(&self, index: Index) -> bool {
-        let mut holes = self.survey.holes().iter();
-        index > self.survey.last().index
-            || holes.any(|gap| (gap.first..=gap.last.index).contains(&index))
+        index > self.survey.last().index || self.gap_at(index).is_some()
+    }
+
+    fn gap_at(&self, index: Index) -> Option<&Gap> {
+        self.survey.holes().iter().find(|gap| (gap.first..=gap.last.index).contains(&index))
+    }
+}
+
+/// Describes corrupt or lost data without the store's advice, which is meant for a node that
+/// starts, and not for a recovery.
+fn problem(error: &StoreError) -> String {
+    match error {
+        StoreError::Corrupt { path, offset, index, reason } => {
+            let index = index.map(|index| format!(" (log index {index})")).unwrap_or_default();
+            format!("{} is corrupt at byte {offset}{index}: {reason}", path.display())
+        }
+        StoreError::Lost { path, reason } => format!("{} has lost data: {reason}", path.display()),
+        other => other.to_string(),
     }
 }
 
 /// Records a corruption error and returns `None`. Propagates any other error.
 fn tolerate<T>(
     result: Result<T, StoreError>,
-    corruption: &mut Vec<String>,
+    corruption: &mut Vec<StoreError>,
 ) -> Result<Option<T>, StoreError> {
     match result {
         Err(error) if error.is_damage() => {
-            corruption.push(error.to_string());
+            corruption.push(error);
             Ok(None)
         }
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_is_the_error_without_its_advice() {
+        let corrupt = |index| StoreError::Corrupt {
+            path: "a; b".into(),
+            offset: 512,
+            index,
+            reason: "c; d".to_owned(),
+        };
+        let lost = StoreError::Lost { path: "a; b".into(), reason: "c; d".to_owned() };
+        for error in [corrupt(None), corrupt(Some(Index(7))), lost] {
+            let problem = problem(&error);
+            assert!(problem.ends_with("c; d"), "{problem}");
+            assert!(error.to_string().starts_with(&format!("{problem}; ")), "{error}");
+        }
+        assert_eq!(problem(&StoreError::Other("a; b".to_owned())), "a; b");
     }
 }
