@@ -6,8 +6,8 @@
 //! - **Waking.** A notification can cost a system call, so only the first write after the writer
 //!   has gone idle sends one. For example, three writes that arrive during a sync send none.
 //! - **Closing.** The writer finishes the queued writes before it ends.
-//! - **Failing.** If the writer ends with an error or a panic, the queued writes fail and later ones
-//!   are refused. One lock covers both, so no write stays in the queue without a writer.
+//! - **Failing.** If the writer ends with an error or a panic, the queued writes fail and later
+//!   ones are refused. One lock covers both, so no write stays in the queue without a writer.
 //!
 //! Callbacks are called with the queue unlocked, because a callback may queue the next write.
 
