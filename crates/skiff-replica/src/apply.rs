@@ -88,7 +88,7 @@ impl Member {
         self.submitted
     }
 
-    /// The last entry that a durable state machine held at start-up. It may not be known to be
+    /// The last entry that a durable state machine had at start-up. It may not be known to be
     /// committed yet.
     pub(crate) const fn stored(&self) -> Index {
         self.checkpoints.stored()

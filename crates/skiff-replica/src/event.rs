@@ -289,7 +289,7 @@ pub enum Event {
         description: String,
     },
     /// The store's files were deleted or replaced. The node refuses writes; its state machine may
-    /// hold the only copy of the data.
+    /// contain the only copy of the data.
     #[non_exhaustive]
     Detached {
         /// The store's description.
@@ -391,14 +391,14 @@ pub enum Refusal {
         /// The highest term seen from the peer.
         seen: Term,
     },
-    /// The peer's data directory is stale: its log lacks a committed entry that it once held.
+    /// The peer's data directory is stale: its log lacks a committed entry that it once had.
     #[error(
         "the peer's data directory is stale (its log ends at {theirs}, but it had committed entry {seen}): stop that node"
     )]
     OldLog {
         /// The peer's last index.
         theirs: Index,
-        /// The highest committed index that the peer is known to have held.
+        /// The highest committed index that the peer is known to have had.
         seen: Index,
     },
     /// The peer does not support this cluster's [feature level](crate::FEATURE_LEVEL).

@@ -150,7 +150,7 @@ pub enum Input {
     },
     /// Completes a [`Job::Restore`] or [`Job::RestoreSnapshot`].
     Restored {
-        /// `Ok` once the state machine holds the new state.
+        /// `Ok` once the state machine has the new state.
         result: Result<(), String>,
     },
     /// Completes a [`Job::Apply`], after the driver has delivered the responses to local callers.

@@ -1,4 +1,4 @@
-//! Membership and leadership on a running member. The core holds the state and enforces the safety
+//! Membership and leadership on a running member. The core keeps the state and enforces the safety
 //! rules; these modules turn requests and hellos into its inputs, and its results into replies.
 
 pub(crate) mod admission;

@@ -231,7 +231,7 @@ impl Repair {
     fn next_range(&self) -> Option<(Index, Position)> {
         let Stored { log, snapshot, .. } = &self.stored;
         if self.lacks_state {
-            // No log holds the first entry, so every release answers with its snapshot.
+            // No log contains the first entry, so every release answers with its snapshot.
             return Some((snapshot.meta.position.index.next(), GENESIS));
         }
         let gap = log.holes.last()?;

@@ -3,7 +3,7 @@
 //! The submodules dispatch to the components: `inputs` and `notices` for the driver, `outputs` for
 //! the core, `messages` for connections, `runs`, `routing` and `reads` for requests, `leadership`
 //! for the choice of a leader, `sleeping` for idle groups, `data_faults` for corrupt data, `feed`
-//! for the copy of a held feed, and `lifecycle` for changes of phase. They hold no state.
+//! for the copy of a held feed, and `lifecycle` for changes of phase. They have no state.
 //!
 //! A *step* handles one input or request. It ends with `finish_step`, which runs the checks that
 //! any change of state can make due, so that no handler has to call them. A step performs no I/O:
@@ -364,7 +364,7 @@ impl Replica {
         self.phase.view().raft
     }
 
-    /// The state machine holds every command that was acknowledged before this instant.
+    /// The state machine has every command that was acknowledged before this instant.
     #[must_use]
     pub const fn current_at(&self) -> Option<Instant> {
         let Phase::Member(member) = &self.phase else { return None };
@@ -385,7 +385,7 @@ impl Replica {
         self.raft().is_some_and(is_unused) && self.snapshots.is_genesis_covered()
     }
 
-    /// Whether the state machine may lack committed entries that the log held at start-up.
+    /// Whether the state machine may lack committed entries that the log had at start-up.
     #[must_use]
     pub const fn is_replaying(&self) -> bool {
         self.replay.is_some()

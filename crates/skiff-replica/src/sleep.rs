@@ -22,7 +22,7 @@
 //! Sleep confirms no read and extends no lease, so a fault here can cost availability but not data.
 //! For example, a follower that misses `Sleep` times out, and its pre-vote wakes the leader.
 //!
-//! This module holds the state and the rules. `replica/sleeping.rs` collects the facts that the rules
+//! This module has the state and the rules. `replica/sleeping.rs` collects the facts that the rules
 //! need from the other components, and runs those components' work before a replica falls asleep.
 //!
 //! # An example

@@ -15,7 +15,7 @@
 //!
 //! - `schedule` decides when a snapshot is due, and knows the newest one.
 //! - `sender` and `receiver` transfer a snapshot in chunks, and `install` passes it to the core.
-//! - `backups` holds the *waiters*, which are requests for a snapshot that includes some index. It
+//! - `backups` keeps the *waiters*, which are requests for a snapshot that includes some index. It
 //!   also *pins* the snapshots that backups are reading.
 //! - `stubs` and `demand` implement snapshots on demand. A durable state machine already has its
 //!   state on disk, so the node stores a *stub*, a snapshot without content, and writes a full
@@ -118,7 +118,7 @@ impl Snapshots {
         let all = [
             self.sender.deadline(),
             self.backups.deadline(),
-            self.demand.held_until(),
+            self.demand.retained_until(),
             self.rescue.deadline(),
         ];
         all.into_iter().flatten().min()
@@ -211,7 +211,7 @@ impl Snapshots {
         let newest = self.newest().meta.position.index;
         let is_older = |position: Position| position.index < newest;
         let displaces = self.being_read().any(is_older);
-        // If the disk cannot hold the snapshot, a backup reads it straight from the state machine.
+        // If the disk cannot fit the snapshot, a backup reads it straight from the state machine.
         // Such a stream writes no file, so it displaces none.
         let streams = cx.local.policy.stream_backups
             && self.backups.awaits_backup()
@@ -277,7 +277,7 @@ impl Snapshots {
                     cx.local.emit(Event::SnapshotTaken { position, size });
                     // A stub must not replace the snapshot before the peer that wanted it asks
                     // again.
-                    self.demand.hold(cx);
+                    self.demand.retain_snapshot(cx);
                     retry_transfers(member, cx);
                 }
                 member.raft.step(now, core::Input::SnapshotTaken { position });
@@ -322,7 +322,7 @@ impl Snapshots {
         }
     }
 
-    /// Releases the log that slow members and backups hold beyond the limit.
+    /// Releases the log that slow members and backups retain beyond the limit.
     fn limit_retained_log(&mut self, member: &mut Member, cx: &mut Context) {
         let limit = self.schedule.retained_log_limit(cx);
         // The limit is in bytes of disk space, but the core counts only the entries' own size.

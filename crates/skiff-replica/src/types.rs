@@ -119,7 +119,7 @@ pub enum MachineErrorKind {
 
 impl MachineErrorKind {
     /// The kind of the [`MachineError`] with this reason. That type, and the inputs and errors that
-    /// pass it on, are exhaustive and hold only the reason.
+    /// pass it on, are exhaustive and carry only the reason.
     #[must_use]
     pub const fn of(reason: &str) -> Self {
         const PREFIX: &[u8] = CORRUPTION.as_bytes();

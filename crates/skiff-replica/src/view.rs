@@ -44,8 +44,8 @@ impl<'a> View<'a> {
         self.members.is_some_and(differs) || self.any_in_force(differs)
     }
 
-    fn any_in_force(self, holds: impl Fn(&Membership) -> bool) -> bool {
-        self.raft.is_some_and(|raft| raft.memberships_from(raft.committed()).any(holds))
+    fn any_in_force(self, predicate: impl Fn(&Membership) -> bool) -> bool {
+        self.raft.is_some_and(|raft| raft.memberships_from(raft.committed()).any(predicate))
     }
 
     pub(crate) fn leader(self) -> Option<Leader> {

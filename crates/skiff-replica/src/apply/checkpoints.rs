@@ -14,7 +14,7 @@ use crate::{error::ReplicaError, job::Job, local::Local, machine::Checkpoint};
 pub(super) struct Checkpoints {
     /// The newest finished checkpoint: the state machine has this entry after a crash.
     newest: Index,
-    /// The last entry that the state machine held when it was opened. Until that entry is
+    /// The last entry that the state machine had when it was opened. Until that entry is
     /// submitted, its data is ahead of its sessions and must not be captured.
     stored: Index,
     /// The checkpoint in progress, and the size of the entries that it covers.

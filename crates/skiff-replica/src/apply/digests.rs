@@ -118,7 +118,7 @@ impl Digests {
     }
 
     /// Returns the index at which this node has diverged, if it has. Only the newest decidable
-    /// digest counts: a state that agrees now is correct, whatever it held before.
+    /// digest counts: a state that agrees now is correct, whatever it was before.
     pub(super) fn check(&mut self, me: Me, now: Instant) -> Option<Index> {
         let decided = |own: &Own| match self.verdict(own, me) {
             Verdict::Undecided => None,
@@ -231,7 +231,7 @@ mod tests {
     const ME: Me = Me { node: NodeId(1), version: 0 };
     const NOW: Instant = Instant(0);
 
-    /// Node 1 of these voters, whose machine held `value` after entry 10.
+    /// Node 1 of these voters, whose machine had `value` after entry 10.
     fn of(voters: &[u128], value: u64) -> Digests {
         let mut digests = Digests::default();
         let mut members = Membership::of(voters.iter().map(|id| NodeId(*id)));

@@ -63,7 +63,7 @@ impl EnvironmentWriter {
         }
         // It may use the reserve, like the commands that free space, which may need the date too.
         // It fits whenever the smallest of those does, so that none overtakes it.
-        if cx.space().is_full() && !cx.space().reserve_holds(0) {
+        if cx.space().is_full() && !cx.space().fits_in_reserve(0) {
             return;
         }
         // An older release would stop at the entry.

@@ -1,6 +1,6 @@
 //! Tracks how recently the state machine was known to be current, for bounded-staleness reads.
 //!
-//! The node runs a linearizable read of its own. Once that completes, the state machine holds every
+//! The node runs a linearizable read of its own. Once that completes, the state machine has every
 //! command acknowledged before the read began. Only this node's clock is involved, so neither
 //! message delays nor the other clocks can break the bound.
 
@@ -20,7 +20,7 @@ pub(super) struct Freshness {
 }
 
 impl Member {
-    /// The state machine holds every command that was acknowledged before this instant.
+    /// The state machine has every command that was acknowledged before this instant.
     pub(crate) const fn current_at(&self) -> Option<Instant> {
         self.freshness.current_at
     }

@@ -2,7 +2,7 @@
 //!
 //! A majority is not enough: overlapping peer lists would form two clusters, and a majority of
 //! emptied disks would form a second cluster beside the data. So every connected new node must list
-//! the same nodes, all of those must be connected, and no list may still grow. Once that has held
+//! the same nodes, all of those must be connected, and no list may still grow. Once that has lasted
 //! for an election timeout, which gives an unlisted member time to connect, the node with the
 //! lowest name creates the cluster. In every other case all nodes wait, without a timeout.
 

@@ -3,7 +3,7 @@
 //! The node does not know which votes and entries it has acknowledged, so it asks for admission
 //! under a new ID and never creates a cluster.
 //!
-//! Its files may hold the only copy of an entry, so they stay untouched until a member reports that
+//! Its files may have the only copy of an entry, so they stay untouched until a member reports that
 //! the new ID is in a committed membership. That membership entry was written after this node
 //! stopped acknowledging. Its commit therefore proves that a quorum without this node has every
 //! committed entry. Only then are the files quarantined.

@@ -137,7 +137,7 @@ fn recovered(
     // Keep the entry of the snapshot's own membership, so that the core knows its index.
     let newer = log.memberships.partition_point(|(index, _)| *index <= position.index);
     let memberships = log.memberships.split_off(newer.saturating_sub(1));
-    // The snapshot may be of a later term than the log has stored. A vote holds only for its own
+    // The snapshot may be of a later term than the log has stored. A vote counts only for its own
     // term.
     let term = log.hard_state.term.max(position.term);
     let vote = log.hard_state.vote.filter(|_| term == log.hard_state.term);
@@ -157,7 +157,7 @@ fn recovered(
     }
 }
 
-/// A durable state machine's checkpoint and last stored entry. `None` if it is empty, or holds data
+/// A durable state machine's checkpoint and last stored entry. `None` if it is empty, or has data
 /// from before this node rejoined under a new ID.
 fn machine_position(
     machine: &Opened,

@@ -22,7 +22,7 @@
 //! space may use all of the reserve but an eighth, which stays for elections.
 //!
 //! The estimate includes *padding*, since a write takes whole pages. A durable state machine shares
-//! the disk, so with one, each byte of log counts three times, and the watermark rises to hold the
+//! the disk, so with one, each byte of log counts three times, and the watermark rises to fit the
 //! data that the state machine has yet to write.
 //!
 //! [`space_policy`] has the thresholds and their arithmetic. This module keeps the state.
@@ -120,13 +120,13 @@ impl Space {
     }
 
     /// Whether entries of this size leave the reserve untouched, so that none would be refused.
-    pub(crate) fn holds_run(&self, size: usize) -> bool {
+    pub(crate) fn fits_run(&self, size: usize) -> bool {
         let fits = |budget| self.left(budget).fits_above_reserve(self.copies() * size as u64);
         self.why_full().is_none() && self.budget.is_none_or(fits)
     }
 
     /// Whether the reserve has space for a command of this size.
-    pub(crate) fn reserve_holds(&self, size: usize) -> bool {
+    pub(crate) fn fits_in_reserve(&self, size: usize) -> bool {
         // The state machine must still be able to write what it has cached.
         let cache = self.machine_cache.unwrap_or(0);
         let fits = |budget| self.left(budget).after(cache).fits_in_reserve(size as u64);
@@ -134,7 +134,7 @@ impl Space {
     }
 
     /// Whether a snapshot file of this size would leave the log its next segment and its reserve.
-    pub(crate) fn holds_snapshot(&self, size: u64) -> bool {
+    pub(crate) fn fits_snapshot(&self, size: u64) -> bool {
         let fits = |room: &DiskSpace| space_policy::fits_snapshot(room, size);
         self.why_full().is_none() && self.room.as_ref().is_none_or(fits)
     }
@@ -341,7 +341,7 @@ mod tests {
             accepted += 1;
         }
         assert_eq!(accepted, 7);
-        assert!(space.reserve_holds(100) && !space.reserve_holds(3 << 20));
+        assert!(space.fits_in_reserve(100) && !space.fits_in_reserve(3 << 20));
         let event = space.measured(Some(&small(3 * MEBI)), RESERVE);
         assert!(matches!(event, Some(Event::Full { .. })));
     }
@@ -356,9 +356,9 @@ mod tests {
         space.submit(100 * MEBI, true);
         space.written();
         space.measured(Some(&room), RESERVE);
-        assert!(space.holds_run(4 << 20) && !space.holds_run(5 << 20));
+        assert!(space.fits_run(4 << 20) && !space.fits_run(5 << 20));
         space.measured(Some(&room), RESERVE);
-        assert!(space.holds_run(104 << 20));
+        assert!(space.fits_run(104 << 20));
     }
 
     #[test]

@@ -526,7 +526,7 @@ impl<M: Snapshots> Applier<M> {
 
 /// An encoded answer, or the job that produces it. Shared with `skiff`; not a stable API.
 #[doc(hidden)]
-#[expect(missing_debug_implementations, reason = "it holds a closure")]
+#[expect(missing_debug_implementations, reason = "it contains a closure")]
 pub enum StartedQuery {
     Answered(Bytes),
     Deferred(DeferredAnswer<Result<Bytes, Refused>>),

@@ -25,7 +25,7 @@ pub struct Incoming {
 struct Partial {
     /// The last entry that the snapshot covers.
     position: Position,
-    /// Holds the chunks so far, and takes the next.
+    /// Has the chunks so far, and takes the next.
     sink: Box<dyn SnapshotSink>,
 }
 

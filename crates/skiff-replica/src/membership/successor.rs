@@ -30,7 +30,7 @@ pub(super) enum Reason {
     /// The application cannot serve. A voter that is not current may be blocked by the same command.
     Unavailable,
     LastResort,
-    /// A voter may have a priority above the leader's `own`, and hold the log up to `last`.
+    /// A voter may have a priority above the leader's `own`, and have the log up to `last`.
     Priority {
         own: u32,
         last: Index,

@@ -16,7 +16,7 @@ pub(crate) struct Link {
     address: Option<String>,
     /// The other end, once it has sent a hello.
     pub(super) peer: Option<Peer>,
-    /// The peer's latest profile. It holds only for the process that sent it.
+    /// The peer's latest profile. It is valid only for the process that sent it.
     profile: Profile,
     pub(super) up_since: Instant,
     pub(crate) heard_at: Instant,
@@ -320,8 +320,8 @@ impl Links {
             dial.rejection = None;
         }
         let Some(link) = self.links.get_mut(&link) else { return false };
-        // A dialled link is reused after a reconnection. The profile, with its lease promise, holds
-        // only for the process that sent it.
+        // A dialled link is reused after a reconnection. The profile, with its lease promise, is
+        // valid only for the process that sent it.
         if link.peer.as_ref().is_none_or(|before| (before.node, before.boot) != (node, boot)) {
             link.profile = Profile::default();
         }

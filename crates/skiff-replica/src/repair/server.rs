@@ -122,7 +122,7 @@ impl RepairServer {
             let from = Index((read.to.0 + 1).saturating_sub(entries.len() as u64));
             return self.read(Read { from: from.max(last.index.next()), ..read }, cx);
         }
-        // If the log still holds the last entry that was read, it also holds those before it.
+        // If the log still has the last entry that was read, it also has those before it.
         let log = log.filter(|log| log.term_at(last.index) == Some(last.term));
         let index = read.from.prev();
         // Ordinary entries must end at the requested position, and a conflicting entry must differ

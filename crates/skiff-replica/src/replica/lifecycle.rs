@@ -147,7 +147,7 @@ impl Replica {
 
     /// Restarts a member from its store, with a repair first if its log has gaps.
     pub(super) fn restart(&mut self, stored: Stored) -> Result<(), StartError> {
-        // A node with gaps must not vote or acknowledge entries as if it held its whole log.
+        // A node with gaps must not vote or acknowledge entries as if it had its whole log.
         let is_intact = stored.log.holes.is_empty() || !stored.log_follows_snapshot();
         if is_intact && !stored.lacks_state(self.cx.local.id()) {
             return self.resume(stored);

@@ -84,7 +84,7 @@ impl Replica {
         };
         // Near a limit, commands that free space are admitted and others are not. Only `routing`
         // tells them apart.
-        if !cx.space().holds_run(size)
+        if !cx.space().fits_run(size)
             || validation::full_quorum(raft, cx.links(), local).is_some()
             || local.policy.quota_bytes.is_some_and(exceeds)
         {

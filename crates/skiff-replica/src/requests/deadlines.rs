@@ -1,7 +1,7 @@
 //! Request deadlines, without a sorted structure on the hot path.
 //!
 //! Most requests share a timeout, so their deadlines arrive in ascending order and a few queues
-//! hold nearly all of them. The rest go into an ordered set.
+//! contain nearly all of them. The rest go into an ordered set.
 
 use std::{
     collections::{BTreeSet, VecDeque},

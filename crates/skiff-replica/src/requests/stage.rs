@@ -235,7 +235,7 @@ pub(crate) enum Stage {
 }
 
 impl Stage {
-    /// Whether the core holds the request and can cancel it.
+    /// Whether the core has the request and can cancel it.
     pub(crate) const fn is_in_core(&self) -> bool {
         matches!(
             self,

@@ -163,7 +163,7 @@ pub(crate) fn check_space(
     let own = space.refuses(proposal.size());
     // Ordinary commands are refused once only the log's reserve of disk space is left. Commands
     // that free space may use the reserve, or a full cluster could never delete anything.
-    let has_reserve = own.is_none() || space.reserve_holds(proposal.size());
+    let has_reserve = own.is_none() || space.fits_in_reserve(proposal.size());
     let reason = own.or_else(|| full_quorum(raft, links, local))?;
     // Only a command outside a session qualifies: a session would store the response, which may be
     // as large as the deleted data.

@@ -1,7 +1,7 @@
 //! Tracks who needs a full snapshot on a node that otherwise stores only stubs.
 //!
 //! Peers repeat their requests, so none is queued. A full snapshot stays the newest one while it is
-//! held, which also keeps the log after it.
+//! *retained*, which also keeps the log after it.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub(super) struct Demand {
     /// A peer has asked for a snapshot that this node does not have.
     is_wanted: bool,
     /// No stub replaces the full snapshot before this instant.
-    held_until: Option<Instant>,
+    retained_until: Option<Instant>,
     /// The nodes that were supplied with a snapshot, each with the commit index that it must reach.
     /// Their cores start only after the restore, so the leader's core retains no log for them.
     loading: BTreeMap<NodeId, Index>,
@@ -29,14 +29,14 @@ impl Demand {
         self.is_wanted = is_wanted;
     }
 
-    pub(super) const fn held_until(&self) -> Option<Instant> {
-        self.held_until
+    pub(super) const fn retained_until(&self) -> Option<Instant> {
+        self.retained_until
     }
 
     /// Keeps the full snapshot for longer than a peer waits between two requests.
-    pub(super) fn hold(&mut self, cx: &Context) {
+    pub(super) fn retain_snapshot(&mut self, cx: &Context) {
         if cx.local.policy.snapshots_on_demand {
-            self.held_until = Some(cx.local.now.after(cx.local.timeouts.backup_idle));
+            self.retained_until = Some(cx.local.now.after(cx.local.timeouts.backup_idle));
         }
     }
 
@@ -45,11 +45,12 @@ impl Demand {
     }
 
     pub(super) fn release(&mut self) {
-        self.held_until = None;
+        self.retained_until = None;
         self.loading.clear();
     }
 
-    /// Renews the hold while a supplied node catches up from `snapshot`, and otherwise expires it.
+    /// Keeps retaining `snapshot` while a supplied node catches up from it, and otherwise lets the
+    /// retention expire.
     pub(super) fn tick(&mut self, snapshot: Index, committed: Index, cx: &Context) {
         self.loading.retain(|node, target| {
             let hello = cx.links().hello_of(*node).filter(|_| is_alive(*node, cx));
@@ -62,9 +63,9 @@ impl Demand {
             reached < *target
         });
         if !self.loading.is_empty() {
-            self.hold(cx);
+            self.retain_snapshot(cx);
         }
-        self.held_until.take_if(|until| *until <= cx.local.now);
+        self.retained_until.take_if(|until| *until <= cx.local.now);
     }
 }
 

@@ -39,7 +39,7 @@ impl Snapshots {
             // A follower that cannot store entries would never reach the read index.
             cx.refuse(token, Refused::NotLeader { leader: View::of(&member.raft).leader() });
         } else {
-            // A backup must hold every acknowledged write, so it needs a read index.
+            // A backup must contain every acknowledged write, so it needs a read index.
             cx.requests.advance(token, Stage::BackupBarrier);
             member.raft.step(cx.local.now, core::Input::Read { token });
         }

@@ -122,7 +122,7 @@ impl Schedule {
         count > 0 && (is_wasteful || cx.local.settings.snapshots.is_due(count, self.bytes, cost))
     }
 
-    /// Whether the store holds a full snapshot that a stub would free.
+    /// Whether the store has a full snapshot that a stub would free.
     pub(super) fn has_full_copy(&self, local: &Local) -> bool {
         let is_initial = self.newest.meta.position == GENESIS;
         self.newest.size > if is_initial { local.settings.genesis_bytes as u64 } else { 0 }
@@ -166,7 +166,7 @@ impl Schedule {
 
     /// Whether the next snapshot can be expected to fit on the disk.
     pub(super) fn can_store(&self, space: &Space) -> bool {
-        self.failures == 0 && space.holds_snapshot(self.full_size.saturating_add(self.bytes))
+        self.failures == 0 && space.fits_snapshot(self.full_size.saturating_add(self.bytes))
     }
 
     pub(super) fn started(&mut self, position: Position, is_stored: bool, now: Instant) {

@@ -21,9 +21,10 @@ impl Snapshots {
         let frees_space = self.schedule.should_reclaim_space(submitted, cx)
             || self.schedule.is_due(submitted, cx)
             || self.schedule.has_full_copy(&cx.local);
-        let is_held = self.demand.held_until().is_some() || self.being_read().next().is_some();
+        let is_retained =
+            self.demand.retained_until().is_some() || self.being_read().next().is_some();
         // Full snapshots that keep failing must not prevent compaction.
-        if frees_space && !is_held && (!self.demand.is_wanted() || self.schedule.has_failed()) {
+        if frees_space && !is_retained && (!self.demand.is_wanted() || self.schedule.has_failed()) {
             self.take_stub(member, cx);
         } else if self.demand.is_wanted() {
             self.take(false, member, cx);

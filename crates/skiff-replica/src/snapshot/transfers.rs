@@ -62,7 +62,7 @@ impl Snapshots {
     pub(super) fn tick_transfers(&mut self, mut member: Option<&mut Member>, cx: &mut Context) {
         for TransferStatus { node, .. } in self.transfers() {
             // An interrupted transfer resumes only if the snapshot is still there.
-            self.demand.hold(cx);
+            self.demand.retain_snapshot(cx);
             let ended = self.sender.tick(node, cx);
             self.transfer_ended(ended, member.as_deref_mut(), cx);
         }

@@ -239,7 +239,7 @@ impl FeedCopy {
     fn has_space(&self, chunk_bytes: usize, cx: &Context) -> bool {
         let bytes = self.unmeasured + chunk_bytes as u64;
         let fits = cx.space().room().is_none_or(|room| free_outside_log(room) >= bytes);
-        fits && cx.space().holds_run(usize::try_from(bytes).unwrap_or(usize::MAX))
+        fits && cx.space().fits_run(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
     fn may_request(&self, cx: &Context) -> bool {

@@ -18,7 +18,7 @@ use super::{
     shape::{FieldId, Scope, Shape, mix},
 };
 
-/// Holds a small command without reallocation.
+/// Fits a small command without reallocation.
 const INITIAL_BYTES: usize = 64;
 const IPV6_OCTETS: usize = 16;
 

@@ -43,7 +43,7 @@ impl<'a> Writer<'a> {
 pub(super) struct Compound<'w, 'a> {
     writer: &'w mut Writer<'a>,
     kind: Kind,
-    /// The position of the header, which holds the `declared` length.
+    /// The position of the header, which contains the `declared` length.
     start: usize,
     declared: u32,
     count: usize,
