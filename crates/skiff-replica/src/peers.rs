@@ -72,7 +72,7 @@ impl Peers {
     }
 
     /// Restarts the hello interval, and returns the connections that get a hello now.
-    pub(crate) fn start_hello_round(&mut self, local: &Local) -> Vec<LinkId> {
+    pub(crate) fn restart_hello_interval(&mut self, local: &Local) -> Vec<LinkId> {
         self.next_hello_at = local.now.after(local.timeouts.election);
         self.links.open().collect()
     }

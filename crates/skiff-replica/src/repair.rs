@@ -14,7 +14,7 @@
 //! While the log has a gap the core does not run, so the node neither votes nor campaigns nor
 //! acknowledges. It asks one peer after another for the entries that end with the last one of the
 //! newest gap, and so fills the gap backwards. That needs no leader, so members with different gaps
-//! repair each other. In one *round* each connected member is asked once; if none helps, the node
+//! repair each other. In one *pass* each connected member is asked once; if none helps, the node
 //! pauses and starts another. Once no gap is left, the node starts as after any crash.
 //!
 //! - If the lost entries were never committed, no peer may have them. A peer then sends a committed
@@ -89,11 +89,11 @@ pub(crate) struct Repair {
     /// The ID of the latest request, and its peer.
     request_id: u64,
     last_asked: NodeId,
-    /// The peers asked in this round.
+    /// The peers asked in this pass.
     asked: BTreeSet<NodeId>,
     /// The peers that have lost the same entries, by their latest answer.
     also_corrupt: BTreeSet<NodeId>,
-    /// When the next round starts, or a refused write is tried again.
+    /// When the next pass starts, or a refused write is tried again.
     retry_at: Option<Instant>,
     /// Since when all other voters lack the entries, and whether that was reported.
     unavailable_since: Option<Instant>,
@@ -112,7 +112,7 @@ pub(crate) struct Repair {
 struct Pending {
     /// The peer that was asked.
     peer: NodeId,
-    /// Without an answer by then, the peer is skipped for the rest of the round.
+    /// Without an answer by then, the peer is skipped for the rest of the pass.
     deadline: Instant,
 }
 
@@ -200,7 +200,7 @@ impl Repair {
             self.needs_reload = false;
             return self.submit(Job::Reload, &mut cx.local);
         }
-        // A peer that has not answered in time is skipped for the rest of the round.
+        // A peer that has not answered in time is skipped for the rest of the pass.
         if let Some(overdue) = self.pending.take_if(|pending| pending.deadline <= now) {
             self.asked.insert(overdue.peer);
         }
@@ -219,7 +219,7 @@ impl Repair {
         // A snapshot that is arriving will cover the gaps. Further requests could make other peers
         // offer theirs too.
         let is_receiving = snapshot_heard_at.is_some_and(|at| now.since(at) <= timeout);
-        let Some((link, peer)) = next.filter(|_| !is_receiving) else { return self.end_round(cx) };
+        let Some((link, peer)) = next.filter(|_| !is_receiving) else { return self.end_pass(cx) };
         let Some((from, last)) = self.next_range() else { return };
         self.request_id += 1;
         self.pending = Some(Pending { peer: peer.node, deadline: now.after(timeout) });
@@ -238,8 +238,8 @@ impl Repair {
         Some((Index(gap.first.0.saturating_sub(self.overlap)).max(log.base.index.next()), gap.last))
     }
 
-    /// Schedules the next round, and reports a gap that no other voter can fill.
-    fn end_round(&mut self, cx: &mut Context) {
+    /// Schedules the next pass, and reports a gap that no other voter can fill.
+    fn end_pass(&mut self, cx: &mut Context) {
         let now = cx.local.now;
         let me = cx.local.id();
         self.retry_at = Some(now.after(cx.local.timeouts.election));

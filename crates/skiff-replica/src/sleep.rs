@@ -103,7 +103,7 @@ impl Sleep {
         self.is_prevented = is_prevented;
     }
 
-    /// When the sleep ends at the latest. An unfinished handshake needs further hello rounds.
+    /// When the sleep ends at the latest. An unfinished handshake needs further hellos.
     pub(crate) fn wakes_at(&self, cx: &Context) -> Option<Instant> {
         let until = self.until?;
         let Some(connected_at) = cx.links().unverified_since() else { return Some(until) };

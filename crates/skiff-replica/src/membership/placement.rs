@@ -49,7 +49,7 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    /// Returns the target of a transfer by priority, if one is due. Called with each round of hellos.
+    /// Returns the target of a transfer by priority, if one is due. Called once per hello interval.
     pub(super) fn check(&mut self, raft: &Raft, cx: &Context) -> Option<NodeId> {
         let now = cx.local.now;
         let timeout = cx.local.timeouts.election;

@@ -26,14 +26,14 @@ pub(super) struct Search {
     reason: Reason,
     began_at: Instant,
     poll_at: Instant,
-    /// Since when every round has had a voter that qualifies.
+    /// Since when every period has had a voter that qualifies.
     found_at: Option<Instant>,
-    round: Round,
+    period: Period,
 }
 
-/// Reports expire with their round, which lasts for `max_election_timeout`.
+/// Reports expire with their period, which lasts for `max_election_timeout`.
 #[derive(Debug)]
-struct Round {
+struct Period {
     began_at: Instant,
     /// A voter is current once it has applied this entry.
     target: Index,
@@ -66,7 +66,7 @@ impl Search {
                 began_at: now,
                 poll_at: now,
                 found_at: None,
-                round: Round::new(raft, now),
+                period: Period::new(raft, now),
             },
         }
     }
@@ -76,7 +76,7 @@ impl Search {
     }
 
     pub(super) fn record(&mut self, from: NodeId, applied: Index) {
-        self.round.applied.insert(from, applied);
+        self.period.applied.insert(from, applied);
     }
 
     /// Sends the requests that are due.
@@ -86,9 +86,9 @@ impl Search {
         if now < self.poll_at {
             return;
         }
-        if now.since(self.round.began_at) >= cx.local.timeouts.election {
-            self.found_at = self.found_at.filter(|_| self.round.has_found);
-            self.round = Round::new(&member.raft, now);
+        if now.since(self.period.began_at) >= cx.local.timeouts.election {
+            self.found_at = self.found_at.filter(|_| self.period.has_found);
+            self.period = Period::new(&member.raft, now);
         }
         let gap = now.since(self.began_at).clamp(heartbeat.div_ceil(POLL_DIVISOR), heartbeat);
         self.poll_at = now.after(gap);
@@ -104,15 +104,15 @@ impl Search {
     /// that one slow voter cannot delay the transfer.
     pub(super) fn choose(&mut self, candidates: &mut [Candidate], local: &Local) -> Choice {
         let now = local.now;
-        let round = &mut self.round;
+        let period = &mut self.period;
         for one in &mut *candidates {
-            one.applied = round.applied.get(&one.id).copied();
+            one.applied = period.applied.get(&one.id).copied();
             // An older release reports no applied index, so its match index stands in for that.
             let reached = if one.reports { one.applied } else { Some(one.log.matched) };
-            one.is_current = reached >= Some(round.target);
+            one.is_current = reached >= Some(period.target);
         }
         let wait = local.settings.core.heartbeat_interval.saturating_mul(WAIT_HEARTBEATS);
-        let has_waited = now.since(round.began_at) >= wait.min(local.timeouts.election / 2);
+        let has_waited = now.since(period.began_at) >= wait.min(local.timeouts.election / 2);
         let Some(best) = successor::choose(candidates, self.reason) else {
             return if has_waited || candidates.is_empty() {
                 Choice::Nobody
@@ -120,7 +120,7 @@ impl Search {
                 Choice::Pending
             };
         };
-        round.has_found = true;
+        period.has_found = true;
         let found_at = *self.found_at.get_or_insert(now);
         let margin = match (self.reason, local.policy.stall_timeout) {
             (Reason::Stuck { .. }, Some(timeout)) => {
@@ -137,7 +137,7 @@ impl Search {
     }
 }
 
-impl Round {
+impl Period {
     fn new(raft: &Raft, began_at: Instant) -> Self {
         // A new leader's commit index may be far behind its predecessor's.
         let is_known = raft.term_at(raft.committed()) == Some(raft.term());

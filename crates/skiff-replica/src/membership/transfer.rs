@@ -86,7 +86,7 @@ impl Transfers {
         self.search.iter_mut().for_each(|search| search.record(from, applied));
     }
 
-    /// Starts a transfer by priority if one is due. Called with each round of hellos.
+    /// Starts a transfer by priority if one is due. Called once per hello interval.
     pub(crate) fn place(&mut self, raft: &mut Raft, cx: &Context) {
         if let Some(to) = self.placement.check(raft, cx).filter(|_| self.search.is_none()) {
             self.placement.record_attempt(to, cx);

@@ -298,7 +298,7 @@ impl Replica {
         {
             self.exit(Exit::Diverged(error));
             // The node stops after a whole interval, so that its peers receive its digest.
-            self.cx.peers.start_hello_round(&self.cx.local);
+            self.cx.peers.restart_hello_interval(&self.cx.local);
             self.refuse_all();
             self.cx.local.persist_standing(Standing::Differs);
         }

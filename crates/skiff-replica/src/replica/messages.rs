@@ -478,7 +478,7 @@ impl Replica {
         self.close_all(links, "the peer is no longer a member", false);
     }
 
-    /// The periodic work that accompanies a round of hellos, and precedes sleep.
+    /// The periodic work that recurs in each hello interval, and precedes sleep.
     pub(super) fn periodic_work(&mut self) {
         let hints = self.phase.member().map(|member| {
             membership::record_member_updates(&mut member.raft, &self.cx);
@@ -510,7 +510,7 @@ impl Replica {
             member.refresh(self.cx.local.now);
         }
         self.wake_peers_if_leaderless();
-        for link in self.cx.peers.start_hello_round(&self.cx.local) {
+        for link in self.cx.peers.restart_hello_interval(&self.cx.local) {
             self.send_hello(link);
             // During a shutdown, `send_hello` has sent the profile already.
             if self.shutdown.is_none() {
@@ -519,7 +519,7 @@ impl Replica {
         }
     }
 
-    /// Sends an extra round of hellos. It must not postpone the periodic work.
+    /// Sends an extra hello on every connection. It must not postpone the periodic work.
     pub(super) fn broadcast_hello(&mut self) {
         for link in self.cx.links().open().collect::<Vec<_>>() {
             self.send_hello(link);

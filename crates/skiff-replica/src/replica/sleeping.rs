@@ -76,7 +76,7 @@ impl Replica {
         }
     }
 
-    /// The disk became full or free. The leader gets the new profile with the next hello round, or
+    /// The disk became full or free. The leader gets the new profile with the next hello, or
     /// when the group falls asleep again.
     pub(super) fn report_space_in_group(&mut self) {
         if self.cx.local.policy.sleep {
@@ -84,7 +84,8 @@ impl Replica {
         }
     }
 
-    /// A member without a leader cannot tell whether the others sleep. Called with each hello round.
+    /// A member without a leader cannot tell whether the others sleep. Called once per hello
+    /// interval.
     pub(super) fn wake_peers_if_leaderless(&mut self) {
         if self.cx.local.policy.sleep && self.raft().and_then(Raft::leader).is_none() {
             wake_peers(&mut self.cx);
@@ -161,7 +162,7 @@ impl Replica {
     fn fall_asleep(&mut self, point: Point) {
         self.sleep.begin(point, self.profile().fitness == Fitness::Fit, &self.cx.local);
         // Peers rely on the last hello and profile of whichever connection they prefer.
-        for link in self.cx.peers.start_hello_round(&self.cx.local) {
+        for link in self.cx.peers.restart_hello_interval(&self.cx.local) {
             self.send_hello(link);
             self.send_profile(link);
         }
