@@ -15,8 +15,8 @@ use crate::{
 };
 
 /// An input to [`Replica::step`](crate::Replica::step): a timer, network activity, a request or the
-/// completion of a [`Job`]. Inputs and [notices](crate::Notice) are plain data, so a run can be
-/// recorded and replayed.
+/// completion of a [`Job`]. Inputs and [notices](crate::Notice) are plain data, so an execution can
+/// be recorded and replayed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     /// The time given by [`Replica::deadline`](crate::Replica::deadline) was reached. Firing early

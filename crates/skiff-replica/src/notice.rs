@@ -15,8 +15,8 @@ use crate::{input::Input, policy::Policy};
 /// A fact about the state machine, the application or the host, for
 /// [`Replica::notify`](crate::Replica::notify).
 ///
-/// Like an [`Input`], a notice is plain data, so a run can be recorded and replayed. `Input` is
-/// exhaustive, so every new kind of input is a variant here.
+/// Like an [`Input`], a notice is plain data, so an execution can be recorded and replayed. `Input`
+/// is exhaustive, so every new kind of input is a variant here.
 ///
 /// A notice that carries a state or a setting stays in force until the next one of its kind. A driver
 /// needs to send only the notices of the features that it offers.

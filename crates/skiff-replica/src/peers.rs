@@ -292,7 +292,7 @@ impl Peers {
                 None,
             ) => None,
             (_, None) => Some(Received::BeforeHello),
-            // The envelope must come from the node and the run that the handshake verified.
+            // The envelope must come from the node and the process that the handshake verified.
             (body, Some(sender)) => (sender == (from, boot)
                 && is_addressed
                 && !self.is_disruptive(from, &body, view, local))
@@ -372,7 +372,7 @@ mod tests {
         let none = View::default();
         assert!(matches!(receive(2, 1, none, body()), Some(Received::Message(NodeId(2), _))));
         assert!(receive(3, 1, none, body()).is_none(), "another node");
-        assert!(receive(2, 2, none, body()).is_none(), "another run");
+        assert!(receive(2, 2, none, body()).is_none(), "another process");
         assert!(receive(2, 1, View::of(&raft), body()).is_none(), "a non-member, to a leader");
         assert_eq!(cx.peers.rejected(), 3);
     }

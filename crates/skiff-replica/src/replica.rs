@@ -175,7 +175,7 @@ impl Replica {
             Standing::Removed => return Err(StartError::Removed { name }),
             Standing::Differs => return Err(StartError::Differs { name }),
         }
-        // A node that learned in an earlier run that its cluster was replaced must not serve again.
+        // A node that learned before a restart that its cluster was replaced must not serve again.
         if let Some(successor) = recorded_successor(&replica.cx.local) {
             replica.exit_superseded(successor);
         }
@@ -253,7 +253,7 @@ impl Replica {
         self.write_environment();
         // A timer's command must not overtake the environment entry either.
         let may_fire = !self.environment.is_blocked();
-        self.timer.run(self.phase.member().filter(|_| may_fire), &mut self.cx);
+        self.timer.append_if_due(self.phase.member().filter(|_| may_fire), &mut self.cx);
         if let Some(member) = self.phase.member() {
             // The call advances the log time, which the core needs for the entries that it appends
             // itself.
@@ -272,7 +272,7 @@ impl Replica {
         if self.cx.local.policy.writes_environment
             && let Some(member) = self.phase.member()
         {
-            self.environment.run(member, &self.cx);
+            self.environment.append_if_due(member, &self.cx);
         }
     }
 

@@ -63,7 +63,7 @@ pub struct Settings {
     pub forward: bool,
     /// Whether a non-empty state machine may supply the initial state of a new cluster.
     pub adopt_state: bool,
-    /// A random number that distinguishes this run from others on the same data.
+    /// A random number that distinguishes this process from others on the same data.
     pub nonce: u64,
     /// A random number for the instance ID, used if this node bootstraps a cluster.
     pub instance_seed: u128,

@@ -191,8 +191,8 @@ impl Snapshots {
         if self.schedule.uses_stubs(&cx.local) {
             return self.take_on_demand(member, cx);
         }
-        // A stub here is left from a run with snapshots on demand, and a full snapshot must replace
-        // it.
+        // A stub here is left from a process with snapshots on demand, and a full snapshot must
+        // replace it.
         let is_wanted = self.demand.is_wanted() || self.newest().meta.is_stub();
         if is_wanted || self.rescue.is_due() || self.schedule.is_due(member.submitted(), cx) {
             self.take(false, member, cx);

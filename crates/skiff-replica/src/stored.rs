@@ -38,7 +38,7 @@ impl Stored {
     }
 }
 
-/// The progress that a node reports in its hello. Peers use it to detect a later run with less
+/// The progress that a node reports in its hello. Peers use it to detect a restart with less
 /// data, so it includes only durable state.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Durable {

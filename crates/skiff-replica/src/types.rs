@@ -144,8 +144,8 @@ impl From<Malformed> for MachineError {
 
 /// Runs user code and converts a panic into an error. Partial changes are never observed, because
 /// an applier rejects all use after a failed update.
-pub(crate) fn catch<T>(run: impl FnOnce() -> Result<T, MachineError>) -> Result<T, MachineError> {
-    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+pub(crate) fn catch<T>(work: impl FnOnce() -> Result<T, MachineError>) -> Result<T, MachineError> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         Err(match panic.downcast::<MachineError>() {
             Ok(error) => *error,
             Err(panic) => MachineError::new(format!("panicked: {}", panic_message(panic.as_ref()))),

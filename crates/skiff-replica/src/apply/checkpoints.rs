@@ -18,8 +18,8 @@ pub(super) struct Checkpoints {
     /// submitted, its data is ahead of its sessions and must not be captured.
     stored: Index,
     /// The checkpoint in progress, and the size of the entries that it covers.
-    running: Option<Index>,
-    running_bytes: u64,
+    in_progress: Option<Index>,
+    in_progress_bytes: u64,
     /// The size of the entries submitted since the last checkpoint started.
     bytes: u64,
     /// When to make a checkpoint if no further entry arrives.
@@ -37,7 +37,12 @@ impl Checkpoints {
 
     /// The state machine loaded a snapshot, which it stores with a checkpoint.
     pub(super) fn restored(&mut self, newest: Index) {
-        *self = Self { newest, running: self.running, idle_at: self.idle_at, ..Self::default() };
+        *self = Self {
+            newest,
+            in_progress: self.in_progress,
+            idle_at: self.idle_at,
+            ..Self::default()
+        };
     }
 
     fn is_due(&self, submitted: Index, local: &Local) -> bool {
@@ -49,8 +54,8 @@ impl Checkpoints {
 impl Member {
     /// The size of the submitted entries that no finished checkpoint covers.
     pub(crate) fn uncheckpointed_bytes(&self) -> u64 {
-        let Checkpoints { bytes, running, running_bytes, .. } = self.checkpoints;
-        bytes + running.map_or(0, |_| running_bytes)
+        let Checkpoints { bytes, in_progress, in_progress_bytes, .. } = self.checkpoints;
+        bytes + in_progress.map_or(0, |_| in_progress_bytes)
     }
 
     pub(crate) const fn checkpoint_deadline(&self) -> Option<Instant> {
@@ -71,7 +76,7 @@ impl Member {
     /// Counts emitted items, which an engine stores in its batch records until the next checkpoint.
     pub(crate) fn count_emitted(&mut self, index: Index, bytes: u64, local: &mut Local) {
         // No later checkpoint may follow, which would clear the count.
-        let covered = self.checkpoints.running.unwrap_or_default().max(self.checkpoints.newest);
+        let covered = self.checkpoints.in_progress.unwrap_or_default().max(self.checkpoints.newest);
         if !local.settings.marks.kept || index <= covered {
             return;
         }
@@ -89,7 +94,7 @@ impl Member {
 
     /// Starts a checkpoint of the submitted entries, unless one exists or is in progress.
     pub(crate) fn checkpoint(&mut self, local: &mut Local) {
-        if self.checkpoints.running.is_none()
+        if self.checkpoints.in_progress.is_none()
             && let Some(mark) = self.next_checkpoint(local)
         {
             self.start_checkpoint(mark, local);
@@ -100,8 +105,8 @@ impl Member {
     pub(crate) fn start_checkpoint(&mut self, mark: Box<Checkpoint>, local: &mut Local) {
         let bytes = self.uncheckpointed_bytes();
         let state = &mut self.checkpoints;
-        state.running = Some(mark.position.index);
-        state.running_bytes = bytes;
+        state.in_progress = Some(mark.position.index);
+        state.in_progress_bytes = bytes;
         state.bytes = 0;
         state.idle_at = None;
         local.push(Job::Checkpoint { mark });
@@ -110,7 +115,7 @@ impl Member {
     /// Makes all submitted entries durable, even if an older checkpoint is in progress.
     pub(crate) fn checkpoint_all(&mut self, local: &mut Local) {
         if let Some(mark) = self.next_checkpoint(local)
-            && self.checkpoints.running != Some(mark.position.index)
+            && self.checkpoints.in_progress != Some(mark.position.index)
         {
             self.start_checkpoint(mark, local);
         }
@@ -126,8 +131,8 @@ impl Member {
     /// The driver has left the checkpoint out. It is due again after a pause, also on an idle node.
     pub(crate) fn checkpoint_postponed(&mut self, index: Index, local: &Local) {
         let state = &mut self.checkpoints;
-        if state.running.take_if(|running| *running == index).is_some() {
-            state.bytes += state.running_bytes;
+        if state.in_progress.take_if(|started| *started == index).is_some() {
+            state.bytes += state.in_progress_bytes;
         }
         state.idle_at = Some(local.now.after(local.timeouts.snapshot_retry));
     }
@@ -140,7 +145,7 @@ impl Member {
         result: Result<(), String>,
         local: &mut Local,
     ) -> Result<(), ReplicaError> {
-        self.checkpoints.running.take_if(|running| *running == index);
+        self.checkpoints.in_progress.take_if(|started| *started == index);
         match result {
             // The earlier failure is the cause, and is already being reported.
             Err(_) if self.machine_error.is_some() => return Ok(()),

@@ -40,14 +40,15 @@ impl EnvironmentWriter {
         self.wall_clock_offset = i128::from(unix_time) - i128::from(now.0);
     }
 
-    /// Whether the last [`run`](Self::run) could not append the term's first entry, because too much
-    /// is uncommitted. A smaller command might still fit, but must not overtake that entry.
+    /// Whether the last [`append_if_due`](Self::append_if_due) could not append the term's first
+    /// entry, because too much is uncommitted. A smaller command might still fit, but must not
+    /// overtake that entry.
     pub(crate) const fn is_blocked(&self) -> bool {
         self.is_blocked
     }
 
     /// Appends an entry if one is due. Call it after every step, and before appending a command.
-    pub(crate) fn run(&mut self, member: &mut Member, cx: &Context) {
+    pub(crate) fn append_if_due(&mut self, member: &mut Member, cx: &Context) {
         self.is_blocked = false;
         if !member.raft.is_leader() || member.raft.holds_proposals() {
             return;
@@ -134,7 +135,7 @@ mod tests {
         let start = MachineStart { checkpoint: Index(0), stored: Index(0), time: None };
         let mut member = Member::new(raft, start, &cx.local);
         let mut writer = EnvironmentWriter::default();
-        writer.run(&mut member, &cx);
+        writer.append_if_due(&mut member, &cx);
         assert!(writer.written.is_none());
         assert!(writer.is_blocked());
     }

@@ -86,7 +86,7 @@ impl Timer {
 
     /// Appends the entry that is due, if any. Called after every step.
     #[inline]
-    pub(crate) fn run(&mut self, member: Option<&mut Member>, cx: &mut Context) {
+    pub(crate) fn append_if_due(&mut self, member: Option<&mut Member>, cx: &mut Context) {
         self.deadline = match (member, &self.wanted) {
             // An earlier leader's entry may have fired the timer, so all of them are applied first.
             (Some(member), Some((due, _)))
@@ -99,7 +99,7 @@ impl Timer {
     }
 
     /// Fires the timer if it is `due`, and records the log time in an empty entry if that is
-    /// needed. Returns when to run again.
+    /// needed. Returns when to check again.
     fn lead(&mut self, due: LogTime, member: &mut Member, cx: &mut Context) -> Instant {
         let now = cx.local.now;
         if now < self.retry_at {

@@ -61,7 +61,7 @@ pub(crate) struct Started {
     pub(crate) genesis: Genesis,
     pub(crate) newest: SnapshotInfo,
     pub(crate) machine: MachineStart,
-    /// The node became a member in this run.
+    /// The node became a member since it started.
     pub(crate) is_new: bool,
 }
 
@@ -273,7 +273,7 @@ impl Joining {
 pub(super) fn create_core(recovered: core::Recovered, local: &Local) -> Result<Raft, StartError> {
     let mut config = local.settings.core.clone();
     config.id = local.id();
-    // Each run of a node draws different election timeouts.
+    // Each start of a node draws different election timeouts.
     config.seed = config.seed.wrapping_add(local.identity.boot.wrapping_mul(0x9e37_79b9));
     let marked = local.settings.marks.kept.then_some(recovered.applied);
     Ok(Raft::new(local.now, config, core::Recovered { marked, ..recovered })?)

@@ -64,7 +64,7 @@ pub enum StartError {
         /// This node's name.
         name: String,
     },
-    /// The node's state machine diverged from a majority of the voters in an earlier run.
+    /// The node's state machine diverged from a majority of the voters before a restart.
     #[doc(alias = "diverged")]
     #[error(
         "the state machine of `{name}` diverged from the majority and is disabled; start the node with `--rejoin`, which quarantines its data directory and fetches the state from the other members"

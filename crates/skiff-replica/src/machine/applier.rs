@@ -47,7 +47,7 @@ pub struct Applier<M> {
     unexecuted: Vec<Index>,
     emitted: Vec<(Index, Emitted)>,
     failed: Option<ApplyError>,
-    /// The last checkpoint that the state machine made durable in this run.
+    /// The last checkpoint that the state machine made durable since it was opened.
     checkpointed: Option<Index>,
 }
 

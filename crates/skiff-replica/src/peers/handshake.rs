@@ -22,8 +22,8 @@ pub(crate) const MISNAMED: Refusal =
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Accept,
-    /// Accept the peer, and close these connections of its previous run or of a silent node with
-    /// its name.
+    /// Accept the peer, and close these connections of its previous process or of a silent node
+    /// with its name.
     Replace(Vec<LinkId>),
     /// The peer is a recently heard node at a new address, or a copy of it. By its next hello the
     /// original has either been heard again or timed out.
@@ -138,8 +138,8 @@ impl Handshake<'_> {
         if peer.boot < seen.boot {
             return Err(Refusal::OldData { theirs: peer.boot, seen: seen.boot });
         }
-        // The same counter with another nonce means that two runs started from the same state of
-        // the directory.
+        // The same counter with another nonce means that two processes started from the same state
+        // of the directory.
         if peer.boot == seen.boot {
             return match links.of_node(peer.node).next() {
                 _ if peer.hello.nonce == seen.nonce => Ok(Verdict::Accept),
@@ -160,7 +160,7 @@ impl Handshake<'_> {
         if peer.hello.durable < seen.committed {
             return Err(Refusal::OldLog { theirs: peer.hello.durable, seen: seen.committed });
         }
-        // If an earlier run is still alive, this peer is a copy and not a restart.
+        // If an earlier process is still alive, this peer is a copy and not a restart.
         let earlier = links.of_node(peer.node).find(|(_, link)| {
             self.is_alive(link) && link.peer.as_ref().is_some_and(|old| old.boot < peer.boot)
         });
@@ -196,7 +196,7 @@ impl Handshake<'_> {
         Ok(verdict)
     }
 
-    /// Accepts the peer in place of its own earlier runs and of the other nodes with its name.
+    /// Accepts the peer in place of its own earlier processes and of the other nodes with its name.
     fn replace(&self) -> Verdict {
         let is_replaced = |old: &Peer| {
             self.is_rival(old) || (old.node == self.peer.node && old.boot < self.peer.boot)

@@ -90,9 +90,9 @@ pub(crate) struct Dial {
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) boot: u64,
-    /// The random number of its latest run.
+    /// The random number of its latest process.
     pub(crate) nonce: u64,
-    /// The highest term and commit index that any of its runs had made durable.
+    /// The highest term and commit index that any of its processes had made durable.
     pub(super) term: Term,
     pub(super) committed: Index,
     pub(super) address: String,
@@ -311,7 +311,7 @@ impl Links {
     pub(super) fn accept(&mut self, link: LinkId, peer: Peer) -> bool {
         let Peer { node, boot, hello: Hello { nonce, term, committed, .. } } = peer;
         let before = self.seen(node).map(|seen| (seen.term, seen.committed)).unwrap_or_default();
-        // A delayed hello must not lower the values that later runs are checked against.
+        // A delayed hello must not lower the values that later processes are checked against.
         let term = term.max(before.0);
         let committed = committed.max(before.1);
         let address = peer.hello.address.clone();

@@ -148,7 +148,7 @@ fn fault_tolerance(raft: &Raft, cx: &Context) -> usize {
 
 /// Builds the handshake message for `link`. `leaving` announces a graceful shutdown.
 ///
-/// Peers remember the term and the indexes, and reject a later run that reports less. The hello
+/// Peers remember the term and the indexes, and reject a later process that reports less. The hello
 /// therefore reports only durable progress, which a crash cannot take back.
 pub(super) fn hello(
     link: LinkId,

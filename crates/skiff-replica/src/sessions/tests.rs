@@ -8,7 +8,13 @@ fn begun(sessions: &mut Sessions, index: u64, at: u64) -> Option<SessionId> {
     sessions.begin(id, LogTime(at), TIMEOUT, LIMITS).ok().map(|()| id)
 }
 
-fn run(sessions: &mut Sessions, id: SessionId, number: u64, at: u64, response: &str) -> Verdict {
+fn execute(
+    sessions: &mut Sessions,
+    id: SessionId,
+    number: u64,
+    at: u64,
+    response: &str,
+) -> Verdict {
     let verdict = sessions.admit(id, number, LogTime(at));
     if verdict == Verdict::Execute {
         sessions.cache_response(id, number, &Bytes::copy_from_slice(response.as_bytes()));
@@ -25,13 +31,13 @@ fn a_command_is_executed_once_and_its_response_kept_until_the_next() {
     let mut all = Sessions::default();
     let id = begun(&mut all, 5, 0).unwrap();
     assert_eq!(id, SessionId(5));
-    assert_eq!(run(&mut all, id, 1, 1, "one"), Verdict::Execute);
-    assert_eq!(run(&mut all, id, 1, 2, "again"), answered("one"));
-    assert_eq!(run(&mut all, id, 1, 3, "again"), answered("one"));
-    assert_eq!(run(&mut all, id, 3, 4, "three"), Verdict::Execute);
-    assert_eq!(run(&mut all, id, 1, 5, "again"), Verdict::Acknowledged);
-    assert_eq!(run(&mut all, id, 2, 6, "two"), Verdict::Acknowledged, "3 made it impossible");
-    assert_eq!(run(&mut all, id, 3, 7, "again"), answered("three"));
+    assert_eq!(execute(&mut all, id, 1, 1, "one"), Verdict::Execute);
+    assert_eq!(execute(&mut all, id, 1, 2, "again"), answered("one"));
+    assert_eq!(execute(&mut all, id, 1, 3, "again"), answered("one"));
+    assert_eq!(execute(&mut all, id, 3, 4, "three"), Verdict::Execute);
+    assert_eq!(execute(&mut all, id, 1, 5, "again"), Verdict::Acknowledged);
+    assert_eq!(execute(&mut all, id, 2, 6, "two"), Verdict::Acknowledged, "3 made it impossible");
+    assert_eq!(execute(&mut all, id, 3, 7, "again"), answered("three"));
     assert_eq!(all.bytes(), 5);
 }
 
@@ -39,12 +45,12 @@ fn a_command_is_executed_once_and_its_response_kept_until_the_next() {
 fn a_session_expires_by_the_time_since_it_was_used() {
     let mut all = Sessions::default();
     let id = begun(&mut all, 5, 0).unwrap();
-    assert_eq!(run(&mut all, id, 1, TIMEOUT, "one"), Verdict::Execute);
-    assert_eq!(run(&mut all, id, 1, 2 * TIMEOUT, ""), answered("one"), "a retry is use");
-    assert_eq!(run(&mut all, id, 2, 3 * TIMEOUT + 1, "two"), Verdict::Expired);
-    assert_eq!(run(&mut all, id, 2, 0, "two"), Verdict::Expired, "it does not come back");
+    assert_eq!(execute(&mut all, id, 1, TIMEOUT, "one"), Verdict::Execute);
+    assert_eq!(execute(&mut all, id, 1, 2 * TIMEOUT, ""), answered("one"), "a retry is use");
+    assert_eq!(execute(&mut all, id, 2, 3 * TIMEOUT + 1, "two"), Verdict::Expired);
+    assert_eq!(execute(&mut all, id, 2, 0, "two"), Verdict::Expired, "it does not come back");
     assert_eq!((all.len(), all.bytes()), (0, 0));
-    assert_eq!(run(&mut all, SessionId(77), 1, 0, ""), Verdict::Expired, "there was none");
+    assert_eq!(execute(&mut all, SessionId(77), 1, 0, ""), Verdict::Expired, "there was none");
 }
 
 #[test]
@@ -53,7 +59,7 @@ fn session_limit_rejects_new_sessions_without_eviction() {
     let one = begun(&mut all, 5, 0).unwrap();
     begun(&mut all, 6, 10).unwrap();
     assert_eq!(begun(&mut all, 7, TIMEOUT), None);
-    assert_eq!(run(&mut all, one, 1, TIMEOUT, "one"), Verdict::Execute);
+    assert_eq!(execute(&mut all, one, 1, TIMEOUT, "one"), Verdict::Execute);
     assert_eq!(begun(&mut all, 8, TIMEOUT + 11), Some(SessionId(8)), "the second has expired");
     assert_eq!(all.len(), 2);
     all.close(one);
@@ -68,12 +74,12 @@ fn with_too_many_bytes_responses_are_not_kept_until_some_are_acknowledged() {
     let one = begun(&mut all, 5, 0).unwrap();
     let other = begun(&mut all, 6, 0).unwrap();
     let large = "x".repeat(100);
-    assert_eq!(run(&mut all, one, 1, 0, &large), Verdict::Execute);
-    assert_eq!(run(&mut all, other, 1, 0, "y"), Verdict::Execute);
-    assert_eq!(run(&mut all, other, 1, 0, ""), Verdict::ResponseLost);
-    assert_eq!(run(&mut all, one, 2, 0, "z"), Verdict::Execute, "its own response gives way");
-    assert_eq!(run(&mut all, other, 2, 0, "y"), Verdict::Execute);
-    assert_eq!(run(&mut all, other, 2, 0, ""), answered("y"));
+    assert_eq!(execute(&mut all, one, 1, 0, &large), Verdict::Execute);
+    assert_eq!(execute(&mut all, other, 1, 0, "y"), Verdict::Execute);
+    assert_eq!(execute(&mut all, other, 1, 0, ""), Verdict::ResponseLost);
+    assert_eq!(execute(&mut all, one, 2, 0, "z"), Verdict::Execute, "its own response gives way");
+    assert_eq!(execute(&mut all, other, 2, 0, "y"), Verdict::Execute);
+    assert_eq!(execute(&mut all, other, 2, 0, ""), answered("y"));
     assert_eq!(all.bytes(), 2);
 }
 
@@ -81,15 +87,15 @@ fn with_too_many_bytes_responses_are_not_kept_until_some_are_acknowledged() {
 fn retry_of_an_oversized_response_reports_response_lost() {
     let mut all = Sessions::default();
     let id = begun(&mut all, 5, 0).unwrap();
-    assert_eq!(run(&mut all, id, 1, 0, &"x".repeat(RESPONSE_MAX + 1)), Verdict::Execute);
-    assert_eq!(run(&mut all, id, 1, 0, ""), Verdict::ResponseLost);
+    assert_eq!(execute(&mut all, id, 1, 0, &"x".repeat(RESPONSE_MAX + 1)), Verdict::Execute);
+    assert_eq!(execute(&mut all, id, 1, 0, ""), Verdict::ResponseLost);
     assert_eq!(all.bytes(), 0);
 }
 
 #[test]
 fn single_command_session_executes_once_and_never_after_expiry() {
     let mut all = Sessions::default();
-    let run = |all: &mut Sessions, key: u64, until: u64, at: u64| {
+    let execute = |all: &mut Sessions, key: u64, until: u64, at: u64| {
         let id = SessionId::drawn(key);
         let verdict = all.admit_single(id, LogTime(until), LogTime(at), LIMITS);
         if verdict == Verdict::Execute {
@@ -97,25 +103,25 @@ fn single_command_session_executes_once_and_never_after_expiry() {
         }
         verdict
     };
-    assert_eq!(run(&mut all, 7, 100, 10), Verdict::Execute);
-    assert_eq!(run(&mut all, 7, 100, 90), answered("done"));
-    assert_eq!(run(&mut all, 8, 100, 91), Verdict::Execute, "another");
-    assert_eq!(run(&mut all, 9, 100, 92), Verdict::TooMany { sessions: 2 });
+    assert_eq!(execute(&mut all, 7, 100, 10), Verdict::Execute);
+    assert_eq!(execute(&mut all, 7, 100, 90), answered("done"));
+    assert_eq!(execute(&mut all, 8, 100, 91), Verdict::Execute, "another");
+    assert_eq!(execute(&mut all, 9, 100, 92), Verdict::TooMany { sessions: 2 });
     all.close(SessionId::drawn(7));
     // The session is kept for as long as its command could still execute.
     assert_eq!(begun(&mut all, 5, 100), None);
-    assert_eq!(run(&mut all, 7, 100, 100), answered("done"));
-    assert_eq!(run(&mut all, 7, 100, 101), Verdict::Expired);
+    assert_eq!(execute(&mut all, 7, 100, 100), answered("done"));
+    assert_eq!(execute(&mut all, 7, 100, 101), Verdict::Expired);
     assert!(begun(&mut all, 5, 1_000).is_some(), "both are forgotten");
     assert_eq!(all.len(), 1);
-    assert_eq!(run(&mut all, 7, 100, 1_001), Verdict::Expired, "it does not come back");
+    assert_eq!(execute(&mut all, 7, 100, 1_001), Verdict::Expired, "it does not come back");
     assert_eq!(
-        run(&mut all, 10, 3 * IDLE_TIMEOUT_MAX, 1_001),
+        execute(&mut all, 10, 3 * IDLE_TIMEOUT_MAX, 1_001),
         Verdict::Execute,
         "told by an idle leader"
     );
     assert_eq!(
-        run(&mut all, 7, 1_001 + SINGLE_LIFETIME_MAX, 1_001),
+        execute(&mut all, 7, 1_001 + SINGLE_LIFETIME_MAX, 1_001),
         Verdict::Expired,
         "nobody waits so long"
     );
@@ -128,8 +134,8 @@ fn session_tables_round_trip_through_bytes() {
     assert_eq!(Sessions::decode(&[]), Ok(Sessions::default()));
     let one = begun(&mut all, 5, 0).unwrap();
     let other = begun(&mut all, 6, 3).unwrap();
-    run(&mut all, one, 1, 5, "one");
-    run(&mut all, other, 4, 6, "");
+    execute(&mut all, one, 1, 5, "one");
+    execute(&mut all, other, 4, 6, "");
     assert_eq!(all.admit(one, 2, LogTime(9)), Verdict::Execute);
     let bytes = all.encode();
     assert_eq!(Sessions::decode(&bytes), Ok(all));

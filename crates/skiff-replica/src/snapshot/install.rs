@@ -13,7 +13,7 @@ impl Snapshots {
         position.index > raft.committed().max(raft.snapshot().index)
             && position.term <= raft.term()
             // The snapshot being taken here would have the same file name.
-            && self.schedule.running() != Some(position)
+            && self.schedule.in_progress() != Some(position)
             && !raft.is_leader()
     }
 

@@ -56,7 +56,7 @@ enum Save {
     #[default]
     Done,
     Due,
-    Running,
+    InProgress,
 }
 
 impl Rescue {
@@ -74,12 +74,12 @@ impl Rescue {
 
     pub(super) fn snapshot_started(&mut self) {
         if self.save == Save::Due {
-            self.save = Save::Running;
+            self.save = Save::InProgress;
         }
     }
 
     pub(super) fn snapshot_ended(&mut self, is_durable: bool) {
-        if self.save != Save::Running {
+        if self.save != Save::InProgress {
             return;
         }
         if is_durable {

@@ -32,7 +32,7 @@ pub(super) struct Schedule {
     /// Snapshots are full, and cost as much, even if they are on demand.
     are_stubs_suspended: bool,
     /// The snapshot in progress.
-    running: Option<Running>,
+    in_progress: Option<InProgress>,
     /// The size of the entries submitted since the newest snapshot, and their padding in the log.
     bytes: u64,
     padding: u64,
@@ -48,7 +48,7 @@ pub(super) struct Schedule {
 
 /// A snapshot that is being taken.
 #[derive(Clone, Copy, Debug)]
-struct Running {
+struct InProgress {
     /// The last entry that it covers.
     position: Position,
     /// The value of `Schedule::bytes` at its start.
@@ -73,8 +73,8 @@ impl Schedule {
         &self.newest
     }
 
-    pub(super) fn running(&self) -> Option<Position> {
-        self.running.map(|running| running.position)
+    pub(super) fn in_progress(&self) -> Option<Position> {
+        self.in_progress.map(|snapshot| snapshot.position)
     }
 
     pub(super) const fn count_entries(&mut self, entries: &Run) {
@@ -154,14 +154,14 @@ impl Schedule {
         let Attempt { index, at } = *self.reclaimed.get_or_insert(initial);
         let is_due = now.since(at) >= cx.local.timeouts.snapshot_retry
             && submitted > index
-            && self.running.is_none();
+            && self.in_progress.is_none();
         self.retry_at.take_if(|_| is_due);
         is_due
     }
 
     /// Only a requested snapshot ignores the delay after a failure.
     pub(super) fn may_start(&self, is_requested: bool, now: Instant) -> bool {
-        self.running.is_none() && (is_requested || self.retry_at.is_none_or(|at| at <= now))
+        self.in_progress.is_none() && (is_requested || self.retry_at.is_none_or(|at| at <= now))
     }
 
     /// Whether the next snapshot can be expected to fit on the disk.
@@ -170,7 +170,7 @@ impl Schedule {
     }
 
     pub(super) fn started(&mut self, position: Position, is_stored: bool, now: Instant) {
-        self.running = Some(Running { position, bytes: self.bytes });
+        self.in_progress = Some(InProgress { position, bytes: self.bytes });
         self.is_stubbing = false;
         if is_stored {
             self.reclaimed = self.reclaimed.map(|_| Attempt { index: position.index, at: now });
@@ -179,7 +179,9 @@ impl Schedule {
 
     /// Ends the snapshot in progress, and returns the size of the entries that it covers.
     pub(super) fn finish(&mut self, position: Position) -> Option<u64> {
-        self.running.take_if(|running| running.position == position).map(|running| running.bytes)
+        self.in_progress
+            .take_if(|snapshot| snapshot.position == position)
+            .map(|snapshot| snapshot.bytes)
     }
 
     /// Returns the number of entries that the log should keep before the new snapshot.

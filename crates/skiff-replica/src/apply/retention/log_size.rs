@@ -1,8 +1,8 @@
 //! Estimates the disk space of the log's suffixes.
 //!
-//! Unlike the core's count, the estimate includes padding and the entries of earlier runs, so that
-//! restarts do not raise the limit of a hold. The writes of this run are counted. The store tells
-//! only the total size of the inherited entries, so those count as equally large.
+//! Unlike the core's count, the estimate includes padding and the entries of earlier processes, so
+//! that restarts do not raise the limit of a hold. The writes of this process are counted. The
+//! store tells only the total size of the inherited entries, so those count as equally large.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,7 @@ pub(super) struct LogSize {
     /// The bytes written since start-up, by last index. The first is at or before the log's base,
     /// and the last is the log's end.
     samples: VecDeque<Sample>,
-    /// The entries of earlier runs that the log had when it was last measured.
+    /// The entries of earlier processes that the log had when it was last measured.
     inherited: Span,
     /// The log's base at the previous measurement.
     measured_base: Index,
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_includes_the_log_of_earlier_runs() {
+    fn the_size_includes_the_log_of_earlier_processes() {
         let mut size = LogSize::new(Index(10), Index(20));
         size.add(Index(21), 4096);
         measure(&mut size, 10, 14_096);
