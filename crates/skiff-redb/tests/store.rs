@@ -9,7 +9,8 @@ mod corruption;
 use bytes::Bytes;
 use proptest::prelude::*;
 use skiff::{
-    Encoded, Index, InstanceId, LogTime, Mark, Opened, Queries, Snapshots, StateMachine, Term,
+    Checkpoint, Encoded, Index, InstanceId, LogTime, Opened, Queries, Snapshots, StateMachine,
+    Term,
     core::{Apply, Entry, Membership, NodeId, Payload, Position, Token},
 };
 use skiff_kv::{Answer, Command, Kv, Query, Response};
@@ -18,8 +19,8 @@ use skiff_replica::Applier;
 
 const INSTANCE: InstanceId = InstanceId(7);
 
-fn mark(index: u64) -> Mark {
-    Mark::new(INSTANCE, NodeId(1), Position::new(1, index), Membership::of([NodeId(1)]))
+fn mark(index: u64) -> Checkpoint {
+    Checkpoint::new(INSTANCE, NodeId(1), Position::new(1, index), Membership::of([NodeId(1)]))
 }
 
 /// These commands, from this index on, and a call that waits for each.

@@ -4,7 +4,7 @@
 //! A dead leader cannot report a position, so each leader is first partitioned with requests in
 //! flight, and killed once those requests have failed.
 
-use skiff::{Consistency, EntryPosition, Fate};
+use skiff::{CommitStatus, Consistency, EntryPosition};
 use skiff_kv::{Command, Kv};
 use tokio::task::JoinSet;
 
@@ -53,8 +53,9 @@ fn kill_leaders(times: usize) {
         let newcomer = member(&cluster.founders()).await;
         let store = answered(|| newcomer.read(Consistency::Linearizable, Kv::clone)).await;
         for (key, position) in &unknown {
-            let fate = if store.get(key).is_some() { Fate::Applied } else { Fate::Never };
-            applied += usize::from(fate == Fate::Applied);
+            let fate =
+                if store.get(key).is_some() { CommitStatus::Applied } else { CommitStatus::Never };
+            applied += usize::from(fate == CommitStatus::Applied);
             assert_eq!(answered(|| newcomer.outcome(*position)).await, fate, "{key} at {position}");
             for client in &clients {
                 assert_eq!(client.outcome(*position).await.unwrap(), fate, "{key} at {position}");

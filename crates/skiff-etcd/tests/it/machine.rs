@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use skiff::{At, Encoded, LogTime, Mark, Snapshots, StateMachine};
+use skiff::{At, Checkpoint, Encoded, LogTime, Snapshots, StateMachine};
 use skiff_etcd::{
     Store,
     proto::{command::Kind, request_op::Request, *},
 };
-use skiff_sim::{Check, Dice};
+use skiff_sim::{Check, Rng};
 
 use crate::requests::{delete, modified_at, put, put_many, range, txn};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn operation(dice: &mut Dice, depth: u8) -> Request {
+fn operation(dice: &mut Rng, depth: u8) -> Request {
     let key = *dice.pick(&["a", "ab", "b", "bc", "c"]);
     match dice.below(if depth < 2 { 6 } else { 5 }) {
         0 => Request::RequestRange(RangeRequest { revision: number(dice, 20), ..range(key) }),
@@ -32,11 +32,11 @@ fn operation(dice: &mut Dice, depth: u8) -> Request {
     }
 }
 
-fn number(dice: &mut Dice, end: u64) -> i64 {
+fn number(dice: &mut Rng, end: u64) -> i64 {
     dice.below(end).cast_signed()
 }
 
-fn command(dice: &mut Dice) -> Command {
+fn command(dice: &mut Rng) -> Command {
     let kind = match dice.below(40) {
         0..=3 => Kind::Grant(LeaseGrantRequest { ttl: number(dice, 4), id: number(dice, 3) }),
         4 => Kind::Revoke(LeaseId { id: number(dice, 3) }),
@@ -64,7 +64,7 @@ fn command(dice: &mut Dice) -> Command {
     Command { kind: Some(kind), user: Some(Principal { name, ..Principal::default() }) }
 }
 
-fn auth_change(dice: &mut Dice) -> auth_change::Change {
+fn auth_change(dice: &mut Rng) -> auth_change::Change {
     use auth_change::Change;
     let name = (*dice.pick(&["root", "a"])).to_owned();
     let perm = Some(Permission { perm_type: 2, key: "b".into(), range_end: vec![0].into() });
@@ -126,7 +126,7 @@ impl Timed {
 
 fn restore(mut bytes: &[u8]) -> Option<Store> {
     let mut store = Store::new();
-    store.restore(&mut bytes, 0, Mark::default()).ok().map(|()| store)
+    store.restore(&mut bytes, 0, Checkpoint::default()).ok().map(|()| store)
 }
 
 #[test]

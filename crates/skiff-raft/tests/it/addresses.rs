@@ -1,6 +1,6 @@
 //! Addresses and names are checked before anything is written.
 
-use skiff::{Client, KeepsNothing, Node, OptionsError, StartError};
+use skiff::{Client, Node, OptionsError, StartError, Stateless};
 use skiff_test_support::free_address;
 
 use crate::common::soon;
@@ -38,8 +38,8 @@ async fn spaces_in_lists_are_dropped_and_a_bad_item_fails_at_once() {
     };
     let nodes = [start(&a).await.unwrap(), start(&b).await.unwrap()];
     soon("ready", nodes[0].ready()).await.unwrap();
-    let client = Client::<KeepsNothing>::new("skiff", list.split(',')).unwrap();
+    let client = Client::<Stateless>::new("skiff", list.split(',')).unwrap();
     assert_eq!(client.status(&b).await.unwrap().address, b);
-    let error = Client::<KeepsNothing>::new("skiff", [&a, "localhost"]).unwrap_err();
+    let error = Client::<Stateless>::new("skiff", [&a, "localhost"]).unwrap_err();
     assert!(error.to_string().contains("`localhost`: the port is missing"), "{error}");
 }

@@ -4,7 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use skiff::{
-    At, Builder, Client, Consistency, Encoded, MachineError, Malformed, Mark, Node, Outcome,
+    At, Builder, Checkpoint, Client, Consistency, Encoded, MachineError, Malformed, Node, Outcome,
     SnapshotError, SnapshotWriter, Snapshots, StateMachine,
     backup::{BackupError, Restore, RestoreError, Restored, restore},
     transport::MemoryNetwork,
@@ -115,8 +115,8 @@ async fn outcome_of_another_instance() {
             term: skiff::Term(term),
             index: skiff::Index(index),
         };
-        assert_eq!(node.outcome(position).await.unwrap(), skiff::Fate::OtherInstance);
-        assert_ne!(first.outcome(position).await.unwrap(), skiff::Fate::OtherInstance);
+        assert_eq!(node.outcome(position).await.unwrap(), skiff::CommitStatus::OtherInstance);
+        assert_ne!(first.outcome(position).await.unwrap(), skiff::CommitStatus::OtherInstance);
     }
 }
 
@@ -231,7 +231,12 @@ impl Snapshots for Other {
         Ok(Box::new(|_| Ok(())))
     }
 
-    fn restore(&mut self, _: &mut dyn std::io::Read, _: u32, _: Mark) -> Result<(), MachineError> {
+    fn restore(
+        &mut self,
+        _: &mut dyn std::io::Read,
+        _: u32,
+        _: Checkpoint,
+    ) -> Result<(), MachineError> {
         Ok(())
     }
 }

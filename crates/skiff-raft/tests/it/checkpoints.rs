@@ -11,12 +11,12 @@ use std::{
 
 use bytes::Bytes;
 use skiff::{
-    At, Batch, Consistency, Event, MachineError, Mark, Node, Opened, SnapshotWriter, Snapshots,
-    StartError, StateMachine,
+    At, Batch, Checkpoint, Consistency, Event, MachineError, Node, Opened, SnapshotWriter,
+    Snapshots, StartError, StateMachine,
     core::Index,
     disk::{
         DiskPersistence,
-        disk::sim::{Fate, SimDisk},
+        disk::sim::{CommitStatus, SimDisk},
     },
     transport::MemoryNetwork,
 };
@@ -30,7 +30,7 @@ const NEVER: Duration = Duration::from_secs(3600);
 /// A counter's durable data: the value at its checkpoint, and the result of each later batch.
 #[derive(Clone, Default)]
 struct Kept {
-    mark: Option<(Mark, i64)>,
+    mark: Option<(Checkpoint, i64)>,
     batches: Vec<(Bytes, i64)>,
 }
 
@@ -102,7 +102,12 @@ impl Snapshots for Counter {
         Ok(Box::new(move |to| to.write_all(&value.to_le_bytes())))
     }
 
-    fn restore(&mut self, from: &mut dyn Read, _: u32, mark: Mark) -> Result<(), MachineError> {
+    fn restore(
+        &mut self,
+        from: &mut dyn Read,
+        _: u32,
+        mark: Checkpoint,
+    ) -> Result<(), MachineError> {
         let mut value = [0; 8];
         from.read_exact(&mut value)?;
         let mark = Some((mark, i64::from_le_bytes(value)));
@@ -116,7 +121,7 @@ impl Snapshots for Counter {
         mark.map_or(Opened::Empty, |(mark, _)| Opened::At { mark: Box::new(mark), stored })
     }
 
-    fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
+    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         self.medium.asked.send_modify(|asked| *asked += 1);
         let _open = self.medium.gate.lock().unwrap();
         if *self.medium.fails.lock().unwrap() {
@@ -188,7 +193,7 @@ async fn power_loss_never_leaves_state_machine_ahead_of_log() {
         let acknowledged = *soon("more", grows.wait_for(|told| *told >= wanted)).await.unwrap();
         let kept = medium.kept().clone();
         let cut = disk.fork();
-        cut.crash(|_| Fate::Drop);
+        cut.crash(|_| CommitStatus::Drop);
         let batches = match round % 3 {
             0 => kept.batches.len(),
             1 => 0,

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use skiff::{
-    At, Client, Consistency, Encoded, KeepsNothing, Malformed, Node, Outcome, StateMachine,
+    At, Client, Consistency, Encoded, Malformed, Node, Outcome, StateMachine, Stateless,
     transport::MemoryNetwork,
 };
 
@@ -99,8 +99,7 @@ async fn bytes_that_make_decoding_panic_are_refused() {
     let node = Node::builder().state_machine(Fours::default()).id("a").bootstrap();
     let node = node.transport(network.transport()).start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
-    let client =
-        Client::<KeepsNothing>::with_transport(network.transport(), "skiff", ["a"]).unwrap();
+    let client = Client::<Stateless>::with_transport(network.transport(), "skiff", ["a"]).unwrap();
     let error = soon("an answer", client.command("five!")).await.unwrap_err();
     assert_eq!((error.code(), error.outcome()), ("EUNDECODABLE", Outcome::NotApplied), "{error}");
     assert_eq!(soon("a response", node.command(Four)).await.unwrap(), 1);

@@ -10,8 +10,8 @@ use skiff::{
     CommandError, Consistency, Event, Events, Node, Outcome,
     core::{Entry, Index, Write},
     storage::{
-        Done, Identity, LogReader, LogStore, MemoryPersistence, Opening, Persistence, Recovered,
-        Room, Store, StoreError, Written,
+        DiskSpace, Done, Identity, LogReader, LogStore, MemoryPersistence, Opening, Persistence,
+        Recovered, Store, StoreError, Written,
     },
 };
 
@@ -70,11 +70,11 @@ impl LogReader for Reader {
         self.0.read(from, to, most)
     }
 
-    fn room(&self) -> Option<Room> {
+    fn room(&self) -> Option<DiskSpace> {
         self.1.looks.fetch_add(1, Ordering::SeqCst);
         assert!(!self.1.panics.load(Ordering::SeqCst), "nobody knows");
         let free = self.1.free.load(Ordering::SeqCst);
-        Some(Room { path: "/gauged".into(), free, own: 0, total: 1 << 20, step: 100, log: 0 })
+        Some(DiskSpace { path: "/gauged".into(), free, own: 0, total: 1 << 20, step: 100, log: 0 })
     }
 }
 

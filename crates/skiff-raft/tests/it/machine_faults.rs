@@ -35,7 +35,7 @@ impl Snapshots for Gates {
         &mut self,
         _: &mut dyn std::io::Read,
         _: u32,
-        _: skiff::Mark,
+        _: skiff::Checkpoint,
     ) -> Result<(), skiff::MachineError> {
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skiff::{ChangeError, Client, Event, Node, Why, transport::MemoryNetwork};
+use skiff::{ChangeError, ChangeRejection, Client, Event, Node, transport::MemoryNetwork};
 
 use crate::common::{Counter, leader, soon, start, three};
 
@@ -31,7 +31,7 @@ async fn members_are_added_and_removed_through_any_node() {
         assert_eq!(soon("a value", value).await.unwrap(), 5);
     }
     let error = soon("refused", founder.remove("x")).await.unwrap_err();
-    assert_eq!(error.code(), Why::UnknownMember.code(), "{error}");
+    assert_eq!(error.code(), ChangeRejection::UnknownMember.code(), "{error}");
     soon("left", others[1].leave()).await.unwrap();
     let left = others.remove(1);
     let mut status = left.watch();
@@ -102,7 +102,7 @@ async fn a_learner_is_promoted_by_name_through_any_node() {
     assert_eq!(roles(&others[1]).await, ["a voter", "b voter", "c voter", "d learner"]);
 
     let error = soon("refused", founder.promote("x")).await.unwrap_err();
-    assert_eq!(error.code(), Why::UnknownMember.code(), "{error}");
+    assert_eq!(error.code(), ChangeRejection::UnknownMember.code(), "{error}");
     others[2].stop().await.unwrap();
     assert_eq!(others[2].promote("d").await, Err(ChangeError::Stopped));
 }

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use skiff::{
-    At, Client, CommandError, Consistency, EntryPosition, Fate, Index, InstanceId, Node, Outcome,
-    StateMachine, Term, transport::MemoryNetwork,
+    At, Client, CommandError, CommitStatus, Consistency, EntryPosition, Index, InstanceId, Node,
+    Outcome, StateMachine, Term, transport::MemoryNetwork,
 };
 use tokio::task::JoinSet;
 
@@ -91,12 +91,12 @@ async fn leader(nodes: &[Node<Seen>]) -> Node<Seen> {
 }
 
 /// Waits until the node knows the entry's commit status, and returns it.
-async fn fate(node: &Node<Seen>, position: EntryPosition) -> Fate {
+async fn fate(node: &Node<Seen>, position: EntryPosition) -> CommitStatus {
     let mut watched = node.watch();
     let known = async {
         loop {
             match node.outcome(position).await.unwrap() {
-                Fate::Undecided => drop(watched.next().await.unwrap()),
+                CommitStatus::Undecided => drop(watched.next().await.unwrap()),
                 fate => return fate,
             }
         }
@@ -150,7 +150,8 @@ async fn judge(nodes: &[Node<Seen>], ledger: Ledger) {
     assert!(ledger.nowhere.is_empty(), "who leads knows where an entry stands");
     let unknown = ledger.unknown.len();
     for (number, position) in ledger.unknown {
-        let expected = if seen.contains_key(&number) { Fate::Applied } else { Fate::Never };
+        let expected =
+            if seen.contains_key(&number) { CommitStatus::Applied } else { CommitStatus::Never };
         for node in nodes {
             assert_eq!(fate(node, position).await, expected, "{number} at {position}");
         }
@@ -180,9 +181,9 @@ async fn outcome_query_returns_undecided_even_if_nodes_stop_meanwhile() {
     let asked = tokio::spawn(async move { long.outcome(position).await });
     // By the time this shorter query ends, the longer one has received the same response.
     let brief = client.with_timeout(Duration::from_millis(300));
-    assert_eq!(brief.outcome(position).await.unwrap(), Fate::Undecided);
+    assert_eq!(brief.outcome(position).await.unwrap(), CommitStatus::Undecided);
     for node in &nodes {
         node.stop().await.unwrap();
     }
-    assert_eq!(asked.await.unwrap().unwrap(), Fate::Undecided);
+    assert_eq!(asked.await.unwrap().unwrap(), CommitStatus::Undecided);
 }

@@ -310,7 +310,7 @@ impl skiff::Snapshots for Touchy {
         &mut self,
         _: &mut dyn std::io::Read,
         _: u32,
-        _: skiff::Mark,
+        _: skiff::Checkpoint,
     ) -> Result<(), skiff::MachineError> {
         Ok(())
     }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use skiff::{
-    At, Consistency, Event, Events, MachineError, Mark, Node, SnapshotError, SnapshotWriter,
+    At, Checkpoint, Consistency, Event, Events, MachineError, Node, SnapshotError, SnapshotWriter,
     Snapshots, StateMachine,
     transport::{Body, MemoryNetwork, Progress},
 };
@@ -91,7 +91,7 @@ impl Snapshots for Slow {
         }))
     }
 
-    fn restore(&mut self, from: &mut dyn Read, _: u32, _: Mark) -> Result<(), MachineError> {
+    fn restore(&mut self, from: &mut dyn Read, _: u32, _: Checkpoint) -> Result<(), MachineError> {
         let mut value = [0; 8];
         from.read_exact(&mut value)?;
         self.value = i64::from_le_bytes(value);

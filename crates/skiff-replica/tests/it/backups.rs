@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, Event, Index, Input, NoSnapshot, Position, SnapshotError, Taken,
+    Call, Event, Index, Input, NoSnapshot, Position, SnapshotError, TakenSnapshot,
     transport::{Body, Got, Joins, Offer, Progress, wire},
 };
 
@@ -24,9 +24,9 @@ fn refused(world: &mut World, call: &CallId) -> SnapshotError {
     }
 }
 
-fn take(world: &mut World, name: &str) -> Taken {
+fn take(world: &mut World, name: &str) -> TakenSnapshot {
     let call = world.call(name, Call::Snapshot, PATIENCE);
-    Taken::decode(&told(world, &call)).expect("it says what was taken")
+    TakenSnapshot::decode(&told(world, &call)).expect("it says what was taken")
 }
 
 fn command(world: &mut World, name: &str, by: i64) {
@@ -92,7 +92,7 @@ fn concurrent_snapshot_requests_are_coalesced_and_cover_applied_entries() {
     let applied = applied(&world, &leader);
     let second = world.call(&leader, Call::Snapshot, PATIENCE);
     told(&mut world, &first);
-    let second = Taken::decode(&told(&mut world, &second)).expect("it says what was taken");
+    let second = TakenSnapshot::decode(&told(&mut world, &second)).expect("it says what was taken");
     assert!(second.index >= applied, "{second:?}");
 }
 
@@ -263,7 +263,7 @@ fn snapshot_file_is_retained_while_a_backup_reads_it() {
     // The client stops requesting chunks, so the waiting snapshot proceeds.
     world.run(15 * SECOND);
     let Some(Answer::Told(taken)) = world.answer(&later) else { panic!("nothing was taken") };
-    let taken = Taken::decode(&taken).expect("it says what was taken");
+    let taken = TakenSnapshot::decode(&taken).expect("it says what was taken");
     assert!(taken.index > offer.position.index);
     let Answer::Refused(refused) = ask(&mut world) else { panic!("it is gone") };
     let error = SnapshotError::from(refused);

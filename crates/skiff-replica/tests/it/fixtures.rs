@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use skiff_core::{Entry, Membership, NodeId, Payload};
-use skiff_replica::{At, Index, InstanceId, LogTime, Mark, Position, StateMachine, Term};
+use skiff_replica::{At, Checkpoint, Index, InstanceId, LogTime, Position, StateMachine, Term};
 
 /// Sums its commands, and panics at the command 666.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub(crate) fn entry(index: u64, payload: Payload) -> Entry {
     Entry { term: Term(1), index: Index(index), time: LogTime(index * 10), payload }
 }
 
-pub(crate) fn mark(index: u64) -> Mark {
+pub(crate) fn mark(index: u64) -> Checkpoint {
     let membership = Membership::of([NodeId(5)]);
-    Mark::new(InstanceId(9), NodeId(5), Position::new(1, index), membership)
+    Checkpoint::new(InstanceId(9), NodeId(5), Position::new(1, index), membership)
 }

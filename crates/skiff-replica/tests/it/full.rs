@@ -4,7 +4,7 @@
 use skiff_core::NodeId;
 use skiff_replica::{
     CommandError, Consistency, Event, Input, Outcome, State,
-    storage::Room,
+    storage::DiskSpace,
     transport::{Ask, Body, Envelope, Hello, Request, Standing},
 };
 
@@ -19,7 +19,8 @@ const ENOUGH: u64 = 120 * MEBI;
 
 /// Reports the free disk space to the node, as its store would.
 fn measure(world: &mut World, name: &str, free: u64) {
-    let room = Room { path: "/data".into(), free, own: 0, total: 1 << 40, step: 16 * MEBI, log: 0 };
+    let room =
+        DiskSpace { path: "/data".into(), free, own: 0, total: 1 << 40, step: 16 * MEBI, log: 0 };
     world.input(name, Input::Room { room: Some(room) });
     world.run(MS);
 }

@@ -2,9 +2,9 @@
 
 use skiff_core::{NodeId, TransferFailure};
 use skiff_replica::{
-    Call, CommandError, EntryPosition, Event, Fate, Index, Input, InstanceId, Outcome, State, Term,
-    TransferError,
-    storage::Room,
+    Call, CommandError, CommitStatus, EntryPosition, Event, Index, Input, InstanceId, Outcome,
+    State, Term, TransferError,
+    storage::DiskSpace,
     transport::{Answer as WireAnswer, Ask, Body, Envelope, Hello, Request, Standing},
 };
 
@@ -27,7 +27,7 @@ fn assert_done(world: &mut World, call: &CallId) {
     assert_eq!(world.wait(call), Answer::Told(bytes("")));
 }
 
-fn fate(world: &mut World, name: &str, position: EntryPosition) -> Fate {
+fn fate(world: &mut World, name: &str, position: EntryPosition) -> CommitStatus {
     let call = world.call(name, Call::Fate(position), PATIENCE);
     match world.wait(&call) {
         Answer::Told(word) => String::from_utf8_lossy(&word).parse().expect("a fate"),
@@ -293,7 +293,8 @@ fn commands_forwarded_to_a_stopping_leader_are_not_lost() {
 }
 
 fn measure(world: &mut World, name: &str, free: u64) {
-    let room = Room { path: "/data".into(), free, own: 0, total: 1 << 40, log: 0, step: 16 << 20 };
+    let room =
+        DiskSpace { path: "/data".into(), free, own: 0, total: 1 << 40, log: 0, step: 16 << 20 };
     world.input(name, Input::Room { room: Some(room) });
 }
 
@@ -342,10 +343,10 @@ fn outcome_of_another_instance() {
     let ours = EntryPosition { instance, term, index: Index(3) };
     let theirs = EntryPosition { instance: InstanceId(instance.0 + 1), ..ours };
     for name in world.names() {
-        assert_eq!(fate(&mut world, &name, ours), Fate::Applied);
-        assert_eq!(fate(&mut world, &name, theirs), Fate::OtherInstance);
+        assert_eq!(fate(&mut world, &name, ours), CommitStatus::Applied);
+        assert_eq!(fate(&mut world, &name, theirs), CommitStatus::OtherInstance);
         let ahead = EntryPosition { index: Index(900), ..ours };
-        assert_eq!(fate(&mut world, &name, ahead), Fate::Undecided);
+        assert_eq!(fate(&mut world, &name, ahead), CommitStatus::Undecided);
     }
 }
 
@@ -363,16 +364,16 @@ fn commit_status_resolves_an_unknown_outcome() {
     let error = refused(&mut world, &lost);
     assert_eq!(error.outcome(), Outcome::Unknown, "{error:?}");
     let position = error.position().expect("it was appended");
-    assert_eq!(fate(&mut world, &leader, position), Fate::Undecided);
+    assert_eq!(fate(&mut world, &leader, position), CommitStatus::Undecided);
     world.until("another leads", |world| world.leader().is_some_and(|name| name != leader));
     world.run(SECOND);
     for name in &others {
-        assert_eq!(fate(&mut world, name, position), Fate::Never);
+        assert_eq!(fate(&mut world, name, position), CommitStatus::Never);
     }
     others.iter().for_each(|name| world.heal(&leader, name));
     world.run(SECOND);
     for name in world.names() {
-        assert_eq!(fate(&mut world, &name, position), Fate::Never, "{name}");
+        assert_eq!(fate(&mut world, &name, position), CommitStatus::Never, "{name}");
         assert_eq!((world.value(&name), world.status(&name).state == State::Idle), (1, false));
     }
 }

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use skiff_core::{Entry, Membership, NodeId, Payload};
 use skiff_replica::{
-    Applier, Apply, At, Batch, Encoded, Index, InstanceId, KeepsNothing, Limits, MachineError,
-    MachineFormat, Malformed, Mark, Opened, Position, Raw, SessionEntry, SessionId, SnapshotWriter,
-    Snapshots, StateMachine, Token,
+    Applier, Apply, At, Batch, Checkpoint, Encoded, Index, InstanceId, Limits, MachineError,
+    MachineFormat, Malformed, Opened, Position, Raw, SessionEntry, SessionId, SnapshotWriter,
+    Snapshots, StateMachine, Stateless, Token,
 };
 
 use crate::fixtures::{Sum, entry, mark};
@@ -121,8 +121,12 @@ fn apply_context_is_deterministic_and_unique_per_command() {
     let told = |instance| {
         let mut applier = Applier::new(Told::default());
         let content = applier.capture().expect("it captures");
-        let mark =
-            Mark::new(InstanceId(instance), NodeId(1), Position::new(1, 1), Membership::default());
+        let mark = Checkpoint::new(
+            InstanceId(instance),
+            NodeId(1),
+            Position::new(1, 1),
+            Membership::default(),
+        );
         applier.restore(&content, mark).expect("it restores");
         for chunk in entries.chunks(7) {
             let apply = apply(chunk.to_vec(), &[]);
@@ -141,7 +145,7 @@ fn apply_context_is_deterministic_and_unique_per_command() {
 
 #[test]
 fn node_without_a_state_machine_responds_with_the_index() {
-    let mut applier = Applier::new(KeepsNothing);
+    let mut applier = Applier::new(Stateless);
     let mut responses = Vec::new();
     let apply = apply(vec![command(1, Raw::from("some command"))], &[(1, 3)]);
     applier.apply(&apply, &mut responses).expect("it applies");
@@ -272,7 +276,12 @@ impl<S: Send + Sync + 'static> Snapshots for Engine<S> {
         Ok(Box::new(move |to| to.write_all(&bytes)))
     }
 
-    fn restore(&mut self, from: &mut dyn Read, of: u32, mark: Mark) -> Result<(), MachineError> {
+    fn restore(
+        &mut self,
+        from: &mut dyn Read,
+        of: u32,
+        mark: Checkpoint,
+    ) -> Result<(), MachineError> {
         self.given = of;
         self.bytes.clear();
         from.read_to_end(&mut self.bytes)?;
@@ -282,7 +291,7 @@ impl<S: Send + Sync + 'static> Snapshots for Engine<S> {
     }
 
     fn opened_at(&self) -> Opened {
-        let mark = self.mark.as_ref().and_then(|mark| Mark::decode(mark).ok());
+        let mark = self.mark.as_ref().and_then(|mark| Checkpoint::decode(mark).ok());
         let stored = self.stored.clone();
         mark.map_or(Opened::Empty, |mark| Opened::At { mark: Box::new(mark), stored })
     }
@@ -353,7 +362,7 @@ impl Snapshots for Far {
         Ok(Box::new(|_| Ok(())))
     }
 
-    fn restore(&mut self, _: &mut dyn Read, _: u32, _: Mark) -> Result<(), MachineError> {
+    fn restore(&mut self, _: &mut dyn Read, _: u32, _: Checkpoint) -> Result<(), MachineError> {
         Ok(())
     }
 }
@@ -393,13 +402,13 @@ fn state_machine_batches_plain_commands_but_not_session_commands() {
 #[test]
 fn checkpoint_round_trips_and_rejects_invalid_bytes() {
     let mark = mark(7);
-    assert_eq!(Mark::decode(&mark.encode()), Ok(mark.clone()));
+    assert_eq!(Checkpoint::decode(&mark.encode()), Ok(mark.clone()));
     let mut newer = mark.encode().to_vec();
     newer[0] = 9;
-    let error = Mark::decode(&newer).expect_err("a newer one");
+    let error = Checkpoint::decode(&newer).expect_err("a newer one");
     assert!(error.reason.contains('9'), "{error}");
     for short in 0..newer.len() {
-        assert!(Mark::decode(&mark.encode()[..short]).is_err());
+        assert!(Checkpoint::decode(&mark.encode()[..short]).is_err());
     }
 }
 

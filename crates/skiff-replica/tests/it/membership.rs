@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use skiff_core::NodeId;
 use skiff_replica::{
-    Call, ChangeError, Event, MemberChange, ReplicaError, Standing, StartError, State, Why,
+    Call, ChangeError, ChangeRejection, Event, MemberChange, ReplicaError, Standing, StartError,
+    State,
 };
 
 use crate::world::{self, Answer, MS, PATIENCE, SECOND, Spec, World, followers};
@@ -40,7 +41,7 @@ fn change_error(world: &mut World, at: &str, call: Call) -> ChangeError {
     }
 }
 
-fn why(error: &ChangeError) -> Why {
+fn why(error: &ChangeError) -> ChangeRejection {
     match error {
         ChangeError::Refused { why, .. } => *why,
         other => panic!("{other:?}"),
@@ -119,7 +120,7 @@ fn learner_is_not_promoted_automatically() {
     assert_eq!(members(&world, "a"), (vec!["a".into()], vec!["b".into()]));
     assert_eq!(world.history("b"), [5]);
     let error = change_error(&mut world, "a", add_voter("x:1"));
-    assert_eq!(why(&error), Why::NobodyThere);
+    assert_eq!(why(&error), ChangeRejection::NobodyThere);
 }
 
 #[test]
@@ -209,7 +210,7 @@ fn new_node_replaces_a_dead_member() {
     // The response may have been lost, so repeating the request is harmless.
     change(&mut world, &leader, replace(&dead, "d:1"));
     let error = change_error(&mut world, &leader, replace("x", "nobody:1"));
-    assert_eq!(why(&error), Why::UnknownMember);
+    assert_eq!(why(&error), ChangeRejection::UnknownMember);
     // The replaced node restarts and learns that it is no longer a member.
     world.start(&dead);
     world.until("it knows", |world| world.status(&dead).standing == Standing::Removed);
@@ -220,16 +221,16 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
     let mut world = World::of_three();
     let leader = world.elect();
     let error = change_error(&mut world, &leader, remove("x"));
-    assert_eq!(why(&error), Why::UnknownMember);
+    assert_eq!(why(&error), ChangeRejection::UnknownMember);
     assert!(error.to_string().contains("`a`, `b`, `c`"), "{error}");
     let follower = followers(&world, &leader)[0].clone();
     let error = change_error(&mut world, &follower, remove("x"));
-    assert_eq!(why(&error), Why::UnknownMember, "the reason comes along");
+    assert_eq!(why(&error), ChangeRejection::UnknownMember, "the reason comes along");
     let error = change_error(&mut world, &follower, add_voter("nobody:1"));
-    assert_eq!(why(&error), Why::NobodyThere, "it is told before the time is up");
+    assert_eq!(why(&error), ChangeRejection::NobodyThere, "it is told before the time is up");
     let other = followers(&world, &leader)[1].clone();
     let error = change_error(&mut world, &leader, replace(&follower, &format!("{other}:1")));
-    assert_eq!(why(&error), Why::AlreadyVoter);
+    assert_eq!(why(&error), ChangeRejection::AlreadyVoter);
     for name in followers(&world, &leader) {
         world.crash(&name);
     }
@@ -239,7 +240,7 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
 
     let mut world = alone();
     let error = change_error(&mut world, "a", Call::Leave);
-    assert_eq!(why(&error), Why::LastVoter);
+    assert_eq!(why(&error), ChangeRejection::LastVoter);
 }
 
 /// Adding a node that has a live member's name fails at once, not at the request's deadline.
@@ -251,7 +252,7 @@ fn a_name_that_a_live_member_has_is_refused_at_once() {
     world.add("x", Spec { name: Some(other.clone()), ..Spec::default() });
     let begun = world.now;
     let error = change_error(&mut world, &asked, add_voter("x:1"));
-    assert_eq!(why(&error), Why::NameTaken, "{error}");
+    assert_eq!(why(&error), ChangeRejection::NameTaken, "{error}");
     assert!(error.to_string().contains(&format!("`{other}`")), "{error}");
     assert!(world.now < begun.after(SECOND), "{:?}", world.now);
 }
@@ -262,7 +263,7 @@ fn while_the_members_change_another_change_is_refused() {
     let asked = followers(&world, &leader);
     let first = world.call(&leader, remove(&asked[0]), LONG);
     let error = change_error(&mut world, &asked[1], remove(&asked[2]));
-    assert_eq!(why(&error), Why::InProgress, "{error}");
+    assert_eq!(why(&error), ChangeRejection::InProgress, "{error}");
     assert_eq!(error.code(), "ECHANGEINPROGRESS");
     assert_eq!(world.wait(&first), Answer::Told(Bytes::new()));
     change(&mut world, &asked[1], remove(&asked[2]));
@@ -473,7 +474,7 @@ fn removing_an_unknown_member_fails_across_a_leader_change() {
     let asked = followers(&world, &leader)[0].clone();
     world.crash(&leader);
     let error = change_error(&mut world, &asked, remove("nobody"));
-    assert_eq!(why(&error), Why::UnknownMember);
+    assert_eq!(why(&error), ChangeRejection::UnknownMember);
 }
 
 /// A node that is wiped again before its promotion still rejoins, and becomes a voter.

@@ -312,7 +312,7 @@ fn a_sole_voter_with_a_full_disk_serves_reads() {
 fn a_leader_refuses_writes_that_need_a_full_follower() {
     let mut world = World::of_three();
     let leader = world.elect();
-    let room = skiff_storage::Room { free: 1 << 10, total: 1 << 30, ..Default::default() };
+    let room = skiff_storage::DiskSpace { free: 1 << 10, total: 1 << 30, ..Default::default() };
     for (full, follower) in followers(&world, &leader).iter().enumerate() {
         world.input(follower, skiff_replica::Input::Room { room: Some(room.clone()) });
         world.run(100 * MS);

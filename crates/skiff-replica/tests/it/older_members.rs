@@ -1,6 +1,6 @@
 //! Leases, demotion and indexed commands in a cluster with members of feature level 2.
 
-use skiff_replica::{Call, CommandError, Encoded, HoldChange, Refused, Why};
+use skiff_replica::{Call, ChangeRejection, CommandError, Encoded, HoldChange, Refused};
 use skiff_transport::Ask;
 
 use crate::world::{Answer, SECOND, Spec, World, refused};
@@ -23,7 +23,7 @@ fn led_by(leader: &str) -> World {
     world
 }
 
-fn demote(world: &mut World, name: &str) -> Option<Why> {
+fn demote(world: &mut World, name: &str) -> Option<ChangeRejection> {
     let call = world.ask("a", Ask::Demote { name: name.into() });
     match world.wait(&call) {
         Answer::Refused(Refused::Change { why, .. }) => Some(why),
@@ -35,7 +35,7 @@ fn demote(world: &mut World, name: &str) -> Option<Why> {
 #[test]
 fn an_older_leader_is_not_sent_requests_that_it_would_drop() {
     let mut world = led_by("b");
-    assert_eq!(demote(&mut world, "a"), Some(Why::TooOld));
+    assert_eq!(demote(&mut world, "a"), Some(ChangeRejection::TooOld));
     let call = world.ask("a", Ask::IndexedCommand(1_i64.encode().unwrap()));
     assert!(matches!(refused(&mut world, &call), CommandError::UpgradeRequired { .. }));
     world.run(SECOND);
@@ -46,7 +46,7 @@ fn an_older_leader_is_not_sent_requests_that_it_would_drop() {
 fn older_members_give_no_lease_and_cannot_be_demoted_but_accept_a_demotion() {
     let mut world = led_by("a");
     assert_eq!(world.health("a").lease, None);
-    assert_eq!(demote(&mut world, "b"), Some(Why::TooOld));
+    assert_eq!(demote(&mut world, "b"), Some(ChangeRejection::TooOld));
     assert_eq!(demote(&mut world, "a"), None);
     world.elect_among(|name| name != "a");
     let call = world.command("a", 5);

@@ -9,7 +9,7 @@ use skiff_core::{
 };
 use skiff_replica::{Event, Input, Job, LinkId, NotMended, Replica, ReplicaError, Settings, Start};
 use skiff_storage::{
-    Hole, Identity, InstanceId, Recovered, SnapshotInfo, SnapshotMeta, Standing, StoreError,
+    Gap, Identity, InstanceId, Recovered, SnapshotInfo, SnapshotMeta, Standing, StoreError,
 };
 use skiff_transport::{
     self as wire, Body, Envelope, Fetch, Fetched, Found, Hello, Offer, Progress, Signal,
@@ -35,10 +35,10 @@ fn open_hole(log: &mut Recovered) {
     log.open_hole(hole(5, Position::new(2, 8)));
 }
 
-fn hole(first: u64, last: Position) -> Hole {
+fn hole(first: u64, last: Position) -> Gap {
     let path = PathBuf::new();
     let reason = String::new();
-    Hole { first: Index(first), last, path, offset: 0, reason }
+    Gap { first: Index(first), last, path, offset: 0, reason }
 }
 
 fn mending_log() -> Recovered {

@@ -5,7 +5,7 @@ use std::iter;
 use bytes::Bytes;
 use skiff_replica::{
     Call, CommandMode, Encoded, Input, Instant, Job, LocalCommand, LocalRequest, Policy, Token,
-    storage::Room,
+    storage::DiskSpace,
 };
 
 use crate::world::{MS, SECOND, Spec, World, machine::Counter};
@@ -71,8 +71,14 @@ fn a_run_is_appended_only_if_each_of_its_commands_would_be() {
     let odd = |command| Case { odd: (command, SECOND), ..usual() };
     let after = |input| Case { before: Some(input), ..usual() };
     let free = |free| {
-        let room =
-            Room { path: "/data".into(), free, own: 0, total: 1 << 40, step: 16 << 20, log: 0 };
+        let room = DiskSpace {
+            path: "/data".into(),
+            free,
+            own: 0,
+            total: 1 << 40,
+            step: 16 << 20,
+            log: 0,
+        };
         after(Input::Room { room: Some(room) })
     };
     let transfer = |to: &str| {

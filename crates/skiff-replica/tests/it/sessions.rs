@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use skiff_core::{Entry, Payload};
 use skiff_replica::{
-    Applier, Apply, At, Batch, Call, Encoded, Event, Index, Limits, MachineError, Mark, Opened,
-    Refused, SessionAsk, SessionEntry, SessionId, Snapshots, StateMachine, Token,
+    Applier, Apply, At, Batch, Call, Checkpoint, Encoded, Event, Index, Limits, MachineError,
+    Opened, Refused, SessionAsk, SessionEntry, SessionId, Snapshots, StateMachine, Token,
 };
 
 use crate::{
@@ -109,7 +109,7 @@ fn decide_at_apply_not_before() {
 #[derive(Clone, Debug)]
 struct Durable {
     sum: Sum,
-    mark: Mark,
+    mark: Checkpoint,
     stored: Vec<Bytes>,
 }
 
@@ -136,11 +136,16 @@ impl Snapshots for Durable {
         Err(MachineError::new("it is not asked to"))
     }
 
-    fn restore(&mut self, _: &mut dyn std::io::Read, _: u32, _: Mark) -> Result<(), MachineError> {
+    fn restore(
+        &mut self,
+        _: &mut dyn std::io::Read,
+        _: u32,
+        _: Checkpoint,
+    ) -> Result<(), MachineError> {
         Err(MachineError::new("it is not asked to"))
     }
 
-    fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
+    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         self.mark = mark;
         self.stored.clear();
         Ok(())
@@ -187,7 +192,7 @@ fn snapshots_include_sessions() {
     let content = applier.capture().expect("it can");
     let tables = applier.sessions().encode();
     let with_sessions = mark(2).with_sessions(tables.clone());
-    assert_eq!(Mark::decode(&with_sessions.encode()), Ok(with_sessions));
+    assert_eq!(Checkpoint::decode(&with_sessions.encode()), Ok(with_sessions));
     let content = [&applier.sessions().head()[..], &content].concat();
     let mut other = Applier::new(Sum::default());
     apply(&mut other, vec![begin(1)]);

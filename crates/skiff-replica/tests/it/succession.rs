@@ -1,6 +1,6 @@
 //! The choice of a successor, by health, apply backlog and priority.
 
-use skiff_replica::{Call, Event, Input, MemberChange, storage::Room};
+use skiff_replica::{Call, Event, Input, MemberChange, storage::DiskSpace};
 
 use crate::world::{MS, PATIENCE, SECOND, Spec, World};
 
@@ -17,7 +17,8 @@ const CAUSES: [fn(&mut World); 6] = [
         drop(world.call("a", Call::Change(MemberChange::Remove { name: "a".into() }), PATIENCE))
     },
     |world| {
-        let room = Room { path: "/data".into(), free: 0, own: 0, total: 1 << 40, log: 0, step: 1 };
+        let room =
+            DiskSpace { path: "/data".into(), free: 0, own: 0, total: 1 << 40, log: 0, step: 1 };
         world.input("a", Input::Room { room: Some(room) });
     },
     |world| {

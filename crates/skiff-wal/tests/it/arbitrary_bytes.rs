@@ -8,7 +8,7 @@ use proptest::{
     sample::Index as Pick,
 };
 use skiff_core::{Index, Position};
-use skiff_storage::{Hole, LogReader, SnapshotMeta, SnapshotStore};
+use skiff_storage::{Gap, LogReader, SnapshotMeta, SnapshotStore};
 use skiff_wal::{disk::sim::SimDisk, inspect::Inspection};
 
 use crate::common::*;
@@ -71,7 +71,7 @@ fn check_with_gaps(disk: &SimDisk) {
             assert_eq!(written.is_ok(), found.holes.is_empty(), "{written:?}");
             for index in found.base.index.0..found.last.index.0 {
                 let read = opened.log.reader().read(Index(index + 1), Index(index + 2), 0);
-                let in_gap = |gap: &Hole| (gap.first.0..=gap.last.index.0).contains(&(index + 1));
+                let in_gap = |gap: &Gap| (gap.first.0..=gap.last.index.0).contains(&(index + 1));
                 assert!(read.is_ok() || found.holes.iter().any(in_gap), "{index}: {read:?}");
             }
         }

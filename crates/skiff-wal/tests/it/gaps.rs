@@ -1,7 +1,7 @@
 //! Corruption in the middle of a log: the gap of lost entries that it leaves, and its repair.
 
 use skiff_core::{Entry, Index, Position, Write};
-use skiff_storage::{Hole, LogReader, StoreError};
+use skiff_storage::{Gap, LogReader, StoreError};
 use skiff_wal::{
     Opened, Place,
     disk::{
@@ -87,7 +87,7 @@ fn entry_of(model: &Model, index: Index) -> Option<&Entry> {
 /// chunks.
 fn repair(opened: &mut Opened<SimDisk>, model: &Model, chunk: u64) -> usize {
     let mut chunks = 0;
-    while let Some(Hole { first, last, .. }) = opened.recovered.holes.last().cloned() {
+    while let Some(Gap { first, last, .. }) = opened.recovered.holes.last().cloned() {
         let from = first.0.max((last.index.0 + 1).saturating_sub(chunk));
         let prev = match entry_of(model, Index(from - 1)) {
             Some(entry) => entry.position(),

@@ -1,6 +1,6 @@
 //! Leader priority, last resorts, availability and demotion.
 
-use skiff::{ChangeError, Client, Event, Role, Why};
+use skiff::{ChangeError, ChangeRejection, Client, Event, Role};
 use tokio::time::sleep;
 
 use super::{Clockwork, Cluster, NAMES, Op, eventually, ms};
@@ -57,13 +57,13 @@ async fn an_impossible_demotion_is_refused() {
         Err(ChangeError::Refused { why, .. }) => Some(why),
         other => other.map(|()| None).unwrap(),
     };
-    assert_eq!(why("nobody").await, Some(Why::UnknownMember));
+    assert_eq!(why("nobody").await, Some(ChangeRejection::UnknownMember));
     sleep(ms(1_000)).await;
     down.stop().await.unwrap();
     sleep(ms(1_000)).await;
-    assert_eq!(why(up.id()).await, Some(Why::Unready));
+    assert_eq!(why(up.id()).await, Some(ChangeRejection::Unready));
     assert_eq!((why(down.id()).await, why(leader.id()).await), (None, None));
-    assert_eq!(why(up.id()).await, Some(Why::LastVoter));
+    assert_eq!(why(up.id()).await, Some(ChangeRejection::LastVoter));
     assert_eq!((leader.role(), up.role()), (Role::Learner, Role::Leader));
 }
 

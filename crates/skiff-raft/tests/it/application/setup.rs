@@ -24,7 +24,7 @@ async fn a_configured_tcp_transport_listens_on_a_socket_address() {
         Node::builder().transport(transport).listen(SocketAddr::from(([127, 0, 0, 1], 0)));
     let node = builder.bootstrap().start().await.unwrap();
     let address = node.address().unwrap();
-    let client = skiff::Client::<skiff::KeepsNothing>::new("skiff", [&address]).unwrap();
+    let client = skiff::Client::<skiff::Stateless>::new("skiff", [&address]).unwrap();
     assert_eq!(client.with_timeout(ms(20_000)).status(&address).await.unwrap().id, node.id());
     node.stop().await.unwrap();
 }

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
-use skiff_replica::{Applier, At, Encoded, Malformed, Mark, Queries, StateMachine};
+use skiff_replica::{Applier, At, Checkpoint, Encoded, Malformed, Queries, StateMachine};
 
 const LIMIT: usize = 1023;
 
@@ -93,7 +93,7 @@ fn a_state_can_contain_the_deepest_command() {
     for nested in [arrays, objects] {
         let mut applier = Applier::new(Document { root: nested(LIMIT) });
         let content = applier.capture().unwrap();
-        applier.restore(&content, Mark::default()).unwrap();
+        applier.restore(&content, Checkpoint::default()).unwrap();
         assert_eq!(applier.capture().unwrap(), content);
     }
 }

@@ -6,7 +6,8 @@ use std::{
 };
 
 use skiff::{
-    At, InstanceId, MachineError, Mark, Node, Opened, SnapshotWriter, Snapshots, StateMachine,
+    At, Checkpoint, InstanceId, MachineError, Node, Opened, SnapshotWriter, Snapshots,
+    StateMachine,
     core::{Membership, NodeId, Position},
     storage::MemoryPersistence,
     transport::MemoryNetwork,
@@ -19,7 +20,7 @@ use crate::common::{NAMES, eventually, node_on, soon, until};
 pub(super) struct Recorder {
     gate: Arc<Mutex<()>>,
     seen: Arc<Mutex<Vec<u64>>>,
-    mark: Option<Mark>,
+    mark: Option<Checkpoint>,
 }
 
 impl Recorder {
@@ -48,7 +49,7 @@ impl Snapshots for Recorder {
         Ok(Box::new(|_| Ok(())))
     }
 
-    fn restore(&mut self, _: &mut dyn Read, _: u32, _: Mark) -> Result<(), MachineError> {
+    fn restore(&mut self, _: &mut dyn Read, _: u32, _: Checkpoint) -> Result<(), MachineError> {
         Ok(())
     }
 
@@ -159,7 +160,8 @@ async fn apply_lag_bounded() {
 #[tokio::test]
 async fn old_engine_new_directory() {
     let instance = InstanceId(0xabcd_ef01 << 96);
-    let mark = Mark::new(instance, NodeId(1), Position::new(1, 7), Membership::of([NodeId(1)]));
+    let mark =
+        Checkpoint::new(instance, NodeId(1), Position::new(1, 7), Membership::of([NodeId(1)]));
     let old = || Recorder { mark: Some(mark.clone()), ..Recorder::default() };
     let error = Node::builder().state_machine(old()).bootstrap().start().await.unwrap_err();
     let error = error.to_string();

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    At, Batch, MachineError, Mark, Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
+    At, Batch, Checkpoint, MachineError, Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
 };
 
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub(crate) type Disk = Arc<Mutex<Kept>>;
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
     history: Vec<i64>,
-    pub(crate) mark: Option<Mark>,
+    pub(crate) mark: Option<Checkpoint>,
     stored: Vec<Bytes>,
     /// The number of snapshots restored.
     pub(crate) restores: usize,
@@ -47,7 +47,7 @@ impl Counter {
         Self { value, history, disk: Some(Arc::clone(disk)), ..Self::default() }
     }
 
-    fn keep(&self, stored: Option<Bytes>, mark: Option<Mark>) {
+    fn keep(&self, stored: Option<Bytes>, mark: Option<Checkpoint>) {
         let Some(disk) = &self.disk else { return };
         let mut kept = disk.lock().expect("no panic");
         kept.history.clone_from(&self.history);
@@ -111,7 +111,12 @@ impl Snapshots for Counter {
         }))
     }
 
-    fn restore(&mut self, from: &mut dyn Read, _: u32, mark: Mark) -> Result<(), MachineError> {
+    fn restore(
+        &mut self,
+        from: &mut dyn Read,
+        _: u32,
+        mark: Checkpoint,
+    ) -> Result<(), MachineError> {
         let mut content = Vec::new();
         from.read_to_end(&mut content)?;
         let numbers = content.chunks_exact(8).filter_map(|chunk| chunk.try_into().ok());
@@ -125,7 +130,7 @@ impl Snapshots for Counter {
         Ok(())
     }
 
-    fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
+    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         self.keep(None, Some(mark));
         Ok(())
     }
