@@ -12,11 +12,11 @@ use skiff::{
 use skiff_kv::{Answer, Command, Kv, Query, Refusal, Response};
 
 /// What takes longer than this hangs.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
+    match tokio::time::timeout(TIMEOUT, future).await {
         Ok(value) => value,
         Err(_) => panic!("waited in vain: {what}"),
     }
@@ -36,7 +36,7 @@ async fn three(network: &MemoryNetwork) -> Vec<Node<Kv>> {
 }
 
 fn client(transport: MemoryTransport) -> Client<Kv> {
-    Client::with_transport(transport, "skiff", NAMES).unwrap().with_timeout(PATIENCE)
+    Client::with_transport(transport, "skiff", NAMES).unwrap().with_timeout(TIMEOUT)
 }
 
 #[tokio::test]

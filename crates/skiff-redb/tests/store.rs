@@ -93,8 +93,8 @@ proptest! {
         marks in any::<u8>(),
         starts in any::<u8>(),
     ) {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("kv.redb");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("kv.redb");
         let mut file = begin(&path);
         let mut memory = Applier::new(Kv::new());
         memory.restore(&memory.capture().unwrap(), mark(1)).unwrap();
@@ -132,15 +132,15 @@ proptest! {
 /// just that, with the mark.
 #[test]
 fn snapshot_view_is_isolated_from_later_writes() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut file = begin(&folder.path().join("one"));
+    let directory = tempfile::tempdir().unwrap();
+    let mut file = begin(&directory.path().join("one"));
     apply(&mut file, &entries(2, &[Command::put("a", "1"), Command::put("b", "2")]));
     let seen = all(file.machine());
     let view = file.view(Index(3)).unwrap();
     apply(&mut file, &entries(4, &[Command::put("a", "3"), Command::delete("b")]));
     let mut content = Vec::new();
     view(&mut content).unwrap();
-    let path = folder.path().join("other");
+    let path = directory.path().join("other");
     let mut other = begin(&path);
     apply(&mut other, &entries(2, &[Command::put("z", "9")]));
     assert!(other.restore(&content[..content.len() - 1], mark(3)).is_err());
@@ -157,8 +157,8 @@ fn snapshot_view_is_isolated_from_later_writes() {
 /// What a newer version keeps in other tables is not touched; the node is told of the version, and does not start.
 #[test]
 fn opening_a_newer_version_file_creates_no_tables() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("kv.redb");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("kv.redb");
     RedbKv::open(&path).unwrap().checkpoint(mark(5).with_version(1)).unwrap();
     // As if the newer version had no such table.
     let has_had_sums = || {
@@ -177,8 +177,8 @@ fn opening_a_newer_version_file_creates_no_tables() {
 
 #[test]
 fn store_file_cannot_be_opened_twice_concurrently() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("kv.redb");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("kv.redb");
     let first = RedbKv::open(&path).unwrap();
     let error = RedbKv::open(&path).unwrap_err().to_string();
     assert!(error.contains("open"), "{error}");

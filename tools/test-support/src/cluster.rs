@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::{
     address::free_address,
-    process::{Program, Server, finish, path, said},
+    process::{Program, Server, finish, output_text, path},
     wait::{eventually, such_that},
 };
 
@@ -22,7 +22,7 @@ pub struct Cluster<P = ()> {
     /// The listening address of each node.
     pub addresses: Vec<String>,
     /// The parent of the data directories. Tests may put other files here.
-    pub folder: TempDir,
+    pub directory: TempDir,
     other_dirs: BTreeMap<usize, PathBuf>,
 }
 
@@ -35,11 +35,11 @@ impl<P> Cluster<P> {
 
     /// `count` nodes, not started.
     pub fn of(count: usize) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut cluster = Self {
             servers: Vec::new(),
             addresses: Vec::new(),
-            folder,
+            directory,
             other_dirs: BTreeMap::new(),
         };
         for _ in 0..count {
@@ -68,7 +68,10 @@ impl<P> Cluster<P> {
 
     /// A node's data directory. The node need not exist.
     pub fn dir(&self, node: usize) -> PathBuf {
-        self.other_dirs.get(&node).cloned().unwrap_or_else(|| self.folder.path().join(name(node)))
+        self.other_dirs
+            .get(&node)
+            .cloned()
+            .unwrap_or_else(|| self.directory.path().join(name(node)))
     }
 
     /// Gives a node another data directory, from its next start.
@@ -112,15 +115,16 @@ impl<P> Cluster<P> {
 
 impl<P: Program> Cluster<P> {
     /// Three nodes that have bootstrapped a cluster.
-    pub fn formed() -> Self {
-        Self::formed_with(|_| Vec::new())
+    pub fn bootstrapped() -> Self {
+        Self::bootstrapped_with(|_| Vec::new())
     }
 
-    /// Like [`formed`](Self::formed), with further options for each node.
-    pub fn formed_with<'a>(options: impl Fn(usize) -> Vec<&'a str>) -> Self {
+    /// Like [`bootstrapped`](Self::bootstrapped), with further options for each node.
+    pub fn bootstrapped_with<'a>(options: impl Fn(usize) -> Vec<&'a str>) -> Self {
         let mut cluster = Self::new();
         (0..3).for_each(|node| cluster.start_with(node, &options(node)));
-        (0..3).for_each(|node| drop(cluster.server(node).hear("member of a cluster of 3")));
+        (0..3)
+            .for_each(|node| drop(cluster.server(node).wait_for_line("member of a cluster of 3")));
         cluster
     }
 
@@ -156,7 +160,7 @@ impl<P: Program> Cluster<P> {
     /// Repeats a client command until its output contains `wanted`, and returns that output.
     #[track_caller]
     pub fn run_until(&self, args: &[&str], wanted: &str) -> String {
-        let attempt = || such_that(said(&self.run(args)), |text| text.contains(wanted));
+        let attempt = || such_that(output_text(&self.run(args)), |text| text.contains(wanted));
         eventually(&format!("`{wanted}`"), attempt)
     }
 
@@ -171,7 +175,7 @@ impl<P: Program> Cluster<P> {
     #[track_caller]
     pub fn ok_at(nodes: &str, args: &[&str]) -> String {
         let output = finish(P::command(&[args, &["--nodes", nodes, "--timeout", "25s"]].concat()));
-        assert!(output.status.success(), "{args:?}: {}", said(&output));
+        assert!(output.status.success(), "{args:?}: {}", output_text(&output));
         String::from_utf8(output.stdout).unwrap()
     }
 }

@@ -18,7 +18,7 @@ pub fn rng() -> Rng {
         Ok(seed) => seed.parse().expect("SKIFF_TEST_SEED must be a number"),
         Err(_) => DEFAULT_SEED,
     };
-    say(&format!("{}: {SEED}={seed}", thread::current().name().unwrap_or_default()));
+    print_line(&format!("{}: {SEED}={seed}", thread::current().name().unwrap_or_default()));
     Rng::with_seed(seed)
 }
 
@@ -26,11 +26,11 @@ pub fn rng() -> Rng {
 #[track_caller]
 pub fn skip(reason: &str) {
     assert!(!is_ci(), "tests may not be skipped when CI is set: {reason}");
-    say(&format!("skipped: {}: {reason}", thread::current().name().unwrap_or_default()));
+    print_line(&format!("skipped: {}: {reason}", thread::current().name().unwrap_or_default()));
 }
 
 /// Prints a line that the test runner does not capture.
-pub fn say(line: &str) {
+pub fn print_line(line: &str) {
     io::stderr().write_all(format!("{line}\n").as_bytes()).unwrap();
 }
 

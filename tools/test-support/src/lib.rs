@@ -15,9 +15,9 @@ mod wait;
 pub use self::{
     address::free_address,
     cluster::{Cluster, name},
-    environment::{rng, say, skip},
+    environment::{print_line, rng, skip},
     example::example,
-    process::{Program, Server, end_of, finish, path, said},
+    process::{Program, Server, end_of, finish, output_text, path},
     relay::Relay,
-    wait::{Attempt, PATIENCE, Wait, eventually, eventually_async, such_that},
+    wait::{Attempt, TIMEOUT, Wait, eventually, eventually_async, such_that},
 };

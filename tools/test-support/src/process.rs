@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::wait::{PATIENCE, Wait};
+use crate::wait::{TIMEOUT, Wait};
 
 /// The time that a program may take to finish a long task on a slow machine.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(150);
@@ -66,8 +66,8 @@ impl<P> Server<P> {
 
     /// Waits for the first line that contains `wanted`, which may have been printed already.
     #[track_caller]
-    pub fn hear(&mut self, wanted: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
+    pub fn wait_for_line(&mut self, wanted: &str) -> String {
+        let deadline = Instant::now() + TIMEOUT;
         let mut checked = 0;
         loop {
             if let Some(line) = self.received[checked..].iter().find(|line| line.contains(wanted)) {
@@ -81,8 +81,15 @@ impl<P> Server<P> {
         }
     }
 
+    /// The former name of [`wait_for_line`](Self::wait_for_line). It is for the compatibility
+    /// tests, which `compat/write-fixtures` also compiles with the helpers of each release.
+    #[track_caller]
+    pub fn hear(&mut self, wanted: &str) -> String {
+        self.wait_for_line(wanted)
+    }
+
     /// The lines printed so far.
-    pub fn all_said(&mut self) -> Vec<String> {
+    pub fn lines_so_far(&mut self) -> Vec<String> {
         self.received.extend(self.lines.try_iter());
         self.received.clone()
     }
@@ -133,7 +140,7 @@ impl<P> Drop for Server<P> {
     fn drop(&mut self) {
         let status = self.child.kill().and_then(|()| self.child.wait());
         if let (Ok(status), true) = (status, thread::panicking()) {
-            let lines = self.all_said();
+            let lines = self.lines_so_far();
             let last = &lines[lines.len().saturating_sub(LINES_ON_FAILURE)..];
             eprintln!("process {} ended with {status}:\n{}", self.pid(), last.join("\n"));
         }
@@ -154,7 +161,7 @@ pub fn finish(mut command: Command) -> Output {
     let stdout = stdout.join().unwrap();
     let stderr = stderr.join().unwrap();
     let output = Output { status: status.unwrap_or_default(), stdout, stderr };
-    assert!(status.is_some(), "{command:?} did not exit:\n{}", said(&output));
+    assert!(status.is_some(), "{command:?} did not exit:\n{}", output_text(&output));
     output
 }
 
@@ -164,7 +171,7 @@ pub fn end_of(child: &mut Child) -> Option<ExitStatus> {
 }
 
 /// The standard output of a process, followed by its standard error.
-pub fn said(output: &Output) -> String {
+pub fn output_text(output: &Output) -> String {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     text(&output.stdout) + &text(&output.stderr)
 }

@@ -10,13 +10,13 @@ use std::{
 use tokio::time;
 
 /// The default timeout. It is long, so that a loaded machine does not reach it.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Repeats `attempt` until it succeeds, and returns its value. After [`PATIENCE`] it panics with
+/// Repeats `attempt` until it succeeds, and returns its value. After [`TIMEOUT`] it panics with
 /// `what`, the caller's location and the last failure.
 #[track_caller]
 pub fn eventually<A: Attempt>(what: &str, attempt: impl FnMut() -> A) -> A::Value {
-    Wait::within(PATIENCE).eventually(what, attempt)
+    Wait::within(TIMEOUT).eventually(what, attempt)
 }
 
 /// Like [`eventually`], on tokio's clock.
@@ -25,7 +25,7 @@ pub fn eventually_async<A: Attempt>(
     what: &str,
     attempt: impl AsyncFnMut() -> A,
 ) -> impl Future<Output = A::Value> {
-    Wait::within(PATIENCE).eventually_async(what, attempt)
+    Wait::within(TIMEOUT).eventually_async(what, attempt)
 }
 
 /// An attempt that observed `value`, so that a timeout reports the value.

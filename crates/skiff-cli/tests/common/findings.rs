@@ -4,7 +4,7 @@
 
 use serde::Deserialize;
 
-use crate::common::{PATIENCE, Wait, said, skiff, such_that};
+use crate::common::{TIMEOUT, Wait, output_text, skiff, such_that};
 
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Finding {
@@ -27,19 +27,19 @@ pub(crate) fn run(flags: &[&str]) -> Vec<Finding> {
     let output = skiff(&[&["doctor", "--json"], flags].concat());
     let report: Report = serde_json::from_slice(&output.stdout).expect("a report");
     assert_eq!(report.healthy, report.findings.is_empty());
-    assert_eq!(output.status.code(), Some(i32::from(!report.healthy)), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(i32::from(!report.healthy)), "{}", output_text(&output));
     for words in report.findings.iter().filter_map(|one| one.command.strip_prefix("skiff ")) {
         let words =
             words.split(' ').map(|word| if word.contains("ADDRESS") { "a:1" } else { word });
         let help = skiff(&words.chain(["--help"]).collect::<Vec<_>>());
-        assert!(help.status.success(), "{}", said(&help));
+        assert!(help.status.success(), "{}", output_text(&help));
     }
     report.findings
 }
 
 #[track_caller]
 pub(crate) fn until(flags: &[&str], is_expected: impl Fn(&[Finding]) -> bool) -> Vec<Finding> {
-    let wait = Wait::within(2 * PATIENCE).max_pause_ms(200);
+    let wait = Wait::within(2 * TIMEOUT).max_pause_ms(200);
     wait.eventually("the findings", || such_that(run(flags), |findings| is_expected(findings)))
 }
 

@@ -6,6 +6,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::{Command, Output},
+    time::Duration,
 };
 
 pub use skiff_test_support::*;
@@ -46,6 +47,15 @@ pub fn segments(dir: &Path) -> Vec<PathBuf> {
 /// Waits until a removal is durable. A node reports it earlier, so a kill could undo it.
 #[track_caller]
 pub fn wait_until_removed(dir: &Path) {
-    let dump = || said(&skiff(&["log", "dump", path(dir)]));
+    let dump = || output_text(&skiff(&["log", "dump", path(dir)]));
     eventually("the removal", || such_that(dump(), |dump| dump.contains("removed")));
+}
+
+// Former names, for `it/compat` only. `compat/write-fixtures` also compiles those tests with the
+// `common` module of each release, which lacks the current names.
+
+pub const PATIENCE: Duration = TIMEOUT;
+
+pub fn said(output: &Output) -> String {
+    output_text(output)
 }

@@ -1,6 +1,6 @@
 //! The addresses that `skiff serve` accepts and refuses.
 
-use crate::common::{Cluster, Server, path, said, skiff};
+use crate::common::{Cluster, Server, output_text, path, skiff};
 
 #[test]
 fn an_unusable_address_is_refused_before_anything_is_written() {
@@ -24,8 +24,8 @@ fn an_unusable_address_is_refused_before_anything_is_written() {
         ("--peers", " , ", "empty"),
     ] {
         let output = skiff(&["serve", "--data-dir", path(&dir), "--no-bootstrap", flag, value]);
-        assert_eq!(output.status.code(), Some(2), "{flag} {value}: {}", said(&output));
-        assert!(said(&output).contains(cause), "{flag} {value}: {}", said(&output));
+        assert_eq!(output.status.code(), Some(2), "{flag} {value}: {}", output_text(&output));
+        assert!(output_text(&output).contains(cause), "{flag} {value}: {}", output_text(&output));
         assert!(!dir.exists(), "{flag} {value}");
     }
 }
@@ -48,12 +48,12 @@ fn peer_lists_parse_in_common_notations() {
     };
     let mut servers: Vec<Server> = lists.iter().enumerate().map(start).collect();
     for server in &mut servers {
-        server.hear("member of a cluster of 3");
+        server.wait_for_line("member of a cluster of 3");
     }
 }
 
 #[test]
 fn a_host_name_stays_a_name() {
     let mut server = Server::start(&["--dev", "--listen", "localhost:0"]);
-    assert!(server.hear("listens on").contains("listens on localhost:"));
+    assert!(server.wait_for_line("listens on").contains("listens on localhost:"));
 }

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::{
-    common::{Server, eventually, free_address, said},
+    common::{Server, eventually, free_address, output_text},
     http_server::ask,
     site::Site,
 };
@@ -51,7 +51,11 @@ fn retention_deletes_only_the_instances_oldest_backups_and_only_after_a_success(
     assert_eq!(names(&site), before);
 
     let output = site.run("backup b --keep 2 --data-dir d --json");
-    assert!(said(&output).contains("not counted: it is truncated"), "{}", said(&output));
+    assert!(
+        output_text(&output).contains("not counted: it is truncated"),
+        "{}",
+        output_text(&output)
+    );
     let done: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(done["deleted"], json!([2004, 2003].map(|year| format!("b/{}", dated(year)))));
     let new = done["path"].as_str().unwrap();
@@ -101,11 +105,11 @@ fn the_metric_has_the_date_of_the_newest_valid_backup() {
             "serve --data-dir d --listen 127.0.0.1:0 --metrics {metrics} --backup-dir {dir}"
         );
         let mut server = Server::spawn(site.command(&line));
-        server.hear("serving /metrics");
+        server.wait_for_line("serving /metrics");
         let wanted = format!("\n{BACKUP_METRIC} {date}\n");
         eventually(&wanted, || ask(&metrics, "GET", "/metrics").1.contains(&wanted));
         if date == 0 {
-            server.hear("cannot read --backup-dir");
+            server.wait_for_line("cannot read --backup-dir");
         }
     }
 }
@@ -120,7 +124,11 @@ fn init_recover_and_restore_take_the_nodes_configuration() {
     let with_config = |line: &str| {
         let mut command = site.command(&format!("{line} --config etc/skiff.toml"));
         let output = command.env("SKIFF_TLS", "certs/admin").output().unwrap();
-        assert!(said(&output).contains("skiff serve --config etc/skiff.toml"), "{}", said(&output));
+        assert!(
+            output_text(&output).contains("skiff serve --config etc/skiff.toml"),
+            "{}",
+            output_text(&output)
+        );
     };
     let serve = |line: &str| {
         let _server = Server::spawn(site.command("serve --config etc/skiff.toml"));
@@ -139,7 +147,7 @@ fn init_recover_and_restore_take_the_nodes_configuration() {
     site.fails("init --config absent.toml", 2, "absent.toml");
     let run = |options: &str, line: &str| {
         fs::write(site.path("other.toml"), options).unwrap();
-        said(&site.run(&format!("{line} --config other.toml")))
+        output_text(&site.run(&format!("{line} --config other.toml")))
     };
     assert!(run("id = 'r'", "init").contains("has no `data-dir`"));
     assert!(run("data-dir = 'e'\netcd = '127.0.0.1:0'", "init").contains("--etcd"));

@@ -13,7 +13,9 @@ use skiff::{Client, Consistency};
 use skiff_kv::{Command, Kv, Query, Response};
 use tokio::runtime::Runtime;
 
-use crate::common::{Cluster, Server, eventually, free_address, path, said, skiff, such_that};
+use crate::common::{
+    Cluster, Server, eventually, free_address, output_text, path, skiff, such_that,
+};
 
 fn client(runtime: &Runtime, addresses: &[String]) -> Client<Kv> {
     let _inside = runtime.enter();
@@ -28,14 +30,14 @@ fn put(runtime: &Runtime, client: &Client<Kv>, number: u64) {
 
 fn json(args: &[&str]) -> Value {
     let output = skiff(args);
-    assert!(output.status.success(), "{args:?}: {}", said(&output));
-    serde_json::from_str(&said(&output)).unwrap()
+    assert!(output.status.success(), "{args:?}: {}", output_text(&output));
+    serde_json::from_str(&output_text(&output)).unwrap()
 }
 
 #[test]
 fn snapshot_is_taken_on_request_and_inspected() {
     let runtime = Runtime::new().unwrap();
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     let client = client(&runtime, &cluster.addresses);
     (0..20).for_each(|number| put(&runtime, &client, number));
     // A follower may apply the last put after it was acknowledged.
@@ -44,25 +46,25 @@ fn snapshot_is_taken_on_request_and_inspected() {
         runtime.block_on(read).unwrap();
     }
     let output = cluster.run(&["snapshot", "take"]);
-    assert!(output.status.success(), "{}", said(&output));
-    assert_eq!(said(&output).lines().count(), 3);
-    let taken = said(&cluster.run(&["snapshot", "take", "--json"]));
+    assert!(output.status.success(), "{}", output_text(&output));
+    assert_eq!(output_text(&output).lines().count(), 3);
+    let taken = output_text(&cluster.run(&["snapshot", "take", "--json"]));
     let taken: Vec<Value> = taken.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(taken.iter().all(|one| one["was_there"] == true), "nothing is new: {taken:?}");
 
     // An unreachable node does not keep the other nodes from taking a snapshot.
     let nodes = format!("127.0.0.1:1,{}", cluster.addresses[0]);
     let output = skiff(&["snapshot", "take", "--nodes", &nodes, "--timeout", "2s"]);
-    assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-    assert!(said(&output).contains("127.0.0.1:1: no response"), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(1), "{}", output_text(&output));
+    assert!(output_text(&output).contains("127.0.0.1:1: no response"), "{}", output_text(&output));
     let other = format!("{}: snapshot at", cluster.addresses[0]);
-    assert!(said(&output).contains(&other), "{}", said(&output));
+    assert!(output_text(&output).contains(&other), "{}", output_text(&output));
 
     let dir = cluster.dir(0);
     let before = listing(&dir);
     let output = skiff(&["snapshot", "inspect", path(&dir), "--json"]);
-    assert!(output.status.success(), "{}", said(&output));
-    let told = said(&output);
+    assert!(output.status.success(), "{}", output_text(&output));
+    let told = output_text(&output);
     let newest: Value = serde_json::from_str(told.lines().last().unwrap()).unwrap();
     assert_eq!(newest["index"], taken[0]["index"]);
     assert_eq!(newest["size"], taken[0]["size"]);
@@ -75,13 +77,17 @@ fn snapshot_is_taken_on_request_and_inspected() {
 
     // A flipped bit in the content is detected, and its location is reported.
     let file = newest["path"].as_str().unwrap();
-    let copy = cluster.folder.path().join("copy");
+    let copy = cluster.directory.path().join("copy");
     let mut bytes = fs::read(file).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&copy, &bytes).unwrap();
     let output = skiff(&["snapshot", "inspect", path(&copy)]);
-    assert_eq!(output.status.code(), Some(5), "{}", said(&output));
-    assert!(said(&output).contains("checksum of its content is wrong"), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(5), "{}", output_text(&output));
+    assert!(
+        output_text(&output).contains("checksum of its content is wrong"),
+        "{}",
+        output_text(&output)
+    );
     assert_eq!(fs::read(&copy).unwrap(), bytes);
 }
 
@@ -100,10 +106,10 @@ fn listing(dir: &Path) -> Vec<(String, u64)> {
 #[test]
 fn backup_taken_under_load_is_restored() {
     let runtime = Runtime::new().unwrap();
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     let old = client(&runtime, &cluster.addresses);
     (0..300).for_each(|number| put(&runtime, &old, number));
-    let file = cluster.folder.path().join("orders.backup");
+    let file = cluster.directory.path().join("orders.backup");
     let stop = AtomicBool::new(false);
     let written = AtomicU64::new(300);
     let done: Value = thread::scope(|scope| {
@@ -127,32 +133,32 @@ fn backup_taken_under_load_is_restored() {
     // Without `--force`, a backup does not overwrite a file.
     let before = fs::read(&file).unwrap();
     let refused = cluster.run(&["backup", path(&file)]);
-    assert_eq!(refused.status.code(), Some(2), "{}", said(&refused));
-    assert!(said(&refused).contains("--force"), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(2), "{}", output_text(&refused));
+    assert!(output_text(&refused).contains("--force"), "{}", output_text(&refused));
     assert_eq!(fs::read(&file).unwrap(), before);
 
-    let dir = cluster.folder.path().join("r1");
+    let dir = cluster.directory.path().join("r1");
     let address = free_address();
     let restore =
         ["restore", path(&file), "--data-dir", path(&dir), "--id", "r1", "--listen", &address];
     let told = skiff(&restore);
-    assert!(told.status.success(), "{}", said(&told));
+    assert!(told.status.success(), "{}", output_text(&told));
     let again = skiff(&restore);
-    assert_eq!(again.status.code(), Some(2), "{}", said(&again));
-    assert!(said(&again).contains("is not empty"), "{}", said(&again));
+    assert_eq!(again.status.code(), Some(2), "{}", output_text(&again));
+    assert!(output_text(&again).contains("is not empty"), "{}", output_text(&again));
 
     let mut server = Server::start(&["--data-dir", path(&dir), "--id", "r1", "--listen", &address]);
-    server.hear("leads");
+    server.wait_for_line("leads");
     let restored = client(&runtime, std::slice::from_ref(&address));
     for number in 0..300 {
         let key = format!("key-{number:05}");
         let output = skiff(&["get", &key, "--nodes", &address]);
-        assert_eq!(said(&output), format!("{number}\n"), "{key}");
+        assert_eq!(output_text(&output), format!("{number}\n"), "{key}");
         if number == 9 {
             break; // By the program; the rest by the library.
         }
     }
-    let list = said(&skiff(&["list", "--nodes", &address, "--json"]));
+    let list = output_text(&skiff(&["list", "--nodes", &address, "--json"]));
     let keys = list.lines().count() as u64;
     assert!(keys >= 300 && keys <= written.load(Ordering::Relaxed), "{keys} keys");
     put(&runtime, &restored, 99_999);
@@ -164,7 +170,7 @@ fn backup_taken_under_load_is_restored() {
     assert_ne!(instance, old_instance);
     let position = format!("{}/t{}", done["index"], done["term"]);
     let asked = ["outcome", &position, "--instance", &old_instance[..8], "--nodes", &address];
-    let told = said(&skiff(&asked));
+    let told = output_text(&skiff(&asked));
     assert!(told.starts_with("other-instance\n"), "{told}");
 }
 
@@ -172,16 +178,16 @@ fn backup_taken_under_load_is_restored() {
 #[test]
 fn a_node_is_admitted_to_a_log_that_was_compacted_by_policy() {
     let runtime = Runtime::new().unwrap();
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let first = free_address();
     let second = free_address();
     let start = |name: &str, address: &str, more: &[&str]| {
-        let dir = folder.path().join(name);
+        let dir = directory.path().join(name);
         let args = ["--id", name, "--listen", address, "--data-dir", path(&dir)];
         Server::start(&[&args[..], &["--snapshot-after", "50", "--log-keep", "5"], more].concat())
     };
     let mut server = start("a", &first, &["--bootstrap"]);
-    server.hear("leads");
+    server.wait_for_line("leads");
     let client = client(&runtime, std::slice::from_ref(&first));
     let status = |address: &str| runtime.block_on(client.status(address)).unwrap();
     let mut written = 0;
@@ -191,13 +197,13 @@ fn a_node_is_admitted_to_a_log_that_was_compacted_by_policy() {
         assert!(written < 10_000, "the log is never compacted");
     }
     let mut newcomer = start("b", &second, &["--peers", &first]);
-    newcomer.hear("follows `a`");
+    newcomer.wait_for_line("follows `a`");
     put(&runtime, &client, written);
     let last = status(&first).committed;
     eventually("replication", || such_that(status(&second).applied, |index| *index >= last));
     assert!(status(&second).first > 100, "it was not given what the log has given up");
     let output = skiff(&["get", "key-00000", "--local", "--nodes", &second]);
-    assert_eq!(said(&output), "0\n");
+    assert_eq!(output_text(&output), "0\n");
 }
 
 /// `--snapshot-rate` slows the backup, so that the test can interrupt it.
@@ -211,21 +217,22 @@ fn an_interrupted_backup_leaves_nothing_behind() {
     use crate::common::{SKIFF, end_of};
 
     let runtime = Runtime::new().unwrap();
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let address = free_address();
-    let dir = folder.path().join("n");
+    let dir = directory.path().join("n");
     let mut args = vec!["--listen", &address, "--data-dir", path(&dir), "--bootstrap"];
     args.extend(["--snapshot-rate", "100KiB"]);
     let mut server = Server::start(&args);
-    server.hear("leads");
+    server.wait_for_line("leads");
     let client = client(&runtime, std::slice::from_ref(&address));
     for number in 0..64 {
         let command = Command::put(format!("key-{number}"), vec![7; 64 << 10]);
         runtime.block_on(client.command(command)).unwrap();
     }
-    let file = folder.path().join("orders.backup");
+    let file = directory.path().join("orders.backup");
     let is_there = || {
-        let mut names = folder.path().read_dir().unwrap().map(|entry| entry.unwrap().file_name());
+        let mut names =
+            directory.path().read_dir().unwrap().map(|entry| entry.unwrap().file_name());
         names.any(|name| name.to_string_lossy().ends_with(".unfinished"))
     };
     let mut backup = process::Command::new(SKIFF);
@@ -243,20 +250,20 @@ fn an_interrupted_backup_leaves_nothing_behind() {
 
 #[test]
 fn backup_of_an_unreachable_node_reports_no_response() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("orders.backup");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("orders.backup");
     let nobody = free_address();
     let output = skiff(&["backup", path(&file), "--nodes", &nobody, "--timeout", "200ms"]);
-    let told = said(&output);
+    let told = output_text(&output);
     assert!(!output.status.success() && told.contains("no response from"), "{told}");
     assert!(!file.exists());
 }
 
 #[test]
 fn restore_rejects_an_invalid_backup() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let address = free_address();
-    let dir = folder.path().join("n");
+    let dir = directory.path().join("n");
     let mut server = Server::start(&[
         "--listen",
         &address,
@@ -266,20 +273,20 @@ fn restore_rejects_an_invalid_backup() {
         "--id",
         "n",
     ]);
-    server.hear("leads");
-    let file = folder.path().join("backup");
+    server.wait_for_line("leads");
+    let file = directory.path().join("backup");
     json(&["backup", path(&file), "--nodes", &address, "--timeout", "15s", "--json"]);
     let sound = fs::read(&file).unwrap();
-    let into = folder.path().join("r");
+    let into = directory.path().join("r");
     let restore =
         |file: &Path| skiff(&["restore", path(file), "--data-dir", path(&into), "--id", "r"]);
-    let broken = folder.path().join("broken");
+    let broken = directory.path().join("broken");
     for (place, what) in [(0, "head"), (sound.len() - 1, "content")] {
         let mut bytes = sound.clone();
         bytes[place] ^= 1;
         fs::write(&broken, &bytes).unwrap();
         let output = restore(&broken);
-        assert_eq!(output.status.code(), Some(5), "{what}: {}", said(&output));
+        assert_eq!(output.status.code(), Some(5), "{what}: {}", output_text(&output));
         assert!(!into.exists(), "{what}");
     }
     fs::write(&broken, &sound[..sound.len() - 1]).unwrap();

@@ -16,7 +16,7 @@ use skiff::{Client, Consistency};
 use skiff_kv::{Answer, Command as Change, Kv, Query};
 use tokio::{runtime::Runtime, task::JoinSet};
 
-use crate::common::{SKIFF, Server, Wait, free_address, path, say, such_that};
+use crate::common::{SKIFF, Server, Wait, free_address, path, print_line, such_that};
 
 const VALUE: usize = 64 << 10;
 /// The number of concurrent writes.
@@ -49,9 +49,9 @@ struct Node {
 }
 
 impl Node {
-    fn new(folder: &tempfile::TempDir, name: &str, size: &Size, more: &[&str]) -> Self {
+    fn new(directory: &tempfile::TempDir, name: &str, size: &Size, more: &[&str]) -> Self {
         let address = free_address();
-        let dir = folder.path().join(name);
+        let dir = directory.path().join(name);
         let own = ["--log", "info", "serve", "--listen", &address, "--id", name];
         // The log is compacted as soon as there is a snapshot, so a new node needs that snapshot.
         let log = ["--snapshot-after", "never", "--log-keep", "1,1KiB", "--data-dir", path(&dir)];
@@ -126,14 +126,14 @@ async fn fill(client: &Client<Kv>, bytes: u64) {
 
 fn transfer(size: &Size) {
     let runtime = Runtime::new().unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let mut leader = Node::new(&folder, "n0", size, &["--bootstrap"]);
+    let directory = tempfile::tempdir().unwrap();
+    let mut leader = Node::new(&directory, "n0", size, &["--bootstrap"]);
     if size.filled_within {
         leader.start()
     } else {
         leader.start_free()
     }
-    leader.server().hear("leads");
+    leader.server().wait_for_line("leads");
     let asked = client(&runtime, &[&leader], size);
     let began = Instant::now();
     runtime.block_on(fill(&asked, size.state));
@@ -143,17 +143,17 @@ fn transfer(size: &Size) {
     let took = began.elapsed().saturating_sub(filled);
     // Until it is compacted, a new node could catch up from the log. The next write makes the
     // compaction durable.
-    leader.server().hear("compacted the log");
+    leader.server().wait_for_line("compacted the log");
     runtime.block_on(fill(&asked, VALUE as u64));
     if !size.filled_within {
         leader.server().kill();
         leader.start();
-        leader.server().hear("leads");
+        leader.server().wait_for_line("leads");
     }
 
     let address = leader.address.clone();
     let more = ["--learner", "--peers", &address];
-    let mut others = ["n1", "n2"].map(|name| Node::new(&folder, name, size, &more));
+    let mut others = ["n1", "n2"].map(|name| Node::new(&directory, name, size, &more));
     let began = Instant::now();
     others.iter_mut().for_each(Node::start);
     for node in &others {
@@ -165,8 +165,8 @@ fn transfer(size: &Size) {
     }
     let sent = began.elapsed();
     // The transfers overlap: the second started before the first finished.
-    leader.server().hear("sent a snapshot");
-    let said = leader.server().all_said();
+    leader.server().wait_for_line("sent a snapshot");
+    let said = leader.server().lines_so_far();
     let first = said.iter().position(|line| line.contains("sent a snapshot")).unwrap();
     let begun = said[..first].iter().filter(|line| line.contains("sending a snapshot"));
     assert_eq!(begun.count(), 2, "{said:?}");
@@ -184,7 +184,7 @@ fn transfer(size: &Size) {
     }
     let nodes: Vec<&Node> = std::iter::once(&leader).chain(&others).collect();
     let peaks: Vec<u64> = nodes.iter().map(|node| node.peak() / MIB).collect();
-    say(&format!(
+    print_line(&format!(
         "{} MiB of state: filled in {:.0} s, snapshot of {} MiB taken in {:.1} s, two more nodes had it after {:.1} s; \
          memory at most {peaks:?} MiB, limit {} MiB{}",
         size.state / MIB,

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use skiff::{Tls, tls::Role};
 use tempfile::TempDir;
 
-use crate::common::{SKIFF, eventually, said, skip, such_that};
+use crate::common::{SKIFF, eventually, output_text, skip, such_that};
 
 const HOUR: i64 = 3600;
 const YEAR: i64 = 8766 * HOUR;
@@ -44,7 +44,7 @@ impl Site {
     #[track_caller]
     fn exits(&self, code: i32, line: &str) -> String {
         let output = self.run(&line.split(' ').collect::<Vec<_>>());
-        let text = said(&output);
+        let text = output_text(&output);
         assert_eq!(output.status.code(), Some(code), "{line}: {text}");
         assert!(!text.contains("PRIVATE KEY"), "{line}: {text}");
         text
@@ -107,7 +107,7 @@ impl Site {
             command.args(["-crl_check", "-CRLfile", &format!("{verifier}/crl.pem")]);
         }
         command.args(options.split_whitespace()).arg(format!("{holder}/tls.crt"));
-        said(&command.current_dir(&self.0).output().unwrap())
+        output_text(&command.current_dir(&self.0).output().unwrap())
     }
 
     #[track_caller]
@@ -134,13 +134,13 @@ impl Site {
             .current_dir(&self.0)
             .output()
             .unwrap();
-        assert!(output.status.success(), "{}", said(&output));
+        assert!(output.status.success(), "{}", output_text(&output));
     }
 }
 
 fn has_openssl() -> bool {
     let output = Command::new("openssl").arg("version").output();
-    let version = output.map(|output| said(&output)).unwrap_or_default();
+    let version = output.map(|output| output_text(&output)).unwrap_or_default();
     let is_usable = version.starts_with("OpenSSL") && !version.starts_with("OpenSSL 1");
     if !is_usable {
         skip("OpenSSL 3 is not installed");
@@ -208,7 +208,7 @@ fn keys_are_private_whatever_the_umask() {
     let site = Site::empty();
     let script = "umask 0; $0 cert init certs --nodes a && $0 cert renew certs a";
     let output = Command::new("sh").args(["-c", script, SKIFF]).current_dir(&site.0).output();
-    assert!(said(&output.unwrap()).contains("skiff serve --tls certs/a "));
+    assert!(output_text(&output.unwrap()).contains("skiff serve --tls certs/a "));
     let ca_key = fs::read_to_string(&site.ca_keys()[0]).unwrap();
     for (path, text) in site.files("") {
         let mode = path.metadata().unwrap().permissions().mode() & 0o777;

@@ -11,7 +11,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::common::{SKIFF, Server, free_address, path, said};
+use crate::common::{SKIFF, Server, free_address, output_text, path};
 
 /// A temporary directory in which scripts run.
 struct Shell {
@@ -34,7 +34,7 @@ impl Shell {
         let dir = self.path(name);
         let args = ["--listen", &self.address, "--data-dir", path(&dir)];
         let mut server = Server::start(&[&args, options].concat());
-        server.hear("leads");
+        server.wait_for_line("leads");
         server
     }
 
@@ -53,7 +53,7 @@ impl Shell {
     #[track_caller]
     fn run(&self, script: &str, code: i32) -> (String, String) {
         let output = self.command(script).output().unwrap();
-        assert_eq!(output.status.code(), Some(code), "{script}: {}", said(&output));
+        assert_eq!(output.status.code(), Some(code), "{script}: {}", output_text(&output));
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         (text(&output.stdout), text(&output.stderr))
     }

@@ -13,7 +13,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::common::{Server, command, end_of, finish, free_address, path, said, skiff};
+use crate::common::{Server, command, end_of, finish, free_address, output_text, path, skiff};
 
 /// A temporary directory with a `skiff.toml`.
 struct Setup {
@@ -50,8 +50,8 @@ impl Setup {
 /// The output with runs of spaces collapsed.
 #[track_caller]
 fn succeeded(output: &Output) -> String {
-    assert!(output.status.success(), "{}", said(output));
-    said(output).split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
+    assert!(output.status.success(), "{}", output_text(output));
+    output_text(output).split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 #[track_caller]
@@ -63,8 +63,8 @@ fn assert_contains(text: &str, parts: &[&str]) {
 
 #[track_caller]
 fn assert_refused(output: &Output, parts: &[&str]) {
-    assert_eq!(output.status.code(), Some(2), "{}", said(output));
-    assert_contains(&said(output), parts);
+    assert_eq!(output.status.code(), Some(2), "{}", output_text(output));
+    assert_contains(&output_text(output), parts);
 }
 
 #[test]
@@ -122,13 +122,13 @@ fn a_node_runs_from_a_file_and_keeps_its_data_beside_it() {
     succeeded(&setup.check(&[], &[]));
     assert!(!setup.dir.path().join("data").exists(), "a check writes nothing");
     let mut server = Server::spawn(setup.serve(&[("SKIFF_ID", "n1")], &[]));
-    assert_contains(&server.hear("listens on"), &["node `n1`", &listen, "TLS off"]);
+    assert_contains(&server.wait_for_line("listens on"), &["node `n1`", &listen, "TLS off"]);
     assert!(setup.dir.path().join("data/IDENTITY").exists());
 }
 
 #[test]
 fn every_option_has_a_variable_and_a_key() {
-    let help = said(&skiff(&["serve", "--help"]));
+    let help = output_text(&skiff(&["serve", "--help"]));
     let flags =
         help.lines().filter_map(|line| line.strip_prefix("      --")?.split([' ', '[']).next());
     let keys: Vec<&str> = flags.filter(|key| *key != "check-config").collect();
@@ -273,12 +273,12 @@ fn a_node_takes_its_names_from_its_certificate() {
     assert_refused(&setup.check(&[], &["--tls", "missing"]), &["missing", "--tls"]);
 
     let mut server = Server::spawn(setup.serve(&[], &[]));
-    let line = server.hear("listens on");
+    let line = server.wait_for_line("listens on");
     assert_contains(&line, &["node `a` of cluster `orders`", "TLS on, mode require"]);
-    server.hear("leads in term");
+    server.wait_for_line("leads in term");
     let client = ["--nodes", &listen, "--tls", path(&admin), "--timeout", "30s"];
     succeeded(&skiff(&[&["snapshot", "take"], &client[..]].concat()));
-    assert_contains(&server.hear("skiff::audit"), &["INFO", "admin"]);
+    assert_contains(&server.wait_for_line("skiff::audit"), &["INFO", "admin"]);
 }
 
 #[test]
@@ -287,7 +287,7 @@ fn public_metrics_need_their_own_consent() {
     let certs = setup.create_certificates().join("a");
     let refused = setup.check(&[], &["--tls", path(&certs)]);
     assert_eq!(refused.status.code(), Some(6));
-    assert_contains(&said(&refused), &["--metrics-insecure"]);
+    assert_contains(&output_text(&refused), &["--metrics-insecure"]);
     succeeded(&setup.check(&[], &["--tls", path(&certs), "--metrics-insecure"]));
     succeeded(&setup.check(&[], &["--insecure"]));
     let node = setup.check(&[], &["--metrics-insecure", "--listen", "0.0.0.0:7001"]);

@@ -19,18 +19,18 @@ use skiff::Client;
 use skiff_kv::{Command, Kv};
 
 use self::findings::{healthy, induced, only};
-use crate::common::{Cluster, PATIENCE, Server, free_address, path, said, skiff};
+use crate::common::{Cluster, Server, TIMEOUT, free_address, output_text, path, skiff};
 
 /// Runs a command that must succeed, and returns its output.
 fn run(args: &[&str]) -> String {
     let output = skiff(args);
-    assert!(output.status.success(), "{args:?}: {}", said(&output));
-    said(&output)
+    assert!(output.status.success(), "{args:?}: {}", output_text(&output));
+    output_text(&output)
 }
 
 fn follower(cluster: &Cluster) -> usize {
     healthy(&["--nodes", &cluster.nodes()]);
-    let statuses = said(&cluster.run(&["status", "--json"]));
+    let statuses = output_text(&cluster.run(&["status", "--json"]));
     let follows =
         |line| serde_json::from_str::<Value>(line).unwrap()["status"]["state"] != "leader";
     statuses.lines().position(follows).unwrap()
@@ -38,13 +38,13 @@ fn follower(cluster: &Cluster) -> usize {
 
 #[test]
 fn a_cluster_is_healthy_when_idle_under_load_and_after_a_transfer() {
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     let flags = ["--nodes", &cluster.addresses[follower(&cluster)]];
     healthy(&flags);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let written = Arc::new(AtomicU64::new(0));
     let client = runtime.block_on(async { Client::<Kv>::new("skiff", &cluster.addresses) });
-    let client = client.unwrap().with_timeout(PATIENCE);
+    let client = client.unwrap().with_timeout(TIMEOUT);
     for writer in 0..64 {
         let client = client.clone();
         let written = Arc::clone(&written);
@@ -77,7 +77,7 @@ fn a_single_node_is_healthy_and_a_stale_address_is_only_a_note() {
 
 #[test]
 fn failures_use_up_the_fault_tolerance_and_then_the_quorum() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     let address = cluster.addresses[0].clone();
     let flags = ["--nodes", &address];
     cluster.kill(2);
@@ -97,7 +97,7 @@ fn failures_use_up_the_fault_tolerance_and_then_the_quorum() {
     let finding = only(&flags, "quorum-lost");
     assert!(finding.problem.contains("1 of 3 voters") && finding.problem.contains("`n1` at"));
     let output = skiff(&["doctor", "--nodes", &address]);
-    let text = said(&output);
+    let text = output_text(&output);
     assert!(text.contains("critical [quorum-lost]: ") && text.contains(&finding.command));
     assert_eq!(output.status.code(), Some(1));
     assert!(run(&["status", "--nodes", &address]).contains("writes are unavailable"));
@@ -108,7 +108,7 @@ fn failures_use_up_the_fault_tolerance_and_then_the_quorum() {
 fn a_paused_member_is_down() {
     use rustix::process::{Pid, Signal, kill_process};
 
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     let pid = cluster.servers[1].as_ref().unwrap().pid();
     kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), Signal::STOP).unwrap();
     let finding = only(&["--nodes", &cluster.addresses[0]], "no-fault-tolerance");
@@ -131,7 +131,7 @@ fn a_member_that_receives_a_slow_snapshot_lags() {
     let slow = follower(&cluster);
     cluster.kill(slow);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let client = Client::<Kv>::new("skiff", &cluster.addresses).unwrap().with_timeout(PATIENCE);
+        let client = Client::<Kv>::new("skiff", &cluster.addresses).unwrap().with_timeout(TIMEOUT);
         for key in 0..60 {
             client.command_once(Command::put(key.to_string(), vec![7; 100_000])).await.unwrap();
         }
@@ -144,7 +144,7 @@ fn a_member_that_receives_a_slow_snapshot_lags() {
 
 #[test]
 fn a_second_instance_at_a_members_address_is_found_from_any_member() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     cluster.kill(2);
     let dir = cluster.dir(3);
     let own = ["--data-dir", path(&dir), "--listen", &cluster.addresses[2], "--id", "n2"];

@@ -8,7 +8,7 @@ use std::{fs, ops::Range};
 use serde_json::Value;
 
 use crate::common::{
-    self, Cluster, Server, eventually, free_address, path, said, skiff, such_that,
+    self, Cluster, Server, eventually, free_address, output_text, path, skiff, such_that,
 };
 
 /// The database's file in a data directory.
@@ -20,8 +20,8 @@ fn options(engine: &str) -> Vec<&str> {
     [&["--engine", engine][..], &LITTLE_LOG].concat()
 }
 
-fn formed(engines: [&str; 3]) -> Cluster {
-    Cluster::formed_with(|node| options(engines[node]))
+fn bootstrapped(engines: [&str; 3]) -> Cluster {
+    Cluster::bootstrapped_with(|node| options(engines[node]))
 }
 
 fn put(nodes: &Cluster, keys: Range<u32>) {
@@ -61,7 +61,7 @@ fn ask(args: &[&str], nodes: &str) -> String {
 /// be restored with either engine.
 #[test]
 fn both_engines_install_each_others_snapshots() {
-    let mut nodes = formed(["memory", "redb", "redb"]);
+    let mut nodes = bootstrapped(["memory", "redb", "redb"]);
     put(&nodes, 0..10);
     nodes.kill(0);
     put(&nodes, 10..20);
@@ -81,19 +81,19 @@ fn both_engines_install_each_others_snapshots() {
     nodes.ok(&["delete", "key-000"]);
     assert!((0..3).all(|node| !holds(&nodes, node).contains("key-000")));
 
-    let file = nodes.folder.path().join("backup");
+    let file = nodes.directory.path().join("backup");
     nodes.ok(&["backup", path(&file)]);
-    let inspected = said(&skiff(&["snapshot", "inspect", path(&file)]));
+    let inspected = output_text(&skiff(&["snapshot", "inspect", path(&file)]));
     assert!(inspected.contains("encoded as `msgpack-named`"), "{inspected}");
     let all = holds(&nodes, 2);
     for engine in ["memory", "redb"] {
-        let dir = nodes.folder.path().join(engine);
+        let dir = nodes.directory.path().join(engine);
         let at = free_address();
         let restored = skiff(&["restore", path(&file), "--data-dir", path(&dir), "--id", "r"]);
-        assert!(restored.status.success(), "{}", said(&restored));
+        assert!(restored.status.success(), "{}", output_text(&restored));
         let serve = ["--data-dir", path(&dir), "--listen", &at, "--engine", engine];
         let mut server = Server::start(&serve);
-        server.hear("leads");
+        server.wait_for_line("leads");
         assert_eq!(ask(&["list"], &at), all, "{engine}");
         assert_eq!(dir.join(FILE).exists(), engine == "redb");
     }
@@ -103,7 +103,7 @@ fn both_engines_install_each_others_snapshots() {
 /// never wrong.
 #[test]
 fn a_node_changes_its_engine_and_changes_back() {
-    let mut nodes = formed(["redb", "redb", "redb"]);
+    let mut nodes = bootstrapped(["redb", "redb", "redb"]);
     put(&nodes, 0..5);
     for (engine, keys) in
         [("memory", 5..10), ("redb", 10..15), ("memory", 15..16), ("redb", 16..20)]
@@ -124,16 +124,16 @@ fn a_node_changes_its_engine_and_changes_back() {
 
 #[test]
 fn removed_node_quarantines_its_engine_file_and_rejoins() {
-    let mut nodes = formed(["redb", "redb", "redb"]);
+    let mut nodes = bootstrapped(["redb", "redb", "redb"]);
     put(&nodes, 0..5);
     nodes.ok(&["transfer", "--to", "n0"]);
     nodes.ok(&["member", "remove", "n2"]);
-    nodes.server(2).hear("this node was removed from its cluster");
+    nodes.server(2).wait_for_line("this node was removed from its cluster");
     common::wait_until_removed(&nodes.dir(2));
     nodes.kill(2);
     put(&nodes, 5..10);
     nodes.start_with(2, &[options("redb"), vec!["--rejoin"]].concat());
-    nodes.server(2).hear("member of a cluster of 3");
+    nodes.server(2).wait_for_line("member of a cluster of 3");
     assert_eq!(holds(&nodes, 2), holds(&nodes, 0));
     let dir = nodes.dir(2);
     assert!(dir.join(FILE).exists());
@@ -143,47 +143,47 @@ fn removed_node_quarantines_its_engine_file_and_rejoins() {
 /// An engine's file is copied into the wrong directory. The error must give a remedy that works.
 #[test]
 fn engine_file_from_another_directory_is_rejected() {
-    let mut nodes = formed(["redb", "memory", "memory"]);
+    let mut nodes = bootstrapped(["redb", "memory", "memory"]);
     put(&nodes, 0..3);
     // A separate cluster provides the foreign file.
-    let dir = nodes.folder.path().join("other");
+    let dir = nodes.directory.path().join("other");
     let at = free_address();
     let serve = ["--data-dir", path(&dir), "--listen", &at, "--engine", "redb"];
     let mut other = Server::start(&[&serve[..], &["--bootstrap"]].concat());
-    other.hear("leads");
+    other.wait_for_line("leads");
     ask(&["put", "strange", "thing"], &at);
     other.kill();
     nodes.kill(0);
     let file = nodes.dir(0).join(FILE);
     fs::copy(dir.join(FILE), &file).unwrap();
     nodes.start_with(0, &options("redb"));
-    let told = nodes.server(0).hear("belongs to cluster instance");
+    let told = nodes.server(0).wait_for_line("belongs to cluster instance");
     assert!(
         told.contains("use a state machine and a data directory that belong together"),
         "{told}"
     );
     let from = path(&file).to_owned();
     let to = format!("{}.old", path(&file));
-    nodes.server(0).hear(&format!("mv {from} {to}"));
-    nodes.server(0).hear("skiff serve --engine redb --data-dir");
+    nodes.server(0).wait_for_line(&format!("mv {from} {to}"));
+    nodes.server(0).wait_for_line("skiff serve --engine redb --data-dir");
     assert!(!nodes.server(0).ended().success());
     fs::rename(from, to).unwrap();
     nodes.start_with(0, &options("redb"));
     assert_eq!(holds(&nodes, 0), holds(&nodes, 1));
     // The file is also rejected in an otherwise empty directory.
-    let lone = nodes.folder.path().join("lone");
+    let lone = nodes.directory.path().join("lone");
     fs::create_dir(&lone).unwrap();
     fs::copy(dir.join(FILE), lone.join(FILE)).unwrap();
     let own = ["--data-dir", path(&lone), "--listen", &at, "--engine", "redb"];
     let mut server = Server::start(&[&own[..], &["--bootstrap"]].concat());
-    server.hear("but the data directory is new");
-    server.hear(&format!("mv {}", path(&lone.join(FILE))));
+    server.wait_for_line("but the data directory is new");
+    server.wait_for_line(&format!("mv {}", path(&lone.join(FILE))));
     assert!(!server.ended().success());
 }
 
 #[test]
 fn redb_engine_requires_a_data_directory() {
     let output = skiff(&["serve", "--dev", "--engine", "redb"]);
-    assert_eq!(output.status.code(), Some(2), "{}", said(&output));
-    assert!(said(&output).contains("--data-dir"), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(2), "{}", output_text(&output));
+    assert!(output_text(&output).contains("--data-dir"), "{}", output_text(&output));
 }

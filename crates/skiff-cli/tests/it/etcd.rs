@@ -18,7 +18,7 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    common::{Cluster, Server, eventually, finish, free_address, path, said},
+    common::{Cluster, Server, eventually, finish, free_address, output_text, path},
     http_server::{ask, values},
     site::Site,
 };
@@ -48,7 +48,7 @@ fn call(url: &str, method: &str, body: &str) -> Value {
 }
 
 fn url_of(server: &mut Server) -> String {
-    server.hear("serving etcd clients at ").rsplit(' ').next().unwrap().to_owned()
+    server.wait_for_line("serving etcd clients at ").rsplit(' ').next().unwrap().to_owned()
 }
 
 impl Site {
@@ -183,10 +183,10 @@ fn a_reached_quota_and_an_alarm_show_everywhere() {
         site.serve_etcd(&format!("--dev --etcd-quota 300B --metrics {metrics}"));
     call(&url, "kv/put", PUT);
     assert_eq!(curl(&url, "kv/put", PUT, &[]).unwrap()["code"], 8);
-    server.hear("the etcd quota is reached");
+    server.wait_for_line("the etcd quota is reached");
     let mut scrape = Command::new("curl");
     scrape.args(["--silent", "--noproxy", "*", &format!("http://{metrics}/metrics")]);
-    let text = said(&finish(scrape));
+    let text = output_text(&finish(scrape));
     for (name, value) in [("used_bytes", " 194"), ("quota_bytes", " 300"), ("revision", " 2")] {
         let is_sample =
             |line: &str| line.starts_with(&format!("skiff_etcd_{name}{{")) && line.ends_with(value);
@@ -233,7 +233,8 @@ fn clients_get_most_open_files_on_several_addresses() {
     let mut server = serve_with_file_limit(&site, 2048, "--dev --etcd 127.0.0.1:0,127.0.0.1:0");
     let url = url_of(&mut server);
     let second = until(|| {
-        let lines = server.all_said().into_iter().filter(|line| line.contains("etcd clients at"));
+        let lines =
+            server.lines_so_far().into_iter().filter(|line| line.contains("etcd clients at"));
         lines.map(|line| line.rsplit(' ').next().unwrap().to_owned()).find(|other| *other != url)
     });
     let connect = |url: &String| {
@@ -265,7 +266,7 @@ fn idle_connections_take_neither_the_logs_files_nor_a_clients_place() {
     assert!(
         curl(&url, "kv/put", PUT, &[]).is_some_and(|response| response.get("header").is_some())
     );
-    assert!(server.all_said().iter().all(|line| !line.contains("open files")));
+    assert!(server.lines_so_far().iter().all(|line| !line.contains("open files")));
 }
 
 #[test]
@@ -276,7 +277,7 @@ fn the_invalid_authority_of_an_old_go_client_is_logged() {
     let frames =
         b"\0\0\0\x04\0\0\0\0\0\0\0\x15\x01\x05\0\0\0\x01\x83\x86\x84\x01\x10#initially=[a:1]";
     socket.write_all(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frames[..]].concat()).unwrap();
-    server.hear("Go client 3.5.0");
+    server.wait_for_line("Go client 3.5.0");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use skiff::{Host, Node, disk::inspect::inspect};
 use skiff_kv::Kv;
 use skiff_redb::RedbKv;
-use skiff_test_support::{eventually, finish, free_address, said};
+use skiff_test_support::{eventually, finish, free_address, output_text};
 
 #[test]
 fn one_group_is_inspected_backed_up_and_recovered() {
@@ -28,7 +28,7 @@ fn one_group_is_inspected_backed_up_and_recovered() {
         command.args(line.split(' ')).env("SKIFF_NODES", &addresses[0]).current_dir(&dir);
         let output = finish(command);
         assert!(
-            output.status.code() == Some(code) && said(&output).contains(text),
+            output.status.code() == Some(code) && output_text(&output).contains(text),
             "{line}: {output:?}"
         );
     };
@@ -102,7 +102,7 @@ fn a_host_without_the_group_does_not_hide_a_stopped_host() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
         command.args(line.split(' ')).args(["--group", "7", "--timeout", "2s"]);
         command.env("SKIFF_NODES", format!("{stopped},{running}")).current_dir(&dir);
-        let text = said(&finish(command));
+        let text = output_text(&finish(command));
         assert!(text.contains(&format!("cannot connect to {stopped}")), "{line}: {text}");
         assert!(
             text.contains("group 7 does not run") && !text.contains("--data-dir"),
@@ -132,7 +132,7 @@ fn log_verify_checks_the_files_of_every_group() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
         command.args(["log", "verify"]).arg(dir.path()).args(args);
         let output = finish(command);
-        (output.status.code(), said(&output))
+        (output.status.code(), output_text(&output))
     };
     let (code, text) = verify(&[]);
     assert_eq!(code, Some(0), "{text}");

@@ -11,10 +11,10 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::common::{SKIFF, Wait, said};
+use crate::common::{SKIFF, Wait, output_text};
 
 /// The timeout for all commands of one page.
-const PATIENCE: Duration = Duration::from_secs(50);
+const TIMEOUT: Duration = Duration::from_secs(50);
 
 fn read(page: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page)).unwrap()
@@ -47,16 +47,16 @@ fn own_host() -> String {
 
 /// Runs the page's script in an empty directory.
 fn run(page: &str) {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let host = own_host();
     let script = script_of(page).replace("127.0.0.1:", &format!("{host}:"));
-    let said = folder.path().join("said");
+    let said = directory.path().join("said");
     let said_there = File::create(&said).unwrap();
     let programs = Path::new(SKIFF).parent().unwrap();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
     let mut shell = Command::new("bash")
         .args(["-eumx", "-o", "pipefail", "-c", &script])
-        .current_dir(&folder)
+        .current_dir(&directory)
         .env("PATH", path)
         .env("SKIFF_NODES", format!("{host}:7001"))
         .stdin(Stdio::null())
@@ -65,8 +65,8 @@ fn run(page: &str) {
         .process_group(0)
         .spawn()
         .unwrap();
-    let status = Wait::within(PATIENCE).poll(|| shell.try_wait().unwrap()).ok();
-    for group in groups_in(folder.path(), shell.id()) {
+    let status = Wait::within(TIMEOUT).poll(|| shell.try_wait().unwrap()).ok();
+    for group in groups_in(directory.path(), shell.id()) {
         let _gone = kill_process_group(Pid::from_raw(group).unwrap(), Signal::KILL);
     }
     shell.wait().unwrap();
@@ -77,14 +77,14 @@ fn run(page: &str) {
 
 /// The process groups of the shell and of every process that runs in its directory. Each job has
 /// its own group.
-fn groups_in(folder: &Path, shell: u32) -> Vec<i32> {
+fn groups_in(directory: &Path, shell: u32) -> Vec<i32> {
     let mut groups = vec![i32::try_from(shell).unwrap()];
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let name = entry.file_name();
         let pid = name.to_str().and_then(|name| name.parse::<i32>().ok());
         let there = fs::read_link(entry.path().join("cwd"));
         if let (Some(pid), Ok(there)) = (pid, there)
-            && there == folder
+            && there == directory
         {
             groups.push(pid);
         }
@@ -116,7 +116,7 @@ fn configuring_a_node() {
 /// invalid arguments give an error.
 fn help_after(words: &[&str]) -> Result<String, String> {
     let output = Command::new(SKIFF).args(words).arg("--help").output().unwrap();
-    if output.status.success() { Ok(said(&output)) } else { Err(said(&output)) }
+    if output.status.success() { Ok(output_text(&output)) } else { Err(output_text(&output)) }
 }
 
 #[test]
@@ -130,8 +130,8 @@ fn every_page_is_in_the_table_of_contents() {
 
 /// All pages for users and contributors.
 fn pages() -> Vec<(String, String)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let files = fs::read_dir(folder)
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let files = fs::read_dir(directory)
         .unwrap()
         .filter(|entry| entry.as_ref().unwrap().path().extension().is_some_and(|it| it == "md"))
         .map(|file| file.unwrap().file_name());

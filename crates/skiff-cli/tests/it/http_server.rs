@@ -10,12 +10,14 @@ use std::{
 
 use skiff::{METRICS, Metric, MetricKind};
 
-use crate::common::{Cluster, PATIENCE, Server, eventually, free_address, said, skiff, such_that};
+use crate::common::{
+    Cluster, Server, TIMEOUT, eventually, free_address, output_text, skiff, such_that,
+};
 
 /// Sends a raw request, and reads the response until the server closes the connection.
-pub(crate) fn say(endpoint: &str, request: &str) -> String {
+pub(crate) fn send_raw(endpoint: &str, request: &str) -> String {
     let mut stream = TcpStream::connect(endpoint).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).unwrap();
@@ -23,8 +25,10 @@ pub(crate) fn say(endpoint: &str, request: &str) -> String {
 }
 
 pub(crate) fn ask(endpoint: &str, method: &str, path: &str) -> (u16, String) {
-    let answer =
-        say(endpoint, &format!("{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"));
+    let answer = send_raw(
+        endpoint,
+        &format!("{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"),
+    );
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
@@ -33,7 +37,7 @@ pub(crate) fn ask(endpoint: &str, method: &str, path: &str) -> (u16, String) {
 fn cluster() -> (Cluster, String) {
     let endpoint = free_address();
     let options = |node| if node == 0 { vec!["--metrics", endpoint.as_str()] } else { Vec::new() };
-    (Cluster::formed_with(options), endpoint)
+    (Cluster::bootstrapped_with(options), endpoint)
 }
 
 /// The values of a metric, by its labels.
@@ -58,7 +62,7 @@ fn metrics_with(endpoint: &str, name: &str, least: f64) -> String {
 fn metrics_endpoint_exposes_every_metric() {
     let (cluster, endpoint) = cluster();
     let put = cluster.run(&["put", "key", "value"]);
-    assert!(put.status.success(), "{}", said(&put));
+    assert!(put.status.success(), "{}", output_text(&put));
     let text = metrics_with(&endpoint, "skiff_commit_index", 2.0);
     let types: BTreeMap<&str, &str> = text
         .lines()
@@ -97,7 +101,7 @@ fn metrics_reflect_transfers_writes_and_snapshots() {
         &["snapshot", "take"],
     ] {
         let done = cluster.run(order);
-        assert!(done.status.success(), "{}", said(&done));
+        assert!(done.status.success(), "{}", output_text(&done));
     }
     // The genesis, the first entries of two leaders, and a command.
     let entries = 4.0;
@@ -127,7 +131,7 @@ fn metrics_reflect_transfers_writes_and_snapshots() {
 fn node_is_live_without_a_quorum_and_ready_only_with_one() {
     let (mut cluster, endpoint) = cluster();
     let put = cluster.run(&["put", "key", "value"]);
-    assert!(put.status.success(), "{}", said(&put));
+    assert!(put.status.success(), "{}", output_text(&put));
     assert_eq!(ask(&endpoint, "GET", "/readyz"), (200, "ok\n".to_owned()));
     assert_eq!(ask(&endpoint, "GET", "/livez"), (200, "ok\n".to_owned()));
     assert_eq!(ask(&endpoint, "HEAD", "/livez"), (200, String::new()));
@@ -144,14 +148,14 @@ fn http_server_answers_unsupported_requests_without_side_effects() {
     let listen = free_address();
     let endpoint = free_address();
     let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &endpoint]);
-    server.hear("leads in term");
-    server.hear(&format!("serving /metrics, /livez and /readyz at http://{endpoint}"));
+    server.wait_for_line("leads in term");
+    server.wait_for_line(&format!("serving /metrics, /livez and /readyz at http://{endpoint}"));
     assert_eq!(ask(&endpoint, "GET", "/").0, 200);
     assert_eq!(ask(&endpoint, "GET", "/index").0, 404);
     assert_eq!(ask(&endpoint, "GET", "/metrics/x").0, 404);
     assert_eq!(ask(&endpoint, "POST", "/metrics").0, 405);
     assert_eq!(ask(&endpoint, "DELETE", "/livez").0, 405);
-    assert!(say(&endpoint, "nonsense\r\n\r\n").starts_with("HTTP/1.1 400"));
+    assert!(send_raw(&endpoint, "nonsense\r\n\r\n").starts_with("HTTP/1.1 400"));
     let long = format!("GET /{} HTTP/1.1\r\n\r\n", "x".repeat(100_000));
     let mut stream = TcpStream::connect(&endpoint).unwrap();
     // The server may close the connection before the whole request is written.
@@ -168,7 +172,7 @@ fn the_log_names_node_term_and_index() {
     let listen = free_address();
     let mut server =
         Server::start(&["--dev", "--listen", &listen, "--id", "solo", "--log", "info"]);
-    let line = server.hear("state=leader");
+    let line = server.wait_for_line("state=leader");
     // These are span fields, so that a log collector can select all events of a term.
     assert!(line.contains("node{name=\"solo\" term=2 index=2}: "), "{line}");
 }
@@ -178,18 +182,18 @@ fn at_the_limit_a_probe_displaces_the_longest_idle_connection() {
     let listen = free_address();
     let endpoint = free_address();
     let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &endpoint]);
-    server.hear("leads in term");
-    server.hear("serving /metrics");
+    server.wait_for_line("leads in term");
+    server.wait_for_line("serving /metrics");
     let open = || {
         let stream = TcpStream::connect(&endpoint).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream
     };
     let mut idle: Vec<TcpStream> = (0..40).map(|_| open()).collect();
     assert_eq!(ask(&endpoint, "GET", "/livez").0, 200);
     assert!(matches!(idle[0].read(&mut [0; 1]), Ok(0) | Err(_)));
     drop(idle);
-    server.hear("leads in term");
+    server.wait_for_line("leads in term");
 }
 
 #[test]
@@ -199,9 +203,9 @@ fn metrics_address_off_loopback_requires_an_insecure_flag() {
     let port = endpoint.rsplit_once(':').unwrap().1;
     let open = format!("0.0.0.0:{port}");
     let refused = skiff(&["serve", "--dev", "--listen", &listen, "--metrics", &open]);
-    assert_eq!(refused.status.code(), Some(6), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(6), "{}", output_text(&refused));
     for flag in ["`--insecure`", "`--metrics-insecure`"] {
-        assert!(said(&refused).contains(flag), "{}", said(&refused));
+        assert!(output_text(&refused).contains(flag), "{}", output_text(&refused));
     }
 }
 
@@ -211,7 +215,7 @@ fn a_malformed_metrics_address_is_explained() {
     let refused =
         skiff(&["serve", "--dev", "--listen", &listen, "--metrics", "http://127.0.0.1:9100"]);
     assert!(!refused.status.success());
-    assert!(said(&refused).contains("remove the scheme"), "{}", said(&refused));
+    assert!(output_text(&refused).contains("remove the scheme"), "{}", output_text(&refused));
 }
 
 /// `docs/monitoring.md` lists exactly the metrics that exist.

@@ -6,7 +6,7 @@ use std::{
     thread,
 };
 
-use crate::common::{Cluster, PATIENCE, Server, said};
+use crate::common::{Cluster, Server, TIMEOUT, output_text};
 
 /// A bitwise implementation of the protocol's checksum.
 fn crc32c(bytes: &[u8]) -> u32 {
@@ -31,7 +31,7 @@ fn preamble(lane: u8, connection: u128) -> Vec<u8> {
 
 fn connect(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream
 }
 
@@ -54,7 +54,7 @@ fn put_meanwhile(cluster: &Cluster, work: impl FnOnce() + Send) -> usize {
         let mut count = 0;
         while count == 0 || !work.is_finished() {
             let output = cluster.run(&["put", &format!("key/{count}"), "value"]);
-            assert!(output.status.success(), "{}", said(&output));
+            assert!(output.status.success(), "{}", output_text(&output));
             count += 1;
         }
         count
@@ -63,13 +63,13 @@ fn put_meanwhile(cluster: &Cluster, work: impl FnOnce() + Send) -> usize {
 
 /// Asserts that all `put` keys exist, and that every node is still running.
 fn goes_on(mut cluster: Cluster, put: usize) {
-    assert_eq!(said(&cluster.run(&["list"])).lines().count(), put);
+    assert_eq!(output_text(&cluster.run(&["list"])).lines().count(), put);
     assert!(cluster.servers.iter_mut().flatten().all(Server::runs));
 }
 
 #[test]
 fn connection_sending_garbage_is_closed_without_disrupting_writes() {
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     let addresses = &cluster.addresses.clone();
     let put = put_meanwhile(&cluster, || {
         for address in addresses {
@@ -85,7 +85,7 @@ fn connection_sending_garbage_is_closed_without_disrupting_writes() {
 
 #[test]
 fn frame_declaring_four_gigabytes_is_rejected_at_its_header() {
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     let addresses = &cluster.addresses.clone();
     let put = put_meanwhile(&cluster, || {
         for (connection, address) in (0x51ff..).zip(addresses) {
@@ -112,7 +112,7 @@ fn frame_declaring_four_gigabytes_is_rejected_at_its_header() {
 
 #[test]
 fn silent_connection_is_closed_without_disrupting_writes() {
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     let addresses = &cluster.addresses.clone();
     let silent: Vec<TcpStream> = addresses.iter().map(|address| connect(address)).collect();
     let put = put_meanwhile(&cluster, || {

@@ -5,7 +5,7 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-use crate::common::{SKIFF, Server, free_address, said, skiff};
+use crate::common::{SKIFF, Server, free_address, output_text, skiff};
 
 /// A single in-memory node.
 struct Node {
@@ -17,7 +17,7 @@ impl Node {
     fn start() -> Self {
         let address = free_address();
         let mut server = Server::start(&["--dev", "--listen", &address]);
-        server.hear("leads in term");
+        server.wait_for_line("leads in term");
         Self { address, _server: server }
     }
 
@@ -28,7 +28,7 @@ impl Node {
     /// Runs a command that must succeed, and returns its stdout.
     fn print(&self, args: &[&str]) -> String {
         let output = self.run(args);
-        assert!(output.status.success(), "{args:?}: {}", said(&output));
+        assert!(output.status.success(), "{args:?}: {}", output_text(&output));
         String::from_utf8(output.stdout).unwrap()
     }
 }
@@ -45,8 +45,8 @@ fn key_commands_print_previous_values_as_text_and_json() {
     assert_eq!(node.print(&["delete", "a"]), "deleted 3\n");
     for gone in [&["get", "a"][..], &["delete", "a"]] {
         let output = node.run(gone);
-        assert_eq!(output.status.code(), Some(3), "{}", said(&output));
-        assert!(said(&output).contains("key `a` not found"), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(3), "{}", output_text(&output));
+        assert!(output_text(&output).contains("key `a` not found"), "{}", output_text(&output));
     }
 }
 
@@ -84,12 +84,12 @@ fn invalid_key_or_timeout_is_a_usage_error() {
     let node = Node::start();
     for key in ["", &"k".repeat(2_000)] {
         let output = node.run(&["put", key, "v"]);
-        assert_eq!(output.status.code(), Some(2), "{}", said(&output));
-        assert!(said(&output).contains("the key"), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(2), "{}", output_text(&output));
+        assert!(output_text(&output).contains("the key"), "{}", output_text(&output));
     }
     let output = skiff(&["get", "k", "--nodes", "127.0.0.1:1", "--timeout", "soon"]);
-    assert_eq!(output.status.code(), Some(2), "{}", said(&output));
-    assert!(said(&output).contains("500ms"), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(2), "{}", output_text(&output));
+    assert!(output_text(&output).contains("500ms"), "{}", output_text(&output));
 }
 
 #[test]
@@ -97,9 +97,9 @@ fn cluster_name_mismatch_reports_both_names_and_the_node_keeps_serving() {
     let node = Node::start();
     for command in [&["put", "k", "v"][..], &["get", "k"], &["get", "k", "--local"], &["status"]] {
         let output = node.run(&[command, &["--cluster", "else"]].concat());
-        assert_eq!(output.status.code(), Some(1), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(1), "{}", output_text(&output));
         let names = "belongs to cluster `skiff`, this client to `else`";
-        assert!(said(&output).contains(names), "{}", said(&output));
+        assert!(output_text(&output).contains(names), "{}", output_text(&output));
     }
     node.print(&["put", "k", "v"]);
 }
@@ -108,8 +108,12 @@ fn cluster_name_mismatch_reports_both_names_and_the_node_keeps_serving() {
 fn invalid_node_address_is_rejected_immediately() {
     for command in [&["put", "k", "v"][..], &["get", "k"], &["status"]] {
         let output = skiff(&[command, &["--nodes", "nowhere", "--timeout", "1m"]].concat());
-        assert_eq!(output.status.code(), Some(2), "{}", said(&output));
-        assert!(said(&output).contains("invalid address `nowhere`"), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(2), "{}", output_text(&output));
+        assert!(
+            output_text(&output).contains("invalid address `nowhere`"),
+            "{}",
+            output_text(&output)
+        );
     }
 }
 
@@ -119,9 +123,9 @@ fn a_timeout_names_the_connection_error() {
     for command in [&["put", "k", "v"][..], &["get", "k"], &["status"]] {
         let output = skiff(&[command, &["--nodes", &silent, "--timeout", "1s"]].concat());
         assert!(
-            said(&output).contains(&format!("cannot connect to {silent}: ")),
+            output_text(&output).contains(&format!("cannot connect to {silent}: ")),
             "{}",
-            said(&output)
+            output_text(&output)
         );
     }
 }
@@ -132,14 +136,14 @@ fn status_shows_the_leader_and_unresponsive_nodes() {
     let silent = free_address();
     let nodes = format!("{},{silent}", node.address);
     let output = skiff(&["status", "--nodes", &nodes, "--timeout", "1s"]);
-    let text = said(&output);
+    let text = output_text(&output);
     assert!(output.status.success(), "{text}");
     let row = |address: &str| text.lines().find(|line| line.contains(address)).unwrap().to_owned();
     assert!(row(&node.address).contains("leader"), "{text}");
     assert!(row(&silent).contains("no response"), "{text}");
     assert!(text.contains("tolerates 0 more failures"), "{text}");
     let none = skiff(&["status", "--nodes", &silent, "--timeout", "300ms"]);
-    assert_eq!(none.status.code(), Some(1), "{}", said(&none));
+    assert_eq!(none.status.code(), Some(1), "{}", output_text(&none));
 }
 
 /// Otherwise a script that checks the exit code would take output truncated by a full disk as
@@ -155,6 +159,6 @@ fn a_result_that_cannot_be_written_is_a_failure() {
     };
     let full = get(Stdio::from(std::fs::File::options().write(true).open("/dev/full").unwrap()));
     assert_eq!(full.status.code(), Some(1));
-    assert!(said(&full).contains("cannot write to stdout: "), "{}", said(&full));
+    assert!(output_text(&full).contains("cannot write to stdout: "), "{}", output_text(&full));
     assert!(get(Stdio::null()).status.success());
 }

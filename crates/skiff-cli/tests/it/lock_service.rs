@@ -19,7 +19,7 @@ use self::{
     http::request,
     service::Service,
 };
-use crate::common::{eventually, rng, said, skiff};
+use crate::common::{eventually, output_text, rng, skiff};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -154,7 +154,7 @@ fn bad_input_gets_a_client_error() {
     });
     let snapshot =
         skiff(&["snapshot", "take", "--nodes", &service.nodes.addresses[0], "--timeout", "25s"]);
-    assert!(snapshot.status.success(), "{}", said(&snapshot));
+    assert!(snapshot.status.success(), "{}", output_text(&snapshot));
     let (status, reason) = call("/feed/0", None);
     assert!(status == 410 && reason.contains("is compacted"), "{status}: {reason}");
 }

@@ -2,11 +2,11 @@
 
 use std::{fs, path::PathBuf};
 
-use crate::common::{Server, free_address, path, said, segments, skiff};
+use crate::common::{Server, free_address, output_text, path, segments, skiff};
 
 /// The directory of a node that was killed after two writes.
 struct Written {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     listen: String,
     /// The contents of `SYNCED` before the last write.
     synced_before: Vec<u8>,
@@ -14,13 +14,13 @@ struct Written {
 
 impl Written {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let mut written = Self { folder, listen: free_address(), synced_before: Vec::new() };
+        let directory = tempfile::tempdir().unwrap();
+        let mut written = Self { directory, listen: free_address(), synced_before: Vec::new() };
         let mut server = written.serve();
         for (key, value) in [("first", "one"), ("second", "two-of-two")] {
             written.synced_before = fs::read(written.dir().join("SYNCED")).unwrap();
             let put = skiff(&["put", key, value, "--nodes", &written.listen]);
-            assert!(put.status.success(), "{}", said(&put));
+            assert!(put.status.success(), "{}", output_text(&put));
         }
         server.kill();
         written
@@ -30,17 +30,17 @@ impl Written {
         let dir = self.dir();
         let args = ["--listen", &self.listen, "--data-dir", path(&dir), "--bootstrap"];
         let mut server = Server::start(&args);
-        server.hear("leads in term");
+        server.wait_for_line("leads in term");
         server
     }
 
     fn dir(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.directory.path().join("data")
     }
 
     fn verify(&self) -> (Option<i32>, String) {
         let output = skiff(&["log", "verify", path(&self.dir())]);
-        (output.status.code(), said(&output))
+        (output.status.code(), output_text(&output))
     }
 }
 
@@ -48,11 +48,11 @@ impl Written {
 fn log_dump_shows_each_entry_as_text_and_json() {
     let written = Written::new();
     let dir = written.dir();
-    let words = said(&skiff(&["log", "dump", path(&dir)]));
+    let words = output_text(&skiff(&["log", "dump", path(&dir)]));
     assert!(words.contains("put \"first\", 3 bytes"), "{words}");
     assert!(words.contains("put \"second\", 10 bytes"), "{words}");
     let output = skiff(&["log", "dump", path(&dir), "--json"]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
     let text = String::from_utf8(output.stdout).unwrap();
     let lines: Vec<serde_json::Value> =
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -89,8 +89,8 @@ fn torn_last_record_is_dropped_and_reported() {
 
     // The node discards the torn write, reports that, and keeps running.
     let mut server = written.serve();
-    server.hear("looks torn");
-    let get = |key| said(&skiff(&["get", key, "--nodes", &written.listen]));
+    server.wait_for_line("looks torn");
+    let get = |key| output_text(&skiff(&["get", key, "--nodes", &written.listen]));
     assert_eq!(get("first"), "one\n");
     assert!(get("second").contains("key `second` not found"));
     server.kill();
@@ -110,8 +110,8 @@ fn log_dump_shows_corruption_and_the_entries_after_it() {
     assert_eq!(code, Some(5), "{text}");
     assert!(text.contains(path(&file)) && text.contains("at byte"), "{text}");
     let dump = skiff(&["log", "dump", path(&written.dir())]);
-    assert_eq!(dump.status.code(), Some(5), "{}", said(&dump));
-    let text = said(&dump);
+    assert_eq!(dump.status.code(), Some(5), "{}", output_text(&dump));
+    let text = output_text(&dump);
     let damage = text.find("CORRUPT");
     let behind = text.find("put \"second\"");
     assert!(damage.is_some() && damage < behind, "{text}");
@@ -131,18 +131,18 @@ fn newer_directory_format_is_rejected_but_not_reported_as_corrupt() {
     assert!(text.contains("format 7") && text.contains("upgrade"), "{text}");
     let dir = written.dir();
     let serve = skiff(&["serve", "--listen", &written.listen, "--data-dir", path(&dir)]);
-    assert_eq!(serve.status.code(), Some(1), "{}", said(&serve));
-    assert!(said(&serve).contains("format 7"), "{}", said(&serve));
+    assert_eq!(serve.status.code(), Some(1), "{}", output_text(&serve));
+    assert!(output_text(&serve).contains("format 7"), "{}", output_text(&serve));
 }
 
 #[test]
 fn invalid_data_directory_is_reported_by_path() {
     for action in ["dump", "verify"] {
         let output = skiff(&["log", action, "/no/such/directory"]);
-        assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-        assert!(said(&output).contains("/no/such/directory is not a directory"));
+        assert_eq!(output.status.code(), Some(1), "{}", output_text(&output));
+        assert!(output_text(&output).contains("/no/such/directory is not a directory"));
     }
     let empty = tempfile::tempdir().unwrap();
     let output = skiff(&["log", "verify", path(empty.path())]);
-    assert!(output.status.success() && said(&output).contains("contains no data yet"));
+    assert!(output.status.success() && output_text(&output).contains("contains no data yet"));
 }

@@ -24,7 +24,7 @@ use skiff::{
 use skiff_kv::Command;
 use skiff_wal::DiskPersistence;
 
-use crate::common::{Server, free_address, path, said, segments, skiff};
+use crate::common::{Server, free_address, output_text, path, segments, skiff};
 
 const SOUND: i32 = 0;
 const CANNOT: i32 = 1;
@@ -44,7 +44,7 @@ const LOOKS: [&[&str]; 7] = [
 /// The directory of node `a` in a cluster with a given number of voters. Its log has entries 2 to 9
 /// of term 1 and 10 to 13 of term 2, each in its own batch, across several segments.
 struct Kept {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Kept {
@@ -53,7 +53,7 @@ impl Kept {
     }
 
     fn with(voters: u128, standing: Standing) -> Self {
-        let kept = Self { folder: tempfile::tempdir().unwrap() };
+        let kept = Self { directory: tempfile::tempdir().unwrap() };
         let mut store = kept.open();
         let mut membership = Membership::of((1..=voters).map(NodeId));
         for (id, node) in &mut membership.nodes {
@@ -88,7 +88,7 @@ impl Kept {
     }
 
     fn dir(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.directory.path().join("data")
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -125,7 +125,7 @@ impl Kept {
     /// Asserts the command's exit code, and returns its stdout.
     fn out(&self, how: &[&str], exit: i32) -> String {
         let output = self.look(how);
-        assert_eq!(output.status.code(), Some(exit), "{how:?}: {}", said(&output));
+        assert_eq!(output.status.code(), Some(exit), "{how:?}: {}", output_text(&output));
         String::from_utf8(output.stdout).unwrap()
     }
 
@@ -228,7 +228,7 @@ fn look_in_every_way(dir: &Path) -> Vec<i32> {
     let codes = LOOKS.iter().map(|how| {
         let output = look(dir, how);
         let code = output.status.code();
-        let text = said(&output);
+        let text = output_text(&output);
         assert!(matches!(code, Some(SOUND | CANNOT | DAMAGED)), "{how:?}: {code:?} {text}");
         assert!(!text.contains("panicked"), "{how:?}: {text}");
         assert!(code == Some(SOUND) || !output.stderr.is_empty(), "{how:?} says nothing");
@@ -279,7 +279,7 @@ fn log_gap_is_reported_with_its_repair_plan() {
     let kept = Kept::of_cluster(3);
     let file = kept.flip(&[6, 7, 8]);
     assert_eq!(look_in_every_way(&kept.dir()), [DAMAGED; 7]);
-    let verified = said(&kept.look(&["verify"]));
+    let verified = output_text(&kept.look(&["verify"]));
     says(
         &verified,
         &[
@@ -330,7 +330,10 @@ fn each_of_several_log_gaps_is_reported() {
     let firsts: Vec<_> =
         plan["holes"].as_array().unwrap().iter().map(|hole| &hole["first"]).collect();
     assert_eq!(firsts, [3, 8, 11]);
-    says(&said(&kept.look(&["verify"])), &["entry 3 is corrupt", "entry 8 is", "entry 11 is"]);
+    says(
+        &output_text(&kept.look(&["verify"])),
+        &["entry 3 is corrupt", "entry 8 is", "entry 11 is"],
+    );
     assert_eq!(kept.export(DAMAGED).len(), 9);
 }
 
@@ -380,7 +383,7 @@ fn torn_write_is_reported_but_is_not_corruption() {
     bytes[at + 170] ^= 1;
     fs::write(&file, bytes).unwrap();
     assert_eq!(look_in_every_way(copy.path()), [SOUND; 7]);
-    let plan = said(&look(copy.path(), &["repair-plan"]));
+    let plan = output_text(&look(copy.path(), &["repair-plan"]));
     says(&plan, &["dropped    the last write (batch ", "no evidence that it was synced"]);
     says(&plan, &["starts normally", "--skip INDEX"]);
 }
@@ -501,23 +504,23 @@ fn repair_plan_reports_a_removed_node_and_an_empty_directory() {
     says(plan["refused"].as_str().unwrap(), &["`a` was removed from its cluster"]);
     let empty = tempfile::tempdir().unwrap();
     assert_eq!(look_in_every_way(empty.path()), [SOUND; 7]);
-    let plan = said(&look(empty.path(), &["repair-plan"]));
+    let plan = output_text(&look(empty.path(), &["repair-plan"]));
     says(&plan, &["start      creates a new node", "If it was a member before"]);
-    says(&said(&look(empty.path(), &["export"])), &["contains no data yet"]);
+    says(&output_text(&look(empty.path(), &["export"])), &["contains no data yet"]);
 }
 
 #[test]
 fn log_commands_report_a_path_that_is_not_a_directory() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name| directory.path().join(name);
     fs::write(at("file"), "a file").unwrap();
     symlink(at("loop"), at("loop")).unwrap();
     symlink(at("nowhere"), at("dangling")).unwrap();
     for name in ["file", "loop", "dangling", "nothing"] {
         for how in LOOKS {
             let output = look(&at(name), how);
-            assert_eq!(output.status.code(), Some(CANNOT), "{}", said(&output));
-            says(&said(&output), &[path(&at(name)), "skiff serve --data-dir"]);
+            assert_eq!(output.status.code(), Some(CANNOT), "{}", output_text(&output));
+            says(&output_text(&output), &[path(&at(name)), "skiff serve --data-dir"]);
         }
     }
 }
@@ -526,7 +529,7 @@ fn log_commands_report_a_path_that_is_not_a_directory() {
 fn symlinked_segments_are_followed_or_reported() {
     let kept = Kept::of_cluster(3);
     let file = segments(&kept.dir()).remove(0);
-    let moved = kept.folder.path().join("elsewhere");
+    let moved = kept.directory.path().join("elsewhere");
     fs::rename(&file, &moved).unwrap();
     symlink(&moved, &file).unwrap();
     assert_eq!(look_in_every_way(&kept.dir()), [SOUND; 7]);
@@ -546,8 +549,8 @@ fn oversized_snapshot_file_is_reported_as_corrupt() {
     let file = fs::OpenOptions::new().write(true).open(kept.snapshot()).unwrap();
     file.set_len(1 << 42).unwrap();
     let output = kept.look(&["repair-plan"]);
-    assert_eq!(output.status.code(), Some(DAMAGED), "{}", said(&output));
-    says(&said(&output), &["is corrupt at byte", "the checksum of its content is wrong"]);
+    assert_eq!(output.status.code(), Some(DAMAGED), "{}", output_text(&output));
+    says(&output_text(&output), &["is corrupt at byte", "the checksum of its content is wrong"]);
 }
 
 /// Flips a bit of `value` in each segment that contains it.
@@ -564,19 +567,19 @@ fn flip_value(dir: &Path, value: &str) {
 
 #[test]
 fn sole_voter_with_lost_entries_exits_with_the_corruption_code() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let listen = free_address();
-    let dir = folder.path().join("data");
+    let dir = directory.path().join("data");
     let args = ["--listen", &listen, "--data-dir", path(&dir), "--bootstrap"];
     let mut server = Server::start(&args);
-    server.hear("leads in term");
+    server.wait_for_line("leads in term");
     for value in ["first-value", "second-value"] {
         assert!(skiff(&["put", "key", value, "--nodes", &listen]).status.success());
     }
     server.kill();
     flip_value(&dir, "first-value");
-    says(&said(&look(&dir, &["repair-plan"])), &["refuses: this node is the only voter"]);
+    says(&output_text(&look(&dir, &["repair-plan"])), &["refuses: this node is the only voter"]);
     let mut server = Server::start(&args);
-    server.hear("and this node is the only voter");
+    server.wait_for_line("and this node is the only voter");
     assert_eq!(server.ended().code(), Some(DAMAGED));
 }

@@ -17,13 +17,13 @@ use crate::common::{self, Cluster, eventually, free_address, name, segments, ski
 fn lone() -> Cluster {
     let mut nodes = Cluster::of(1);
     nodes.serve(0, &["--bootstrap"]);
-    nodes.server(0).hear("leads in term");
+    nodes.server(0).wait_for_line("leads in term");
     nodes
 }
 
 /// Three nodes that store a value.
-fn formed() -> Cluster {
-    let nodes = Cluster::formed();
+fn bootstrapped() -> Cluster {
+    let nodes = Cluster::bootstrapped();
     nodes.ok(&["put", "k", "v"]);
     nodes
 }
@@ -32,7 +32,7 @@ fn formed() -> Cluster {
 fn waiting(nodes: &mut Cluster) -> (usize, String) {
     let node = nodes.add();
     nodes.serve(node, &["--wait"]);
-    nodes.server(node).hear("listens on");
+    nodes.server(node).wait_for_line("listens on");
     (node, nodes.addresses[node].clone())
 }
 
@@ -93,7 +93,7 @@ fn cluster_grows_to_three_nodes_and_each_is_replaced() {
         let key = format!("after-{old}");
         nodes.ok(&["put", &key, "v"]);
         assert_eq!(new, old + 3);
-        nodes.server(old).hear("this node was removed from its cluster");
+        nodes.server(old).wait_for_line("this node was removed from its cluster");
         nodes.kill(old);
     }
     until_members(&nodes, &["n3 voter", "n4 voter", "n5 voter"]);
@@ -113,7 +113,7 @@ fn cluster_shrinks_to_one_node_and_grows_again() {
     for other in &others {
         let name = name(*other);
         nodes.ok(&["member", "remove", &name]);
-        nodes.server(*other).hear("this node was removed from its cluster");
+        nodes.server(*other).wait_for_line("this node was removed from its cluster");
         common::wait_until_removed(&nodes.dir(*other));
     }
     nodes.ok(&["put", "k", "alone"]);
@@ -122,10 +122,10 @@ fn cluster_shrinks_to_one_node_and_grows_again() {
         nodes.kill(other);
         // The removed node stays out of the cluster until it is started with `--rejoin`.
         nodes.serve(other, &["--peers", &address]);
-        nodes.server(other).hear("--rejoin");
+        nodes.server(other).wait_for_line("--rejoin");
         assert!(!nodes.server(other).ended().success());
         nodes.serve(other, &["--peers", &address, "--rejoin"]);
-        nodes.server(other).hear("follows");
+        nodes.server(other).wait_for_line("follows");
         let kept = fs::read_dir(nodes.dir(other)).unwrap();
         let kept = kept.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         assert!(kept.into_iter().any(|name| name == "aside-1-IDENTITY"), "nothing is deleted");
@@ -145,7 +145,7 @@ fn removed_leader_is_succeeded_by_another_voter() {
     let leader = leader(&nodes);
     let name = name(leader);
     nodes.ok(&["member", "remove", &name]);
-    nodes.server(leader).hear("this node was removed from its cluster");
+    nodes.server(leader).wait_for_line("this node was removed from its cluster");
     nodes.kill(leader);
     nodes.ok(&["put", "k", "v"]);
     assert_ne!(self::leader(&nodes), leader);
@@ -153,25 +153,25 @@ fn removed_leader_is_succeeded_by_another_voter() {
 
 #[test]
 fn wiped_node_rejoins_with_its_original_flags() {
-    let mut nodes = formed();
+    let mut nodes = bootstrapped();
     let wiped = kill_follower(&mut nodes);
     fs::remove_dir_all(nodes.dir(wiped)).unwrap();
     nodes.start(wiped);
     // The peers wait before they replace the member, in case this is a second node with the same
     // name.
-    nodes.server(wiped).hear("the node replaces that member");
-    nodes.server(wiped).hear("follows");
+    nodes.server(wiped).wait_for_line("the node replaces that member");
+    nodes.server(wiped).wait_for_line("follows");
     assert_all_vote(&mut nodes);
 }
 
 /// No admin request is needed: only the node's own options change.
 #[test]
 fn node_restarted_at_a_new_address_stays_a_member() {
-    let mut nodes = formed();
+    let mut nodes = bootstrapped();
     let moved = kill_follower(&mut nodes);
     nodes.addresses[moved] = free_address();
     nodes.start(moved);
-    nodes.server(moved).hear("follows");
+    nodes.server(moved).wait_for_line("follows");
     eventually("the new address", || {
         such_that(nodes.ok(&["member", "list"]), |list| list.contains(nodes.address(moved)))
     });
@@ -181,15 +181,15 @@ fn node_restarted_at_a_new_address_stays_a_member() {
 /// The whole log is deleted, which cannot be repaired. All other files stay in the directory.
 #[test]
 fn node_that_lost_its_log_rejoins() {
-    let mut nodes = formed();
+    let mut nodes = bootstrapped();
     let lost = kill_follower(&mut nodes);
     let dir = nodes.dir(lost);
     segments(&dir).iter().for_each(|file| fs::remove_file(file).unwrap());
     nodes.start(lost);
-    nodes.server(lost).hear("this node's data is lost");
+    nodes.server(lost).wait_for_line("this node's data is lost");
     nodes
         .server(lost)
-        .hear("rejoining as a new node: the other members hold all committed entries");
+        .wait_for_line("rejoining as a new node: the other members hold all committed entries");
     assert_all_vote(&mut nodes);
     let is_aside = |file: &PathBuf| file.to_str().unwrap().contains("aside-1-snapshot-");
     assert!(files(&dir).iter().any(is_aside), "{:?}", files(&dir));
@@ -199,21 +199,23 @@ fn node_that_lost_its_log_rejoins() {
 /// continues as a new node.
 #[test]
 fn node_with_a_stale_data_directory_rejoins() {
-    let mut nodes = formed();
+    let mut nodes = bootstrapped();
     let old = kill_follower(&mut nodes);
     let dir = nodes.dir(old);
     let copies = files(&dir).into_iter().map(|file| (fs::read(&file).unwrap(), file));
     let copies: Vec<_> = copies.collect();
     for _ in 0..2 {
         nodes.start(old);
-        nodes.server(old).hear("follows");
+        nodes.server(old).wait_for_line("follows");
         nodes.kill(old);
     }
     files(&dir).iter().for_each(|file| fs::remove_file(file).unwrap());
     copies.iter().for_each(|(bytes, file)| fs::write(file, bytes).unwrap());
     nodes.start(old);
-    nodes.server(old).hear("this node's data directory is stale");
-    nodes.server(old).hear("rejoining as a new node: the other members hold all committed entries");
+    nodes.server(old).wait_for_line("this node's data directory is stale");
+    nodes
+        .server(old)
+        .wait_for_line("rejoining as a new node: the other members hold all committed entries");
     assert_all_vote(&mut nodes);
 }
 

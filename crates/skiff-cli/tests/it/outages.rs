@@ -8,13 +8,13 @@ use std::{
 };
 
 use crate::{
-    common::{Cluster, Server, eventually, free_address, path, said, segments, skiff},
+    common::{Cluster, Server, eventually, free_address, output_text, path, segments, skiff},
     http_server,
 };
 
 #[track_caller]
 fn expect(output: &Output, code: i32, text: &str) {
-    let said = said(output);
+    let said = output_text(output);
     assert!(output.status.code() == Some(code) && said.contains(text), "{}: {said}", output.status);
 }
 
@@ -25,7 +25,7 @@ fn at(nodes: &str, args: &[&str]) -> Output {
 fn serve(dir: &Path, address: &str, args: &[&str]) -> Server {
     let mut server =
         Server::start(&[&["--data-dir", path(dir), "--listen", address], args].concat());
-    server.hear("listens on");
+    server.wait_for_line("listens on");
     server
 }
 
@@ -39,19 +39,19 @@ fn checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
 
 #[test]
 fn a_lost_quorum_is_recovered_and_the_old_members_are_fenced_out() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     let dir = cluster.dir(0);
     let survivor = cluster.addresses[0].clone();
     expect(&cluster.run(&["put", "k", "v"]), 0, "");
     eventually("a local read", || at(&survivor, &["get", "k", "--local"]).status.success());
     (0..3).for_each(|node| cluster.kill(node));
     cluster.start(0);
-    cluster.server(0).hear("listens on");
+    cluster.server(0).wait_for_line("listens on");
     for command in [&["get", "k", "--local"][..], &["snapshot", "take"]] {
         eventually("the refusal", || {
             let output = skiff(&[command, &["--nodes", &survivor, "--timeout", "500ms"]].concat());
             expect(&output, 1, "");
-            said(&output).contains("has not replayed its log")
+            output_text(&output).contains("has not replayed its log")
         });
     }
     let recover = |args: &[&str]| skiff(&[&["recover", path(&dir), "--force"], args].concat());
@@ -68,7 +68,7 @@ fn a_lost_quorum_is_recovered_and_the_old_members_are_fenced_out() {
     assert!(before.values().all(|original| after.values().any(|kept| kept == original)));
 
     (0..3).for_each(|node| cluster.start(node));
-    cluster.server(1).hear("was recovered from this node's instance");
+    cluster.server(1).wait_for_line("was recovered from this node's instance");
     expect(&at(&survivor, &["put", "k", "w"]), 0, "replaced v");
     expect(&at(&survivor, &["status"]), 0, "leads 1 voter");
     expect(&cluster.run(&["status"]), 1, "two instances");
@@ -76,7 +76,7 @@ fn a_lost_quorum_is_recovered_and_the_old_members_are_fenced_out() {
 
 /// Replaces node 0 of a stopped cluster by a new instance, and starts the old majority first.
 fn the_old_majority_is_superseded(replace: impl Fn(&Cluster, &str)) {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     let http = free_address();
     let backup = cluster.dir(9);
     let old = cluster.addresses[1..].join(",");
@@ -92,7 +92,7 @@ fn the_old_majority_is_superseded(replace: impl Fn(&Cluster, &str)) {
     expect(&at(&old, &["put", "k", "old"]), 0, "");
     cluster.start(0);
     for _before_and_after_a_restart in 0..2 {
-        (1..3).for_each(|node| drop(cluster.server(node).hear("serves nothing")));
+        (1..3).for_each(|node| drop(cluster.server(node).wait_for_line("serves nothing")));
         for command in [&["put", "k", "lost"][..], &["get", "k"], &["get", "k", "--local"]] {
             expect(&at(&old, command), 1, "serves nothing");
         }
@@ -108,7 +108,9 @@ fn the_old_majority_is_superseded(replace: impl Fn(&Cluster, &str)) {
     cluster.kill_at_once(&[1, 2]);
     for dir in [1, 2].map(|node| cluster.dir(node)) {
         expect(&skiff(&["recover", path(&dir), "--dry-run"]), 0, "has superseded this directory");
-        assert!(said(&skiff(&["log", "repair-plan", path(&dir)])).contains("is superseded by"));
+        assert!(
+            output_text(&skiff(&["log", "repair-plan", path(&dir)])).contains("is superseded by")
+        );
         let clear = |yes| skiff(&["recover", path(&dir), "--clear-superseded-mark", yes]);
         expect(&clear("--json"), 1, "not confirmed");
         expect(&clear("--yes"), 0, "cleared");
@@ -116,26 +118,27 @@ fn the_old_majority_is_superseded(replace: impl Fn(&Cluster, &str)) {
     }
     cluster.start(0);
     start_old(&mut cluster);
-    (1..3).for_each(|node| drop(cluster.server(node).hear("recovered or restored from it")));
+    (1..3)
+        .for_each(|node| drop(cluster.server(node).wait_for_line("recovered or restored from it")));
     expect(&at(&old, &["put", "k", "kept"]), 0, "replaced old");
     eventually("readiness", || http_server::ask(&http, "GET", "/readyz").0 == 200);
 }
 
 #[test]
 fn a_member_that_lags_behind_a_superseded_one_is_superseded_too() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     cluster.kill(2);
     eventually("a write", || cluster.run(&["put", "k", "v"]).status.success());
     expect(&at(cluster.address(1), &["get", "k"]), 0, "v");
     cluster.kill(0);
     expect(&skiff(&["recover", path(&cluster.dir(0)), "--yes", "--force"]), 0, "");
     cluster.start(0);
-    cluster.server(1).hear("serves nothing");
+    cluster.server(1).wait_for_line("serves nothing");
     cluster.kill(0);
     cluster.start(2);
-    cluster.server(2).hear("connected: `n1`");
+    cluster.server(2).wait_for_line("connected: `n1`");
     cluster.start(0);
-    cluster.server(2).hear("serves nothing");
+    cluster.server(2).wait_for_line("serves nothing");
 }
 
 #[test]
@@ -158,25 +161,25 @@ fn a_restore_supersedes_the_old_majority_until_an_operator_overrides_it() {
 
 #[test]
 fn a_restored_copy_that_dials_the_cluster_does_not_affect_it() {
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     let address = free_address();
     let backup = cluster.dir(8);
     let copy = cluster.dir(9);
     cluster.ok(&["backup", path(&backup)]);
     expect(&skiff(&["restore", path(&backup), "--data-dir", path(&copy), "--id", "n0"]), 0, "");
     let _copy = serve(&copy, &address, &["--peers", &cluster.nodes()]);
-    let warnings = || said(&cluster.run(&["status"])).matches("warning: ").count();
+    let warnings = || output_text(&cluster.run(&["status"])).matches("warning: ").count();
     eventually("a warning from each node", || warnings() >= 3);
     for command in [&["put", "k", "v"][..], &["member", "list"]] {
         cluster.ok(command);
     }
     cluster.run_until(&["status"], "leads 3 voters");
-    assert!(!said(&cluster.run(&["status"])).contains("is not ready"));
+    assert!(!output_text(&cluster.run(&["status"])).contains("is not ready"));
 }
 
 #[test]
 fn foreign_instance_at_a_dead_members_address_is_only_a_warning() {
-    let mut cluster = Cluster::formed_with(|_| vec!["--quota", "1B"]);
+    let mut cluster = Cluster::bootstrapped_with(|_| vec!["--quota", "1B"]);
     let spare = free_address();
     cluster.ok(&["put", "k", "v"]);
     let dir = cluster.dir(8);
@@ -187,11 +190,11 @@ fn foreign_instance_at_a_dead_members_address_is_only_a_warning() {
     for command in [&["member", "list"][..], &["status"]] {
         eventually("the warning", || {
             let output = at(&healthy, command);
-            output.status.success() && said(&output).contains("but belongs to instance")
+            output.status.success() && output_text(&output).contains("but belongs to instance")
         });
     }
     for finding in ["warning [two-instances]", "critical [quota-reached]"] {
-        eventually(finding, || said(&at(&healthy, &["doctor"])).contains(finding));
+        eventually(finding, || output_text(&at(&healthy, &["doctor"])).contains(finding));
     }
     let _new = serve(&cluster.dir(9), &spare, &["--no-bootstrap"]);
     expect(&at(&healthy, &["member", "replace", "n2", &spare]), 0, "");
@@ -199,7 +202,7 @@ fn foreign_instance_at_a_dead_members_address_is_only_a_warning() {
 
 #[test]
 fn recovery_is_refused_while_the_cluster_has_a_leader() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     cluster.kill(0);
     expect(&cluster.run(&["put", "k", "v"]), 0, "");
     expect(&skiff(&["recover", path(&cluster.dir(0)), "--yes"]), 1, "a second live cluster");
@@ -226,7 +229,7 @@ fn recovery_keeps_the_entries_before_a_corruption_and_names_the_rest() {
     expect(&skiff(&["backup", path(&backup), "--data-dir", path(dir.path())]), 5, "skiff recover");
     expect(&skiff(&["recover", path(dir.path()), "--yes"]), 0, "are dropped");
     let _server = serve(dir.path(), &address, &["--engine", "redb"]);
-    assert_eq!(said(&at(&address, &["list"])), "first\tv\n");
+    assert_eq!(output_text(&at(&address, &["list"])), "first\tv\n");
 }
 
 #[test]
@@ -242,17 +245,17 @@ fn an_initialised_cluster_requires_invitations_on_every_member() {
     expect(&init(), 2, "already initialised");
     let mut first = serve(&cluster.dir(0), a, &["--no-bootstrap"]);
     let mut second = serve(&cluster.dir(1), b, &["--no-bootstrap"]);
-    second.hear("bootstrapping is forbidden");
+    second.wait_for_line("bootstrapping is forbidden");
     expect(&at(a, &["member", "add", b]), 0, "");
     expect(&at(b, &["member", "remove", "a"]), 0, "");
-    serve(&cluster.dir(2), c, &["--peers", b]).hear("by invitation only");
+    serve(&cluster.dir(2), c, &["--peers", b]).wait_for_line("by invitation only");
 
-    first.hear("removed");
+    first.wait_for_line("removed");
     crate::common::wait_until_removed(&cluster.dir(0));
     first.kill();
     let dir = cluster.dir(0);
     Server::start(&["--data-dir", path(&dir), "--listen", a, "--bootstrap", "--rejoin"])
-        .hear("without bootstrap");
+        .wait_for_line("without bootstrap");
 }
 
 #[test]
@@ -290,7 +293,7 @@ fn second_instance_on_wiped_initial_members_fails_status_and_readiness() {
     };
     let first = [0, 1].map(start);
     expect(&at(&founders, &["put", "k", "old"]), 0, "");
-    start(2).hear("member of a cluster");
+    start(2).wait_for_line("member of a cluster");
     drop(first);
     (0..2).for_each(|node| fs::remove_dir_all(cluster.dir(node)).unwrap());
     let _second = [0, 1].map(start);
@@ -313,7 +316,7 @@ fn a_deleted_directory_refuses_writes_and_is_rescued_onto_a_new_volume() {
     expect(&at(&address, &["put", "k", "rescued"]), 0, "");
     expect(&at(&address, &["snapshot", "take"]), 0, "");
     fs::remove_dir_all(&dir).unwrap();
-    server.hear("refusing writes");
+    server.wait_for_line("refusing writes");
     expect(&at(&address, &["put", "late", "v"]), 1, "nothing was written");
     expect(&at(&address, &["delete", "k"]), 1, "nothing was written");
     expect(&at(&address, &["status"]), 0, "refuses writes");

@@ -10,8 +10,10 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    common::{Cluster, PATIENCE, Server, eventually, free_address, path, said, skiff, such_that},
-    http_server::{ask, say, values},
+    common::{
+        Cluster, Server, TIMEOUT, eventually, free_address, output_text, path, skiff, such_that,
+    },
+    http_server::{ask, send_raw, values},
 };
 
 const REPORT: &str = "/page/report.json";
@@ -37,7 +39,7 @@ fn cluster() -> (Cluster, Vec<String>) {
         cluster.servers[node] = Some(Server::start(args.as_flattened()));
     }
     for server in cluster.servers.iter_mut().flatten() {
-        server.hear("member of a cluster of 3");
+        server.wait_for_line("member of a cluster of 3");
     }
     run(&cluster, &["transfer", "--to", NAMES[0]]);
     (cluster, pages)
@@ -45,7 +47,7 @@ fn cluster() -> (Cluster, Vec<String>) {
 
 fn run(cluster: &Cluster, args: &[&str]) {
     let output = cluster.run(args);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
 }
 
 /// Polls the report until it satisfies `condition`.
@@ -85,7 +87,7 @@ fn single_node() -> (Server, String) {
     let listen = free_address();
     let page = free_address();
     let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &page]);
-    server.hear("leads in term");
+    server.wait_for_line("leads in term");
     (server, page)
 }
 
@@ -99,7 +101,7 @@ fn the_page_is_read_only_and_has_a_strict_policy() {
         ("/page/page.css", "text/css"),
         (REPORT, "application/json"),
     ] {
-        let response = say(&page, &format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n"));
+        let response = send_raw(&page, &format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n"));
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("HTTP/1.1 200") && !body.is_empty(), "{path}: {head}");
         for header in [
@@ -123,7 +125,7 @@ fn open_tabs_leave_connections_for_the_probes() {
     let (_server, page) = single_node();
     let open_tab = |_| {
         let mut stream = TcpStream::connect(&page).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         write!(stream, "GET {REPORT} HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
         stream.read_exact(&mut [0; 1]).unwrap();
         stream
@@ -140,7 +142,7 @@ fn status_page_of_a_joining_node_names_the_missing_peer() {
     let peers = cluster.nodes();
     let args = ["--listen", &cluster.addresses[0], "--data-dir", path(&dir), "--peers", &peers];
     let mut server = Server::start(&[&args[..], &["--metrics", &page]].concat());
-    server.hear("serving /metrics");
+    server.wait_for_line("serving /metrics");
     report_when(&page, |report| {
         report["state"] == "joining"
             && report["reasons"].to_string().contains(&cluster.addresses[1])
@@ -220,9 +222,9 @@ fn members_are_queried_only_for_viewers_and_once_for_all_of_them() {
 fn a_node_with_tls_surveys_with_its_own_certificate() {
     let mut cluster = Cluster::new();
     let page = free_address();
-    let certs = cluster.folder.path().join("certs");
+    let certs = cluster.directory.path().join("certs");
     let created = skiff(&["cert", "init", path(&certs), "--cluster", "orders", "--nodes", "a,b,c"]);
-    assert!(created.status.success(), "{}", said(&created));
+    assert!(created.status.success(), "{}", output_text(&created));
     for (node, name) in ["a", "b", "c"].into_iter().enumerate() {
         let dir = cluster.dir(node);
         let peers = cluster.nodes();
@@ -236,7 +238,7 @@ fn a_node_with_tls_surveys_with_its_own_certificate() {
         ];
         cluster.servers[node] = Some(Server::start(args.as_flattened()));
     }
-    cluster.server(0).hear("serving /metrics");
+    cluster.server(0).wait_for_line("serving /metrics");
     let report = report_when(&page, |report| {
         items(report, "members").filter(|member| member["tls"]["mode"] == "require").count() == 3
     });
@@ -249,12 +251,12 @@ fn a_node_with_tls_surveys_with_its_own_certificate() {
 fn demo_options_that_do_not_combine_are_rejected() {
     for args in [&["--ui", "--kill", "2"][..], &["--port", "1"], &["--ui", "--kill-after", "0"]] {
         let output = skiff(&[&["demo"], args].concat());
-        assert_eq!(output.status.code(), Some(2), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(2), "{}", output_text(&output));
     }
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let output =
         skiff(&["demo", "--ui", "--port", &taken.local_addr().unwrap().port().to_string()]);
-    assert_eq!(output.status.code(), Some(6), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(6), "{}", output_text(&output));
 }
 
 #[cfg(unix)]
@@ -268,7 +270,7 @@ fn the_demo_serves_one_url_through_a_failover_and_cleans_up() {
     let mut command = Command::new(crate::common::SKIFF);
     command.args(["demo", "--ui", "--kill-after", "2s", "--dir", path(dir.path())]);
     let mut demo = Server::spawn(command);
-    let line = demo.hear("http://127.0.0.1:");
+    let line = demo.wait_for_line("http://127.0.0.1:");
     let page = line.split('/').nth(2).unwrap();
 
     let killed = report_when(page, |report| report["demo"]["step"] == "elected");
@@ -281,7 +283,7 @@ fn the_demo_serves_one_url_through_a_failover_and_cleans_up() {
     assert!(items(&report, "samples").any(|sample| sample["has_leader"] == false), "{report:#}");
 
     kill_process(Pid::from_raw(demo.pid().try_into().unwrap()).unwrap(), Signal::INT).unwrap();
-    assert!(demo.ended().success(), "{:?}", demo.all_said());
+    assert!(demo.ended().success(), "{:?}", demo.lines_so_far());
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     for member in items(&report, "members") {
         assert!(TcpStream::connect(member["address"].as_str().unwrap()).is_err(), "{member}");

@@ -3,7 +3,9 @@
 
 use std::{fs, path::Path};
 
-use crate::common::{Cluster, Server, eventually, free_address, path, said, skiff, such_that};
+use crate::common::{
+    Cluster, Server, eventually, free_address, output_text, path, skiff, such_that,
+};
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
@@ -15,7 +17,7 @@ fn copy(from: &Path, to: &Path) {
 
 fn put(cluster: &Cluster, key: &str) {
     let output = cluster.run(&["put", key, "value"]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
 }
 
 /// Whether the client command succeeds within a second.
@@ -25,7 +27,7 @@ fn in_a_second(cluster: &Cluster, args: &[&str]) -> bool {
 
 /// The number of voters that each node reports.
 fn voters(cluster: &Cluster) -> Vec<String> {
-    let status = said(&cluster.run(&["status", "--json"]));
+    let status = output_text(&cluster.run(&["status", "--json"]));
     let counts = status.split("\"voters\":").skip(1);
     counts.map(|text| text.chars().take_while(char::is_ascii_digit).collect()).collect()
 }
@@ -35,10 +37,10 @@ fn voters(cluster: &Cluster) -> Vec<String> {
 /// directory.
 #[test]
 fn cloned_directory() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     put(&cluster, "before");
     let original = cluster.dir(1);
-    let elsewhere = cluster.folder.path().join("copy");
+    let elsewhere = cluster.directory.path().join("copy");
     copy(&original, &elsewhere);
     let address = free_address();
     let nodes = cluster.nodes();
@@ -54,10 +56,10 @@ fn cloned_directory() {
     ]);
     let lives_at = cluster.addresses[1].clone();
     for node in [0, 2] {
-        let line = cluster.server(node).hear("stop the one that runs on a copy");
+        let line = cluster.server(node).wait_for_line("stop the one that runs on a copy");
         assert!(line.contains(&address) && line.contains(&lives_at), "{line}");
     }
-    clone.hear("stop the one that runs on a copy");
+    clone.wait_for_line("stop the one that runs on a copy");
     put(&cluster, "beside-the-copy");
     clone.kill();
     // From here on, the quorum needs the original node.
@@ -66,32 +68,36 @@ fn cloned_directory() {
 
     let twice = skiff(&["serve", "--listen", &address, "--data-dir", path(&original)]);
     let holder = cluster.servers[1].as_ref().unwrap().pid().to_string();
-    assert!(!twice.status.success() && said(&twice).contains(&holder), "{}", said(&twice));
+    assert!(
+        !twice.status.success() && output_text(&twice).contains(&holder),
+        "{}",
+        output_text(&twice)
+    );
 }
 
 /// A node restarts with an empty directory and the same `--bootstrap`. Its new cluster must not
 /// replace the existing one, so the node exits when it meets its former peers.
 #[test]
 fn bootstrap_on_lost_disk() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     put(&cluster, "key");
     cluster.kill(0);
     fs::remove_dir_all(cluster.dir(0)).unwrap();
     let dir = cluster.dir(0);
     let args = ["--listen", &cluster.addresses[0], "--data-dir", path(&dir), "--id", "n0"];
     let mut alone = Server::start(&[&args[..], &["--bootstrap"]].concat());
-    let line = alone.hear("bootstrapped instance");
+    let line = alone.wait_for_line("bootstrapped instance");
     assert_eq!(alone.ended().code(), Some(1));
-    let status = said(&skiff(&["status", "--json", "--nodes", &cluster.addresses[1]]));
+    let status = output_text(&skiff(&["status", "--json", "--nodes", &cluster.addresses[1]]));
     let theirs = status.split("\"instance\":\"").nth(1).unwrap().get(..8).unwrap();
     assert!(line.contains(&format!("of instance {theirs}")), "{line}");
-    assert!(said(&cluster.run(&["get", "key"])).contains("value"), "the others serve");
+    assert!(output_text(&cluster.run(&["get", "key"])).contains("value"), "the others serve");
 }
 
 /// The bug: two of three nodes restarted empty, and bootstrapped a second cluster without the data.
 #[test]
 fn two_of_three_wiped() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     put(&cluster, "key");
     (0..3).for_each(|node| cluster.kill(node));
     for node in [1, 2] {
@@ -101,14 +107,14 @@ fn two_of_three_wiped() {
     let third = cluster.addresses[0].clone();
     for node in [1, 2] {
         let waits = format!("no response from {third}");
-        cluster.server(node).hear(&waits);
+        cluster.server(node).wait_for_line(&waits);
     }
     cluster.start(0);
     for node in [1, 2] {
-        cluster.server(node).hear("belongs to instance");
+        cluster.server(node).wait_for_line("belongs to instance");
     }
     assert!(!in_a_second(&cluster, &["get", "key"]), "there is no quorum");
-    let dump = said(&skiff(&["log", "dump", path(&cluster.dir(0))]));
+    let dump = output_text(&skiff(&["log", "dump", path(&cluster.dir(0))]));
     assert!(dump.contains("put \"key\", 5 bytes"), "the data is there: {dump}");
     assert_eq!(voters(&cluster), ["3", "0", "0"]);
 }
@@ -127,19 +133,19 @@ fn wiped_without_a_name() {
     };
     (0..3).for_each(|node| start(&mut cluster, node));
     for server in cluster.servers.iter_mut().flatten() {
-        server.hear("member of a cluster of 3");
+        server.wait_for_line("member of a cluster of 3");
     }
     for wiped in [1, 2] {
         put(&cluster, &format!("before-{wiped}"));
         cluster.kill(wiped);
         fs::remove_dir_all(cluster.dir(wiped)).unwrap();
         start(&mut cluster, wiped);
-        cluster.server(wiped).hear("the node replaces that member");
+        cluster.server(wiped).wait_for_line("the node replaces that member");
         put(&cluster, &format!("with-two-{wiped}"));
-        cluster.server(wiped).hear("follows");
+        cluster.server(wiped).wait_for_line("follows");
         // Until the new node is promoted, the third voter is the member that it replaces.
         eventually("the replacement", || {
-            such_that(said(&cluster.run(&["status", "--json"])), |status| {
+            such_that(output_text(&cluster.run(&["status", "--json"])), |status| {
                 ["learner", "joining", "leaving"]
                     .iter()
                     .all(|role| !status.contains(&format!("\"role\":\"{role}\"")))

@@ -1,6 +1,6 @@
 //! `skiff serve --priority`, and how `status` and `transfer` report it.
 
-use crate::common::{Cluster, said};
+use crate::common::{Cluster, output_text};
 
 #[test]
 fn leadership_returns_to_the_voter_with_the_highest_priority() {
@@ -18,5 +18,5 @@ fn leadership_returns_to_the_voter_with_the_highest_priority() {
     cluster.run_until(&["member", "demote", "n1"], "is now a learner");
     cluster.run_until(&["status"], "`n2` leads 2 voters");
     cluster.run_until(&["status"], "`n1` 9 (not a voter)");
-    assert_eq!(said(&cluster.run(&["transfer", "--to", "n2"])), "`n2` leads\n");
+    assert_eq!(output_text(&cluster.run(&["transfer", "--to", "n2"])), "`n2` leads\n");
 }

@@ -4,7 +4,7 @@ mod missing_tail;
 
 use std::fs;
 
-use crate::common::{Cluster, Server, free_address, path, said, segments, skiff};
+use crate::common::{Cluster, Server, free_address, output_text, path, segments, skiff};
 
 const KEYS: usize = 30;
 
@@ -40,10 +40,10 @@ fn identity(cluster: &Cluster, node: usize) -> serde_json::Value {
 }
 
 fn written() -> Cluster {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     for number in 0..KEYS {
         let put = cluster.run(&["put", &key(number), &value(number)]);
-        assert!(put.status.success(), "{}", said(&put));
+        assert!(put.status.success(), "{}", output_text(&put));
     }
     (0..3).for_each(|node| cluster.kill(node));
     cluster
@@ -52,7 +52,7 @@ fn written() -> Cluster {
 fn assert_all_is_there(cluster: &Cluster) {
     for number in 0..KEYS {
         let get = cluster.run(&["get", &key(number)]);
-        assert!(get.status.success(), "{}", said(&get));
+        assert!(get.status.success(), "{}", output_text(&get));
         assert_eq!(String::from_utf8(get.stdout).unwrap().trim_end(), value(number));
     }
 }
@@ -62,20 +62,20 @@ fn assert_repairs(mut cluster: Cluster, damaged: &[usize]) {
     let before: Vec<_> = (0..3).map(|node| identity(&cluster, node)).collect();
     for node in damaged {
         let verify = skiff(&["log", "verify", path(&cluster.dir(*node))]);
-        assert_eq!(verify.status.code(), Some(5), "{}", said(&verify));
+        assert_eq!(verify.status.code(), Some(5), "{}", output_text(&verify));
     }
     (0..3).for_each(|node| cluster.start(node));
     for node in damaged {
         let server = cluster.server(*node);
-        server.hear("are corrupt and will be repaired from other members");
-        server.hear("repaired the log");
+        server.wait_for_line("are corrupt and will be repaired from other members");
+        server.wait_for_line("repaired the log");
     }
     assert_all_is_there(&cluster);
     (0..3).for_each(|node| cluster.kill(node));
     for (node, before) in before.iter().enumerate() {
         assert_eq!(identity(&cluster, node), *before, "the node is another one now");
         let verify = skiff(&["log", "verify", path(&cluster.dir(node))]);
-        assert_eq!(verify.status.code(), Some(0), "{}", said(&verify));
+        assert_eq!(verify.status.code(), Some(0), "{}", output_text(&verify));
     }
     // Two repaired nodes serve without the third.
     (0..2).for_each(|node| cluster.start(node));
@@ -109,13 +109,13 @@ fn entries_lost_on_every_voter_are_reported_until_a_copy_is_restored() {
     (0..3).for_each(|node| damage(&cluster, node, 7..8));
     (0..3).for_each(|node| cluster.start(node));
     for server in cluster.servers.iter_mut().flatten() {
-        server.hear("every other voter has lost them too");
+        server.wait_for_line("every other voter has lost them too");
     }
     cluster.kill(0);
     files.iter().zip(copies).for_each(|(file, copy)| fs::write(file, copy).unwrap());
     cluster.start(0);
     for server in cluster.servers.iter_mut().flatten().skip(1) {
-        server.hear("repaired the log");
+        server.wait_for_line("repaired the log");
     }
     assert_all_is_there(&cluster);
 }
@@ -135,29 +135,29 @@ fn on_lost_data_refuse_leaves_the_corrupt_directory_unchanged() {
     let listen = cluster.addresses[0].clone();
     let args = ["serve", "--listen", &listen, "--data-dir", path(&dir), "--peers", &nodes];
     let refused = skiff(&[&args[..], &["--on-lost-data", "refuse"]].concat());
-    assert_eq!(refused.status.code(), Some(5), "{}", said(&refused));
-    assert!(said(&refused).contains("corrupt at byte"), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(5), "{}", output_text(&refused));
+    assert!(output_text(&refused).contains("corrupt at byte"), "{}", output_text(&refused));
     assert_eq!(bytes(&cluster), before);
     cluster.start(1);
     cluster.start(2);
     let mends = [&args[1..], &["--on-lost-data", "repair"]].concat();
     let mut server = Server::start(&mends);
-    server.hear("repaired the log");
+    server.wait_for_line("repaired the log");
     cluster.servers[0] = Some(server);
     assert_all_is_there(&cluster);
 }
 
 #[test]
 fn sole_voter_with_a_corrupt_log_does_not_start() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let listen = free_address();
-    let dir = folder.path().join("data");
+    let dir = directory.path().join("data");
     let args = ["--listen", &listen, "--data-dir", path(&dir), "--bootstrap"];
     let mut server = Server::start(&args);
-    server.hear("leads in term");
+    server.wait_for_line("leads in term");
     for number in 0..3 {
         let put = skiff(&["put", &key(number), &value(number), "--nodes", &listen]);
-        assert!(put.status.success(), "{}", said(&put));
+        assert!(put.status.success(), "{}", output_text(&put));
     }
     server.kill();
     let file = segments(&dir).remove(0);
@@ -166,6 +166,6 @@ fn sole_voter_with_a_corrupt_log_does_not_start() {
     bytes[at] ^= 1;
     fs::write(&file, bytes).unwrap();
     let mut server = Server::start(&args);
-    server.hear("and this node is the only voter");
+    server.wait_for_line("and this node is the only voter");
     assert!(!server.ended().success());
 }

@@ -26,7 +26,7 @@ fn serve(site: &Site, options: &str) -> (Server, String) {
     let metrics = free_address();
     let line = format!("serve --listen {} --metrics {metrics} {options}", site.address);
     let mut server = Server::spawn(site.command(&line));
-    server.hear("serving /metrics");
+    server.wait_for_line("serving /metrics");
     (server, metrics)
 }
 
@@ -59,7 +59,8 @@ fn a_node_with_an_expired_certificate_is_live_but_not_ready() {
         let metrics = free_address();
         let line = format!("serve --dev --tls a --listen 127.0.0.1:0 --metrics {metrics}");
         let mut server = Server::spawn(site.command(&line));
-        let has_started = |server: &mut Server| server.all_said().concat().contains("listens on");
+        let has_started =
+            |server: &mut Server| server.lines_so_far().concat().contains("listens on");
         eventually("the start", || has_started(&mut server) || !server.runs());
         server.runs().then_some((server, metrics, site))
     };
@@ -106,7 +107,7 @@ fn check_config_refuses_files_that_cannot_work() {
 
 #[test]
 fn a_node_that_was_removed_while_down_rejoins_at_its_first_start() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     cluster.kill(2);
     eventually("the removal", || cluster.run(&["member", "remove", "n2"]).status.success());
     cluster.start_with(2, &["--rejoin"]);

@@ -7,7 +7,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::common::{command, finish, free_address, said};
+use crate::common::{command, finish, free_address, output_text};
 
 pub(crate) struct Site {
     pub(crate) dir: TempDir,
@@ -32,15 +32,15 @@ impl Site {
     #[track_caller]
     pub(crate) fn ok(&self, line: &str) -> String {
         let output = self.run(line);
-        assert!(output.status.success(), "{line}: {}", said(&output));
-        said(&output)
+        assert!(output.status.success(), "{line}: {}", output_text(&output));
+        output_text(&output)
     }
 
     #[track_caller]
     pub(crate) fn fails(&self, line: &str, code: i32, text: &str) {
         let output = self.run(line);
-        let is_expected = output.status.code() == Some(code) && said(&output).contains(text);
-        assert!(is_expected, "{line}: {}: {}", output.status, said(&output));
+        let is_expected = output.status.code() == Some(code) && output_text(&output).contains(text);
+        assert!(is_expected, "{line}: {}: {}", output.status, output_text(&output));
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {

@@ -19,7 +19,7 @@ use skiff::{
 };
 use skiff_kv::{Answer, Command, Kv, Query};
 
-use crate::common::{PATIENCE, Server, free_address, skip};
+use crate::common::{Server, TIMEOUT, free_address, skip};
 
 const READERS: u32 = 1_000;
 
@@ -110,7 +110,7 @@ async fn node_serves_a_thousand_slow_readers_with_bounded_memory() {
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     let address = free_address();
     let server = Server::start(&["--dev", "--listen", &address]);
-    let client = || Client::<Kv>::new("skiff", [&address]).unwrap().with_timeout(PATIENCE);
+    let client = || Client::<Kv>::new("skiff", [&address]).unwrap().with_timeout(TIMEOUT);
     let value = bytes::Bytes::from(vec![7; 1_000_000]);
     for key in 0..5 {
         client().command(Command::put(key.to_string(), value.clone())).await.unwrap();

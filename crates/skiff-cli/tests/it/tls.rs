@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    common::{Server, finish, said, skip},
+    common::{Server, finish, output_text, skip},
     site::Site,
 };
 
@@ -17,7 +17,7 @@ impl Site {
         let line =
             format!("serve --bootstrap --data-dir data --listen {} --tls {tls}", self.address);
         let mut server = Server::spawn(self.command(&line));
-        server.hear("member of a cluster of 1");
+        server.wait_for_line("member of a cluster of 1");
         server
     }
 
@@ -86,7 +86,7 @@ fn each_role_runs_exactly_its_commands() {
         for line in *lines {
             for (lesser, _) in &commands[..needed] {
                 let output = node.run(&format!("{line} --tls certs/{lesser} --timeout 20s"));
-                let is_denied = said(&output).contains(&format!("needs the {role} role"));
+                let is_denied = output_text(&output).contains(&format!("needs the {role} role"));
                 assert!(
                     is_denied && output.status.code() == Some(1),
                     "{line} as {lesser}: {output:?}"
@@ -95,7 +95,7 @@ fn each_role_runs_exactly_its_commands() {
             node.ok(&format!("{line} --tls certs/{role} --timeout 20s"));
         }
     }
-    assert!(server.hear("Transfer to").contains("skiff://orders/admin/admin"));
+    assert!(server.wait_for_line("Transfer to").contains("skiff://orders/admin/admin"));
 
     for (line, code, reason) in [
         ("get k --cluster orders --timeout 20s", 1, "requires TLS"),
@@ -106,7 +106,7 @@ fn each_role_runs_exactly_its_commands() {
     ] {
         let output = node.run(line);
         assert!(
-            output.status.code() == Some(code) && said(&output).contains(reason),
+            output.status.code() == Some(code) && output_text(&output).contains(reason),
             "{line}: {output:?}"
         );
     }

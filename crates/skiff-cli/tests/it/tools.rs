@@ -1,11 +1,11 @@
 //! `skiff demo`, `skiff bench` and the help.
 
-use crate::common::{said, skiff};
+use crate::common::{output_text, skiff};
 
 #[test]
 fn demo_loses_no_write() {
     let output = skiff(&["demo", "--commands", "300", "--kill", "1", "--seed", "7"]);
-    let text = said(&output);
+    let text = output_text(&output);
     assert!(output.status.success() && text.contains("lost 0"), "{text}");
     assert!(text.contains("killed leader"), "{text}");
 }
@@ -13,7 +13,7 @@ fn demo_loses_no_write() {
 #[test]
 fn demo_prints_one_json_object() {
     let output = skiff(&["demo", "--commands", "200", "--kill", "1", "--seed", "7", "--json"]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
     let result: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(result["acknowledged"], 200);
     assert_eq!(result["seed"], 7);
@@ -25,8 +25,8 @@ fn demo_prints_one_json_object() {
 #[test]
 fn demo_with_too_few_commands_is_a_usage_error() {
     let output = skiff(&["demo", "--commands", "10", "--kill", "3"]);
-    assert_eq!(output.status.code(), Some(2), "{}", said(&output));
-    assert!(said(&output).contains("--commands 32"), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(2), "{}", output_text(&output));
+    assert!(output_text(&output).contains("--commands 32"), "{}", output_text(&output));
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn benchmark_prints_one_json_object_per_line() {
 
 fn prints_one_object_a_line(mode: &[&str]) {
     let output = skiff(&[&["bench", "--seconds", "200ms", "--json"], mode].concat());
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
     let text = String::from_utf8(output.stdout).unwrap();
     let lines: Vec<serde_json::Value> =
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -67,7 +67,7 @@ fn prints_one_object_a_line(mode: &[&str]) {
 #[test]
 fn the_read_benchmark_compares_each_consistency_with_a_local_read() {
     let output = skiff(&["bench", "--consistency", "--seconds", "200ms", "--json"]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
     let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
     let lines: Vec<serde_json::Value> = lines.map(Result::unwrap).collect();
     let levels: Vec<_> = lines.iter().map(|line| &line["consistency"]).collect();
@@ -108,7 +108,7 @@ fn help_of_every_command_has_an_example() {
     for command in commands {
         let words: Vec<&str> = command.split(' ').chain(["--help"]).collect();
         let output = skiff(&words);
-        let text = said(&output);
+        let text = output_text(&output);
         assert!(output.status.success(), "{text}");
         assert!(text.contains("Example") && text.contains(&format!("skiff {command}")), "{text}");
     }

@@ -1,10 +1,10 @@
 //! Admin requests: leadership transfer, state comparison, and the commit status of a position.
 
-use crate::common::{Cluster, Server, free_address, said, skiff};
+use crate::common::{Cluster, Server, free_address, output_text, skiff};
 
 /// The status that the leader reports.
 fn leaders_status(cluster: &Cluster) -> serde_json::Value {
-    let status = said(&cluster.run(&["status", "--json"]));
+    let status = output_text(&cluster.run(&["status", "--json"]));
     let mut lines = status.lines().filter_map(|line| serde_json::from_str(line).ok());
     let leads = lines.find(|one: &serde_json::Value| one["status"]["state"] == "leader");
     leads.unwrap_or_else(|| panic!("nobody leads: {status}"))["status"].clone()
@@ -18,29 +18,33 @@ fn leader(cluster: &Cluster) -> usize {
 
 #[test]
 fn leadership_is_transferred_on_request() {
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     assert!(cluster.run(&["put", "key", "value"]).status.success());
     for _ in 0..3 {
         let to = (leader(&cluster) + 1) % 3;
         let name = format!("n{to}");
         let output = cluster.run(&["transfer", "--to", &name]);
-        assert!(output.status.success(), "{}", said(&output));
-        assert_eq!(said(&output), format!("`{name}` leads\n"));
+        assert!(output.status.success(), "{}", output_text(&output));
+        assert_eq!(output_text(&output), format!("`{name}` leads\n"));
         assert_eq!(leader(&cluster), to);
     }
     let output = cluster.run(&["transfer", "--json"]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
 
     let refused = cluster.run(&["transfer", "--to", "nobody"]);
     assert_eq!(refused.status.code(), Some(1));
-    assert!(said(&refused).contains("the target is not a member"), "{}", said(&refused));
+    assert!(
+        output_text(&refused).contains("the target is not a member"),
+        "{}",
+        output_text(&refused)
+    );
 }
 
 #[test]
 fn outcome_command_reports_the_commit_status_of_a_position() {
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     let put = cluster.run(&["put", "key", "value"]);
-    assert!(put.status.success(), "{}", said(&put));
+    assert!(put.status.success(), "{}", output_text(&put));
     // The newest committed entry of a leader is of its own term.
     let status = leaders_status(&cluster);
     let [term, committed, instance] =
@@ -49,7 +53,7 @@ fn outcome_command_reports_the_commit_status_of_a_position() {
     let ask = |index: &str, more: &[&str]| {
         let position = format!("{index}/t{term}");
         let output = skiff(&[&["outcome", &*position, "--nodes", &nodes][..], more].concat());
-        (output.status.code(), said(&output))
+        (output.status.code(), output_text(&output))
     };
     let index = committed.to_string();
     let digits = &instance.as_str().unwrap()[..8];
@@ -59,21 +63,25 @@ fn outcome_command_reports_the_commit_status_of_a_position() {
     let (code, told) = ask("900000", &["--timeout", "500ms"]);
     assert!(code == Some(4) && told.starts_with("undecided\n"), "{told}");
     let position = ["outcome", "2/t900", "--nodes", &nodes];
-    assert_eq!(said(&skiff(&position)), "never\n");
+    assert_eq!(output_text(&skiff(&position)), "never\n");
     assert_eq!(skiff(&["outcome", "3"]).status.code(), Some(2));
 }
 
 #[test]
 fn compare_command_reports_equal_and_unresponsive_replicas() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     assert!(cluster.run(&["put", "key", "value"]).status.success());
     let all = cluster.run(&["compare"]);
-    assert!(all.status.success() && said(&all).ends_with(": n0, n1, n2\n"), "{}", said(&all));
+    assert!(
+        all.status.success() && output_text(&all).ends_with(": n0, n1, n2\n"),
+        "{}",
+        output_text(&all)
+    );
 
     cluster.kill(1);
     let two = cluster.run(&["compare", "--json"]);
     let found: serde_json::Value = serde_json::from_slice(&two.stdout).unwrap();
-    assert!(two.status.success(), "{}", said(&two));
+    assert!(two.status.success(), "{}", output_text(&two));
     assert_eq!((&found["equal"], &found["silent"]), (&["n0", "n2"].into(), &["n1"].into()));
 }
 
@@ -81,10 +89,10 @@ fn compare_command_reports_equal_and_unresponsive_replicas() {
 fn nodes_compare_state_automatically_at_the_configured_interval() {
     let address = free_address();
     let mut server = Server::start(&["--dev", "--listen", &address, "--compare-after", "5"]);
-    server.hear("listens on");
+    server.wait_for_line("listens on");
     let put = |number: u32| {
         let output = skiff(&["put", "key", &number.to_string(), "--nodes", &address]);
-        assert!(output.status.success(), "{}", said(&output));
+        assert!(output.status.success(), "{}", output_text(&output));
         let status = skiff(&["status", "--json", "--nodes", &address]);
         let status: serde_json::Value = serde_json::from_slice(&status.stdout).unwrap();
         status["status"]["equal"].is_u64()

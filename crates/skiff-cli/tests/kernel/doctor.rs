@@ -15,7 +15,7 @@ fn a_slow_disk_is_named_until_it_recovers() {
         return;
     }
     let history = History::new();
-    let mut nodes = Nodes::formed(3);
+    let mut nodes = Nodes::bootstrapped(3);
     let slow = (nodes.leader() + 1) % 3;
     let pid = nodes.server(slow).pid();
     let Some(attached) = Attached::to(pid, "fdatasync:delay_exit=400000") else { return };
@@ -40,8 +40,8 @@ fn a_full_disk_is_named_until_there_is_space() {
     for (count, severity, effect) in
         [(1, "critical", "refuses writes"), (3, "warning", "tolerates no further failure")]
     {
-        let folder = tempfile::tempdir().unwrap();
-        let Some(disk) = Mounted::tmpfs(&folder.path().join("disk"), 80 << 20) else { return };
+        let directory = tempfile::tempdir().unwrap();
+        let Some(disk) = Mounted::tmpfs(&directory.path().join("disk"), 80 << 20) else { return };
         let mut nodes = Nodes::new(count);
         nodes.keep_in(0, disk.path().join("data"));
         (0..count).for_each(|node| nodes.start(node));

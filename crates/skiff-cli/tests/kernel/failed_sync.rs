@@ -15,7 +15,7 @@ use crate::{
 
 /// Returns a single node that was killed after a write.
 fn killed_after_a_write(history: &History) -> Nodes {
-    let mut nodes = Nodes::formed(1);
+    let mut nodes = Nodes::bootstrapped(1);
     nodes.put(history, "before").unwrap();
     nodes.kill(0);
     nodes
@@ -25,7 +25,7 @@ fn killed_after_a_write(history: &History) -> Nodes {
 fn stops_with(nodes: &mut Nodes, said: &[&str]) {
     let server = nodes.server(0);
     let status = server.ended();
-    said.iter().for_each(|text| drop(server.hear(text)));
+    said.iter().for_each(|text| drop(server.wait_for_line(text)));
     assert_eq!(status.code(), Some(1));
 }
 
@@ -117,14 +117,14 @@ fn cluster_keeps_serving_without_the_node_whose_sync_failed() {
         return;
     }
     let history = Arc::new(History::new());
-    let mut nodes = Nodes::formed(3);
+    let mut nodes = Nodes::bootstrapped(3);
     for node in 0..3 {
         nodes.kill(node);
         let log = [real(&nodes.segment(node))];
         let _trace = Trace::start(&mut nodes, node, &log, &["fdatasync:error=EIO:when=12"]);
         let load = Load::start(&nodes, &history, &format!("sync-{node}"), 2);
         let status = nodes.server(node).ended();
-        nodes.server(node).hear("cannot sync");
+        nodes.server(node).wait_for_line("cannot sync");
         assert_eq!(status.code(), Some(1));
         history.wait_for_more(20);
         nodes.start(node);

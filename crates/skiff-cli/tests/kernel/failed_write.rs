@@ -6,7 +6,7 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use skiff::Outcome;
 
 use crate::{
-    common::{path, said, skiff},
+    common::{output_text, path, skiff},
     history::History,
     load::Load,
     nodes::Nodes,
@@ -17,7 +17,7 @@ use crate::{
 /// Kills a single node after a write, and restarts it with the fault `change` injected into the
 /// system calls on its log.
 fn changed(history: &History, change: &str) -> (Nodes, Trace) {
-    let mut nodes = Nodes::formed(1);
+    let mut nodes = Nodes::bootstrapped(1);
     nodes.put(history, "before").unwrap();
     nodes.kill(0);
     let log = [real(&nodes.segment(0))];
@@ -36,8 +36,8 @@ fn failed_write_stops_the_node_and_acknowledged_writes_survive() {
         let pid = nodes.server(0).pid();
         nodes.put_until_the_end(0, &history, "key");
         let server = nodes.server(0);
-        server.hear("cannot write");
-        server.hear("log-00000000000000000001: Input/output error");
+        server.wait_for_line("cannot write");
+        server.wait_for_line("log-00000000000000000001: Input/output error");
         assert_eq!(server.ended().code(), Some(1));
         assert!(history.now().unknown() > 0, "{:?}", history.now());
         let (_before, _write, after) = trace.around_the_change(pid);
@@ -63,10 +63,10 @@ fn write_is_not_acknowledged_on_enospc_and_the_node_resumes() {
     }
     let dir = path(&nodes.dir(0)).to_owned();
     let server = nodes.server(0);
-    server.hear(&format!(
+    server.wait_for_line(&format!(
         "no space left for the log in {dir}; free some disk space, and the node resumes"
     ));
-    server.hear("the log has free space again");
+    server.wait_for_line("the log has free space again");
     for number in 0..5 {
         nodes.put(&history, &format!("after-{number}")).unwrap();
     }
@@ -108,7 +108,7 @@ fn the_rest_of_a_short_write_is_written() {
         nodes.check(&history);
         nodes.kill(0);
         let verified = skiff(&["log", "verify", path(&nodes.dir(0))]);
-        assert!(verified.status.success(), "{}", said(&verified));
+        assert!(verified.status.success(), "{}", output_text(&verified));
     }
 }
 
@@ -133,7 +133,7 @@ fn silently_lost_write_is_detected_at_the_next_start() {
     let (mut nodes, at) = lied_to(&History::new());
     nodes.start(0);
     let server = nodes.server(0);
-    server.hear(&format!("log-00000000000000000001 is corrupt at byte {at}"));
+    server.wait_for_line(&format!("log-00000000000000000001 is corrupt at byte {at}"));
     assert!(!server.ended().success());
 }
 
@@ -153,7 +153,7 @@ fn silently_lost_write_is_repaired_from_other_members() {
         return;
     }
     let history = Arc::new(History::new());
-    let mut nodes = Nodes::formed(3);
+    let mut nodes = Nodes::bootstrapped(3);
     let load = Load::start(&nodes, &history, "key", 2);
     for node in 0..3 {
         nodes.kill(node);
@@ -165,7 +165,7 @@ fn silently_lost_write_is_repaired_from_other_members() {
         nodes.kill(node);
         trace.around_the_change(pid);
         nodes.start(node);
-        nodes.server(node).hear("repaired the log");
+        nodes.server(node).wait_for_line("repaired the log");
         nodes.check(&history);
     }
     load.stop(&nodes);
@@ -191,7 +191,7 @@ fn partial_write_stops_the_node_and_is_never_applied() {
         let error = nodes.put(&history, "cut-off").unwrap_err();
         assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
         let server = nodes.server(0);
-        server.hear("log-00000000000000000001: File too large");
+        server.wait_for_line("log-00000000000000000001: File too large");
         assert_eq!(server.ended().code(), Some(1));
         let log = fs::read(nodes.segment(0)).unwrap();
         let at = usize::try_from(end).unwrap();
@@ -204,6 +204,6 @@ fn partial_write_stops_the_node_and_is_never_applied() {
         nodes.check(&history);
         nodes.kill(0);
         let verified = skiff(&["log", "verify", path(&nodes.dir(0))]);
-        assert!(verified.status.success(), "{}", said(&verified));
+        assert!(verified.status.success(), "{}", output_text(&verified));
     }
 }

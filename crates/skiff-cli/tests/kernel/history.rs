@@ -9,7 +9,7 @@ use std::{
 use skiff::{Client, CommandError, Outcome};
 use skiff_kv::{Command, Kv};
 
-use crate::common::PATIENCE;
+use crate::common::TIMEOUT;
 
 /// The sequence numbers that were written to each key.
 #[derive(Debug, Default)]
@@ -81,7 +81,7 @@ impl History {
     pub(crate) fn wait_for_more(&self, count: u64) {
         let mut state = self.lock();
         let wanted = state.acknowledged + count;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while state.acknowledged < wanted {
             let left = end.saturating_duration_since(Instant::now());
             assert!(!left.is_zero(), "nothing is acknowledged any more");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use skiff::{CommandError, Consistency, Host, Queries};
 use skiff_kv::{Answer, Command, Query};
 use skiff_redb::RedbKv;
-use skiff_test_support::{PATIENCE, eventually_async};
+use skiff_test_support::{TIMEOUT, eventually_async};
 use tempfile::TempDir;
 
 use self::rig::{Ids, Load, MEBI, Site, Volume, command, write};
@@ -168,7 +168,7 @@ async fn all_sleeping_groups_leave_a_host_whose_disk_hangs() {
     let frozen = volume.freeze();
     // The leader commits this command, but cannot store it. Only a retry elsewhere gets an answer.
     let addresses = sites.iter().map(|site| site.host.address());
-    let client = skiff::Client::<Ids>::new("skiff", addresses).unwrap().with_timeout(PATIENCE);
+    let client = skiff::Client::<Ids>::new("skiff", addresses).unwrap().with_timeout(TIMEOUT);
     client.group(led[0]).command_once(command(1)).await.unwrap();
 
     let has_left = async || host.status().count(|group| group.leading || group.ready) == 0;

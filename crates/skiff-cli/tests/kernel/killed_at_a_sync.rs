@@ -30,7 +30,7 @@ fn single_node_killed_at_a_sync_keeps_acknowledged_writes() {
         return;
     }
     let history = History::new();
-    let mut nodes = Nodes::formed(1);
+    let mut nodes = Nodes::bootstrapped(1);
     nodes.put(&history, "before").unwrap();
     nodes.kill(0);
     // Opening the log makes the first three `fdatasync` calls and both directory syncs.
@@ -67,7 +67,7 @@ fn cluster_keeps_acknowledged_writes_when_a_node_is_killed_at_a_sync() {
         return;
     }
     let history = Arc::new(History::new());
-    let mut nodes = Nodes::formed(3);
+    let mut nodes = Nodes::bootstrapped(3);
     for (round, at) in [4, 7, 12, 25].into_iter().enumerate() {
         let node = round % 3;
         nodes.kill(node);
@@ -90,7 +90,7 @@ fn cluster_keeps_acknowledged_writes_when_a_majority_is_killed_at_a_sync() {
         return;
     }
     let history = Arc::new(History::new());
-    let mut nodes = Nodes::formed(3);
+    let mut nodes = Nodes::bootstrapped(3);
     for at in [5, 9, 20] {
         (0..3).for_each(|node| nodes.kill(node));
         let change = format!("fdatasync:signal=SIGKILL:when={at}");

@@ -3,7 +3,7 @@
 use std::{sync::Arc, thread, time::Duration};
 
 use crate::{
-    common::{rng, say},
+    common::{print_line, rng},
     history::History,
     load::Load,
     nodes::Nodes,
@@ -35,7 +35,7 @@ fn kill_9_before_late_writes_loses_nothing() {
     }
     for count in [1, 3] {
         let history = Arc::new(History::new());
-        let mut nodes = Nodes::formed(count);
+        let mut nodes = Nodes::bootstrapped(count);
         let all: Vec<usize> = (0..count).collect();
         for round in 0..2 {
             nodes.kill_at_once(&all);
@@ -58,7 +58,7 @@ fn kill_9_before_late_writes_loses_nothing() {
 fn survive(moments: u64) {
     let mut rng = rng();
     let history = Arc::new(History::new());
-    let mut nodes = Nodes::formed(3);
+    let mut nodes = Nodes::bootstrapped(3);
     let load = Load::start(&nodes, &history, "key", WRITERS);
     let mut kills = 0;
     for _ in 0..moments {
@@ -82,7 +82,7 @@ fn survive(moments: u64) {
     load.stop(&nodes);
     nodes.check_that_all_agree(&history);
     let state = history.now();
-    say(&format!(
+    print_line(&format!(
         "{moments} times `kill -9`, of {kills} nodes in all: {} writes acknowledged, none lost; of {} \
          more the outcome was not known",
         state.acknowledged(),

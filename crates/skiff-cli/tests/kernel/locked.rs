@@ -5,13 +5,15 @@ use crate::{history::History, nodes::Nodes};
 #[test]
 fn directory_lock_rejects_a_second_process_until_the_holder_exits() {
     let history = History::new();
-    let mut nodes = Nodes::formed(1);
+    let mut nodes = Nodes::bootstrapped(1);
     let first = nodes.server(0).pid();
     let mut others = Nodes::new(1);
     others.keep_in(0, nodes.dir(0));
     others.start(0);
     let second = others.server(0);
-    second.hear(&format!("is in use by process {first}; each node needs a directory of its own"));
+    second.wait_for_line(&format!(
+        "is in use by process {first}; each node needs a directory of its own"
+    ));
     assert_eq!(second.ended().code(), Some(1));
     nodes.put(&history, "after").unwrap();
     nodes.check(&history);

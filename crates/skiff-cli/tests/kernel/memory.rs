@@ -6,7 +6,7 @@ use skiff::{Client, CommandError};
 use skiff_kv::{Command, Kv};
 use tokio::task::JoinSet;
 
-use crate::common::{Cluster, PATIENCE, SKIFF, eventually, say, skip};
+use crate::common::{Cluster, SKIFF, TIMEOUT, eventually, print_line, skip};
 
 const MIB: u64 = 1 << 20;
 const QUOTA: u64 = 192 * MIB;
@@ -77,7 +77,7 @@ fn a_full_store_installs_a_snapshot_within_the_documented_limit() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     (0..3).for_each(|node| groups[node].start(&mut cluster, node));
     let client = runtime.block_on(async { Client::<Kv>::new("skiff", &cluster.addresses) });
-    let client = client.unwrap().with_timeout(PATIENCE);
+    let client = client.unwrap().with_timeout(TIMEOUT);
     let put = |keys| runtime.block_on(put_all(&client, keys));
     let status = |address: &str| runtime.block_on(client.status(address));
     assert_eq!(put(0..160), 0);
@@ -95,7 +95,7 @@ fn a_full_store_installs_a_snapshot_within_the_documented_limit() {
         Cluster::ok_at(cluster.address(node), &["snapshot", "take"]);
     }
     groups[follower].start(&mut cluster, follower);
-    cluster.server(follower).hear("follows");
+    cluster.server(follower).wait_for_line("follows");
     // The leader replaces its data while it sends the snapshot and takes new ones.
     (0..195).for_each(|key| assert_eq!(put(key..key + 1), 0));
     eventually("equal states", || cluster.run(&["compare"]).status.success());
@@ -105,6 +105,6 @@ fn a_full_store_installs_a_snapshot_within_the_documented_limit() {
         cluster.server(node).assert_runs();
         let file = fs::read_to_string(format!("/proc/{}/status", cluster.server(node).pid()));
         let peak = file.unwrap().lines().find(|line| line.starts_with("VmHWM")).map(String::from);
-        say(&format!("n{node} of at most {} kB: {}", LIMIT / 1024, peak.unwrap()));
+        print_line(&format!("n{node} of at most {} kB: {}", LIMIT / 1024, peak.unwrap()));
     }
 }

@@ -13,7 +13,7 @@ use skiff_kv::{Answer, Kv, MAX_PAGE, Query};
 use tokio::runtime::{self, Runtime};
 
 use crate::{
-    common::{Cluster, PATIENCE, Program, SKIFF, Skiff, eventually, such_that},
+    common::{Cluster, Program, SKIFF, Skiff, TIMEOUT, eventually, such_that},
     history::History,
 };
 
@@ -39,7 +39,7 @@ impl Nodes {
     }
 
     /// Starts `count` nodes, and waits for a leader.
-    pub(crate) fn formed(count: usize) -> Self {
+    pub(crate) fn bootstrapped(count: usize) -> Self {
         let mut nodes = Self::new(count);
         (0..count).for_each(|node| nodes.start(node));
         nodes.leader();
@@ -87,7 +87,7 @@ impl Nodes {
 
     /// Writes to new keys until the node exits.
     pub(crate) fn put_until_the_end(&mut self, node: usize, history: &History, name: &str) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let client = self.client(ATTEMPT / 4);
         for number in 0.. {
             if !self.server(node).runs() {
@@ -119,7 +119,7 @@ impl Nodes {
     /// Performs a linearizable read, which succeeds once a majority has confirmed the leader.
     fn read_what_is_agreed(&self) {
         let query = Query::Get { key: String::new() };
-        let read = self.client(PATIENCE);
+        let read = self.client(TIMEOUT);
         self.runtime.block_on(read.query(Consistency::Linearizable, query)).unwrap();
     }
 
@@ -156,7 +156,7 @@ impl Nodes {
     pub(crate) fn check_that_all_agree(&mut self, history: &History) {
         self.check(history);
         let digest = |address: &String| {
-            let client = self.client(PATIENCE);
+            let client = self.client(TIMEOUT);
             let digest = client.query_at(Some(address), Consistency::Local, Query::Digest);
             self.runtime.block_on(digest).unwrap()
         };
@@ -192,7 +192,7 @@ async fn read_all(client: &Client<Kv>, address: &str) -> BTreeMap<String, String
     loop {
         let after = all.last_key_value().map(|(key, _): (&String, &String)| key.clone());
         let query = Query::List { prefix: String::new(), after, limit: MAX_PAGE };
-        let client = client.clone().with_timeout(PATIENCE);
+        let client = client.clone().with_timeout(TIMEOUT);
         let answer = client.query_at(Some(address), Consistency::Local, query).await.unwrap();
         let Answer::Page { pairs, more } = answer else { panic!("{answer:?}") };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

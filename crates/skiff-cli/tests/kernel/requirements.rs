@@ -4,14 +4,14 @@ use std::{env, process::Command};
 
 use rustix::process::geteuid;
 
-use crate::common::{said, skip};
+use crate::common::{output_text, skip};
 
 /// Whether `strace` is installed and may inject faults into a process that it starts.
 pub(crate) fn can_trace() -> bool {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut strace = Command::new("strace");
     strace.args(["-ff", "-q", "--seccomp-bpf", "-e", "trace=fdatasync"]);
-    strace.args(["-e", "inject=fdatasync:error=EIO", "-o"]).arg(folder.path().join("thread"));
+    strace.args(["-e", "inject=fdatasync:error=EIO", "-o"]).arg(directory.path().join("thread"));
     works(strace.arg("true"))
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn privileged(program: &str) -> Command {
 pub(crate) fn works(command: &mut Command) -> bool {
     let failed = match command.output() {
         Ok(output) if output.status.success() => return true,
-        Ok(output) => said(&output).trim().to_owned(),
+        Ok(output) => output_text(&output).trim().to_owned(),
         Err(error) => error.to_string(),
     };
     skip(&format!("{command:?} fails: {failed}"));

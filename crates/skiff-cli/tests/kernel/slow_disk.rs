@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::{
-    common::PATIENCE, history::History, nodes::Nodes, requirements::can_trace, traced::Attached,
+    common::TIMEOUT, history::History, nodes::Nodes, requirements::can_trace, traced::Attached,
 };
 
 const SLOW: &str = "fdatasync:delay_exit=2000000";
@@ -16,12 +16,12 @@ fn serves_while_one_is_slow(of_leader: bool) {
         return;
     }
     let history = History::new();
-    let mut nodes = Nodes::formed(3);
+    let mut nodes = Nodes::bootstrapped(3);
     nodes.put(&history, "before").unwrap();
     let leader = nodes.leader();
     let slow = if of_leader { leader } else { (leader + 1) % 3 };
     let Some(attached) = Attached::to(nodes.server(slow).pid(), SLOW) else { return };
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     let mut written = 0;
     for number in 0.. {
         assert!(Instant::now() < end, "only {written} writes were acknowledged");
@@ -30,7 +30,7 @@ fn serves_while_one_is_slow(of_leader: bool) {
             break;
         }
     }
-    assert!(Duration::from_secs(2) * u32::try_from(WRITES).unwrap() > PATIENCE);
+    assert!(Duration::from_secs(2) * u32::try_from(WRITES).unwrap() > TIMEOUT);
     assert!(nodes.server(slow).runs());
     let told = attached.leave();
     assert!(told.contains("(DELAYED)"), "no sync was late: {told}");

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use crate::{
-    common::{PATIENCE, eventually_async, such_that},
+    common::{TIMEOUT, eventually_async, such_that},
     mounted::Mounted,
 };
 
@@ -45,21 +45,21 @@ impl Application for Sql {
 struct Volume {
     disk: Mounted,
     /// Outlives the mount in it.
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Volume {
     fn new() -> Option<Self> {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = Mounted::tmpfs(&folder.path().join("disk"), 200 * MIB)?;
-        Some(Self { disk, _folder: folder })
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Mounted::tmpfs(&directory.path().join("disk"), 200 * MIB)?;
+        Some(Self { disk, _directory: directory })
     }
 
     async fn start(&self) -> Node<Sqlite<Sql>> {
         let dir = self.disk.path().join("data");
         let file = dir.join("machine-test.db");
         let node = Node::builder().state_machine_with(|| Sqlite::open(file)).data_dir(dir);
-        let node = node.snapshots_on_demand(true).command_timeout(PATIENCE);
+        let node = node.snapshots_on_demand(true).command_timeout(TIMEOUT);
         node.bootstrap().start().await.unwrap()
     }
 }

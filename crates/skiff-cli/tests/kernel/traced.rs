@@ -19,7 +19,7 @@ use crate::{
 /// The `strace` output of one node. The files are deleted when this is dropped.
 #[must_use]
 pub(crate) struct Trace {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 /// A system call as `strace` reported it.
@@ -58,11 +58,11 @@ impl Trace {
     /// `only` is empty. `change` lists the faults in the `inject` syntax of `strace`. Calls are
     /// counted per thread, so the threads that open and write the log have separate counts.
     pub(crate) fn start(nodes: &mut Nodes, node: usize, only: &[PathBuf], change: &[&str]) -> Self {
-        let trace = Self { folder: tempfile::tempdir().unwrap() };
+        let trace = Self { directory: tempfile::tempdir().unwrap() };
         let mut strace = Command::new("strace");
         // `-D` runs `strace` as a grandchild, so that the child process is the node itself.
         strace.args(["-D", "-ff", "-q", "-s", "100000", "-o"]);
-        strace.arg(trace.folder.path().join("thread"));
+        strace.arg(trace.directory.path().join("thread"));
         // `--seccomp-bpf` avoids stopping at untraced calls, but prevents signal injection.
         if !change.iter().any(|change| change.contains(":signal=")) {
             strace.arg("--seccomp-bpf");
@@ -77,12 +77,12 @@ impl Trace {
 
     /// The calls of each thread, once the process `pid` has ended.
     pub(crate) fn threads(&self, pid: u32) -> Vec<Vec<Call>> {
-        let main = self.folder.path().join(format!("thread.{pid}"));
+        let main = self.directory.path().join(format!("thread.{pid}"));
         // `strace` reports the exit of the main thread last.
         eventually(&format!("strace to report the exit of process {pid}"), || {
             fs::read_to_string(&main).is_ok_and(|text| text.contains("+++ "))
         });
-        let threads = fs::read_dir(self.folder.path()).unwrap();
+        let threads = fs::read_dir(self.directory.path()).unwrap();
         let texts = threads.map(|file| fs::read(file.unwrap().path()).unwrap());
         let calls = |text: Vec<u8>| {
             String::from_utf8_lossy(&text).lines().filter_map(Call::parse).collect()
@@ -154,8 +154,8 @@ impl Drop for Attached {
 
 /// The canonical path, which `strace` compares with the paths of open files.
 pub(crate) fn real(file: &Path) -> PathBuf {
-    let folder = file.parent().unwrap().canonicalize().unwrap();
-    folder.join(path(Path::new(file.file_name().unwrap())))
+    let directory = file.parent().unwrap().canonicalize().unwrap();
+    directory.join(path(Path::new(file.file_name().unwrap())))
 }
 
 #[test]

@@ -6,7 +6,7 @@ use skiff_kv::{Command, Kv};
 use tokio::time::timeout;
 
 use crate::{
-    common::{PATIENCE, eventually_async, free_address},
+    common::{TIMEOUT, eventually_async, free_address},
     history::History,
     mounted::{Mounted, PAGE, dig_holes, make_ext4},
     nodes::Nodes,
@@ -17,8 +17,8 @@ const VALUE: usize = 100_000;
 
 #[test]
 fn data_lost_in_write_back_is_unacknowledged_or_rewritten() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name| directory.path().join(name);
     let Some(below) = Mounted::tmpfs(&at("below"), 40 << 20) else { return };
     let image = below.path().join("image");
     if !make_ext4(&image, 32 << 20) {
@@ -45,14 +45,14 @@ fn data_lost_in_write_back_is_unacknowledged_or_rewritten() {
     let error = nodes.put(&history, "lost").unwrap_err();
     assert_eq!(error.outcome(), skiff::Outcome::Unknown, "{error}");
     let server = nodes.server(0);
-    server.hear("cannot sync");
+    server.wait_for_line("cannot sync");
     assert_eq!(server.ended().code(), Some(1));
 
     // While the batch is only in the page cache, the node cannot start: it has no space for the
     // copy that it needs to rewrite the batch.
     nodes.start(0);
     let server = nodes.server(0);
-    server.hear("TAIL");
+    server.wait_for_line("TAIL");
     assert_eq!(server.ended().code(), Some(1));
 
     ballast.remove();
@@ -88,7 +88,7 @@ async fn a_failed_sync_stops_all_groups_of_a_host_and_keeps_their_writes() {
         let host = host.start().await.unwrap();
         let mut nodes = Vec::new();
         for group in 1..=2 {
-            let node = host.group(group).state_machine(Kv::default()).command_timeout(PATIENCE);
+            let node = host.group(group).state_machine(Kv::default()).command_timeout(TIMEOUT);
             let node = node.bootstrap().start().await.unwrap();
             node.ready().await.unwrap();
             nodes.push(node);
@@ -109,7 +109,7 @@ async fn a_failed_sync_stops_all_groups_of_a_host_and_keeps_their_writes() {
 
     nodes[0].command(Command::put("lost", vec![1; VALUE])).await.unwrap_err();
     for node in nodes {
-        let error = timeout(PATIENCE, node.stopped()).await.unwrap().unwrap_err();
+        let error = timeout(TIMEOUT, node.stopped()).await.unwrap().unwrap_err();
         assert!(error.to_string().contains("cannot sync"), "{error}");
     }
     let _failed = host.stop().await;

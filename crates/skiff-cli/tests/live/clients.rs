@@ -15,7 +15,7 @@ use skiff_kv::{Answer, Command, Kv, Query, Response};
 use tokio::{runtime::Handle, task::JoinSet};
 
 use crate::{
-    common::PATIENCE,
+    common::TIMEOUT,
     history::{End, History},
     store::{Act, Op, Told},
 };
@@ -154,7 +154,7 @@ pub(crate) fn client(addresses: Vec<String>, tls: Option<&Tls>) -> Client<Kv> {
 }
 
 async fn change(client: &Client<Kv>, way: Way, command: Command) -> End {
-    let patient = client.clone().with_timeout(PATIENCE);
+    let patient = client.clone().with_timeout(TIMEOUT);
     let answer = match way {
         Way::Plain => client.command(command).await,
         Way::Sessions => patient.command(command).await,
@@ -165,7 +165,7 @@ async fn change(client: &Client<Kv>, way: Way, command: Command) -> End {
         Ok(Response::Differs { found }) => End::Answered(Told::Differs(number(found))),
         Ok(refused) => panic!("{refused:?}"),
         Err(error) if matches!(way, Way::Plain) => failed(&error),
-        Err(error) => panic!("it was tried for {PATIENCE:?} in vain: {error}"),
+        Err(error) => panic!("it was tried for {TIMEOUT:?} in vain: {error}"),
     }
 }
 

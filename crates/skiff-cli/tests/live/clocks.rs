@@ -12,7 +12,7 @@ use skiff_kv::Query;
 use crate::{
     clients::{ATTEMPT, get},
     cluster::Cluster,
-    common::{said, skip},
+    common::{output_text, skip},
     history::End,
     partitions::leader_alone,
     store::{Act, Op},
@@ -21,7 +21,7 @@ use crate::{
 /// A wall clock for each node, offset from the host's clock by `libfaketime`.
 pub(crate) struct WallClocks {
     library: PathBuf,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl WallClocks {
@@ -33,12 +33,12 @@ impl WallClocks {
             skip("libfaketime is not installed");
             return None;
         };
-        let clocks = Self { library, folder: tempfile::tempdir().unwrap() };
+        let clocks = Self { library, directory: tempfile::tempdir().unwrap() };
         clocks.set(0, -3600);
         let mut date = Command::new("date");
         clocks.give(0, date.arg("+%s"));
-        let shown = said(&date.output().unwrap());
-        let is = said(&run_date());
+        let shown = output_text(&date.output().unwrap());
+        let is = output_text(&run_date());
         let behind = is.trim().parse::<u64>().unwrap() - shown.trim().parse::<u64>().unwrap();
         assert!(behind >= 3599, "{} sets no clock", clocks.library.display());
         clocks.set(0, 0);
@@ -46,12 +46,12 @@ impl WallClocks {
     }
 
     fn file(&self, node: usize) -> PathBuf {
-        self.folder.path().join(node.to_string())
+        self.directory.path().join(node.to_string())
     }
 
     /// Sets the offset of the node's wall clock, in seconds.
     fn set(&self, node: usize, seconds: i64) {
-        let new = self.folder.path().join("new");
+        let new = self.directory.path().join("new");
         fs::write(&new, format!("{seconds:+}\n")).unwrap();
         fs::rename(new, self.file(node)).unwrap();
     }
@@ -85,7 +85,7 @@ const LEASED: &[&str] =
 #[test]
 fn lease_not_by_wall_clock() {
     let Some(clocks) = WallClocks::new() else { return };
-    let cluster = Cluster::formed_by(3, |_| LEASED, Some(clocks));
+    let cluster = Cluster::bootstrapped_by(3, |_| LEASED, Some(clocks));
     let clients = cluster.clients();
     cluster.history.wait_for_more(100);
     let leader = cluster.leader();

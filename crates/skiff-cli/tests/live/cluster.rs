@@ -21,7 +21,7 @@ use tokio::{
 use crate::{
     clients::{ATTEMPT, Clients, UNHURRIED, client, get},
     clocks::WallClocks,
-    common::{self, PATIENCE, SKIFF, Server, Wait, eventually, free_address, name, such_that},
+    common::{self, SKIFF, Server, TIMEOUT, Wait, eventually, free_address, name, such_that},
     history::{End, History},
     proxy::Network,
     store::{Act, Op},
@@ -55,26 +55,29 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts `count` nodes, and waits for a leader.
-    pub(crate) fn formed(count: usize) -> Self {
-        Self::formed_with(count, |_| &[])
+    pub(crate) fn bootstrapped(count: usize) -> Self {
+        Self::bootstrapped_with(count, |_| &[])
     }
 
-    /// Like [`Self::formed`], with extra options for each node.
-    pub(crate) fn formed_with(count: usize, options: fn(usize) -> &'static [&'static str]) -> Self {
-        Self::formed_by(count, options, None)
+    /// Like [`Self::bootstrapped`], with extra options for each node.
+    pub(crate) fn bootstrapped_with(
+        count: usize,
+        options: fn(usize) -> &'static [&'static str],
+    ) -> Self {
+        Self::bootstrapped_by(count, options, None)
     }
 
-    /// Like [`Self::formed_with`], with an optional wall clock for each node.
-    pub(crate) fn formed_by(
+    /// Like [`Self::bootstrapped_with`], with an optional wall clock for each node.
+    pub(crate) fn bootstrapped_by(
         count: usize,
         options: fn(usize) -> &'static [&'static str],
         clocks: Option<WallClocks>,
     ) -> Self {
-        Self::formed_from(SKIFF.into(), count, options, clocks)
+        Self::bootstrapped_from(SKIFF.into(), count, options, clocks)
     }
 
-    /// Like [`Self::formed_by`], with another build of the program.
-    pub(crate) fn formed_from(
+    /// Like [`Self::bootstrapped_by`], with another build of the program.
+    pub(crate) fn bootstrapped_from(
         program: PathBuf,
         count: usize,
         options: fn(usize) -> &'static [&'static str],
@@ -116,7 +119,7 @@ impl Cluster {
     pub(crate) fn add(&mut self) -> usize {
         let node = self.add_proxied();
         self.start(node);
-        self.server(node).hear("listens on");
+        self.server(node).wait_for_line("listens on");
         node
     }
 
@@ -139,11 +142,11 @@ impl Cluster {
     }
 
     pub(crate) fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
-        self.run(self.client().with_timeout(PATIENCE).change(change))
+        self.run(self.client().with_timeout(TIMEOUT).change(change))
     }
 
     pub(crate) fn transfer(&self, to: usize) {
-        let client = self.client().with_timeout(PATIENCE);
+        let client = self.client().with_timeout(TIMEOUT);
         eventually("a leadership transfer", || {
             match self.run(client.transfer_leadership(Some(&name(to)))) {
                 // A leader aborts a transfer after one election timeout, which a busy machine can
@@ -167,7 +170,7 @@ impl Cluster {
 
     /// Writes `bytes` bytes, in values of 64 KiB, to a few keys that no other client uses.
     pub(crate) fn write(&self, bytes: usize) {
-        let client = self.client().with_timeout(PATIENCE);
+        let client = self.client().with_timeout(TIMEOUT);
         let count = bytes / BULK;
         self.run(async {
             for first in (0..count).step_by(AT_ONCE) {
@@ -215,7 +218,7 @@ impl Cluster {
     pub(crate) fn stop(&mut self, node: usize) {
         self.signal(node, Signal::TERM);
         let mut server = self.nodes.servers[node].take().unwrap();
-        server.hear("stopped");
+        server.wait_for_line("stopped");
         assert!(server.ended().success());
         self.network.set_pid(node, None);
     }
@@ -290,7 +293,7 @@ impl Cluster {
 
     /// Waits for a leader that a majority follows, and returns its index.
     pub(crate) fn leader(&self) -> usize {
-        let read = self.client().with_timeout(PATIENCE);
+        let read = self.client().with_timeout(TIMEOUT);
         let query = Query::Get { key: String::new() };
         self.runtime.block_on(read.query(Consistency::Linearizable, query)).unwrap();
         self.leader_among(|_| true)
@@ -304,7 +307,7 @@ impl Cluster {
     fn leader_among(&self, may: impl Fn(&usize) -> bool) -> usize {
         let leads = |node: &usize| self.status(*node).is_some_and(|it| it.state == "leader");
         // Tests resume or reconnect the old leader right after the election.
-        let wait = Wait::within(PATIENCE).max_pause_ms(5);
+        let wait = Wait::within(TIMEOUT).max_pause_ms(5);
         wait.eventually("a leader", || self.nodes.running().filter(&may).find(leads))
     }
 
@@ -320,7 +323,7 @@ impl Cluster {
     /// A client with a long timeout and only this node's address.
     pub(crate) fn client_of(&self, node: usize) -> Client<Kv> {
         let _inside = self.runtime.enter();
-        client(vec![self.address(node).to_owned()], self.tls.as_ref()).with_timeout(PATIENCE)
+        client(vec![self.address(node).to_owned()], self.tls.as_ref()).with_timeout(TIMEOUT)
     }
 
     /// The node's status, or `None` if the node is stopped or does not respond in time.
@@ -350,7 +353,7 @@ impl Cluster {
         let digests: Vec<Answer> = all().map(digest).collect();
         assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}");
         // A final read of each key checks that the last acknowledged writes survived too.
-        let client = self.client().with_timeout(PATIENCE);
+        let client = self.client().with_timeout(TIMEOUT);
         for key in self.history.keys() {
             let invoked = self.history.now();
             let end = self.run(get(&client, None, &key));

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use crate::{
     clients::UNHURRIED,
     cluster::Cluster,
-    common::say,
+    common::print_line,
     partitions::{leader_alone, leader_hears_nobody},
     unknown_outcomes::{answered, member},
 };
@@ -32,7 +32,8 @@ fn commit_status_is_resolved_after_a_thousand_leader_kills() {
 
 fn kill_leaders(times: usize) {
     // By the time that their status is requested, the entries are in snapshots and not in the log.
-    let mut cluster = Cluster::formed_with(3, |_| &["--snapshot-after", "8", "--log-keep", "2"]);
+    let mut cluster =
+        Cluster::bootstrapped_with(3, |_| &["--snapshot-after", "8", "--log-keep", "2"]);
     let mut unknown = Vec::new();
     for time in 0..times {
         let leader = cluster.leader();
@@ -42,7 +43,7 @@ fn kill_leaders(times: usize) {
         cluster.kill(&[leader]);
         cluster.network.heal();
         cluster.start(leader);
-        cluster.server(leader).hear("member of a cluster");
+        cluster.server(leader).wait_for_line("member of a cluster");
     }
     assert!(!unknown.is_empty(), "no outcome was unknown: this tests nothing");
 
@@ -63,7 +64,7 @@ fn kill_leaders(times: usize) {
         }
         newcomer.stop().await.unwrap();
     });
-    say(&format!(
+    print_line(&format!(
         "{times} leaders cut off in mid-call and killed: of {} unknown outcomes {applied} were applied and the \
          others never will be, as four nodes say and the store agrees",
         unknown.len()

@@ -7,7 +7,7 @@ use skiff::{Status, Tls};
 
 use crate::{
     clients::{Clients, UNHURRIED, get},
-    common::said,
+    common::output_text,
     history::{End, History},
     lab::{Lab, NODES, addresses, block, rotate_ca},
     store::{Act, Op},
@@ -67,7 +67,10 @@ fn scenario(lab: &Lab) {
         ("skiff get greeting --tls c/etc/skiff/tls --nodes d.example.com:7001", "revoked"),
     ] {
         let output = lab.shell(command);
-        assert!(output.status.code() == Some(1) && said(&output).contains(reason), "{output:?}");
+        assert!(
+            output.status.code() == Some(1) && output_text(&output).contains(reason),
+            "{output:?}"
+        );
     }
 
     clients.stop();

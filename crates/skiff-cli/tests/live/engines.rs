@@ -46,7 +46,7 @@ fn nodes_of_both_engines_killed_a_hundred_times() {
 /// Kills and restarts either one node or all nodes, `times` times.
 fn killed(times: u64, what: &str, options: fn(usize) -> &'static [&'static str]) {
     let mut rng = rng();
-    let mut cluster = Cluster::formed_with(3, options);
+    let mut cluster = Cluster::bootstrapped_with(3, options);
     let clients = cluster.clients();
     for time in 0..times {
         cluster.history.wait_for_more(rng.u64(100..400));

@@ -9,7 +9,7 @@ use std::{
 use skiff_sim::linearizability::{self, Observed, Verdict};
 
 use crate::{
-    common::{PATIENCE, say},
+    common::{TIMEOUT, print_line},
     store::{Op, Store, Told},
 };
 
@@ -92,7 +92,7 @@ impl History {
     pub(crate) fn wait_for_more(&self, count: u64) {
         let mut state = self.lock();
         let wanted = state.answered + count;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while state.answered < wanted {
             let left = end.saturating_duration_since(Instant::now());
             assert!(!left.is_zero(), "nothing is answered any more: {:?}", state.failures.last());
@@ -125,7 +125,7 @@ impl History {
                 panic!("{what}: the history of {key} is not judged after {states} states")
             }
         }
-        say(&format!(
+        print_line(&format!(
             "{what}: {} calls answered, {} refused, {} of unknown outcome; no change acknowledged for \
              {} ms at most; the history is linearizable, and nothing was done twice",
             state.answered,

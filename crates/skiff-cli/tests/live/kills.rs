@@ -15,7 +15,7 @@ fn all_nodes_killed_at_once_twenty_times() {
 
 fn all_at_once(times: u64) {
     let mut rng = rng();
-    let mut cluster = Cluster::formed(3);
+    let mut cluster = Cluster::bootstrapped(3);
     let clients = cluster.clients();
     for _ in 0..times {
         cluster.history.wait_for_more(rng.u64(100..300));

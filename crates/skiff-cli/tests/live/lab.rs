@@ -11,7 +11,7 @@ use skiff::{Client, Status, Tls, transport::TlsStatus};
 use skiff_kv::Kv;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::common::{PATIENCE, SKIFF, eventually, finish, said, say, skip, such_that};
+use crate::common::{SKIFF, TIMEOUT, eventually, finish, output_text, print_line, skip, such_that};
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 pub(crate) const NODES: [&str; 3] = ["a", "b", "c"];
@@ -80,8 +80,10 @@ impl Lab {
         let journal = |host| fs::read_to_string(dir.path().join(host).join("home/journal"));
         let journals =
             ["a", "b", "c", "d"].map(|host| journal(host).unwrap_or_default()).join("\n");
-        assert!(output.status.success(), "{}\n{journals}", said(&output));
-        say(said(&output).lines().find(|line| line.contains("linearizable")).unwrap());
+        assert!(output.status.success(), "{}\n{journals}", output_text(&output));
+        print_line(
+            output_text(&output).lines().find(|line| line.contains("linearizable")).unwrap(),
+        );
     }
 
     fn new(dir: PathBuf) -> Self {
@@ -103,7 +105,7 @@ impl Lab {
     #[track_caller]
     pub(crate) fn run(&self, script: &str) {
         let output = self.shell(script);
-        assert!(output.status.success(), "{script}\n{}", said(&output));
+        assert!(output.status.success(), "{script}\n{}", output_text(&output));
     }
 
     #[track_caller]
@@ -118,7 +120,7 @@ impl Lab {
     pub(crate) fn admin(&self) -> Client<Kv> {
         let _inside = self.runtime.enter();
         let tls = Tls::from_dir(self.dir.join("certs/admin")).unwrap();
-        Client::with_tls(tls, addresses(NODES)).unwrap().with_timeout(PATIENCE)
+        Client::with_tls(tls, addresses(NODES)).unwrap().with_timeout(TIMEOUT)
     }
 
     #[track_caller]

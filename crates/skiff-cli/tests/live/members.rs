@@ -7,7 +7,7 @@ use skiff::MemberChange;
 
 use crate::{
     cluster::Cluster,
-    common::{Wait, eventually, name, say, such_that},
+    common::{Wait, eventually, name, print_line, such_that},
 };
 
 #[test]
@@ -22,7 +22,7 @@ fn each_of_three_voters_is_replaced_in_turn_ten_times() {
 }
 
 fn replace_all(times: usize) {
-    let mut cluster = Cluster::formed(3);
+    let mut cluster = Cluster::bootstrapped(3);
     let clients = cluster.clients();
     let mut members = vec![0, 1, 2];
     for _ in 0..times {
@@ -33,7 +33,7 @@ fn replace_all(times: usize) {
             cluster.ask_no_more(old);
             cluster.change(cluster.replace(old, new)).unwrap();
             members[place] = new;
-            cluster.server(old).hear("this node was removed from its cluster");
+            cluster.server(old).wait_for_line("this node was removed from its cluster");
             cluster.kill(&[old]);
             cluster.ask(new);
             cluster.until_voters(&members);
@@ -55,7 +55,7 @@ fn two_members_are_added_two_killed_two_removed_ten_times() {
 }
 
 fn add_kill_remove(times: usize) {
-    let mut cluster = Cluster::formed(3);
+    let mut cluster = Cluster::bootstrapped(3);
     let clients = cluster.clients();
     let mut members = vec![0, 1, 2];
     for _ in 0..times {
@@ -93,7 +93,7 @@ fn adding_and_removing_a_member_fails_no_request_twenty_times() {
 }
 
 fn more_and_less(times: usize) {
-    let mut cluster = Cluster::formed(3);
+    let mut cluster = Cluster::bootstrapped(3);
     let clients = cluster.patient_clients();
     let mut members = vec![0, 1, 2];
     for _ in 0..times {
@@ -132,7 +132,7 @@ fn leader_kill_leaves_no_partial_membership_change_twenty_times() {
 /// The leader can send but not receive, so the joint membership reaches the followers but is not
 /// committed. The leader is then killed, and the change is not requested again.
 fn kill_in_mid_change(times: usize) {
-    let mut cluster = Cluster::formed(5);
+    let mut cluster = Cluster::bootstrapped(5);
     let clients = cluster.clients();
     let mut members = vec![0, 1, 2, 3, 4];
     let mut hits = 0;
@@ -167,7 +167,7 @@ fn kill_in_mid_change(times: usize) {
         }
         cluster.until_voters(&members);
     }
-    say(&format!("{hits} of {tries} changes were half done when the leader was killed"));
+    print_line(&format!("{hits} of {tries} changes were half done when the leader was killed"));
     cluster.judge(clients, &format!("leaders killed in mid-change, {times} times"));
 }
 
@@ -195,7 +195,7 @@ fn settled(cluster: &Cluster) -> usize {
 /// requests, even after that peer was removed.
 #[test]
 fn hung_call_isolated_while_a_member_is_removed() {
-    let mut cluster = Cluster::formed(3);
+    let mut cluster = Cluster::bootstrapped(3);
     let clients = cluster.patient_clients();
     let leader = cluster.leader();
     let hung = (leader + 1) % 3;
@@ -206,7 +206,7 @@ fn hung_call_isolated_while_a_member_is_removed() {
     cluster.history.wait_for_more(100);
     cluster.signal(hung, Signal::CONT);
     // The resumed node learns that it was removed.
-    cluster.server(hung).hear("this node was removed from its cluster");
+    cluster.server(hung).wait_for_line("this node was removed from its cluster");
     cluster.kill(&[hung]);
     cluster.history.wait_for_more(50);
     let failed = cluster.history.failed();

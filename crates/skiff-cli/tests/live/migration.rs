@@ -7,7 +7,7 @@ use skiff::{Tls, transport::TlsStatus};
 use crate::{
     clocks::PATIENT,
     cluster::Cluster,
-    common::{eventually, name, path, said, skiff, such_that},
+    common::{eventually, name, output_text, path, skiff, such_that},
 };
 
 /// Each node's options from the restart on.
@@ -16,7 +16,7 @@ static SECURED: OnceLock<[Vec<&str>; 3]> = OnceLock::new();
 #[test]
 fn migration_to_tls_fails_no_request() {
     let mut cluster =
-        Cluster::formed_with(3, |node| SECURED.get().map_or(PATIENT, |all| &all[node]));
+        Cluster::bootstrapped_with(3, |node| SECURED.get().map_or(PATIENT, |all| &all[node]));
     let dir = tempfile::tempdir().unwrap();
     let certs = dir.path().join("certs");
     let init = skiff(&["cert", "init", path(&certs), "--nodes", "n0,n1,n2"]);
@@ -36,7 +36,7 @@ fn migration_to_tls_fails_no_request() {
         cluster.history.wait_for_more(50);
         cluster.stop(node);
         cluster.start(node);
-        cluster.server(node).hear("follows `");
+        cluster.server(node).wait_for_line("follows `");
     }
     let term = |cluster: &Cluster| cluster.status(cluster.leader()).unwrap().term;
     let before = term(&cluster);
@@ -50,7 +50,7 @@ fn migration_to_tls_fails_no_request() {
     set_mode(&nodes, "require");
     until(&cluster, |tls| tls.mode == "require");
     let plain = skiff(&["get", "k", "--nodes", cluster.address(0), "--timeout", "20s"]);
-    assert!(said(&plain).contains("requires TLS"), "{plain:?}");
+    assert!(output_text(&plain).contains("requires TLS"), "{plain:?}");
 
     cluster.history.wait_for_more(50);
     let failed = cluster.history.failed();

@@ -19,7 +19,7 @@ use tokio::runtime::{self, Runtime};
 
 use crate::{
     cluster::Cluster,
-    common::{PATIENCE, say},
+    common::{TIMEOUT, print_line},
 };
 
 /// The leader's memory budget. It covers pending remote requests, the cache of recent entries,
@@ -46,7 +46,7 @@ fn overloaded_leader_rejects_requests_with_bounded_memory_thirty_times() {
 
 /// One follower is paused throughout, so all messages to it stay queued on the leader.
 fn flood(waves: usize) {
-    let mut cluster = Cluster::formed(3);
+    let mut cluster = Cluster::bootstrapped(3);
     let clients = cluster.clients();
     cluster.history.wait_for_more(50);
     let still = (cluster.leader() + 1) % 3;
@@ -67,11 +67,11 @@ fn flood(waves: usize) {
         (0..COUNT).for_each(|id| crowd.ask(id));
         for number in 0..COUNT {
             // Every request gets a response, unless an overloaded host loses the connection.
-            let answer = match crowd.answers.recv_timeout(2 * PATIENCE) {
+            let answer = match crowd.answers.recv_timeout(2 * TIMEOUT) {
                 Ok(Some(answer)) => answer,
                 Ok(None) => break,
                 Err(_) => {
-                    let said = [0, 1, 2].map(|node| cluster.server(node).all_said().join("\n"));
+                    let said = [0, 1, 2].map(|node| cluster.server(node).lines_so_far().join("\n"));
                     panic!("silence after {number} answers of wave {wave}: {}", said.join("\n\n"))
                 }
             };
@@ -85,7 +85,7 @@ fn flood(waves: usize) {
         }
     }
     cluster.signal(still, Signal::CONT);
-    say(&format!(
+    print_line(&format!(
         "{} MiB asked for while a follower stood still: {done} commands done, {busy} refused as too much; the \
          leader's process grew by {} MiB at most",
         (waves * WAVE) >> 20,
@@ -125,18 +125,18 @@ impl Crowd {
             transport::Signal::Received(_) => {}
             transport::Signal::Down(_) => drop(tell.send(None)),
         }));
-        greeted.recv_timeout(PATIENCE).unwrap();
+        greeted.recv_timeout(TIMEOUT).unwrap();
         let command = Command::put("flood", vec![7; BULK]).encode().unwrap();
         let _transport = transport;
         let _runtime = runtime;
         let crowd = Self { connection, answers, command, _transport, _runtime };
         let cluster = "skiff".to_owned();
         let standing = Standing::Client;
-        crowd.say(Body::Hello(Box::new(Hello { cluster, standing, ..Hello::default() })));
+        crowd.send(Body::Hello(Box::new(Hello { cluster, standing, ..Hello::default() })));
         crowd
     }
 
-    fn say(&self, body: Body) {
+    fn send(&self, body: Body) {
         let from = NodeId(0);
         let to = NodeId(0);
         // A broken connection is reported through `answers`.
@@ -144,8 +144,8 @@ impl Crowd {
     }
 
     fn ask(&self, id: u64) {
-        let timeout_ms = u64::try_from(PATIENCE.as_millis()).unwrap();
+        let timeout_ms = u64::try_from(TIMEOUT.as_millis()).unwrap();
         let ask = Ask::Command(self.command.clone());
-        self.say(Body::Request(Box::new(Request { id, timeout_ms, hops: 0, ask })));
+        self.send(Body::Request(Box::new(Request { id, timeout_ms, hops: 0, ask })));
     }
 }

@@ -19,7 +19,7 @@ fn five_node_cluster_survives_repeated_network_partitions() {
 }
 
 fn cut(count: usize, times: usize) {
-    let cluster = Cluster::formed(count);
+    let cluster = Cluster::bootstrapped(count);
     let clients = cluster.clients();
     let mut done = 0;
     for _ in 0..times {

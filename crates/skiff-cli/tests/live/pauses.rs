@@ -26,7 +26,7 @@ fn paused_leader_serves_no_stale_reads_twenty_times() {
 }
 
 fn pause_leaders(times: u64) {
-    let cluster = Cluster::formed(3);
+    let cluster = Cluster::bootstrapped(3);
     let clients = cluster.clients();
     for time in 0..times {
         cluster.history.wait_for_more(100);

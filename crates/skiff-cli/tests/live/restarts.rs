@@ -4,14 +4,14 @@ use crate::{clocks::PATIENT, cluster::Cluster};
 
 #[test]
 fn rolling_restart_fails_no_request() {
-    rolling(Cluster::formed_with(3, |_| PATIENT), 1);
+    rolling(Cluster::bootstrapped_with(3, |_| PATIENT), 1);
 }
 
 /// Uses the default timeouts, so it needs an idle host.
 #[test]
 #[ignore = "takes minutes"]
 fn rolling_restart_fails_no_request_twenty_times() {
-    rolling(Cluster::formed(3), 20);
+    rolling(Cluster::bootstrapped(3), 20);
 }
 
 fn rolling(mut cluster: Cluster, times: usize) {
@@ -22,7 +22,7 @@ fn rolling(mut cluster: Cluster, times: usize) {
             cluster.stop(node);
             cluster.history.wait_for_more(50);
             cluster.start(node);
-            cluster.server(node).hear("follows `");
+            cluster.server(node).wait_for_line("follows `");
         }
     }
     cluster.history.wait_for_more(50);
@@ -43,7 +43,7 @@ fn wiped_nodes_rejoin_ten_times() {
 }
 
 fn wipe(times: usize) {
-    let mut cluster = Cluster::formed(3);
+    let mut cluster = Cluster::bootstrapped(3);
     let clients = cluster.clients();
     for time in 0..times {
         cluster.history.wait_for_more(100);
@@ -53,9 +53,9 @@ fn wipe(times: usize) {
         cluster.wipe(node);
         cluster.history.wait_for_more(50);
         cluster.start(node);
-        cluster.server(node).hear("the node replaces that member");
+        cluster.server(node).wait_for_line("the node replaces that member");
         cluster.until_voters(&[0, 1, 2]);
-        cluster.server(node).hear("follows `");
+        cluster.server(node).wait_for_line("follows `");
         let after = cluster.status(node).unwrap().node;
         assert_ne!(before, after, "it has a new identity");
     }
@@ -76,7 +76,7 @@ fn a_follower_a_gigabyte_behind_catches_up() {
 
 /// Snapshots are disabled, so the follower catches up entirely from the log.
 fn far_behind(bytes: usize) {
-    let mut cluster = Cluster::formed_with(3, |_| &["--snapshot-after", "never"]);
+    let mut cluster = Cluster::bootstrapped_with(3, |_| &["--snapshot-after", "never"]);
     let clients = cluster.clients();
     let leader = cluster.leader();
     let away = (leader + 1) % 3;
@@ -85,7 +85,7 @@ fn far_behind(bytes: usize) {
     cluster.write(bytes);
     assert!(cluster.trails(away) >= bytes, "{away} is not that far behind");
     cluster.start(away);
-    cluster.server(away).hear("follows `");
+    cluster.server(away).wait_for_line("follows `");
     cluster.ask(away);
     cluster.history.wait_for_more(100);
     cluster.judge(clients, &format!("a follower {} MiB behind", bytes >> 20));

@@ -13,7 +13,7 @@ use skiff::{Client, Status};
 use skiff_kv::Kv;
 
 use crate::{
-    common::{Server, eventually, free_address, path, rng, said, say, skip},
+    common::{Server, eventually, free_address, output_text, path, print_line, rng, skip},
     history::{End, History},
     lab::{Lab, NODES, block, rotate_ca},
     store::{Act, Op, Told},
@@ -43,7 +43,7 @@ fn twenty_thousand_leases_survive_an_outage_of_fifteen_seconds() {
     let args =
         ["--bootstrap", "--data-dir", path(dir.path()), "--listen", &listen, "--etcd", &etcd];
     let mut server = Server::start(&args);
-    server.hear("leads");
+    server.wait_for_line("leads");
     let mut command = Command::new(CLIENT);
     command.args(["-endpoints", &etcd, "-leases", "20000"]);
     let mut client = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -57,7 +57,7 @@ fn twenty_thousand_leases_survive_an_outage_of_fifteen_seconds() {
     drop(client.stdin.take());
     assert_eq!(lines.next().unwrap(), "20000 alive, 0 abandoned");
     client.wait().unwrap();
-    say("20,000 leases on one connection survived an outage of 15 s");
+    print_line("20,000 leases on one connection survived an outage of 15 s");
 }
 
 #[test]
@@ -127,7 +127,8 @@ fn swap_addresses(lab: &Lab, admin: &Client<Kv>) {
         lab.run("skiff transfer --to c --nodes c.example.com:7001 --timeout 30s");
         restart(lab, host, &format!("ip address flush eth0; ip address add {address}/24 dev eth0"));
     }
-    let report = |command: &str| said(&lab.shell(&format!("{command} --nodes c.example.com:7001")));
+    let report =
+        |command: &str| output_text(&lab.shell(&format!("{command} --nodes c.example.com:7001")));
     let answer = "`b`, which advertises b.example.com:7001, answered instead of `a`";
     eventually("the status", || report("skiff status").contains(answer));
     eventually("the diagnosis", || report("skiff doctor").contains("check the DNS records"));
@@ -161,7 +162,9 @@ fn recover(lab: &Lab, admin: &Client<Kv>, history: &History) {
         }
         for host in ["b", "d"] {
             let probe = format!("ssh {host} curl --silent http://127.0.0.1:9464/health");
-            eventually("the refusal", || said(&lab.shell(&probe)).contains("serves nothing"));
+            eventually("the refusal", || {
+                output_text(&lab.shell(&probe)).contains("serves nothing")
+            });
         }
         thread::sleep(Duration::from_secs(4));
     }

@@ -1,6 +1,6 @@
 //! Leadership transfers under load.
 
-use crate::{cluster::Cluster, common::say};
+use crate::{cluster::Cluster, common::print_line};
 
 #[test]
 fn leadership_transfer_fails_no_request() {
@@ -14,7 +14,7 @@ fn leadership_is_transferred_two_hundred_times() {
 }
 
 fn hand_over(times: usize) {
-    let cluster = Cluster::formed(3);
+    let cluster = Cluster::bootstrapped(3);
     let clients = cluster.patient_clients();
     let mut gaps = Vec::new();
     for _ in 0..times {
@@ -29,7 +29,7 @@ fn hand_over(times: usize) {
     gaps.sort();
     let median = gaps[gaps.len() / 2];
     let longest = gaps[gaps.len() - 1];
-    say(&format!(
+    print_line(&format!(
         "around a transfer no change was acknowledged for {:.1} ms in the median, {:.1} ms at most",
         median.as_secs_f64() * 1e3,
         longest.as_secs_f64() * 1e3,

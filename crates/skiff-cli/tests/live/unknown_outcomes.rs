@@ -21,7 +21,7 @@ use tokio::{
 
 use crate::{
     cluster::Cluster,
-    common::{PATIENCE, free_address, say},
+    common::{TIMEOUT, free_address, print_line},
 };
 
 const CALLERS: usize = 8;
@@ -51,7 +51,7 @@ struct Tally {
 
 fn kill_leaders(times: u64) {
     // Without snapshots, each restart would replay all earlier rounds.
-    let mut cluster = Cluster::formed_with(3, |_| &["--snapshot-after", "2000"]);
+    let mut cluster = Cluster::bootstrapped_with(3, |_| &["--snapshot-after", "2000"]);
     let clients = cluster.clients();
     let node = cluster.run(member(&cluster.founders()));
     let (tally, mut seen) = watch::channel(Tally::default());
@@ -73,7 +73,7 @@ fn kill_leaders(times: u64) {
         killed += 1;
         let wanted = seen.borrow().answered + CALLS;
         cluster.run(async {
-            let more = timeout(PATIENCE, seen.wait_for(|tally| tally.answered >= wanted)).await;
+            let more = timeout(TIMEOUT, seen.wait_for(|tally| tally.answered >= wanted)).await;
             drop(more.expect("nothing is answered any more").unwrap());
         });
         let leader = cluster.leader();
@@ -95,7 +95,7 @@ fn kill_leaders(times: u64) {
         node.stop().await.unwrap();
     });
     let Tally { answered, resolved } = *seen.borrow();
-    say(&format!(
+    print_line(&format!(
         "{killed} leaders killed: of {answered} calls {resolved} were in doubt, and none is any more"
     ));
     cluster.judge(clients, &format!("leaders killed in mid-call, {killed} times"));
@@ -114,7 +114,7 @@ pub(crate) async fn member(peers: &[&str]) -> Node<Kv> {
         .start()
         .await
         .unwrap();
-    node.ready_within(PATIENCE).await.unwrap();
+    node.ready_within(TIMEOUT).await.unwrap();
     node
 }
 
@@ -144,7 +144,7 @@ pub(crate) async fn answered<T, E: Display, F>(ask: impl Fn() -> F) -> T
 where
     F: Future<Output = Result<T, E>>,
 {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         match ask().await {
             Ok(answer) => return answer,
@@ -156,7 +156,7 @@ where
 /// Puts a new key, and retries until the put is acknowledged. Returns whether the outcome of any
 /// attempt was unknown.
 async fn put(session: &mut Session<Kv>, key: &str) -> bool {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     let command = || Command::put(key, "");
     let mut in_doubt = false;
     let mut answer = session.command(command()).await;

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::{
     cluster::Cluster,
-    common::{SKIFF, Server, eventually, free_address, said, say},
+    common::{SKIFF, Server, eventually, free_address, output_text, print_line},
 };
 
 /// The log is short, so a restarted node needs a snapshot from the leader.
@@ -28,7 +28,7 @@ const REDB: &[&str] = &[
 fn rolling_upgrade_from_the_release_fails_no_request() {
     let released = env::var_os("SKIFF_RELEASED").expect("the path of the released program");
     let options = |node| if node == 1 { REDB } else { &REDB[1..] };
-    let mut cluster = Cluster::formed_from(released.clone().into(), 3, options, None);
+    let mut cluster = Cluster::bootstrapped_from(released.clone().into(), 3, options, None);
     let clients = cluster.patient_clients();
     for node in 0..3 {
         cluster.program = SKIFF.into();
@@ -55,9 +55,9 @@ fn rolling_upgrade_from_the_release_fails_no_request() {
 #[ignore = "needs the released program: `just upgrade-test`"]
 fn a_rolling_upgrade_of_an_etcd_cluster_keeps_its_nodes_equal() {
     let released = env::var_os("SKIFF_RELEASED").expect("the path of the released program");
-    let help = said(&Command::new(&released).args(["serve", "--help"]).output().unwrap());
+    let help = output_text(&Command::new(&released).args(["serve", "--help"]).output().unwrap());
     if !help.contains("--etcd") {
-        return say("this release has no etcd API");
+        return print_line("this release has no etcd API");
     }
     let has_users = help.contains("--etcd-token-ttl");
     let mut cluster = Etcd {
@@ -117,7 +117,7 @@ impl Etcd {
         serve.args(["serve", "--id", &name, "--data-dir", &name, "--listen", &self.peers[node]]);
         serve.args(["--peers", &self.peers.join(","), "--etcd", &self.clients[node]]);
         serve.arg("--snapshot-after=20").args(&REDB[2..]).current_dir(&self.root);
-        self.servers[node].insert(Server::spawn(serve)).hear("serving etcd clients");
+        self.servers[node].insert(Server::spawn(serve)).wait_for_line("serving etcd clients");
     }
 
     /// Commits five commands in each round, through each running node in turn. None may fail.
@@ -163,7 +163,7 @@ impl Etcd {
 
 fn run(program: &OsStr, args: &[&str]) {
     let output = Command::new(program).args(args).args(["--timeout", "20s"]).output().unwrap();
-    assert!(output.status.success(), "{args:?}: {}", said(&output));
+    assert!(output.status.success(), "{args:?}: {}", output_text(&output));
 }
 
 /// `n0` is upgraded and `n2` is not. The doctor must report that, unless their versions are equal.
@@ -189,7 +189,7 @@ fn restart_behind(cluster: &mut Cluster, node: usize) {
     cluster.stop(node);
     cluster.history.wait_for_more(600);
     cluster.start(node);
-    cluster.server(node).hear("follows `");
+    cluster.server(node).wait_for_line("follows `");
     cluster.ask(node);
     cluster.history.wait_for_more(200);
 }

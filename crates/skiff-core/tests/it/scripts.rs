@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use crate::runner::Runner;
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "../../crates/skiff-core/tests/scripts"].iter().collect()
 }
 
@@ -19,7 +19,7 @@ macro_rules! scripts {
             fn $name() {
                 goldenscript::run(
                     &mut super::Runner::default(),
-                    super::folder().join(stringify!($name)),
+                    super::directory().join(stringify!($name)),
                 )
                 .unwrap();
             })*
@@ -209,7 +209,7 @@ scripts! {
 }
 
 fn read(name: &str) -> String {
-    fs::read_to_string(folder().join(name)).unwrap()
+    fs::read_to_string(directory().join(name)).unwrap()
 }
 
 /// The commands of a script, without comments; and the numbers of the lines of its transcript.
@@ -235,7 +235,7 @@ fn split(text: &str) -> (Vec<&str>, Vec<usize>) {
 
 #[test]
 fn every_file_is_a_test() {
-    let mut files: Vec<String> = fs::read_dir(folder())
+    let mut files: Vec<String> = fs::read_dir(directory())
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();

@@ -44,11 +44,11 @@ impl<const SIZE: usize> StateMachine for TextBlocks<SIZE> {
 pub const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// An operation that takes longer than this is considered hung.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Awaits `future`, and panics after [`PATIENCE`].
+/// Awaits `future`, and panics after [`TIMEOUT`].
 pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
+    match tokio::time::timeout(TIMEOUT, future).await {
         Ok(value) => value,
         Err(_) => panic!("waited in vain: {what}"),
     }
@@ -60,7 +60,7 @@ pub fn eventually<A: Attempt>(
     what: &str,
     attempt: impl AsyncFnMut() -> A,
 ) -> impl Future<Output = A::Value> {
-    Wait::within(PATIENCE).max_pause_ms(1).eventually_async(what, attempt)
+    Wait::within(TIMEOUT).max_pause_ms(1).eventually_async(what, attempt)
 }
 
 /// A builder for the node `name` on `network`. The caller says how it becomes a member.

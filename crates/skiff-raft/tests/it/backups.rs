@@ -67,9 +67,9 @@ async fn session_resumes_after_restore_from_backup() {
     let first = soon("a leader", leader(&nodes)).await;
     until(&first, |status| status.state == "leader" && status.committed == status.last).await;
     assert_eq!(first.read(Consistency::Linearizable, |m| m.value).await.unwrap(), 42);
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("backup");
-    let dir = folder.path().join("r");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("backup");
+    let dir = directory.path().join("r");
     let done = soon("a backup", first.backup(&file)).await.unwrap();
     assert!(done.size > 0);
     let error = first.backup(&file).await.unwrap_err();
@@ -95,9 +95,9 @@ async fn outcome_of_another_instance() {
     let nodes = forwarding(&MemoryNetwork::new()).await;
     let first = soon("a leader", leader(&nodes)).await;
     first.command(1).await.unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("backup");
-    let dir = folder.path().join("r");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("backup");
+    let dir = directory.path().join("r");
     let done = soon("a backup", first.backup(&file)).await.unwrap();
     restored::<Counter>(&file, &dir).await.unwrap();
     let node = serve(&MemoryNetwork::new(), &dir, "r").await;
@@ -124,16 +124,16 @@ async fn outcome_of_another_instance() {
 async fn cancelled_backup_leaves_no_partial_file() {
     let network = MemoryNetwork::new();
     let nodes = forwarding(&network).await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("backup");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("backup");
     for nth in 0..20 {
         let patience = Duration::from_micros(nth * 150);
         if tokio::time::timeout(patience, nodes[0].backup(&file)).await.is_ok() {
             fs::remove_file(&file).unwrap();
         }
         // The next backup first waits for the disk operations of the cancelled one.
-        soon("the next", nodes[0].backup(&folder.path().join("next"))).await.unwrap();
-        fs::remove_file(folder.path().join("next")).unwrap();
+        soon("the next", nodes[0].backup(&directory.path().join("next"))).await.unwrap();
+        fs::remove_file(directory.path().join("next")).unwrap();
         if file.exists() {
             skiff::disk::backup::Backup::open(&file).unwrap();
             fs::remove_file(&file).unwrap();
@@ -152,13 +152,14 @@ async fn slow_backup_times_out_and_leaves_no_file() {
     };
     let nodes = start(&network, &["a"], slow).await;
     soon("ready", nodes[0].ready()).await.unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let error = soon("an end", nodes[0].backup(&folder.path().join("backup"))).await.unwrap_err();
+    let directory = tempfile::tempdir().unwrap();
+    let error =
+        soon("an end", nodes[0].backup(&directory.path().join("backup"))).await.unwrap_err();
     assert!(matches!(error, BackupError::Snapshot(SnapshotError::Timeout)), "{error}");
     assert_eq!(error.outcome(), Outcome::NotApplied);
     let mut status = nodes[0].watch();
     soon("no call to wait", status.wait_for(|status| status.waiting_calls == 0)).await.unwrap();
-    assert!(is_empty(folder.path()), "nothing is left");
+    assert!(is_empty(directory.path()), "nothing is left");
 }
 
 #[tokio::test]
@@ -172,8 +173,8 @@ async fn client_backs_up_from_any_reachable_node() {
     let client =
         Client::<Counter>::with_transport(network.transport(), "skiff", ["a", "b", "c"]).unwrap();
     let client = client.with_timeout(Duration::from_millis(500));
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("backup");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("backup");
     let mut told = Vec::new();
     let copied = client.backup(&file, false, |done, of| told.push((done, of)));
     let done = soon("a backup", copied).await.unwrap();
@@ -182,7 +183,7 @@ async fn client_backs_up_from_any_reachable_node() {
     assert!(matches!(error, BackupError::Exists { .. }));
     let again = soon("a backup", client.backup(&file, true, |_, _| {})).await.unwrap();
     assert!(again.index >= done.index);
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "nothing else is there");
+    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1, "nothing else is there");
 }
 
 /// A state machine with a different encoding.
@@ -243,9 +244,9 @@ impl Snapshots for Other {
 
 #[tokio::test]
 async fn restore_rejects_backup_of_incompatible_state_machine() {
-    let folder = tempfile::tempdir().unwrap();
-    let old = folder.path().join("old");
-    let new = folder.path().join("new");
+    let directory = tempfile::tempdir().unwrap();
+    let old = directory.path().join("old");
+    let new = directory.path().join("new");
     let network = MemoryNetwork::new();
     let nodes = start(&network, &["a"], |builder| builder.bootstrap()).await;
     soon("ready", nodes[0].ready()).await.unwrap();
@@ -254,7 +255,7 @@ async fn restore_rejects_backup_of_incompatible_state_machine() {
     soon("ready", newer.ready()).await.unwrap();
     soon("a backup", newer.backup(&new)).await.unwrap();
 
-    let dir = folder.path().join("r");
+    let dir = directory.path().join("r");
     let error = restored::<Other>(&old, &dir).await.unwrap_err();
     assert!(matches!(error, RestoreError::OtherMachine { .. }), "{error}");
     let error = restored::<Counter>(&new, &dir).await.unwrap_err();
@@ -265,7 +266,7 @@ async fn restore_rejects_backup_of_incompatible_state_machine() {
     restored::<Newer>(&old, &dir).await.unwrap();
     let error = restored::<Newer>(&old, &dir).await.unwrap_err();
     assert!(matches!(error, RestoreError::NotEmpty { .. }), "{error}");
-    let other = folder.path().join("other");
+    let other = directory.path().join("other");
     fs::create_dir(&other).unwrap();
     assert!(is_empty(&other));
     restored::<Newer>(&old, &other).await.unwrap();

@@ -16,7 +16,7 @@ use skiff::{
 };
 use tokio::{runtime::Handle, sync::mpsc, task::block_in_place};
 
-use crate::common::{PATIENCE, eventually, leader, soon};
+use crate::common::{TIMEOUT, eventually, leader, soon};
 
 /// Blocks the code of one name until it is opened.
 #[derive(Default)]
@@ -31,7 +31,7 @@ impl Gate {
     fn pass(&self, name: &str) {
         let closed_for = self.closed_for.lock().unwrap();
         self.arrivals.fetch_add(usize::from(*closed_for == name), SeqCst);
-        drop(self.opened.wait_timeout_while(closed_for, PATIENCE * 2, |now| *now == name));
+        drop(self.opened.wait_timeout_while(closed_for, TIMEOUT * 2, |now| *now == name));
     }
 
     fn close(&self, name: &'static str) {
@@ -121,7 +121,7 @@ impl Queries for Engine {
 fn builder<const DURABLE: bool>(gate: &Arc<Gate>) -> Builder<Engine<DURABLE>> {
     let engine = Engine { gate: Arc::clone(gate), total: 0 };
     let builder = Node::builder().state_machine(engine).transport(MemoryNetwork::new().transport());
-    builder.id("a").bootstrap().command_timeout(PATIENCE)
+    builder.id("a").bootstrap().command_timeout(TIMEOUT)
 }
 
 /// Stops a node while its gate is closed, skipping the time of the wait, and again once it is open.
@@ -180,7 +180,7 @@ async fn stop_waits_until_a_durable_engine_is_dropped() {
         let node = builder::<true>(&gate)
             .checkpoint_after_entries(100)
             .checkpoint_after_bytes(1 << 20)
-            .checkpoint_when_idle(PATIENCE);
+            .checkpoint_when_idle(TIMEOUT);
         let node = node.start().await.unwrap();
         node.command(1_u64).await.unwrap();
         gate.close(name);
@@ -211,11 +211,11 @@ async fn deferred_queries_are_bounded_and_delay_only_each_other_and_the_stop() {
         };
         node.command(1_u64).await.unwrap();
         gate.close("query");
-        let slow = [(); 3].map(|()| query(Some(1), PATIENCE));
+        let slow = [(); 3].map(|()| query(Some(1), TIMEOUT));
         gate.reached(2).await;
         eventually("three views", async || gate.views.load(SeqCst) == 3).await;
         assert_eq!(node.command(1_u64).await, Ok(2));
-        assert_eq!(query(None, PATIENCE).await.unwrap(), Ok(2));
+        assert_eq!(query(None, TIMEOUT).await.unwrap(), Ok(2));
         // This test, the engine and the two running jobs: the third view was dropped.
         assert_eq!(Arc::strong_count(&gate), 4);
         gate.open();
@@ -226,11 +226,11 @@ async fn deferred_queries_are_bounded_and_delay_only_each_other_and_the_stop() {
         answers.sort_unstable();
         assert_eq!(answers, [1, 1, 2]);
 
-        let panicked = query(Some(0), PATIENCE).await.unwrap();
+        let panicked = query(Some(0), TIMEOUT).await.unwrap();
         assert!(matches!(panicked, Err(ReadError::Undecodable { .. })), "{panicked:?}");
 
         gate.close("query");
-        let _running = [(); 2].map(|()| query(Some(1), PATIENCE));
+        let _running = [(); 2].map(|()| query(Some(1), TIMEOUT));
         gate.reached(4).await;
         assert_eq!(
             query(Some(1), Duration::from_millis(50)).await.unwrap(),
@@ -263,7 +263,7 @@ fn apply_can_block_on_the_runtime() {
         runtime.enable_all().build().unwrap().block_on(async {
             let node = Node::builder().state_machine(Blocking).isolated(true);
             let node = node.start().await.unwrap();
-            assert_eq!(node.command_within(7_u64, PATIENCE).await, Ok(7));
+            assert_eq!(node.command_within(7_u64, TIMEOUT).await, Ok(7));
         });
     }
 }

@@ -17,7 +17,7 @@ use skiff::{
 use skiff_test_support::{Wait, free_address};
 use tempfile::TempDir;
 
-use crate::common::{Counter, PATIENCE, eventually, soon, until};
+use crate::common::{Counter, TIMEOUT, eventually, soon, until};
 
 struct Site {
     dir: TempDir,
@@ -45,7 +45,7 @@ impl Site {
     /// Three hosts whose groups each hold their own number.
     async fn three(&self, groups: u64) -> Vec<(Host, Vec<Node<Counter>>)> {
         let hosts = join_all((0..3).map(|at| self.start(self.builder(at), groups))).await;
-        let client = self.client().exactly_once(PATIENCE);
+        let client = self.client().exactly_once(TIMEOUT);
         for group in 1..=groups {
             assert_eq!(
                 client.group(group).command(group.cast_signed()).await,
@@ -57,12 +57,12 @@ impl Site {
     }
 
     fn client(&self) -> Client<Counter> {
-        Client::new("skiff", &self.addresses[..3]).unwrap().with_timeout(PATIENCE)
+        Client::new("skiff", &self.addresses[..3]).unwrap().with_timeout(TIMEOUT)
     }
 }
 
 fn counter(host: &Host, group: u64) -> Builder<Counter> {
-    host.group(group).state_machine(Counter::default()).command_timeout(PATIENCE)
+    host.group(group).state_machine(Counter::default()).command_timeout(TIMEOUT)
 }
 
 /// With short election timeouts, since rejoining takes twenty.
@@ -75,14 +75,14 @@ fn fast_counter(host: &Host, group: u64) -> Builder<Counter> {
 }
 
 async fn alone<M: Snapshots>(builder: Builder<M>) -> Node<M> {
-    let node = builder.bootstrap().command_timeout(PATIENCE).start().await.unwrap();
+    let node = builder.bootstrap().command_timeout(TIMEOUT).start().await.unwrap();
     soon("a leader", node.ready()).await.unwrap();
     node
 }
 
 async fn settled(host: &Host) {
     let is_settled = async || host.status().count(|it| !it.ready || !it.asleep) == 0;
-    Wait::within(3 * PATIENCE).eventually_async("all groups to sleep", is_settled).await;
+    Wait::within(3 * TIMEOUT).eventually_async("all groups to sleep", is_settled).await;
 }
 
 async fn assert_values(nodes: &[Node<Counter>]) {
@@ -107,7 +107,7 @@ async fn leaders_return_to_a_restarted_host_without_requests() {
     eventually("new leaders", async || leading(&hosts[0].0) + leading(&hosts[1].0) == 12).await;
     settled(&hosts[0].0).await;
     hosts[2] = site.start(site.builder(2), 12).await;
-    Wait::within(6 * PATIENCE)
+    Wait::within(6 * TIMEOUT)
         .eventually_async("balanced leaders", async || leading(&hosts[2].0) == preferred)
         .await;
     assert_values(&hosts[2].1).await;
@@ -183,7 +183,7 @@ async fn a_replica_rejoins_although_its_snapshot_names_no_other_member() {
         nodes.push(fast_counter(host, 1).forbid_bootstrap().start().await.unwrap());
         nodes[0].add_voter(host.address()).await.unwrap();
     }
-    site.client().exactly_once(PATIENCE).group(1).command(1_i64).await.unwrap();
+    site.client().exactly_once(TIMEOUT).group(1).command(1_i64).await.unwrap();
     hosts[0].stop().await.unwrap();
     settled(&hosts[1]).await;
     fs::remove_dir_all(site.dir.path().join("a/journal")).unwrap();
@@ -317,7 +317,7 @@ async fn mistakes_get_typed_errors_and_create_nothing() {
     ));
     assert!(matches!(error(host.group(2).id("x")).await, Options(OptionsError::HostOption("id"))));
     assert!(matches!(Host::builder().start().await, Err(Options(OptionsError::HostWithoutListen))));
-    let client = Client::<Counter>::new("skiff", [host.address()]).unwrap().with_timeout(PATIENCE);
+    let client = Client::<Counter>::new("skiff", [host.address()]).unwrap().with_timeout(TIMEOUT);
     for client in [client.group(9), client.group(0), client] {
         assert_eq!(client.command(1).await.unwrap_err().code(), "EGROUP");
     }
@@ -348,7 +348,7 @@ async fn a_host_and_a_standalone_node_refuse_each_other() {
         group.status().await.connection_errors.iter().any(|it| it.no_group)
     })
     .await;
-    let client = Client::<Counter>::new("skiff", [&peers[1]]).unwrap().with_timeout(PATIENCE);
+    let client = Client::<Counter>::new("skiff", [&peers[1]]).unwrap().with_timeout(TIMEOUT);
     assert_eq!(client.group(1).command(1).await.unwrap_err().code(), "EGROUP");
     assert_eq!((group.instance(), standalone.instance()), (None, None));
 }
@@ -474,7 +474,7 @@ async fn roles_and_closed_state_machines_hold_on_a_host() {
     let client = |path| {
         Client::<Counter>::with_tls(ca.tls(path), &site.addresses[..3])
             .unwrap()
-            .with_timeout(PATIENCE)
+            .with_timeout(TIMEOUT)
     };
     assert_eq!(client("write/app").group(1).command_once(5).await, Ok(5));
     assert_eq!(client("read/app").group(1).command(5).await.unwrap_err().code(), "EDENIED");

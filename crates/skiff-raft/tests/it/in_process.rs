@@ -7,7 +7,7 @@ use skiff::{
     transport::{Connection, MemoryNetwork, MemoryTransport, Transport, TransportError},
 };
 
-use crate::common::{Counter, PATIENCE, all_ready, leader, soon, start, three};
+use crate::common::{Counter, TIMEOUT, all_ready, leader, soon, start, three};
 
 #[tokio::test]
 async fn a_node_without_options_works() {
@@ -87,7 +87,7 @@ async fn client_finds_leader_through_its_configured_addresses() {
     let client =
         Client::<Counter>::with_transport(Outside(network.transport()), "skiff", addresses)
             .unwrap();
-    let client = client.with_timeout(PATIENCE / 2);
+    let client = client.with_timeout(TIMEOUT / 2);
     assert_eq!(soon("a response", client.command(1)).await.unwrap(), 1);
     first.stop().await.unwrap();
     assert_eq!(soon("a response", client.command(1)).await.unwrap(), 2);

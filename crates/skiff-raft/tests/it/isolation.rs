@@ -279,5 +279,5 @@ fn a_stuck_state_machine_does_not_hang_the_shutdown_of_the_runtime() {
         });
         done.send(())
     });
-    ended.recv_timeout(crate::common::PATIENCE).unwrap();
+    ended.recv_timeout(crate::common::TIMEOUT).unwrap();
 }

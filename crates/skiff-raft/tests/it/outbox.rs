@@ -22,7 +22,7 @@ use skiff::{
 };
 
 use self::machines::{DurableSum, Engine, Mailer, SLOW, Subject, items_of};
-use crate::common::{Counter, PATIENCE, soon};
+use crate::common::{Counter, TIMEOUT, soon};
 
 /// A command whose items are half a segment of the history.
 const LARGE: i64 = 3 * 180_000 + 1;
@@ -39,7 +39,7 @@ async fn start_with<M: Subject>(
         .checkpoint_when_idle(Duration::from_secs(3600));
     let builder = builder.persistence(DiskPersistence::on(disk.clone()).segment_size(256 << 10));
     let node = configure(builder).start().await.unwrap();
-    let replayed = tokio::time::timeout(PATIENCE, node.replayed()).await;
+    let replayed = tokio::time::timeout(TIMEOUT, node.replayed()).await;
     assert!(matches!(replayed, Ok(Ok(()))), "{replayed:?}: {:?}", node.status().await);
     node
 }

@@ -7,7 +7,7 @@ use skiff::{
     At, Client, Consistency, Event, Node, Queries, Raw, StateMachine, transport::MemoryNetwork,
 };
 
-use crate::common::{PATIENCE, soon, until};
+use crate::common::{TIMEOUT, soon, until};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Blob(String);
@@ -74,7 +74,7 @@ async fn a_client_reads_elsewhere_while_a_node_lags() {
     let network = MemoryNetwork::new();
     let _nodes = with_slow_learner(&network).await;
     let client = Client::<Blob>::with_transport(network.transport(), "skiff", ["b", "a"]).unwrap();
-    let client = client.with_timeout(PATIENCE / 2);
+    let client = client.with_timeout(TIMEOUT / 2);
     client.status("b").await.unwrap();
     assert_eq!(soon("a read", client.query(Consistency::Linearizable, ())).await, Ok(1 << 20));
 }

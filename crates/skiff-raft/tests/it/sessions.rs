@@ -173,7 +173,7 @@ async fn command_once_retries_across_failover_and_applies_once() {
     let nodes = three(&network).await;
     let client: Client<Counter> =
         Client::with_transport(network.transport(), "skiff", ["a", "b", "c"]).unwrap();
-    let client = client.with_timeout(common::PATIENCE);
+    let client = client.with_timeout(common::TIMEOUT);
     let first = soon("a leader", leader(&nodes)).await;
     let others: Vec<&Node<Counter>> = nodes.iter().filter(|n| n.id() != first.id()).collect();
     assert_eq!(soon("the sum", client.command_once(1)).await.unwrap(), 1);

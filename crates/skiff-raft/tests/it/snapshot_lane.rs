@@ -94,14 +94,18 @@ async fn addresses(count: usize, counted: &Arc<Counted>) -> Addresses {
     Addresses { listen, public }
 }
 
-async fn start(folder: &std::path::Path, all: &Addresses, place: usize) -> (Node<Blocks>, Events) {
+async fn start(
+    directory: &std::path::Path,
+    all: &Addresses,
+    place: usize,
+) -> (Node<Blocks>, Events) {
     let name = format!("n{place}");
     let builder = Node::builder()
         .state_machine(Blocks::default())
         .id(&name)
         .listen(&all.listen[place])
         .advertise(&all.public[place])
-        .data_dir(folder.join(&name))
+        .data_dir(directory.join(&name))
         .peers(all.public.iter().cloned())
         .forward_commands(true)
         .snapshot_after(Some(100), None)
@@ -132,11 +136,11 @@ async fn installed(events: &mut Events) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_snapshot_transfers_resume_after_disconnect() {
     let counted = Arc::new(Counted::default());
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let all = addresses(5, &counted).await;
     let mut nodes = Vec::new();
     for place in 0..5 {
-        nodes.push(start(folder.path(), &all, place).await.0);
+        nodes.push(start(directory.path(), &all, place).await.0);
     }
     all_ready(&nodes).await;
     // The leader must not be one of the two nodes that stop.
@@ -153,8 +157,8 @@ async fn concurrent_snapshot_transfers_resume_after_disconnect() {
 
     // By then, each of the two followers has half of the snapshot.
     *counted.cut_at.lock().unwrap() = Some(size);
-    let (d, mut told_d) = start(folder.path(), &all, 3).await;
-    let (e, mut told_e) = start(folder.path(), &all, 4).await;
+    let (d, mut told_d) = start(directory.path(), &all, 3).await;
+    let (e, mut told_e) = start(directory.path(), &all, 4).await;
     let mut goes_on = 1000;
     let mut meanwhile = 0;
     let arrive = async {

@@ -195,9 +195,13 @@ async fn stop_meets_snapshot() {
 
 type Blocks = TextBlocks<{ 128 << 10 }>;
 
-async fn blocks(network: &MemoryNetwork, folder: &TempDir, name: &str) -> (Node<Blocks>, Events) {
+async fn blocks(
+    network: &MemoryNetwork,
+    directory: &TempDir,
+    name: &str,
+) -> (Node<Blocks>, Events) {
     let builder = node_on(network, name, Blocks::default())
-        .data_dir(folder.path().join(name))
+        .data_dir(directory.path().join(name))
         .peers(NAMES)
         .forward_commands(true)
         .snapshot_after(Some(50), None)
@@ -207,10 +211,10 @@ async fn blocks(network: &MemoryNetwork, folder: &TempDir, name: &str) -> (Node<
 
 /// Returns two of three nodes. The third is stopped, and the next entries that it needs are only in
 /// a snapshot.
-async fn one_away(network: &MemoryNetwork, folder: &TempDir) -> (Node<Blocks>, Node<Blocks>) {
-    let (a, _) = blocks(network, folder, "a").await;
-    let (b, _) = blocks(network, folder, "b").await;
-    let (c, _) = blocks(network, folder, "c").await;
+async fn one_away(network: &MemoryNetwork, directory: &TempDir) -> (Node<Blocks>, Node<Blocks>) {
+    let (a, _) = blocks(network, directory, "a").await;
+    let (b, _) = blocks(network, directory, "b").await;
+    let (c, _) = blocks(network, directory, "c").await;
     for node in [&a, &b, &c] {
         soon("ready", node.ready()).await.unwrap();
     }
@@ -228,13 +232,13 @@ async fn one_away(network: &MemoryNetwork, folder: &TempDir) -> (Node<Blocks>, N
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stop_during_snapshot_transfer() {
     let network = MemoryNetwork::new();
-    let folder = tempfile::tempdir().unwrap();
-    let (a, b) = one_away(&network, &folder).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (a, b) = one_away(&network, &directory).await;
     for from in ["a", "b"] {
         let is_later = |body: &Body| matches!(body, Body::Piece(piece) if piece.offset > 0);
         network.lose(from, "c", move |envelope| is_later(&envelope.body));
     }
-    let (c, mut events) = blocks(&network, &folder, "c").await;
+    let (c, mut events) = blocks(&network, &directory, "c").await;
     loop {
         let told = soon("a snapshot", events.next()).await.expect("it goes on");
         assert!(!matches!(told, Event::SnapshotInstalled { .. }));
@@ -282,8 +286,8 @@ async fn stop_during_leadership_transfer_and_membership_change() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chunk_timeout_resumes() {
     let network = MemoryNetwork::new();
-    let folder = tempfile::tempdir().unwrap();
-    let (a, b) = one_away(&network, &folder).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (a, b) = one_away(&network, &directory).await;
     let leads = if a.status().await.state == "leader" { a.clone() } else { b.clone() };
     until(&leads, |status| status.first > 60).await;
 
@@ -309,7 +313,7 @@ async fn chunk_timeout_resumes() {
             false
         });
     }
-    let (c, mut events) = blocks(&network, &folder, "c").await;
+    let (c, mut events) = blocks(&network, &directory, "c").await;
     loop {
         let told = soon("a snapshot", events.next()).await.expect("it goes on");
         if matches!(told, Event::SnapshotInstalled { .. }) {

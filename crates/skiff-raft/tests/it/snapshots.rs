@@ -28,11 +28,11 @@ impl StateMachine for Blocks {
 
 async fn start(
     network: &MemoryNetwork,
-    folder: &std::path::Path,
+    directory: &std::path::Path,
     name: &str,
 ) -> (Node<Blocks>, Events) {
     let builder = node_on(network, name, Blocks::default())
-        .data_dir(folder.join(name))
+        .data_dir(directory.join(name))
         .peers(NAMES)
         .forward_commands(true)
         .snapshot_after(Some(100), None)
@@ -60,10 +60,10 @@ async fn event<T>(events: &mut Events, what: &str, wanted: impl Fn(&Event) -> Op
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_behind_compacted_log_receives_snapshot() {
     let network = MemoryNetwork::new();
-    let folder = tempfile::tempdir().unwrap();
-    let (a, _) = start(&network, folder.path(), "a").await;
-    let (b, _) = start(&network, folder.path(), "b").await;
-    let (c, _) = start(&network, folder.path(), "c").await;
+    let directory = tempfile::tempdir().unwrap();
+    let (a, _) = start(&network, directory.path(), "a").await;
+    let (b, _) = start(&network, directory.path(), "b").await;
+    let (c, _) = start(&network, directory.path(), "c").await;
     for node in [&a, &b, &c] {
         soon("ready", node.ready()).await.unwrap();
     }
@@ -75,7 +75,7 @@ async fn follower_behind_compacted_log_receives_snapshot() {
     let compacted = until(leader, |status| status.first > 200).await;
     assert!(compacted.snapshot + 1 >= compacted.first && compacted.last - compacted.first < 250);
 
-    let (c, mut events) = start(&network, folder.path(), "c").await;
+    let (c, mut events) = start(&network, directory.path(), "c").await;
     let installed = event(&mut events, "a snapshot", |told| match told {
         Event::SnapshotInstalled { position } => Some(position.index),
         _ => None,
@@ -91,7 +91,7 @@ async fn follower_behind_compacted_log_receives_snapshot() {
 
     // The installed snapshot survives a restart, and is not sent again.
     c.stop().await.unwrap();
-    let (c, mut events) = start(&network, folder.path(), "c").await;
+    let (c, mut events) = start(&network, directory.path(), "c").await;
     fill(&a, 420..430).await;
     let read = soon("a read", c.read(Consistency::Linearizable, Blocks::clone)).await.unwrap();
     assert_eq!(read.blocks.len(), 430);

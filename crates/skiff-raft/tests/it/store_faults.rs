@@ -103,7 +103,7 @@ impl LogStore for SlowToClose {
 impl Drop for SlowToClose {
     fn drop(&mut self) {
         let _gone = self.closing.send(());
-        let _gone = self.go_on.lock().unwrap().recv_timeout(common::PATIENCE);
+        let _gone = self.go_on.lock().unwrap().recv_timeout(common::TIMEOUT);
     }
 }
 

@@ -14,7 +14,7 @@ use skiff::{
 use skiff_test_support::{Relay, free_address, pki::Ca};
 
 use crate::{
-    common::{Counter, NAMES, PATIENCE, leader, soon, until},
+    common::{Counter, NAMES, TIMEOUT, leader, soon, until},
     pki::{CaExt, HolderExt},
 };
 
@@ -47,7 +47,7 @@ async fn migration_and_rotation_fail_no_write_and_cause_no_election() {
     let tls =
         holders.each_ref().map(|one| Tls::from_pem(one.pem(&[&old]).mode(Mode::Accept)).unwrap());
     let (nodes, addresses) = cluster(|at, builder| {
-        builder.tls(tls[at].clone()).forward_commands(true).command_timeout(PATIENCE)
+        builder.tls(tls[at].clone()).forward_commands(true).command_timeout(TIMEOUT)
     })
     .await;
     assert_eq!((nodes[1].id(), nodes[1].cluster()), ("b", "orders"));
@@ -55,7 +55,7 @@ async fn migration_and_rotation_fail_no_write_and_cause_no_election() {
 
     // Without sessions, a cut connection would fail a command.
     let client =
-        Client::<Counter>::with_tls(tls[3].clone(), addresses).unwrap().with_timeout(PATIENCE);
+        Client::<Counter>::with_tls(tls[3].clone(), addresses).unwrap().with_timeout(TIMEOUT);
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = tokio::task::JoinSet::new();
     for node in &nodes {
@@ -113,7 +113,7 @@ async fn a_client_gets_its_role_and_the_reason_for_a_refusal() {
         cluster(|at, builder| builder.tls(ca.tls(&format!("peer/{}", NAMES[at])))).await;
     // A retry until the timeout would outlast the test's own.
     let client = |tls| {
-        Client::<Counter>::with_tls(tls, addresses.clone()).unwrap().with_timeout(PATIENCE * 3)
+        Client::<Counter>::with_tls(tls, addresses.clone()).unwrap().with_timeout(TIMEOUT * 3)
     };
     let reader = client(ca.tls("read/x"));
     let writer = client(ca.tls("write/x"));
@@ -132,10 +132,10 @@ async fn a_client_gets_its_role_and_the_reason_for_a_refusal() {
     let stranger = Node::builder().listen("127.0.0.1:0").start().await.unwrap();
     let balancer = Relay::to(&[&stranger.address().unwrap(), &addresses[0]]);
     let balanced = Client::<Counter>::with_tls(ca.tls("read/x"), [&balancer.address]).unwrap();
-    assert_eq!(balanced.with_timeout(PATIENCE).status(&balancer.address).await.unwrap().id, "a");
+    assert_eq!(balanced.with_timeout(TIMEOUT).status(&balancer.address).await.unwrap().id, "a");
 
     let plain =
-        Client::<Counter>::new("orders", addresses.clone()).unwrap().with_timeout(PATIENCE * 3);
+        Client::<Counter>::new("orders", addresses.clone()).unwrap().with_timeout(TIMEOUT * 3);
     for (client, cause) in
         [(plain, "requires TLS"), (client(Ca::new("foreign").tls("admin/x")), "unknown CA")]
     {
@@ -175,7 +175,7 @@ async fn a_client_finds_the_leader_behind_a_load_balancer() {
     let transport = Only(skiff::tcp::TcpTransport::new().unwrap(), balancer.address.clone());
     let client = Client::<Counter>::with_transport(transport, "skiff", [&balancer.address])
         .unwrap()
-        .with_timeout(PATIENCE);
+        .with_timeout(TIMEOUT);
     for (name, count) in ["c", "b", "a"].into_iter().zip(1..) {
         leader(&nodes).await.transfer_leadership(Some(name)).await.unwrap();
         assert_eq!(client.command(1).await.unwrap(), count);

@@ -8,7 +8,7 @@ use skiff::{
     storage::MemoryPersistence, transport::MemoryNetwork,
 };
 
-use crate::common::{NAMES, PATIENCE, eventually, node_on, soon, until};
+use crate::common::{NAMES, TIMEOUT, eventually, node_on, soon, until};
 
 /// Commands are an amount and a bonus. Version 0 ignores the bonus.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ impl Cluster {
     async fn start<const VERSION: u32>(&self, node: usize) -> Node<Account<VERSION>> {
         let builder = node_on(&self.network, NAMES[node], Account(0)).peers(NAMES);
         let builder = builder.persistence(Arc::clone(&self.stores[node]));
-        builder.forward_commands(true).command_timeout(PATIENCE).start().await.unwrap()
+        builder.forward_commands(true).command_timeout(TIMEOUT).start().await.unwrap()
     }
 }
 
@@ -52,7 +52,7 @@ async fn a_command_is_refused_while_a_member_is_older() {
     soon("members", async { tokio::try_join!(old.ready(), b.ready(), c.ready()) }).await.unwrap();
     let client =
         Client::<Account<1>>::with_transport(cluster.network.transport(), "skiff", NAMES).unwrap();
-    let client = client.with_timeout(PATIENCE);
+    let client = client.with_timeout(TIMEOUT);
     for leader in ["a", "b"] {
         eventually("a transfer", async || client.transfer_leadership(Some(leader)).await).await;
         let results = [

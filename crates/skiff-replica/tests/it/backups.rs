@@ -7,7 +7,7 @@ use skiff_replica::{
 };
 
 use crate::world::{
-    Answer, CallId, MS, PATIENCE, SECOND, Spec, World, followers, stranger::Stranger,
+    Answer, CallId, MS, SECOND, Spec, TIMEOUT, World, followers, stranger::Stranger,
 };
 
 fn told(world: &mut World, call: &CallId) -> Bytes {
@@ -25,7 +25,7 @@ fn refused(world: &mut World, call: &CallId) -> SnapshotError {
 }
 
 fn take(world: &mut World, name: &str) -> TakenSnapshot {
-    let call = world.call(name, Call::Snapshot, PATIENCE);
+    let call = world.call(name, Call::Snapshot, TIMEOUT);
     TakenSnapshot::decode(&told(world, &call)).expect("it says what was taken")
 }
 
@@ -35,7 +35,7 @@ fn command(world: &mut World, name: &str, by: i64) {
 }
 
 fn begin(world: &mut World, name: &str) -> Offer {
-    let call = world.call(name, piece(None, 0, 0), PATIENCE);
+    let call = world.call(name, piece(None, 0, 0), TIMEOUT);
     let envelope = wire::decode(told(world, &call)).expect("an envelope");
     let Body::Offer(offer) = envelope.body else { panic!("{envelope:?}") };
     *offer
@@ -80,17 +80,16 @@ fn concurrent_snapshot_requests_are_coalesced_and_cover_applied_entries() {
     world.spec("a").disk = 50 * MS;
     let leader = world.elect();
     command(&mut world, &leader, 1);
-    let calls: Vec<CallId> =
-        (0..3).map(|_| world.call(&leader, Call::Snapshot, PATIENCE)).collect();
+    let calls: Vec<CallId> = (0..3).map(|_| world.call(&leader, Call::Snapshot, TIMEOUT)).collect();
     let same: Vec<Bytes> = calls.iter().map(|call| told(&mut world, call)).collect();
     assert!(same.iter().all(|one| *one == same[0]), "they are told of one");
     assert_eq!(snapshots_begun(&world, &leader), 1);
 
     // An entry is applied during the first snapshot, so the second request gets a later snapshot.
-    let first = world.call(&leader, Call::Snapshot, PATIENCE);
+    let first = world.call(&leader, Call::Snapshot, TIMEOUT);
     command(&mut world, &leader, 2);
     let applied = applied(&world, &leader);
-    let second = world.call(&leader, Call::Snapshot, PATIENCE);
+    let second = world.call(&leader, Call::Snapshot, TIMEOUT);
     told(&mut world, &first);
     let second = TakenSnapshot::decode(&told(&mut world, &second)).expect("it says what was taken");
     assert!(second.index >= applied, "{second:?}");
@@ -102,7 +101,7 @@ fn non_member_rejects_snapshot_and_backup_requests() {
     world.add("a", Spec::peers(&["a", "b"]));
     world.run(10 * MS);
     for call in [Call::Snapshot, piece(None, 0, 0)] {
-        let call = world.call("a", call, PATIENCE);
+        let call = world.call("a", call, TIMEOUT);
         let error = refused(&mut world, &call);
         let SnapshotError::Refused { why: NoSnapshot::NotMember, .. } = error else {
             panic!("{error}");
@@ -126,12 +125,12 @@ fn backup_contains_every_acknowledged_command() {
     let mut content = Vec::new();
     while (content.len() as u64) < offer.size {
         let ask = piece(Some(offer.position), content.len() as u64, 100);
-        let call = world.call(&follower, ask, PATIENCE);
+        let call = world.call(&follower, ask, TIMEOUT);
         let bytes = told(&mut world, &call);
         assert!(!bytes.is_empty() && bytes.len() <= 100);
         content.extend_from_slice(&bytes);
     }
-    let call = world.call(&follower, piece(Some(offer.position), offer.size, 100), PATIENCE);
+    let call = world.call(&follower, piece(Some(offer.position), offer.size, 100), TIMEOUT);
     assert!(told(&mut world, &call).is_empty(), "it ends where it ends");
     // Sessions first, then fifty numbers of eight bytes.
     assert!(content.len() > 400);
@@ -154,7 +153,7 @@ fn backup_respects_the_snapshot_rate_limit() {
     let begun = world.now;
     while length < offer.size {
         let ask = piece(Some(offer.position), length, u32::MAX);
-        let call = world.call(&leader, ask, PATIENCE);
+        let call = world.call(&leader, ask, TIMEOUT);
         length += told(&mut world, &call).len() as u64;
         let longest = RATE * world.now.since(begun) / SECOND + RATE / 4 + 1;
         assert!(length <= longest, "{length} bytes in {} ms", world.now.since(begun) / MS);
@@ -235,7 +234,7 @@ fn partitioned_node_refuses_backups_but_takes_snapshots() {
     for other in followers(&world, &leader) {
         world.cut(&leader, &other);
     }
-    let call = world.call(&leader, piece(None, 0, 0), PATIENCE);
+    let call = world.call(&leader, piece(None, 0, 0), TIMEOUT);
     assert!(matches!(world.wait(&call), Answer::Refused(_)), "it may have missed something");
     take(&mut world, &leader);
 }
@@ -247,7 +246,7 @@ fn snapshot_file_is_retained_while_a_backup_reads_it() {
     command(&mut world, &leader, 1);
     let offer = begin(&mut world, &leader);
     let ask = |world: &mut World| {
-        let call = world.call(&leader, piece(Some(offer.position), 0, 10), PATIENCE);
+        let call = world.call(&leader, piece(Some(offer.position), 0, 10), TIMEOUT);
         world.wait(&call)
     };
     // Two snapshots are retained, so one newer snapshot may be taken, but the next must wait.
@@ -279,7 +278,7 @@ fn backup_of_a_superseded_snapshot_fails_with_snapshot_gone() {
     command(&mut world, &leader, 1);
     let offer = begin(&mut world, &leader);
     let refusal_of = |world: &mut World| {
-        let call = world.call(&leader, piece(Some(offer.position), 0, 10), PATIENCE);
+        let call = world.call(&leader, piece(Some(offer.position), 0, 10), TIMEOUT);
         for transfer in 0..10 {
             let result = Err("there is no such file".to_owned());
             world.input(&leader, Input::PieceRead { transfer, offset: 0, result });
@@ -296,11 +295,11 @@ fn backup_of_a_superseded_snapshot_fails_with_snapshot_gone() {
 fn chunk_requests_for_unknown_snapshots_are_rejected() {
     let mut world = World::of_three();
     let leader = world.elect();
-    let call = world.call(&leader, piece(Some(Position::new(1, 1)), 0, u32::MAX), PATIENCE);
+    let call = world.call(&leader, piece(Some(Position::new(1, 1)), 0, u32::MAX), TIMEOUT);
     world.wait(&call);
     for position in [Position::default(), Position::new(9, 900), Position::new(u64::MAX, u64::MAX)]
     {
-        let call = world.call(&leader, piece(Some(position), u64::MAX, 0), PATIENCE);
+        let call = world.call(&leader, piece(Some(position), u64::MAX, 0), TIMEOUT);
         assert_eq!(refused(&mut world, &call).code(), "ESNAPSHOTGONE");
     }
     assert!(world.is_running(&leader));
@@ -338,7 +337,7 @@ fn backup_tasks_stream_only_if_the_snapshot_cannot_be_stored() {
         command(&mut world, "a", 1);
         world.notify("a", skiff_replica::Notice::Detached(detached));
         let offer = begin(&mut world, "a");
-        let read = world.call("a", piece(Some(offer.position), 0, 100), PATIENCE);
+        let read = world.call("a", piece(Some(offer.position), 0, 100), TIMEOUT);
         assert!(!told(&mut world, &read).is_empty());
         assert_eq!(world.node_mut("a").running.as_ref().unwrap().stream_jobs, stream_jobs);
     }

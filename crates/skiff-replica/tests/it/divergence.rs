@@ -5,12 +5,10 @@ use skiff_replica::{
 };
 use skiff_transport::Body;
 
-use crate::world::{
-    Answer, CallId, MS, PATIENCE, SECOND, Spec, World, followers, three_forwarding,
-};
+use crate::world::{Answer, CallId, MS, SECOND, Spec, TIMEOUT, World, followers, three_forwarding};
 
 fn compare(world: &mut World, name: &str) -> CallId {
-    world.call(name, Call::Compare, PATIENCE)
+    world.call(name, Call::Compare, TIMEOUT)
 }
 
 fn found(world: &mut World, call: &CallId) -> Comparison {
@@ -180,7 +178,7 @@ fn lagging_node_detects_divergence_after_catching_up_under_a_new_leader() {
     let all = found(&mut world, &call);
     assert_eq!((all.equal.len(), &all.silent), (2, &vec![sick.clone()]));
     assert!(world.is_running(&sick));
-    let call = world.call(&leader, Call::Transfer(None), PATIENCE);
+    let call = world.call(&leader, Call::Transfer(None), TIMEOUT);
     assert!(matches!(world.wait(&call), Answer::Told(_)));
     for other in ["a", "b", "c"].iter().filter(|name| **name != sick) {
         world.heal(&sick, other);

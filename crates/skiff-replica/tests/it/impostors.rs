@@ -4,7 +4,7 @@ use skiff_core::{Append, Entry, LogTime, Membership, Message, Node, NodeId, Payl
 use skiff_replica::{Call, Comparison, Encoded, Event, Index, Position, Refusal, Standing, Term};
 use skiff_transport::{self as wire, Body, Digest};
 
-use crate::world::{Answer, MS, PATIENCE, SECOND, Spec, World, followers, stranger::Stranger};
+use crate::world::{Answer, MS, SECOND, Spec, TIMEOUT, World, followers, stranger::Stranger};
 
 /// A node named `z` that claims the ID of `member`, with a higher boot counter than any seen.
 fn impostor(world: &World, member: &str) -> Stranger {
@@ -115,7 +115,7 @@ fn client_handshake_cannot_impersonate_a_member() {
     let mut world = World::of_three();
     let leader = world.elect();
     world.run(2 * SECOND);
-    let call = world.call(&leader, Call::Compare, PATIENCE);
+    let call = world.call(&leader, Call::Compare, TIMEOUT);
     let Answer::Told(found) = world.wait(&call) else { panic!("no comparison") };
     let next = Comparison::decode(&found).unwrap().index.next();
     for member in followers(&world, &leader) {
@@ -125,7 +125,7 @@ fn client_handshake_cannot_impersonate_a_member() {
         let link = client.meets(&mut world, &leader);
         assert!(!world.was_closed(&leader, link));
     }
-    let call = world.call(&leader, Call::Compare, PATIENCE);
+    let call = world.call(&leader, Call::Compare, TIMEOUT);
     let Answer::Told(found) = world.wait(&call) else { panic!("no comparison") };
     let found = Comparison::decode(&found).unwrap();
     assert!(found.index == next && found.is_equal(), "{found:?}");

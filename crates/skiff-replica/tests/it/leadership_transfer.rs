@@ -9,11 +9,11 @@ use skiff_replica::{
 };
 
 use crate::world::{
-    Answer, CallId, MS, PATIENCE, SECOND, World, bytes, followers, refused, three_forwarding,
+    Answer, CallId, MS, SECOND, TIMEOUT, World, bytes, followers, refused, three_forwarding,
 };
 
 fn transfer(world: &mut World, name: &str, to: Option<&str>) -> CallId {
-    world.call(name, Call::Transfer(to.map(str::to_owned)), PATIENCE)
+    world.call(name, Call::Transfer(to.map(str::to_owned)), TIMEOUT)
 }
 
 fn not_transferred(world: &mut World, call: &CallId) -> TransferError {
@@ -28,7 +28,7 @@ fn assert_done(world: &mut World, call: &CallId) {
 }
 
 fn fate(world: &mut World, name: &str, position: EntryPosition) -> CommitStatus {
-    let call = world.call(name, Call::Fate(position), PATIENCE);
+    let call = world.call(name, Call::Fate(position), TIMEOUT);
     match world.wait(&call) {
         Answer::Told(word) => String::from_utf8_lossy(&word).parse().expect("a fate"),
         other => panic!("{other:?}"),

@@ -7,7 +7,7 @@ use skiff_replica::{
     State,
 };
 
-use crate::world::{self, Answer, MS, PATIENCE, SECOND, Spec, World, followers};
+use crate::world::{self, Answer, MS, SECOND, Spec, TIMEOUT, World, followers};
 
 /// Longer than a membership change takes if it waits for no node.
 const LONG: u64 = 30 * SECOND;
@@ -234,7 +234,7 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
     for name in followers(&world, &leader) {
         world.crash(&name);
     }
-    let call = world.call(&leader, remove(&other), PATIENCE);
+    let call = world.call(&leader, remove(&other), TIMEOUT);
     let refused = world.wait(&call);
     assert!(matches!(refused, Answer::Refused(_)), "{refused:?}");
 

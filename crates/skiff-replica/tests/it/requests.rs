@@ -5,7 +5,7 @@ use skiff_replica::{
 };
 
 use crate::world::{
-    Answer, MS, PATIENCE, SECOND, Spec, World, bytes, followers, refused, three_forwarding,
+    Answer, MS, SECOND, Spec, TIMEOUT, World, bytes, followers, refused, three_forwarding,
 };
 
 #[test]
@@ -152,7 +152,7 @@ fn each_call_answered_once() {
             world.start(&leader);
         }
     }
-    world.run(2 * PATIENCE);
+    world.run(2 * TIMEOUT);
     let leader = world.elect();
     world.until("all are at the same place", |world| {
         world.names().iter().all(|name| world.value(name) == world.value(&leader))
@@ -250,7 +250,7 @@ fn limit_errors_report_their_values() {
     let leader = world.elect();
     let follower = followers(&world, &leader).remove(0);
     for name in [&leader, &follower] {
-        let call = world.call(name, Call::Command(bytes("12345")), PATIENCE);
+        let call = world.call(name, Call::Command(bytes("12345")), TIMEOUT);
         let error = refused(&mut world, &call);
         assert_eq!(error, CommandError::TooLarge { size: 5, limit: 4 });
     }

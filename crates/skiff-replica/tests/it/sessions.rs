@@ -9,7 +9,7 @@ use skiff_replica::{
 
 use crate::{
     fixtures::{Sum, entry, mark},
-    world::{self, Answer, CallId, PATIENCE, SECOND, Spec, World, followers},
+    world::{self, Answer, CallId, SECOND, Spec, TIMEOUT, World, followers},
 };
 
 const LIMITS: Limits = Limits { sessions: 10, bytes: 1000 };
@@ -209,13 +209,13 @@ fn session_of(answer: Answer) -> u64 {
 }
 
 fn begins(world: &mut World, name: &str, timeout_ms: u64) -> u64 {
-    let call = world.call(name, Call::Session(SessionAsk::Begin { timeout_ms }), PATIENCE);
+    let call = world.call(name, Call::Session(SessionAsk::Begin { timeout_ms }), TIMEOUT);
     session_of(world.wait(&call))
 }
 
 fn gives(world: &mut World, name: &str, session: u64, number: u64, by: i64) -> Answer {
     let ask = SessionAsk::Command { session, number, command: bytes(by) };
-    let call = world.call(name, Call::Session(ask), PATIENCE);
+    let call = world.call(name, Call::Session(ask), TIMEOUT);
     world.wait(&call)
 }
 
@@ -241,7 +241,7 @@ fn retry_across_failover_once() {
     let session = begins(&mut world, &leader, 60_000);
     world.spec(&leader).machine = SECOND;
     let ask = SessionAsk::Command { session, number: 1, command: bytes(5) };
-    let call = world.call(&leader, Call::Session(ask), PATIENCE);
+    let call = world.call(&leader, Call::Session(ask), TIMEOUT);
     let others = followers(&world, &leader);
     world.until("others have it", |world| others.iter().all(|name| world.value(name) == 5));
     assert_eq!(world.answer(&call), None);
@@ -338,7 +338,7 @@ fn after_a_pause(world: &mut World, ask: Call) -> (String, CallId) {
     world.run(100 * SECOND);
     let last = |world: &World, name: &str| world.status(name).core.map(|core| core.last.index);
     let before = last(world, &leader);
-    let call = world.call(&leader, ask, PATIENCE);
+    let call = world.call(&leader, ask, TIMEOUT);
     let others = followers(world, &leader);
     let has_it = |world: &World| others.iter().any(|name| last(world, name) > before);
     world.until("somebody has it", has_it);
@@ -362,7 +362,7 @@ fn new_leaders_clock_resumes_from_its_last_log_entry() {
 }
 
 fn time(world: &mut World, leader: &str) -> u64 {
-    let call = world.call(leader, Call::Time, PATIENCE);
+    let call = world.call(leader, Call::Time, TIMEOUT);
     session_of(world.wait(&call))
 }
 
@@ -379,17 +379,17 @@ fn single_command_session_executes_once_across_leaders() {
     let until = time(&mut world, &leader) + 110 * SECOND;
     let (next, _) = after_a_pause(&mut world, single(7, until, 5));
     let mut again = |by: i64| {
-        let call = world.call(&next, single(7, until, by), PATIENCE);
+        let call = world.call(&next, single(7, until, by), TIMEOUT);
         world.wait(&call)
     };
     assert_eq!([again(5), again(5)], [Answer::Told(bytes(5)), Answer::Told(bytes(5))]);
     // A different key identifies a different command.
-    let call = world.call(&next, single(8, until, 1), PATIENCE);
+    let call = world.call(&next, single(8, until, 1), TIMEOUT);
     assert_eq!(world.wait(&call), Answer::Told(bytes(6)));
     world.run(20 * SECOND);
     assert!(time(&mut world, &next) > until);
     for key in [7, 9] {
-        let call = world.call(&next, single(key, until, 5), PATIENCE);
+        let call = world.call(&next, single(key, until, 5), TIMEOUT);
         assert_eq!(world.wait(&call), Answer::Refused(Refused::SessionExpired), "{key}");
     }
     assert_eq!(world.value(&next), 6);
@@ -406,11 +406,11 @@ fn log_time_from_a_crashed_leader_is_valid_at_the_next_leader() {
     world.crash(&leader);
     let next = world.elect();
     for _ in 0..2 {
-        let call = world.call(&next, single(7, until, 5), PATIENCE);
+        let call = world.call(&next, single(7, until, 5), TIMEOUT);
         assert_eq!(world.wait(&call), Answer::Told(bytes(5)));
     }
     world.run(5 * SECOND);
-    let call = world.call(&next, single(8, until, 5), PATIENCE);
+    let call = world.call(&next, single(8, until, 5), TIMEOUT);
     assert_eq!(world.wait(&call), Answer::Refused(Refused::SessionExpired));
 }
 
@@ -421,7 +421,7 @@ fn session_is_preserved_when_a_follower_forwards_it() {
     let session = begins(&mut world, &leader, 60_000);
     for (number, name) in (1..).zip(world.names()) {
         let ask = SessionAsk::Command { session, number, command: bytes(1) };
-        let call = world.call(&name, Call::Session(ask), PATIENCE);
+        let call = world.call(&name, Call::Session(ask), TIMEOUT);
         let sum = i64::try_from(number).expect("small");
         let answer = world.wait(&call);
         // `World` decodes a response that comes from another node.

@@ -2,7 +2,7 @@
 
 use skiff_replica::{Call, Event, Input, MemberChange, storage::DiskSpace};
 
-use crate::world::{MS, PATIENCE, SECOND, Spec, World};
+use crate::world::{MS, SECOND, Spec, TIMEOUT, World};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// Both orders, so that no tie-break can pass a test.
@@ -12,10 +12,8 @@ const STALL_TIMEOUT: u64 = SECOND;
 /// The events that make `a` seek a successor.
 const CAUSES: [fn(&mut World); 6] = [
     |world| world.input("a", Input::Leave),
-    |world| drop(world.call("a", Call::Transfer(None), PATIENCE)),
-    |world| {
-        drop(world.call("a", Call::Change(MemberChange::Remove { name: "a".into() }), PATIENCE))
-    },
+    |world| drop(world.call("a", Call::Transfer(None), TIMEOUT)),
+    |world| drop(world.call("a", Call::Change(MemberChange::Remove { name: "a".into() }), TIMEOUT)),
     |world| {
         let room =
             DiskSpace { path: "/data".into(), free: 0, own: 0, total: 1 << 40, log: 0, step: 1 };
@@ -43,7 +41,7 @@ fn cluster(configure: impl Fn(&str, &mut Spec)) -> World {
     world.elect();
     world.run(3 * SECOND);
     let leader = world.elect();
-    world.call(&leader, Call::Transfer(Some("a".into())), PATIENCE);
+    world.call(&leader, Call::Transfer(Some("a".into())), TIMEOUT);
     world.run(SECOND);
     assert_eq!(world.elect(), "a");
     world
@@ -110,7 +108,7 @@ fn a_voter_of_any_release_precedes_a_last_resort() {
 fn a_leader_with_a_backlog_transfers_leadership_although_it_makes_progress() {
     let mut world = cluster(|_, _| {});
     burst(&mut world, &[("b", 100)]);
-    world.call("a", Call::Transfer(Some("b".into())), PATIENCE);
+    world.call("a", Call::Transfer(Some("b".into())), TIMEOUT);
     world.elect_among(|name| name == "b");
     world.run(STALL_TIMEOUT + 100 * MS);
     assert_ne!(world.leader().unwrap(), "b");

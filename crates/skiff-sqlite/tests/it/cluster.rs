@@ -4,7 +4,7 @@ use std::{any::Any, path::Path, time::Duration};
 
 use skiff::{Builder, Client, Consistency, Node};
 use skiff_sqlite::{Sqlite, View};
-use skiff_test_support::{PATIENCE, eventually_async, free_address};
+use skiff_test_support::{TIMEOUT, eventually_async, free_address};
 use tempfile::{TempDir, tempdir};
 
 use crate::harness::{Command, FILE, Response, Rows, Sql};
@@ -14,7 +14,7 @@ pub(crate) type SqlNode<const VERSION: u32 = 0> = Node<Sqlite<Sql<VERSION>>>;
 pub(crate) fn builder<const VERSION: u32>(dir: &Path) -> Builder<Sqlite<Sql<VERSION>>> {
     let file = dir.join(FILE);
     let builder = Node::builder().state_machine_with(|| Sqlite::open(file)).answer_queries();
-    builder.data_dir(dir).command_timeout(PATIENCE).snapshots_on_demand(true)
+    builder.data_dir(dir).command_timeout(TIMEOUT).snapshots_on_demand(true)
 }
 
 pub(crate) async fn run<const VERSION: u32>(node: &SqlNode<VERSION>, sql: &str) -> Rows {
@@ -38,7 +38,7 @@ impl Cluster {
     /// Three nodes of version 0, which compact their logs early.
     pub(crate) async fn start() -> Self {
         let addresses: Vec<String> = (0..3).map(|_| free_address()).collect();
-        let client = Client::new("skiff", addresses.clone()).unwrap().with_timeout(PATIENCE);
+        let client = Client::new("skiff", addresses.clone()).unwrap().with_timeout(TIMEOUT);
         let mut cluster = Self {
             nodes: (0..3).map(|_| None).collect(),
             dirs: (0..3).map(|_| tempdir().unwrap()).collect(),
@@ -71,7 +71,7 @@ impl Cluster {
     pub(crate) async fn restart<const OLD: u32, const NEW: u32>(&mut self, node: usize) {
         self.stop::<OLD>(node).await;
         self.start_node::<NEW>(node).await;
-        self.node::<NEW>(node).ready_within(PATIENCE).await.unwrap();
+        self.node::<NEW>(node).ready_within(TIMEOUT).await.unwrap();
     }
 
     pub(crate) async fn command(&self, command: impl Into<Command>) -> Response {

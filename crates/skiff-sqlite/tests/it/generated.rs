@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use skiff::Snapshots;
 use skiff_sqlite::{Rejection, schema_version};
-use skiff_test_support::{rng, say};
+use skiff_test_support::{print_line, rng};
 
 use self::sql::Generator;
 use crate::{
@@ -130,7 +130,7 @@ fn agree_on(statements: usize) {
             *kinds.entry(kind(response)).or_default() += 1;
         }
     }
-    say(&format!("{} statements; commands: {kinds:?}", generator.statements));
+    print_line(&format!("{} statements; commands: {kinds:?}", generator.statements));
     // A generator whose commands all fail would prove little.
     assert!(kinds.len() >= 5 && kinds["accepted"] * 3 > kinds.values().sum(), "{kinds:?}");
     assert!(generator.has_called_every_function());

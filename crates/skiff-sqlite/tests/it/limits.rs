@@ -7,7 +7,7 @@ use skiff_sqlite::{
     Application, Rejection, Sqlite, Transaction,
     rusqlite::{Connection, Result},
 };
-use skiff_test_support::{PATIENCE, free_address};
+use skiff_test_support::{TIMEOUT, free_address};
 use tempfile::tempdir;
 use tokio::{sync::Notify, task::JoinSet};
 
@@ -138,7 +138,7 @@ async fn a_query_ends_at_its_deadline() {
     assert!(queries.join_all().await.iter().all(|answer| answer.is_err()));
     // All threads for queries would still be busy.
     let answer =
-        client.with_timeout(PATIENCE).query(Consistency::Local, "SELECT 1".to_owned()).await;
+        client.with_timeout(TIMEOUT).query(Consistency::Local, "SELECT 1".to_owned()).await;
     assert_eq!(answer.unwrap(), ["1"]);
     node.stop().await.unwrap();
 }
@@ -176,7 +176,7 @@ async fn a_query_and_a_digest_delay_no_command_and_end_when_the_node_stops() {
     let file = dir.path().join(FILE);
     let node =
         Node::builder().state_machine_with(|| Sqlite::<Endless>::open(file)).answer_queries();
-    let node = node.data_dir(dir.path()).listen(&address).command_timeout(PATIENCE);
+    let node = node.data_dir(dir.path()).listen(&address).command_timeout(TIMEOUT);
     let node = node.bootstrap().start().await.unwrap();
     node.ready().await.unwrap();
     let client = Client::<Sqlite<Endless>>::new("skiff", [address]).unwrap();

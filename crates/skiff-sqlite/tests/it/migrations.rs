@@ -9,7 +9,7 @@ use skiff_sqlite::{
     rusqlite::{Connection, Result},
     schema_version,
 };
-use skiff_test_support::{eventually_async, example, finish, free_address, said, such_that};
+use skiff_test_support::{eventually_async, example, finish, free_address, output_text, such_that};
 use tempfile::tempdir;
 
 use crate::{
@@ -225,7 +225,7 @@ fn the_example_migrates_its_cluster() {
     let mut program = process::Command::new(example("sqlite_migration"));
     program.args(addresses);
     let output = finish(program);
-    let text = said(&output);
+    let text = output_text(&output);
     assert!(output.status.success(), "{text}");
     assert_eq!(text.matches("schema 1: Ada / Lovelace, Alan / Turing").count(), 3, "{text}");
 }

@@ -9,7 +9,9 @@ use std::{collections::BTreeMap, process, time::Duration};
 use rustix::process::Signal;
 use skiff::{Client, Consistency};
 use skiff_sqlite::{Sqlite, rusqlite::Connection};
-use skiff_test_support::{Cluster, eventually, eventually_async, finish, rng, said, such_that};
+use skiff_test_support::{
+    Cluster, eventually, eventually_async, finish, output_text, rng, such_that,
+};
 use tokio::{sync::watch, task::JoinSet};
 
 use self::example::{Command, Queue};
@@ -19,7 +21,7 @@ type Jobs = BTreeMap<u64, String>;
 
 fn program(cluster: &Cluster, args: &[&str]) -> process::Command {
     let mut command = process::Command::new(skiff_test_support::example("sqlite_queue"));
-    command.arg(cluster.nodes()).args(args).current_dir(&cluster.folder);
+    command.arg(cluster.nodes()).args(args).current_dir(&cluster.directory);
     command
 }
 
@@ -30,7 +32,7 @@ fn start(cluster: &mut Cluster, node: usize) {
 
 /// Waits for the effect `last`, and returns all effects.
 fn effects(cluster: &mut Cluster, last: &str) -> Vec<String> {
-    let sink = Connection::open(cluster.folder.path().join("effects.db")).unwrap();
+    let sink = Connection::open(cluster.directory.path().join("effects.db")).unwrap();
     eventually(last, || {
         let read = sink
             .prepare("SELECT effect FROM effects WHERE effect NOT NULL ORDER BY rowid")
@@ -38,7 +40,7 @@ fn effects(cluster: &mut Cluster, last: &str) -> Vec<String> {
                 rows.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>, _>>()
             });
         let complete = read.ok().filter(|all| all.last().is_some_and(|effect| effect == last));
-        complete.ok_or_else(|| [0, 1, 2].map(|node| cluster.server(node).all_said()))
+        complete.ok_or_else(|| [0, 1, 2].map(|node| cluster.server(node).lines_so_far()))
     })
 }
 
@@ -65,7 +67,7 @@ async fn run(rounds: usize) {
     client.command(Command::Push("first".into())).await.unwrap().unwrap();
     client.command(Command::Take(Duration::from_millis(50))).await.unwrap().unwrap();
     effects(&mut cluster, "expired first");
-    let output = said(&finish(program(&cluster, &["work"])));
+    let output = output_text(&finish(program(&cluster, &["work"])));
     assert!(output.contains("\"first\"; 0 unfinished"), "{output}");
 
     let (jobs, mut progress) = watch::channel(Jobs::new());

@@ -2,7 +2,7 @@
 
 use skiff::{Host, disk::journal::Inspection, recover::Recovery};
 use skiff_sqlite::Sqlite;
-use skiff_test_support::{PATIENCE, free_address};
+use skiff_test_support::{TIMEOUT, free_address};
 use tempfile::tempdir;
 
 use crate::{
@@ -34,7 +34,7 @@ async fn an_entry_is_skipped_although_only_the_database_has_the_state() {
         assert!(error.to_string().contains(&format!("index {last}")), "{error}");
         Recovery::new(dir.path()).skip(last).plan().unwrap().execute().unwrap();
         node = start().await;
-        node.ready_within(PATIENCE).await.unwrap();
+        node.ready_within(TIMEOUT).await.unwrap();
         assert_ne!(node.instance(), instance);
         assert_eq!(query(&*view(&node).await, "SELECT * FROM t"), rows);
     }
@@ -59,7 +59,7 @@ async fn an_entry_is_skipped_in_a_group_of_a_host() {
         let file = host.group_dir(7).unwrap().join(FILE);
         let group = host.group(7).state_machine_with(|| Sqlite::<Sql>::open(file));
         let group = group.snapshots_on_demand(true).snapshot_after(Some(3), None).log_keep(0, 0);
-        group.command_timeout(PATIENCE).bootstrap().start().await.unwrap()
+        group.command_timeout(TIMEOUT).bootstrap().start().await.unwrap()
     };
     let host = start_host().await;
     let node = start_group(&host).await;

@@ -186,15 +186,15 @@ fn tests_below(crates: &Path) -> BTreeMap<String, BTreeSet<String>> {
     for part in fs::read_dir(crates).unwrap() {
         let part = part.unwrap();
         let names = found.entry(part.file_name().into_string().unwrap()).or_default();
-        let mut folders = vec![part.path().join("src"), part.path().join("tests")];
-        while let Some(folder) = folders.pop() {
-            let Ok(entries) = fs::read_dir(&folder) else { continue };
+        let mut directories = vec![part.path().join("src"), part.path().join("tests")];
+        while let Some(directory) = directories.pop() {
+            let Ok(entries) = fs::read_dir(&directory) else { continue };
             for path in entries.map(|entry| entry.unwrap().path()) {
                 if path.is_dir() {
-                    folders.push(path);
+                    directories.push(path);
                 } else if path.extension().is_some_and(|extension| extension == "rs") {
                     names.extend(tests_in(&fs::read_to_string(&path).unwrap()));
-                } else if folder.ends_with(SCRIPTS) {
+                } else if directory.ends_with(SCRIPTS) {
                     names.insert(path.file_name().unwrap().to_str().unwrap().to_owned());
                 }
             }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{Setup, assert_contains, succeeded};
 use crate::{
     archive::BACKUP_METRIC,
-    common::{Cluster, Server, eventually, free_address, path, said, such_that},
+    common::{Cluster, Server, eventually, free_address, output_text, path, such_that},
 };
 
 fn read(file: &str) -> String {
@@ -55,7 +55,7 @@ fn the_example_configuration_is_valid_with_and_without_its_commented_keys() {
 #[test]
 #[ignore = "needs prometheus and promtool"]
 fn every_query_of_the_dashboard_returns_data() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     let targets = [(); 3].map(|()| free_address());
     let dir = tempfile::tempdir().unwrap();
     let web = free_address();
@@ -81,7 +81,7 @@ fn every_query_of_the_dashboard_returns_data() {
             cluster.run(&["put", "k", "v"]);
             let mut promtool = Command::new("promtool");
             promtool.args(["query", "instant", &format!("http://{web}"), &query]);
-            let result = said(&promtool.output().unwrap());
+            let result = output_text(&promtool.output().unwrap());
             such_that(result, |result| {
                 result.lines().any(|row| row.contains("=>") && !row.contains("NaN"))
             })

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{Setup, assert_contains, assert_refused, succeeded};
-use crate::common::{Server, command, finish, free_address, said};
+use crate::common::{Server, command, finish, free_address, output_text};
 
 /// A node that logs one warning at its start, about a misspelt variable.
 fn check_with_level(level: &str) -> std::process::Output {
@@ -30,10 +30,10 @@ fn no_spelling_of_a_level_turns_warnings_off() {
 fn status_lines_in_a_pipe_have_timestamps_only_on_request() {
     let mut plain = Server::start(&["--dev", "--listen", &free_address(), "--log", "info"]);
     let mut text = Server::start(&["--dev", "--listen", &free_address(), "--log-format", "text"]);
-    assert!(plain.hear("leads in term").starts_with("leads in term"));
-    assert!(starts_with_timestamp(&plain.hear("state=leader")));
-    text.hear("leads in term");
-    assert!(text.all_said().iter().all(|line| starts_with_timestamp(line)));
+    assert!(plain.wait_for_line("leads in term").starts_with("leads in term"));
+    assert!(starts_with_timestamp(&plain.wait_for_line("state=leader")));
+    text.wait_for_line("leads in term");
+    assert!(text.lines_so_far().iter().all(|line| starts_with_timestamp(line)));
 }
 
 #[test]
@@ -42,14 +42,14 @@ fn every_line_is_json_on_request() {
     let flags = ["--listen", &free_address(), "--metrics", &free_address()];
     let mut server = Server::spawn(setup.serve(&[], &flags));
     let parse = |line: &str| serde_json::from_str::<Value>(line).expect(line);
-    let event = parse(&server.hear("\"state\":\"leader\""));
+    let event = parse(&server.wait_for_line("\"state\":\"leader\""));
     assert_eq!((&event["node"]["name"], &event["node"]["term"]), (&"a\"b".into(), &2.into()));
-    assert_eq!(parse(&server.hear("leads in term"))["message"], "leads in term 2");
-    server.hear("the status page is at");
+    assert_eq!(parse(&server.wait_for_line("leads in term"))["message"], "leads in term 2");
+    server.wait_for_line("the status page is at");
     let port_in_use = finish(setup.serve(&[], &flags));
     let broken = Setup::new("log_format = 'json'\nunknown = 1").check(&[], &[]);
     server.kill();
-    let errors = [said(&port_in_use), said(&broken)];
+    let errors = [output_text(&port_in_use), output_text(&broken)];
     assert!(errors.iter().all(|text| text.contains("\"level\":\"ERROR\"")), "{errors:?}");
     for line in server.output().iter().map(String::as_str).chain(errors.concat().lines()) {
         let record = parse(line);
@@ -65,7 +65,10 @@ fn control_characters_cannot_forge_a_line() {
     let dir = setup.dir.path().join("a\nstopped\x1b[2J");
     let mut command = setup.serve(&[], &["--listen", &free_address()]);
     command.arg("--data-dir").arg(dir);
-    assert_contains(&Server::spawn(command).hear("listens on"), &["a\\nstopped\\u{1b}[2J"]);
+    assert_contains(
+        &Server::spawn(command).wait_for_line("listens on"),
+        &["a\\nstopped\\u{1b}[2J"],
+    );
 }
 
 #[test]

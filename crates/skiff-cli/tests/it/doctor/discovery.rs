@@ -40,7 +40,7 @@ fn rows(text: &str) -> Vec<Vec<&str>> {
 
 #[test]
 fn a_follower_leads_to_every_member_once() {
-    let cluster = Cluster::formed();
+    let cluster = Cluster::bootstrapped();
     let runtime = Runtime::new().unwrap();
     let alias = free_address();
     let address = &cluster.addresses[follower(&cluster)];
@@ -79,7 +79,7 @@ fn a_follower_leads_to_every_member_once() {
 /// The timeout exceeds the time that a test allows a command.
 #[test]
 fn a_dead_member_is_listed_without_waiting_for_the_timeout() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     cluster.kill(1);
     only(&["--nodes", &cluster.addresses[0]], "no-fault-tolerance");
     for nodes in [cluster.addresses[0].clone(), cluster.nodes()] {

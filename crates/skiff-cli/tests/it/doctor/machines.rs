@@ -18,7 +18,7 @@ use skiff::{
 use tokio::runtime::Runtime;
 
 use super::findings::{healthy, only};
-use crate::common::{PATIENCE, eventually_async, free_address};
+use crate::common::{TIMEOUT, eventually_async, free_address};
 
 const SOUND: u8 = 0;
 const STICKS: u8 = 1;
@@ -82,7 +82,7 @@ impl Cluster {
             Firewall { inner: TcpTransport::builder().build().unwrap(), listen, blocked };
         let builder =
             Node::builder().id(format!("n{node}")).transport(transport).forward_commands(true);
-        let builder = configure(builder.peers(&self.addresses).command_timeout(PATIENCE));
+        let builder = configure(builder.peers(&self.addresses).command_timeout(TIMEOUT));
         self.runtime.block_on(builder.state_machine(Sum(0)).start()).unwrap()
     }
 

@@ -12,7 +12,7 @@ use super::{
     run,
 };
 use crate::{
-    common::{Cluster, PATIENCE, free_address, path},
+    common::{Cluster, TIMEOUT, free_address, path},
     http_server,
 };
 
@@ -28,7 +28,7 @@ impl Secure {
     fn new() -> Self {
         let mut cluster = Cluster::new();
         let http = free_address();
-        let certs = path(&cluster.folder.path().join("certs")).to_owned();
+        let certs = path(&cluster.directory.path().join("certs")).to_owned();
         run(&["cert", "init", &certs, "--nodes", "n0,n1,n2"]);
         run(&["cert", "add", &certs, "--role", "read", "monitor"]);
         for node in 0..3 {
@@ -120,7 +120,7 @@ fn a_rejected_reload_and_an_unfinished_migration_are_named() {
     let runtime = Runtime::new().unwrap();
     let address = &secure.cluster.addresses[0];
     let _plaintext = runtime.block_on(async {
-        let client = Client::<Kv>::new("skiff", [address]).unwrap().with_timeout(PATIENCE);
+        let client = Client::<Kv>::new("skiff", [address]).unwrap().with_timeout(TIMEOUT);
         client.status(address).await.map(|_| client).unwrap()
     });
     status_until(&secure.flags(), |text| {

@@ -6,8 +6,8 @@ use std::{
     path::Path,
 };
 
-use super::{FILE, ask, formed, holds, options};
-use crate::common::{Server, free_address, path, said, skiff};
+use super::{FILE, ask, bootstrapped, holds, options};
+use crate::common::{Server, free_address, output_text, path, skiff};
 
 const BALANCE: &str = "1000000";
 /// Less than one page.
@@ -36,7 +36,7 @@ fn checkpoint(node: &str) {
 /// Expects the node to stop, and does what its message says.
 fn follow_remedy(server: &mut Server, file: &Path) {
     let renamed = format!("{}.corrupt", path(file));
-    let message = server.hear(&format!("rename the file to {renamed}"));
+    let message = server.wait_for_line(&format!("rename the file to {renamed}"));
     assert!(message.contains(&format!("corrupt data in {}", path(file))), "{message}");
     assert_eq!(server.ended().code(), Some(5));
     fs::rename(file, renamed).unwrap();
@@ -44,7 +44,7 @@ fn follow_remedy(server: &mut Server, file: &Path) {
 
 #[test]
 fn only_the_corrupt_node_stops_and_the_remedy_restores_it() {
-    let mut nodes = formed(["redb"; 3]);
+    let mut nodes = bootstrapped(["redb"; 3]);
     let file = nodes.dir(0).join(FILE);
     nodes.ok(&["put", "balance", BALANCE]);
     let expected = holds(&nodes, 0);
@@ -69,9 +69,9 @@ fn only_the_corrupt_node_stops_and_the_remedy_restores_it() {
 
 #[test]
 fn a_single_corrupt_node_serves_nothing_wrong_and_loses_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("a");
-    let backup = folder.path().join("backup");
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("a");
+    let backup = directory.path().join("backup");
     let at = free_address();
     let serve = ["--data-dir", path(&dir), "--listen", &at, "--engine", "redb", "--bootstrap"];
     let serve = [&serve[..], &super::LITTLE_LOG, &NO_CACHE].concat();
@@ -82,7 +82,7 @@ fn a_single_corrupt_node_serves_nothing_wrong_and_loses_nothing() {
         ask(&["put", "last", request[0]], &at);
         flip(&dir.join(FILE));
         let output = skiff(&[&request[..], &["--nodes", &at, "--timeout", "1s"]].concat());
-        assert!(!output.status.success() && !backup.exists(), "{}", said(&output));
+        assert!(!output.status.success() && !backup.exists(), "{}", output_text(&output));
         follow_remedy(&mut server, &dir.join(FILE));
         server = Server::start(&serve);
         assert_eq!(ask(&["get", "balance"], &at).trim(), BALANCE);

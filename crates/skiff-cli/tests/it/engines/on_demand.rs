@@ -3,14 +3,14 @@
 use std::{fs, thread, time::SystemTime};
 
 use super::{FILE, ask, holds, put};
-use crate::common::{Cluster, Server, eventually, free_address, path, said, skiff};
+use crate::common::{Cluster, Server, eventually, free_address, output_text, path, skiff};
 
 const OPTIONS: [&str; 4] =
     ["--engine=redb", "--snapshots-on-demand", "--snapshot-after=5", "--log-keep=1"];
 
 fn until_stub(nodes: &Cluster, node: usize) {
     eventually("a stub", || {
-        let all = said(&skiff(&["snapshot", "inspect", "--json", path(&nodes.dir(node))]));
+        let all = output_text(&skiff(&["snapshot", "inspect", "--json", path(&nodes.dir(node))]));
         all.lines().last().is_some_and(|newest| newest.contains(r#""stub":true"#))
     });
 }
@@ -19,20 +19,20 @@ fn until_stub(nodes: &Cluster, node: usize) {
 fn the_flag_needs_the_on_disk_engine() {
     let refused = skiff(&["serve", "--dev", "--snapshots-on-demand"]);
     assert_eq!(refused.status.code(), Some(2));
-    assert!(said(&refused).contains("--engine redb"));
+    assert!(output_text(&refused).contains("--engine redb"));
 }
 
 #[test]
 fn a_lost_database_is_fetched_from_a_peer() {
-    let mut nodes = Cluster::formed_with(|_| OPTIONS.to_vec());
+    let mut nodes = Cluster::bootstrapped_with(|_| OPTIONS.to_vec());
     put(&nodes, 0..12);
     until_stub(&nodes, 2);
     nodes.kill(2);
     fs::remove_file(nodes.dir(2).join(FILE)).unwrap();
     nodes.start_with(2, &OPTIONS);
-    nodes.server(2).hear("missing or outdated");
+    nodes.server(2).wait_for_line("missing or outdated");
     assert_eq!(holds(&nodes, 2).lines().count(), 12);
-    nodes.ok(&["backup", path(&nodes.folder.path().join("backup"))]);
+    nodes.ok(&["backup", path(&nodes.directory.path().join("backup"))]);
 }
 
 /// A single node that has 12 keys, and stubs in place of their entries.
@@ -54,7 +54,7 @@ fn a_database_that_is_deleted_or_replaced_while_in_use_loses_no_write() {
     for is_replaced in [false, true] {
         let mut nodes = alone();
         let file = nodes.dir(0).join(FILE);
-        let stale = nodes.folder.path().join("stale");
+        let stale = nodes.directory.path().join("stale");
         stop(&mut nodes);
         fs::copy(&file, &stale).unwrap();
         nodes.serve(0, &OPTIONS);
@@ -66,7 +66,7 @@ fn a_database_that_is_deleted_or_replaced_while_in_use_loses_no_write() {
             fs::remove_file(&file).unwrap();
         }
         eventually("the condition", || {
-            said(&nodes.run(&["doctor", "--json"])).contains("engine-files-displaced")
+            output_text(&nodes.run(&["doctor", "--json"])).contains("engine-files-displaced")
         });
         // Enough for several stubs, none of which may replace the full snapshot.
         put(&nodes, 12..30);
@@ -102,7 +102,8 @@ fn log_verify_does_not_judge_a_database_that_changes_meanwhile() {
                 thread::yield_now();
             }
             let output = verifying.join().unwrap();
-            output.status.success() && said(&output).contains("is in use, and was not checked")
+            output.status.success()
+                && output_text(&output).contains("is in use, and was not checked")
         })
     });
     assert_eq!(verify().status.code(), Some(5));
@@ -115,8 +116,8 @@ fn log_verify_checks_the_database_behind_a_stub() {
     let file = dir.join(FILE);
     let verify = |code, text: &str| {
         let output = skiff(&["log", "verify", path(&dir)]);
-        assert_eq!(output.status.code(), Some(code), "{}", said(&output));
-        assert!(said(&output).contains(text), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
+        assert!(output_text(&output).contains(text), "{}", output_text(&output));
     };
     verify(0, "is intact");
     stop(&mut nodes);
@@ -138,7 +139,7 @@ fn log_verify_checks_the_database_behind_a_stub() {
     verify(5, &format!("corrupt data in {}", path(&file)));
     fs::remove_file(&file).unwrap();
     verify(5, "missing or older");
-    let plan = said(&skiff(&["log", "repair-plan", path(&dir), "--json"]));
+    let plan = output_text(&skiff(&["log", "repair-plan", path(&dir), "--json"]));
     assert!(plan.contains(r#""start":"refuses""#), "{plan}");
 }
 
@@ -149,8 +150,8 @@ fn a_dry_run_of_a_recovery_promises_no_state_that_is_gone() {
     let file = dir.join(FILE);
     let dry_run = |code, text: &str| {
         let output = skiff(&["recover", "--dry-run", path(&dir)]);
-        assert_eq!(output.status.code(), Some(code), "{}", said(&output));
-        assert!(said(&output).contains(text), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
+        assert!(output_text(&output).contains(text), "{}", output_text(&output));
     };
     stop(&mut nodes);
     let stale = fs::read(&file).unwrap();
@@ -172,26 +173,26 @@ fn a_dry_run_of_a_recovery_promises_no_state_that_is_gone() {
 
 #[test]
 fn recovery_and_offline_backup_read_the_database() {
-    let mut nodes = Cluster::formed_with(|_| OPTIONS.to_vec());
+    let mut nodes = Cluster::bootstrapped_with(|_| OPTIONS.to_vec());
     put(&nodes, 0..12);
     for node in 0..2 {
         holds(&nodes, node);
     }
     nodes.kill_at_once(&[0, 1, 2]);
-    let [file, restored] = ["backup", "restored"].map(|name| nodes.folder.path().join(name));
+    let [file, restored] = ["backup", "restored"].map(|name| nodes.directory.path().join(name));
     for args in [
         &["recover", "--yes", "--force", path(&nodes.dir(0))][..],
         &["backup", "--data-dir", path(&nodes.dir(1)), path(&file)],
         &["restore", path(&file), "--data-dir", path(&restored), "--id", "r"],
     ] {
         let done = skiff(args);
-        assert!(done.status.success(), "{}", said(&done));
+        assert!(done.status.success(), "{}", output_text(&done));
     }
     for dir in [nodes.dir(0), restored] {
         let at = free_address();
         let mut server =
             Server::start(&[["--data-dir", path(&dir), "--listen", &at], OPTIONS].concat());
-        server.hear("leads");
+        server.wait_for_line("leads");
         assert_eq!(ask(&["list"], &at).lines().count(), 12);
     }
 }
@@ -207,7 +208,7 @@ fn a_recovery_uses_the_database_after_the_stubs_were_deleted() {
     let snapshots = skiff::disk::inspect::inspect(nodes.dir(0)).unwrap().snapshot_files();
     snapshots[1..].iter().for_each(|stub| fs::remove_file(stub).unwrap());
     let done = skiff(&["recover", "--yes", "--force", path(&nodes.dir(0))]);
-    assert!(done.status.success(), "{}", said(&done));
+    assert!(done.status.success(), "{}", output_text(&done));
     nodes.serve(0, &OPTIONS);
     assert_eq!(holds(&nodes, 0).lines().count(), 12);
 }

@@ -5,7 +5,7 @@ use std::fs;
 use super::{KEY, PUT, Site, call, curl, until, url_of};
 use crate::{
     authority::Authority,
-    common::{Server, free_address, said},
+    common::{Server, free_address, output_text},
 };
 
 const FILES: &str = "--cert-file certs/a/tls.crt --key-file certs/a/tls.key --trusted-ca-file ca";
@@ -109,7 +109,8 @@ fn client_cert_auth_comes_from_a_flag_a_variable_or_the_file() {
         [("", "", "false"), ("", "on", "true"), (" --client-cert-auth=false", "on", "false")]
     {
         let mut command = site.command(&format!("{check} {FILES} --config off.toml{flag}"));
-        let output = said(&command.env("SKIFF_CLIENT_CERT_AUTH", variable).output().unwrap());
+        let output =
+            output_text(&command.env("SKIFF_CLIENT_CERT_AUTH", variable).output().unwrap());
         assert!(output.contains(&format!("client-cert-auth = {expected} ")), "{output}");
     }
     let check = format!("{check} --client-cert-auth");
@@ -125,7 +126,7 @@ fn client_cert_auth_refuses_plaintext_during_a_migration_to_tls() {
     let (mut server, url) = site.serve_etcd("--dev --tls certs/a --client-cert-auth");
     until(|| site.code(&url, Some("certs/write"), "kv/put", PUT).filter(|code| *code == 0));
     assert_eq!(curl(&url.replace("https", "http"), "kv/range", KEY, &[]), None);
-    server.hear("the peer port accepts plaintext connections");
+    server.wait_for_line("the peer port accepts plaintext connections");
 }
 
 #[test]
@@ -133,7 +134,7 @@ fn an_open_peer_port_beside_a_restricted_etcd_port_is_a_condition() {
     let site = Site::with_foreign_ca();
     for options in [FILES, "--etcd-anonymous read"] {
         let (mut server, _) = site.serve_etcd(&format!("--dev {options}"));
-        server.hear("the peer port accepts plaintext connections");
+        server.wait_for_line("the peer port accepts plaintext connections");
         site.fails("doctor", 1, "the peer port accepts plaintext connections");
         site.fails("doctor", 1, "[etcd-peer-port-open]");
     }

@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::{PUT, call, url_of};
-use crate::common::{SKIFF, Server, free_address, say};
+use crate::common::{SKIFF, Server, free_address, print_line};
 
 /// For `ulimit -v`, in KiB.
 const ADDRESS_SPACE: u64 = 3_000_000;
@@ -78,7 +78,7 @@ impl Limited {
         call(&self.url, "kv/put", PUT);
         let peak = mebibytes(&self.server, "VmHWM");
         let mapped = mebibytes(&self.server, "VmPeak");
-        say(&format!(
+        print_line(&format!(
             "{input}: {} MiB idle, {peak} MiB at the peak, {mapped} MiB mapped",
             self.idle
         ));

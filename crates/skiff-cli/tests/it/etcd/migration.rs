@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{KEY, PUT, call, curl};
 use crate::{
-    common::{finish, said},
+    common::{finish, output_text},
     site::Site,
 };
 
@@ -24,7 +24,7 @@ fn a_saved_snapshot_has_the_format_that_its_flag_selects() {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--noproxy", "*", "--data", "{}"]);
         curl.arg(format!("{url}/v3/maintenance/snapshot"));
-        let response = said(&finish(curl));
+        let response = output_text(&finish(curl));
         let (_, blob) = response.split_once(r#""blob":""#).expect(&response);
         assert_eq!(blob.starts_with(BBOLT), format == "etcd", "{format}");
     }
@@ -39,7 +39,7 @@ fn keys_and_users_move_through_etcds_format_and_bad_files_create_nothing() {
     for method in ["auth/user/add", "auth/user/grant", "auth/enable"] {
         call(&url, method, root);
     }
-    server.hear("the peer port accepts plaintext connections");
+    server.wait_for_line("the peer port accepts plaintext connections");
     site.ok(&format!("backup own --nodes {}", site.address));
     drop(server);
     let summary = "revision 2, keys 1, leases 0, users 1, roles 0, authentication on";

@@ -105,7 +105,7 @@ fn each_role_may_make_its_own_calls() {
             );
         }
     }
-    server.hear("skiff://skiff/admin/");
+    server.wait_for_line("skiff://skiff/admin/");
     for role in ["write", "admin"] {
         site.fails(&format!("put k v --tls certs/{role}"), 1, "commands only from its nodes");
     }
@@ -128,7 +128,7 @@ fn revocation_ends_an_open_watch() {
         .args(["--cert", "certs/write/tls.crt", "--key", "certs/write/tls.key"])
         .args(["--data", &format!(r#"{{"create_request":{KEY}}}"#), &format!("{url}/v3/watch")]);
     let mut watcher = Server::spawn(curl);
-    watcher.hear(r#""created":true"#);
+    watcher.wait_for_line(r#""created":true"#);
     site.ok("cert revoke certs write");
     assert!(!watcher.ended().success());
     assert_eq!(site.code(&url, Some("certs/read"), "kv/range", KEY), Some(0));

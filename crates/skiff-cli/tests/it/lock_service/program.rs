@@ -8,7 +8,7 @@ use std::{
     time::SystemTime,
 };
 
-use crate::common::{SKIFF, said};
+use crate::common::{SKIFF, output_text};
 
 pub(super) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
     let program = Path::new(SKIFF).with_file_name("examples").join("lock_service");
@@ -48,5 +48,5 @@ fn build(root: &Path) {
         }
     }
     let output = cargo.current_dir(root).output().unwrap();
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
 }

@@ -47,7 +47,7 @@ impl Service {
     /// across restarts, and that no two nodes had the same.
     pub(super) fn leaderships(&mut self) -> Vec<(u64, usize)> {
         let running = self.nodes.servers.iter_mut().flatten();
-        let running = running.map(|server| tokens(&server.all_said())).enumerate();
+        let running = running.map(|server| tokens(&server.lines_so_far())).enumerate();
         let mut all: Vec<(u64, usize)> = Vec::new();
         for (node, tokens) in self.ended.iter().cloned().chain(running) {
             for token in tokens {

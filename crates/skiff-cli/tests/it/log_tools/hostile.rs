@@ -21,23 +21,23 @@ fn a_directory_that_is_read_only_is_shown_and_not_started() {
 
 #[test]
 fn a_directory_in_use_is_shown_while_it_is_written() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let listen = free_address();
-    let dir = folder.path().join("data");
+    let dir = directory.path().join("data");
     let mut server = Server::start(&["--listen", &listen, "--data-dir", path(&dir), "--bootstrap"]);
-    server.hear("leads in term");
-    let plan = |dir: &Path| said(&look(dir, &["repair-plan", "--json"]));
+    server.wait_for_line("leads in term");
+    let plan = |dir: &Path| output_text(&look(dir, &["repair-plan", "--json"]));
     std::thread::scope(|scope| {
         let writes = scope.spawn(|| {
             for number in 0..30 {
                 let put = skiff(&["put", &format!("key-{number}"), "value", "--nodes", &listen]);
-                assert!(put.status.success(), "{}", said(&put));
+                assert!(put.status.success(), "{}", output_text(&put));
             }
         });
         while !writes.is_finished() {
             for how in LOOKS.iter().filter(|how| how[0] != "dump") {
                 let output = look(&dir, how);
-                assert_eq!(output.status.code(), Some(SOUND), "{how:?}: {}", said(&output));
+                assert_eq!(output.status.code(), Some(SOUND), "{how:?}: {}", output_text(&output));
             }
         }
     });
@@ -99,18 +99,18 @@ fn log_commands_neither_panic_nor_modify_a_malformed_directory() {
     let mut seen = [0; 6];
     for case in 0..24 {
         let from = if case % 2 == 0 { &sound } else { &holed };
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for file in fs::read_dir(from.dir()).unwrap().map(|file| file.unwrap().path()) {
-            fs::copy(&file, folder.path().join(file.file_name().unwrap())).unwrap();
+            fs::copy(&file, directory.path().join(file.file_name().unwrap())).unwrap();
         }
         let mut rng = Rng::with_seed(case);
-        (0..=case % 4).for_each(|_| spoil(folder.path(), &mut rng));
-        for code in look_in_every_way(folder.path()) {
+        (0..=case % 4).for_each(|_| spoil(directory.path(), &mut rng));
+        for code in look_in_every_way(directory.path()) {
             seen[usize::try_from(code).unwrap()] += 1;
         }
-        let plan = look(folder.path(), &["repair-plan", "--json"]);
+        let plan = look(directory.path(), &["repair-plan", "--json"]);
         let plan: serde_json::Value = serde_json::from_slice(&plan.stdout).unwrap();
-        assert_eq!(plan["start"], start(folder.path()), "case {case}: {plan:#}");
+        assert_eq!(plan["start"], start(directory.path()), "case {case}: {plan:#}");
     }
     assert!(seen[0] > 0 && seen[1] > 0 && seen[5] > 0, "too little variety: {seen:?}");
 }

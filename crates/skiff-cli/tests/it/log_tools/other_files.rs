@@ -16,7 +16,7 @@ use skiff_wal::DiskPersistence;
 use tempfile::TempDir;
 
 use super::{CANNOT, DAMAGED, SOUND};
-use crate::common::{path, said, skiff};
+use crate::common::{output_text, path, skiff};
 
 /// The directory of a stopped node, with a snapshot after the initial one.
 fn directory() -> TempDir {
@@ -34,8 +34,8 @@ fn directory() -> TempDir {
 #[track_caller]
 fn verify(dir: &Path, code: i32, text: &str) {
     let output = skiff(&["log", "verify", path(dir)]);
-    assert_eq!(output.status.code(), Some(code), "{}", said(&output));
-    assert!(said(&output).contains(text), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
+    assert!(output_text(&output).contains(text), "{}", output_text(&output));
 }
 
 #[test]
@@ -164,13 +164,13 @@ async fn a_corrupt_or_stale_sqlite_database_is_reported() {
     };
     let unchecked = without_space("verify");
     assert_eq!(unchecked.status.code(), Some(CANNOT));
-    assert!(said(&unchecked).contains("was not checked"), "{}", said(&unchecked));
-    let plan = said(&without_space("repair-plan"));
+    assert!(output_text(&unchecked).contains("was not checked"), "{}", output_text(&unchecked));
+    let plan = output_text(&without_space("repair-plan"));
     assert!(!plan.contains(r#""start":"refuses""#), "{plan}");
 
     let unreadable_log = dir.path().join("machine-words.db-wal");
     fs::create_dir(&unreadable_log).unwrap();
-    let plan = said(&skiff(&["log", "repair-plan", path(dir.path()), "--json"]));
+    let plan = output_text(&skiff(&["log", "repair-plan", path(dir.path()), "--json"]));
     assert!(plan.contains(r#""start":"refuses""#), "{plan}");
     fs::remove_dir(&unreadable_log).unwrap();
 
@@ -182,6 +182,6 @@ async fn a_corrupt_or_stale_sqlite_database_is_reported() {
     corrupt[at] ^= 1;
     fs::write(&file, corrupt).unwrap();
     verify(dir.path(), DAMAGED, &format!("corrupt data in {}", path(&file)));
-    let plan = said(&skiff(&["log", "repair-plan", path(dir.path()), "--json"]));
+    let plan = output_text(&skiff(&["log", "repair-plan", path(dir.path()), "--json"]));
     assert!(plan.contains(r#""start":"refuses""#), "{plan}");
 }

@@ -8,12 +8,12 @@ use std::{
 
 use serde_json::Value;
 
-use crate::common::{SKIFF, Server, eventually, free_address, path, said, skip, such_that};
+use crate::common::{SKIFF, Server, eventually, free_address, output_text, path, skip, such_that};
 
 const HOSTS: [&str; 6] = ["a", "b", "c", "d", "b2", "d2"];
 
 struct Network {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     /// An IP address and a port for each of `HOSTS`.
     sockets: [SocketAddrV4; 6],
 }
@@ -21,7 +21,7 @@ struct Network {
 impl Network {
     fn new() -> Option<Self> {
         let sockets = HOSTS.map(|_| free_address().parse().unwrap());
-        let network = Self { folder: tempfile::tempdir().unwrap(), sockets };
+        let network = Self { directory: tempfile::tempdir().unwrap(), sockets };
         network.write_hosts();
         if network.command(&["--version"]).output().is_ok_and(|output| output.status.success()) {
             return Some(network);
@@ -45,7 +45,7 @@ impl Network {
     }
 
     fn write_etc(&self, name: &str, text: &str) {
-        let etc = self.folder.path().join("etc");
+        let etc = self.directory.path().join("etc");
         fs::create_dir_all(&etc).unwrap();
         fs::write(etc.join(name), text).unwrap();
     }
@@ -64,7 +64,7 @@ impl Network {
         command.arg(
             r#"for f in "$0"/etc/*; do mount --bind "$f" "${f#"$0"}" || exit; done; exec "$@""#,
         );
-        command.arg(self.folder.path()).arg(SKIFF).args(args);
+        command.arg(self.directory.path()).arg(SKIFF).args(args);
         command
     }
 
@@ -73,11 +73,11 @@ impl Network {
     }
 
     fn start_at(&self, name: &str, address: &str) -> Server {
-        let dir = self.folder.path().join(name);
+        let dir = self.directory.path().join(name);
         let mode = if name == "a" { "--bootstrap" } else { "--wait" };
         let args = ["serve", "--id", name, "--listen", address, "--data-dir", path(&dir), mode];
         let mut server = Server::spawn(self.command(&args));
-        server.hear("listens on");
+        server.wait_for_line("listens on");
         server
     }
 
@@ -85,8 +85,8 @@ impl Network {
     fn run(&self, args: &[&str]) -> String {
         let options = ["--nodes", &self.address("a"), "--timeout", "25s"];
         let output = self.command(args).args(options).output().unwrap();
-        assert!(output.status.success(), "{args:?}: {}", said(&output));
-        said(&output)
+        assert!(output.status.success(), "{args:?}: {}", output_text(&output));
+        output_text(&output)
     }
 
     #[track_caller]
@@ -157,6 +157,6 @@ fn a_cluster_restarts_behind_a_name_server_that_drops_queries() {
     network.write_etc("resolv.conf", &format!("nameserver {silent}\noptions attempts:1\n"));
     network.write_etc("nsswitch.conf", "hosts: dns files\n");
     let [mut a, _b] = start();
-    a.hear("the DNS lookup is slow");
+    a.wait_for_line("the DNS lookup is slow");
     assert_eq!(network.run(&["get", "k"]), "v\n");
 }

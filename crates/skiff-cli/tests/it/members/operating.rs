@@ -10,8 +10,8 @@ use skiff::{
 };
 use skiff_kv::Kv;
 
-use super::{formed, leader, lone, members, until_members, waiting};
-use crate::common::{Cluster, eventually, free_address, name, path, said, skiff, such_that};
+use super::{bootstrapped, leader, lone, members, until_members, waiting};
+use crate::common::{Cluster, eventually, free_address, name, output_text, path, skiff, such_that};
 
 fn open(dir: &Path, name: &str) -> Store {
     let cluster = "skiff".to_owned();
@@ -28,12 +28,12 @@ fn a_promoted_learner_stays_a_voter_after_a_restart_with_its_old_flags() {
     let flags = ["--peers", &leader, "--learner"];
     nodes.serve(learner, &flags);
     until_members(&nodes, &["n0 voter", "n1 learner"]);
-    nodes.server(learner).hear("follows");
+    nodes.server(learner).wait_for_line("follows");
     let promote = |name| skiff(&["member", "promote", name, "--nodes", &leader, "--timeout", "4s"]);
 
     let unknown = promote("n7");
     assert_eq!(unknown.status.code(), Some(1));
-    assert!(said(&unknown).contains("no member is named `n7`; the members are `n0`, `n1`"));
+    assert!(output_text(&unknown).contains("no member is named `n7`; the members are `n0`, `n1`"));
 
     nodes.kill(learner);
     eventually("the leader to notice the closed connection", || {
@@ -42,11 +42,11 @@ fn a_promoted_learner_stays_a_voter_after_a_restart_with_its_old_flags() {
     });
     let down = promote("n1");
     assert_eq!(down.status.code(), Some(1));
-    assert!(said(&down).contains("is not connected to `n0`"), "{}", said(&down));
+    assert!(output_text(&down).contains("is not connected to `n0`"), "{}", output_text(&down));
     assert_eq!(members(&nodes), ["n0 voter", "n1 learner"]);
 
     nodes.serve(learner, &flags);
-    nodes.server(learner).hear("follows");
+    nodes.server(learner).wait_for_line("follows");
     for _ in 0..2 {
         assert_eq!(nodes.ok(&["member", "promote", "n1"]), "`n1` is now a voter\n");
     }
@@ -59,20 +59,20 @@ fn a_promoted_learner_stays_a_voter_after_a_restart_with_its_old_flags() {
 
 #[test]
 fn a_demoted_leader_stays_a_learner_until_it_is_promoted() {
-    let mut nodes = formed();
+    let mut nodes = bootstrapped();
     let demoted = leader(&nodes);
     let name = name(demoted);
     let all = nodes.addresses.join(",");
     let other = &nodes.addresses[(demoted + 1) % 3];
     let add = skiff(&["member", "add", other, "--learner", "--nodes", &all, "--timeout", "25s"]);
-    assert!(said(&add).contains("use `skiff member demote NAME"), "{}", said(&add));
+    assert!(output_text(&add).contains("use `skiff member demote NAME"), "{}", output_text(&add));
     assert_eq!(nodes.ok(&["member", "demote", &name]), format!("`{name}` is now a learner\n"));
     let again = nodes.ok(&["member", "demote", &name, "--json"]);
     assert_eq!(again, format!("{{\"name\":\"{name}\",\"role\":\"learner\"}}\n"));
 
     nodes.kill(demoted);
     nodes.start(demoted);
-    nodes.server(demoted).hear("follows");
+    nodes.server(demoted).wait_for_line("follows");
     nodes.ok(&["put", "k", "w"]);
     assert!(members(&nodes).contains(&format!("{name} learner")), "{:?}", members(&nodes));
 
@@ -87,8 +87,8 @@ fn the_last_voter_and_an_unknown_name_cannot_be_demoted() {
     for (name, reason) in [("n0", "voter"), ("n7", "no member is named `n7`")] {
         let output =
             skiff(&["member", "demote", name, "--nodes", &nodes.addresses[0], "--timeout", "25s"]);
-        assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-        assert!(said(&output).contains(reason), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(1), "{}", output_text(&output));
+        assert!(output_text(&output).contains(reason), "{}", output_text(&output));
     }
     assert_eq!(members(&nodes), ["n0 voter"]);
 }
@@ -107,8 +107,8 @@ fn an_unusable_address_is_a_usage_error() {
     ] {
         for command in [&["member", "add"][..], &["member", "replace", "n1"]] {
             let output = skiff(&[command, &[address, "--nodes", &nobody]].concat());
-            assert_eq!(output.status.code(), Some(2), "{address}: {}", said(&output));
-            assert!(said(&output).contains(reason), "{}", said(&output));
+            assert_eq!(output.status.code(), Some(2), "{address}: {}", output_text(&output));
+            assert!(output_text(&output).contains(reason), "{}", output_text(&output));
         }
     }
 }
@@ -122,8 +122,8 @@ fn control_characters_in_a_stored_name_are_escaped() {
     drop(open(&dir, "it's\r\n\u{1b}[2J"));
     let args = ["--listen", &address, "--data-dir", path(&dir), "--bootstrap"];
     nodes.servers[node] = Some(crate::common::Server::start(&args));
-    nodes.server(node).hear("leads in term");
-    let unknown = |command| said(&skiff(&["member", command, "x", "--nodes", &address]));
+    nodes.server(node).wait_for_line("leads in term");
+    let unknown = |command| output_text(&skiff(&["member", command, "x", "--nodes", &address]));
     for text in [nodes.ok(&["member", "list"]), unknown("remove"), unknown("promote")] {
         assert!(text.contains(r"s\r\n\u{1b}[2J"), "{text:?}");
         assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
@@ -132,14 +132,14 @@ fn control_characters_in_a_stored_name_are_escaped() {
 
 #[test]
 fn an_outdated_peer_list_is_reported() {
-    let mut nodes = formed();
+    let mut nodes = bootstrapped();
     let (_, added) = waiting(&mut nodes);
     nodes.ok(&["member", "replace", "n2", &added]);
     nodes.kill(2);
     nodes.kill(1);
     let original = nodes.addresses[..3].join(",");
     nodes.serve(1, &["--peers", &original]);
-    let warning = nodes.server(1).hear("differs from the stored membership");
+    let warning = nodes.server(1).wait_for_line("differs from the stored membership");
     let removed = &nodes.addresses[2];
     let expected = format!("not members: {removed}; members but not listed: `n3` at {added}");
     assert!(warning.contains(&expected), "{warning}");
@@ -147,7 +147,7 @@ fn an_outdated_peer_list_is_reported() {
 
 #[test]
 fn a_cluster_that_is_wrongly_marked_as_stale_returns_once_the_marks_are_cleared() {
-    let mut nodes = formed();
+    let mut nodes = bootstrapped();
     for node in 0..3 {
         nodes.kill(node);
         let mut store = open(&nodes.dir(node), &name(node));
@@ -158,15 +158,15 @@ fn a_cluster_that_is_wrongly_marked_as_stale_returns_once_the_marks_are_cleared(
     for node in 0..3 {
         let dir = nodes.dir(node);
         let clear = ["recover", path(&dir), "--clear-lost-mark", "--yes"];
-        nodes.server(node).hear("this node's data is lost");
-        assert!(said(&skiff(&clear)).contains("stop that node first"));
+        nodes.server(node).wait_for_line("this node's data is lost");
+        assert!(output_text(&skiff(&clear)).contains("stop that node first"));
         nodes.kill(node);
-        let plan = said(&skiff(&["log", "repair-plan", path(&dir)]));
+        let plan = output_text(&skiff(&["log", "repair-plan", path(&dir)]));
         assert!(plan.contains("--clear-lost-mark"), "{plan}");
         let unconfirmed = skiff(&clear[..3]);
         assert!(!unconfirmed.status.success());
-        assert!(said(&unconfirmed).contains("may lose acknowledged writes"));
-        assert!(said(&skiff(&clear)).contains("cleared the stale-copy mark"));
+        assert!(output_text(&unconfirmed).contains("may lose acknowledged writes"));
+        assert!(output_text(&skiff(&clear)).contains("cleared the stale-copy mark"));
     }
     (0..3).for_each(|node| nodes.start(node));
     assert_eq!(nodes.ok(&["get", "k"]), "v\n");
@@ -179,7 +179,7 @@ fn a_removal_under_tls_names_the_command_that_revokes_the_certificate() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let certs = dir.path().join("certs");
     let init = skiff(&["cert", "init", path(&certs), "--cluster", "skiff", "--nodes", "a,b,c"]);
-    assert!(init.status.success(), "{}", said(&init));
+    assert!(init.status.success(), "{}", output_text(&init));
     let [a, b, c] = [(); 3].map(|()| free_address());
     let _nodes = [("a", &a), ("b", &b), ("c", &c)].map(|(name, address)| {
         let tls = Tls::from_dir(certs.join(name)).unwrap();
@@ -191,7 +191,7 @@ fn a_removal_under_tls_names_the_command_that_revokes_the_certificate() {
     let notes = |args: &[&str]| {
         let options = ["--nodes", &a, "--tls", path(&admin), "--timeout", "25s"];
         let output = skiff(&[&["member"], args, &options].concat());
-        assert!(output.status.success(), "{args:?}: {}", said(&output));
+        assert!(output.status.success(), "{args:?}: {}", output_text(&output));
         String::from_utf8(output.stderr).unwrap()
     };
     assert!(!notes(&["add", &b, "--learner"]).contains("revoke"));

@@ -3,7 +3,9 @@
 use std::{fs, path::Path};
 
 use super::{key, value};
-use crate::common::{Cluster, Server, eventually, free_address, path, said, segments, skiff};
+use crate::common::{
+    Cluster, Server, eventually, free_address, output_text, path, segments, skiff,
+};
 
 const PAGE: usize = 4_096;
 const KEYS: usize = 8;
@@ -11,7 +13,7 @@ const KEYS: usize = 8;
 fn put_keys(nodes: &str) {
     for number in 0..KEYS {
         let put = skiff(&["put", &key(number), &value(number), "--nodes", nodes, "--timeout=15s"]);
-        assert!(put.status.success(), "{}", said(&put));
+        assert!(put.status.success(), "{}", output_text(&put));
     }
 }
 
@@ -34,12 +36,12 @@ fn wait_until_recorded(dir: &Path) {
 
 #[test]
 fn a_single_node_refuses_a_log_whose_tail_is_missing() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let listen = free_address();
-    let dir = folder.path().join("data");
+    let dir = directory.path().join("data");
     let args = ["serve", "--listen", &listen, "--data-dir", path(&dir), "--bootstrap"];
     let mut server = Server::start(&args[1..]);
-    server.hear("leads in term");
+    server.wait_for_line("leads in term");
     put_keys(&listen);
     wait_until_recorded(&dir);
     server.kill();
@@ -51,10 +53,14 @@ fn a_single_node_refuses_a_log_whose_tail_is_missing() {
         bytes[from..last + PAGE].fill(byte);
         fs::write(&file, &bytes).unwrap();
         for output in [skiff(&["log", "verify", path(&dir)]), skiff(&args)] {
-            assert_eq!(output.status.code(), Some(5), "{}", said(&output));
-            assert!(said(&output).contains("the tail of the log"), "{}", said(&output));
+            assert_eq!(output.status.code(), Some(5), "{}", output_text(&output));
+            assert!(
+                output_text(&output).contains("the tail of the log"),
+                "{}",
+                output_text(&output)
+            );
         }
-        let plan = said(&skiff(&["recover", path(&dir), "--dry-run"]));
+        let plan = output_text(&skiff(&["recover", path(&dir), "--dry-run"]));
         assert!(plan.contains("every write after entry"), "{plan}");
         assert!(fs::read(&file).unwrap() == bytes, "the segment was changed");
     }
@@ -62,7 +68,7 @@ fn a_single_node_refuses_a_log_whose_tail_is_missing() {
 
 #[test]
 fn a_node_whose_tail_is_missing_does_not_outvote_the_intact_copy() {
-    let mut cluster = Cluster::formed();
+    let mut cluster = Cluster::bootstrapped();
     cluster.kill(2);
     put_keys(&cluster.addresses[..2].join(","));
     wait_until_recorded(&cluster.dir(1));
@@ -74,9 +80,9 @@ fn a_node_whose_tail_is_missing_does_not_outvote_the_intact_copy() {
     fs::write(&file, bytes).unwrap();
 
     (1..3).for_each(|node| cluster.start(node));
-    cluster.server(1).hear("the tail of the log");
+    cluster.server(1).wait_for_line("the tail of the log");
     let put = skiff(&["put", "late", "value", "--nodes", &cluster.nodes(), "--timeout=1s"]);
-    assert!(!put.status.success(), "{}", said(&put));
+    assert!(!put.status.success(), "{}", output_text(&put));
     cluster.start(0);
     for number in 0..KEYS {
         let get = cluster.run(&["get", &key(number)]);
@@ -84,7 +90,7 @@ fn a_node_whose_tail_is_missing_does_not_outvote_the_intact_copy() {
             String::from_utf8_lossy(&get.stdout).trim_end(),
             value(number),
             "{}",
-            said(&get)
+            output_text(&get)
         );
     }
 }

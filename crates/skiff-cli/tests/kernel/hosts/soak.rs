@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use skiff::Node;
-use skiff_test_support::say;
+use skiff_test_support::print_line;
 use tokio::{
     task::{JoinSet, block_in_place},
     time::{sleep, timeout},
@@ -47,7 +47,10 @@ async fn a_thousand_groups_outlast_a_volume_that_fills_and_freezes() {
         let written = timeout(RECOVERY_MAX, write_to_all(&site.nodes)).await;
         assert!(written.is_ok(), "some groups do not write after the volume was {fault}");
         let acknowledged = load.acknowledged();
-        say(&format!("{fault}: all wrote after {:.1?}; {acknowledged} writes", ended.elapsed()));
+        print_line(&format!(
+            "{fault}: all wrote after {:.1?}; {acknowledged} writes",
+            ended.elapsed()
+        ));
     }
     assert!(faults > 2, "{faults}");
     let history = load.stop().await;

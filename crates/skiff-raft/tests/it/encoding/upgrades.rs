@@ -13,7 +13,7 @@ use skiff::{
     storage::MemoryPersistence,
 };
 
-use crate::common::{PATIENCE, eventually, soon};
+use crate::common::{TIMEOUT, eventually, soon};
 
 type Content = (Option<Value>, Option<SocketAddr>);
 
@@ -109,7 +109,7 @@ impl Cluster {
     async fn new(initial: Content) -> Self {
         let network = MemoryNetwork::new();
         let leader = Node::builder().state_machine(Register(initial)).id("a").bootstrap();
-        let leader = leader.answer_queries().log_keep(0, 0).command_timeout(PATIENCE);
+        let leader = leader.answer_queries().log_keep(0, 0).command_timeout(TIMEOUT);
         let leader = leader.transport(network.transport()).start().await.unwrap();
         soon("ready", leader.ready()).await.unwrap();
         Self { network, events: leader.events(), leader, learner_store: Arc::default() }
@@ -196,7 +196,7 @@ async fn old_and_new_callers_decode_the_same_response() {
     let cluster = Cluster::new(PLAIN).await;
     let client =
         Client::<Undecoded>::with_transport(cluster.network.transport(), "skiff", ["a"]).unwrap();
-    let client = client.with_timeout(PATIENCE);
+    let client = client.with_timeout(TIMEOUT);
     let scoped = (None, "[fe80::1%3]:80".parse().ok());
     for (exact, lossy) in [(EXTENDED, PLAIN), (scoped, (None, "[fe80::1]:80".parse().ok()))] {
         for Raw(bytes) in [

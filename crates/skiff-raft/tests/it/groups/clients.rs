@@ -4,12 +4,12 @@ use futures_util::future::join_all;
 use skiff::{Client, Consistency, Host, Node, Outcome, recover::Recovery};
 
 use super::{Site, alone, counter, fast_counter};
-use crate::common::{Counter, PATIENCE, eventually};
+use crate::common::{Counter, TIMEOUT, eventually};
 
 /// A client with sessions, for the first `count` hosts.
 fn client_of(site: &Site, count: usize) -> Client<Counter> {
     let client = Client::new("skiff", &site.addresses[..count]).unwrap();
-    client.with_timeout(PATIENCE).exactly_once(10 * PATIENCE)
+    client.with_timeout(TIMEOUT).exactly_once(10 * TIMEOUT)
 }
 
 async fn delete(host: &Host, node: &Node<Counter>, group: u64) {
@@ -155,7 +155,7 @@ async fn an_old_handle_sends_nothing_to_a_replica_that_has_no_instance_yet() {
     let hosts = join_all((0..2).map(async |at| site.builder(at).start().await.unwrap())).await;
     let node = alone(counter(&hosts[0], 1)).await;
     let client = Client::<Counter>::new("skiff", &site.addresses[..1]).unwrap();
-    let old = client.with_timeout(PATIENCE).group(1);
+    let old = client.with_timeout(TIMEOUT).group(1);
     assert_eq!(old.command(5).await, Ok(5));
     delete(&hosts[0], &node, 1).await;
 

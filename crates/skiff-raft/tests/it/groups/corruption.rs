@@ -10,7 +10,7 @@ use skiff::{At, Consistency, StateMachine};
 use skiff_test_support::Wait;
 
 use super::{Site, alone, settled};
-use crate::common::PATIENCE;
+use crate::common::TIMEOUT;
 
 /// Counts its commands.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ async fn a_sleeping_sole_voter_saves_its_state_when_reclaiming_finds_a_corrupt_e
         // A status request does not wake the group.
         victim.status().await.first > first
     };
-    Wait::within(3 * PATIENCE).max_pause_ms(1).eventually_async("a snapshot", has_compacted).await;
+    Wait::within(3 * TIMEOUT).max_pause_ms(1).eventually_async("a snapshot", has_compacted).await;
     victim.command("after the corruption".to_owned()).await.unwrap();
     host.stop().await.unwrap();
 
@@ -89,7 +89,7 @@ async fn sleeping_groups_replace_their_deleted_snapshots() {
     }
 
     let all_have_one = async || (1..=12).all(|group| !snapshots(group).is_empty());
-    Wait::within(3 * PATIENCE).eventually_async("new snapshots", all_have_one).await;
+    Wait::within(3 * TIMEOUT).eventually_async("new snapshots", all_have_one).await;
     settled(&host).await;
     host.stop().await.unwrap();
 }

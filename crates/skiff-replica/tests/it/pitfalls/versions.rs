@@ -5,11 +5,11 @@ use skiff_replica::{
 };
 
 use super::done;
-use crate::world::{Answer, PATIENCE, SECOND, Spec, World};
+use crate::world::{Answer, SECOND, Spec, TIMEOUT, World};
 
 /// Requests a state comparison through the named node, and returns the result.
 fn compare(world: &mut World, name: &str) -> Result<Comparison, Refused> {
-    let call = world.call(name, Call::Compare, PATIENCE);
+    let call = world.call(name, Call::Compare, TIMEOUT);
     match world.wait(&call) {
         Answer::Told(found) => Ok(Comparison::decode(&found).expect("a comparison")),
         Answer::Refused(refused) => Err(refused),
@@ -29,12 +29,12 @@ fn feature_waits_for_all_members() {
     }
     let leader = world.elect();
     if leader != "c" {
-        let call = world.call(&leader, Call::Transfer(Some("c".to_owned())), PATIENCE);
+        let call = world.call(&leader, Call::Transfer(Some("c".to_owned())), TIMEOUT);
         assert!(matches!(world.wait(&call), Answer::Told(_)), "votes do not depend on versions");
     }
     assert_eq!(world.elect(), "c");
     assert!(compare(&mut world, "a").is_err());
-    let call = world.call("c", Call::Transfer(Some("a".to_owned())), PATIENCE);
+    let call = world.call("c", Call::Transfer(Some("a".to_owned())), TIMEOUT);
     assert!(matches!(world.wait(&call), Answer::Told(_)));
     assert_eq!(world.elect(), "a");
     let refused = compare(&mut world, "a").expect_err("one is old");
@@ -98,7 +98,7 @@ fn mixed_versions_forward() {
 fn lead(world: &mut World, name: &str) {
     let leader = world.elect();
     if leader != name {
-        let call = world.call(&leader, Call::Transfer(Some(name.to_owned())), PATIENCE);
+        let call = world.call(&leader, Call::Transfer(Some(name.to_owned())), TIMEOUT);
         assert!(matches!(world.wait(&call), Answer::Told(_)));
     }
     assert_eq!(world.elect(), name);

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use skiff_replica::{Call, Consistency, Encoded, Input, Token};
 
-use super::{Answer, CallId, Happening, PATIENCE, World};
+use super::{Answer, CallId, Happening, TIMEOUT, World};
 
 impl World {
     pub(crate) fn command(&mut self, name: &str, by: i64) -> CallId {
-        self.command_within(name, by, PATIENCE)
+        self.command_within(name, by, TIMEOUT)
     }
 
     pub(crate) fn command_within(&mut self, name: &str, by: i64, patience: u64) -> CallId {
@@ -19,7 +19,7 @@ impl World {
     pub(crate) fn submit(&mut self, name: &str, command: Bytes) -> CallId {
         let id = self.number_call(name, &Call::Command(command.clone()));
         let token = id.2;
-        let deadline = self.now.after(PATIENCE);
+        let deadline = self.now.after(TIMEOUT);
         self.happen(name, 0, Happening::Submit { token, command, deadline });
         id
     }
@@ -28,13 +28,13 @@ impl World {
         // Its response is not decoded, like that of any request other than a command.
         let id = self.number_call(name, &Call::Time);
         let token = id.2;
-        let deadline = self.now.after(PATIENCE);
+        let deadline = self.now.after(TIMEOUT);
         self.happen(name, 0, Happening::Ask { token, ask, deadline });
         id
     }
 
     pub(crate) fn read(&mut self, name: &str, consistency: Consistency) -> CallId {
-        self.call(name, Call::Read(consistency), PATIENCE)
+        self.call(name, Call::Read(consistency), TIMEOUT)
     }
 
     pub(crate) fn call(&mut self, name: &str, call: Call, patience: u64) -> CallId {

@@ -34,7 +34,7 @@ pub(crate) use self::{
 pub(crate) const MS: u64 = 1_000_000;
 pub(crate) const SECOND: u64 = 1000 * MS;
 /// The request timeout in these tests.
-pub(crate) const PATIENCE: u64 = 5 * SECOND;
+pub(crate) const TIMEOUT: u64 = 5 * SECOND;
 
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq)]
@@ -411,7 +411,7 @@ impl World {
         if let Some(call) = self.with_election.take_if(|_| leads) {
             let id = self.number_call(name, &call);
             let token = id.2;
-            let deadline = now.after(PATIENCE);
+            let deadline = now.after(TIMEOUT);
             let running = self.node_mut(name).running.as_mut().expect("it was just there");
             running.replica.step(now, Input::Call { token, call, deadline });
         }
