@@ -19,7 +19,7 @@ use skiff_replica::Applier;
 
 const INSTANCE: InstanceId = InstanceId(7);
 
-fn mark(index: u64) -> Checkpoint {
+fn checkpoint(index: u64) -> Checkpoint {
     Checkpoint::new(INSTANCE, NodeId(1), Position::new(1, index), Membership::of([NodeId(1)]))
 }
 
@@ -78,7 +78,7 @@ fn begin(path: &std::path::Path) -> Applier<RedbKv> {
     let mut applier = Applier::new(RedbKv::open(path).unwrap());
     assert_eq!(applier.applied(), Index(0));
     let nothing = Applier::new(RedbKv::open(path.with_extension("empty")).unwrap());
-    applier.restore(&nothing.capture().unwrap(), mark(1)).unwrap();
+    applier.restore(&nothing.capture().unwrap(), checkpoint(1)).unwrap();
     applier
 }
 
@@ -97,25 +97,25 @@ proptest! {
         let path = directory.path().join("kv.redb");
         let mut file = begin(&path);
         let mut memory = Applier::new(Kv::new());
-        memory.restore(&memory.capture().unwrap(), mark(1)).unwrap();
+        memory.restore(&memory.capture().unwrap(), checkpoint(1)).unwrap();
         let mut done = Vec::new();
         let mut next = 2;
-        let mut marked = 1;
+        let mut checkpointed = 1;
         for (at, commands) in batches.iter().enumerate() {
             let work = entries(next, commands);
             prop_assert_eq!(apply(&mut file, &work), apply(&mut memory, &work));
             next += commands.len() as u64;
             done.extend(commands.iter().cloned());
             if marks >> (at % 8) & 1 == 1 {
-                marked = next - 1;
-                file.checkpoint(mark(marked)).unwrap();
+                checkpointed = next - 1;
+                file.checkpoint(checkpoint(checkpointed)).unwrap();
             }
             if starts >> (at % 8) & 1 == 1 {
                 drop(file);
                 file = Applier::new(RedbKv::open(&path).unwrap());
                 // What comes from the log begins behind the mark.
-                let first = usize::try_from(marked - 1).unwrap();
-                let again = entries(marked + 1, &done[first..]);
+                let first = usize::try_from(checkpointed - 1).unwrap();
+                let again = entries(checkpointed + 1, &done[first..]);
                 let again = Apply { tokens: Vec::new(), ..again };
                 if !again.entries.is_empty() {
                     apply(&mut file, &again);
@@ -143,11 +143,11 @@ fn snapshot_view_is_isolated_from_later_writes() {
     let path = directory.path().join("other");
     let mut other = begin(&path);
     apply(&mut other, &entries(2, &[Command::put("z", "9")]));
-    assert!(other.restore(&content[..content.len() - 1], mark(3)).is_err());
+    assert!(other.restore(&content[..content.len() - 1], checkpoint(3)).is_err());
     drop(other);
     let mut other = Applier::new(RedbKv::open(&path).unwrap());
     assert_eq!(other.machine().query(Query::Len), Answer::Len(1), "the old state stands");
-    other.restore(&content, mark(3)).unwrap();
+    other.restore(&content, checkpoint(3)).unwrap();
     assert_eq!(all(other.machine()), seen);
     drop(other);
     let other = Applier::new(RedbKv::open(&path).unwrap());
@@ -159,7 +159,7 @@ fn snapshot_view_is_isolated_from_later_writes() {
 fn opening_a_newer_version_file_creates_no_tables() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("kv.redb");
-    RedbKv::open(&path).unwrap().checkpoint(mark(5).with_version(1)).unwrap();
+    RedbKv::open(&path).unwrap().checkpoint(checkpoint(5).with_version(1)).unwrap();
     // As if the newer version had no such table.
     let has_had_sums = || {
         let database = redb::Database::open(&path).unwrap();
@@ -171,7 +171,7 @@ fn opening_a_newer_version_file_creates_no_tables() {
     };
     assert!(has_had_sums());
     let opened = RedbKv::open(&path).unwrap().opened_at();
-    assert!(matches!(opened, Opened::At { mark, .. } if mark.version == 1));
+    assert!(matches!(opened, Opened::At { mark: checkpoint, .. } if checkpoint.version == 1));
     assert!(!has_had_sums(), "a table was made");
 }
 

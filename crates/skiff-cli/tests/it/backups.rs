@@ -64,8 +64,8 @@ fn snapshot_is_taken_on_request_and_inspected() {
     let before = listing(&dir);
     let output = skiff(&["snapshot", "inspect", path(&dir), "--json"]);
     assert!(output.status.success(), "{}", output_text(&output));
-    let told = output_text(&output);
-    let newest: Value = serde_json::from_str(told.lines().last().unwrap()).unwrap();
+    let reported = output_text(&output);
+    let newest: Value = serde_json::from_str(reported.lines().last().unwrap()).unwrap();
     assert_eq!(newest["index"], taken[0]["index"]);
     assert_eq!(newest["size"], taken[0]["size"]);
     assert_eq!((&newest["cluster"], &newest["whole"]), (&"skiff".into(), &true.into()));
@@ -141,8 +141,8 @@ fn backup_taken_under_load_is_restored() {
     let address = free_address();
     let restore =
         ["restore", path(&file), "--data-dir", path(&dir), "--id", "r1", "--listen", &address];
-    let told = skiff(&restore);
-    assert!(told.status.success(), "{}", output_text(&told));
+    let reported = skiff(&restore);
+    assert!(reported.status.success(), "{}", output_text(&reported));
     let again = skiff(&restore);
     assert_eq!(again.status.code(), Some(2), "{}", output_text(&again));
     assert!(output_text(&again).contains("is not empty"), "{}", output_text(&again));
@@ -170,8 +170,8 @@ fn backup_taken_under_load_is_restored() {
     assert_ne!(instance, old_instance);
     let position = format!("{}/t{}", done["index"], done["term"]);
     let asked = ["outcome", &position, "--instance", &old_instance[..8], "--nodes", &address];
-    let told = output_text(&skiff(&asked));
-    assert!(told.starts_with("other-instance\n"), "{told}");
+    let reported = output_text(&skiff(&asked));
+    assert!(reported.starts_with("other-instance\n"), "{reported}");
 }
 
 /// The program compacts its log automatically, so a node that joins later starts from a snapshot.
@@ -242,9 +242,9 @@ fn an_interrupted_backup_leaves_nothing_behind() {
     let pid = Pid::from_raw(i32::try_from(backup.id()).unwrap()).unwrap();
     kill_process(pid, Signal::INT).unwrap();
     assert_eq!(end_of(&mut backup).unwrap().code(), Some(130));
-    let mut told = String::new();
-    backup.stderr.take().unwrap().read_to_string(&mut told).unwrap();
-    assert!(told.contains("interrupted") && told.contains("was not written"), "{told}");
+    let mut reported = String::new();
+    backup.stderr.take().unwrap().read_to_string(&mut reported).unwrap();
+    assert!(reported.contains("interrupted") && reported.contains("was not written"), "{reported}");
     assert!(!file.exists() && !is_there(), "half a file is left");
 }
 
@@ -254,8 +254,8 @@ fn backup_of_an_unreachable_node_reports_no_response() {
     let file = directory.path().join("orders.backup");
     let nobody = free_address();
     let output = skiff(&["backup", path(&file), "--nodes", &nobody, "--timeout", "200ms"]);
-    let told = output_text(&output);
-    assert!(!output.status.success() && told.contains("no response from"), "{told}");
+    let reported = output_text(&output);
+    assert!(!output.status.success() && reported.contains("no response from"), "{reported}");
     assert!(!file.exists());
 }
 

@@ -34,7 +34,7 @@ struct Size {
     filled_within: bool,
     cache: &'static str,
     /// The timeout for events that must occur.
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// One node in its own control group.
@@ -101,7 +101,7 @@ impl Node {
 fn client(runtime: &Runtime, nodes: &[&Node], size: &Size) -> Client<Kv> {
     let _inside = runtime.enter();
     let addresses: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
-    Client::new("skiff", addresses).unwrap().with_timeout(size.patience)
+    Client::new("skiff", addresses).unwrap().with_timeout(size.timeout)
 }
 
 /// Incompressible bytes that differ for each key.
@@ -157,7 +157,7 @@ fn transfer(size: &Size) {
     let began = Instant::now();
     others.iter_mut().for_each(Node::start);
     for node in &others {
-        Wait::within(size.patience).eventually(&format!("a snapshot on {}", node.name), || {
+        Wait::within(size.timeout).eventually(&format!("a snapshot on {}", node.name), || {
             let applied = runtime.block_on(asked.status(&node.address)).map(|it| it.applied);
             let is_installed = applied.is_ok_and(|index| index >= taken.index.0);
             such_that(("peaks", leader.peak(), node.peak()), |_| is_installed)
@@ -166,10 +166,10 @@ fn transfer(size: &Size) {
     let sent = began.elapsed();
     // The transfers overlap: the second started before the first finished.
     leader.server().wait_for_line("sent a snapshot");
-    let said = leader.server().lines_so_far();
-    let first = said.iter().position(|line| line.contains("sent a snapshot")).unwrap();
-    let begun = said[..first].iter().filter(|line| line.contains("sending a snapshot"));
-    assert_eq!(begun.count(), 2, "{said:?}");
+    let printed = leader.server().lines_so_far();
+    let first = printed.iter().position(|line| line.contains("sent a snapshot")).unwrap();
+    let begun = printed[..first].iter().filter(|line| line.contains("sending a snapshot"));
+    assert_eq!(begun.count(), 2, "{printed:?}");
 
     let digest = |node: &Node| {
         let asked = asked.query_at(Some(&node.address), Consistency::Local, Query::Digest);
@@ -205,7 +205,7 @@ fn snapshot_larger_than_memory_is_sent_to_two_nodes_concurrently() {
         limit: 64 * MIB,
         filled_within: false,
         cache: "8MiB",
-        patience: Duration::from_secs(50),
+        timeout: Duration::from_secs(50),
     });
 }
 
@@ -217,6 +217,6 @@ fn snapshot_of_2_gib_is_sent_to_two_nodes_within_512_mib_of_memory() {
         limit: 512 * MIB,
         filled_within: true,
         cache: "64MiB",
-        patience: Duration::from_secs(900),
+        timeout: Duration::from_secs(900),
     });
 }

@@ -157,10 +157,10 @@ fn engine_file_from_another_directory_is_rejected() {
     let file = nodes.dir(0).join(FILE);
     fs::copy(dir.join(FILE), &file).unwrap();
     nodes.start_with(0, &options("redb"));
-    let told = nodes.server(0).wait_for_line("belongs to cluster instance");
+    let reported = nodes.server(0).wait_for_line("belongs to cluster instance");
     assert!(
-        told.contains("use a state machine and a data directory that belong together"),
-        "{told}"
+        reported.contains("use a state machine and a data directory that belong together"),
+        "{reported}"
     );
     let from = path(&file).to_owned();
     let to = format!("{}.old", path(&file));

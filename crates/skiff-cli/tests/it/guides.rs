@@ -50,8 +50,8 @@ fn run(page: &str) {
     let directory = tempfile::tempdir().unwrap();
     let host = own_host();
     let script = script_of(page).replace("127.0.0.1:", &format!("{host}:"));
-    let said = directory.path().join("said");
-    let said_there = File::create(&said).unwrap();
+    let printed = directory.path().join("said");
+    let output_file = File::create(&printed).unwrap();
     let programs = Path::new(SKIFF).parent().unwrap();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
     let mut shell = Command::new("bash")
@@ -60,8 +60,8 @@ fn run(page: &str) {
         .env("PATH", path)
         .env("SKIFF_NODES", format!("{host}:7001"))
         .stdin(Stdio::null())
-        .stdout(said_there.try_clone().unwrap())
-        .stderr(said_there)
+        .stdout(output_file.try_clone().unwrap())
+        .stderr(output_file)
         .process_group(0)
         .spawn()
         .unwrap();
@@ -70,9 +70,9 @@ fn run(page: &str) {
         let _gone = kill_process_group(Pid::from_raw(group).unwrap(), Signal::KILL);
     }
     shell.wait().unwrap();
-    let said = fs::read_to_string(said).unwrap();
+    let printed = fs::read_to_string(printed).unwrap();
     let is_well = status.is_some_and(|status| status.success());
-    assert!(is_well, "{page} ended with {status:?}:\n{said}");
+    assert!(is_well, "{page} ended with {status:?}:\n{printed}");
 }
 
 /// The process groups of the shell and of every process that runs in its directory. Each job has
@@ -170,8 +170,8 @@ fn every_command_that_a_page_names_is_known() {
                 .iter()
                 .fold(words.to_owned(), |words, name| words.replace(name, "127.0.0.1:7001"));
             let words: Vec<&str> = words.split_whitespace().collect();
-            if let Err(said) = help_after(&words) {
-                panic!("{page}: `{command}`: {said}");
+            if let Err(printed) = help_after(&words) {
+                panic!("{page}: `{command}`: {printed}");
             }
             count += 1;
         }

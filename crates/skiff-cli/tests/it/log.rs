@@ -112,9 +112,9 @@ fn log_dump_shows_corruption_and_the_entries_after_it() {
     let dump = skiff(&["log", "dump", path(&written.dir())]);
     assert_eq!(dump.status.code(), Some(5), "{}", output_text(&dump));
     let text = output_text(&dump);
-    let damage = text.find("CORRUPT");
+    let corruption = text.find("CORRUPT");
     let behind = text.find("put \"second\"");
-    assert!(damage.is_some() && damage < behind, "{text}");
+    assert!(corruption.is_some() && corruption < behind, "{text}");
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::common::{Server, free_address, output_text, path, segments, skiff};
 
 const SOUND: i32 = 0;
 const CANNOT: i32 = 1;
-const DAMAGED: i32 = 5;
+const CORRUPT: i32 = 5;
 
 /// Every subcommand and output format that inspects a directory.
 const LOOKS: [&[&str]; 7] = [
@@ -186,16 +186,16 @@ fn entry(term: u64, index: u64) -> Entry {
 }
 
 fn write(store: &mut Store, write: Write) {
-    let (tell, told) = mpsc::channel();
-    store.log.write(write, Done::new(move |result| tell.send(result).unwrap())).unwrap();
-    told.recv().unwrap().unwrap();
+    let (sender, receiver) = mpsc::channel();
+    store.log.write(write, Done::new(move |result| sender.send(result).unwrap())).unwrap();
+    receiver.recv().unwrap().unwrap();
 }
 
 fn look(dir: &Path, how: &[&str]) -> Output {
     skiff(&[&["log", how[0], path(dir)], &how[1..]].concat())
 }
 
-fn says(text: &str, all: &[&str]) {
+fn assert_mentions(text: &str, all: &[&str]) {
     for one in all {
         assert!(text.contains(one), "`{one}` is missing in: {text}");
     }
@@ -229,7 +229,7 @@ fn look_in_every_way(dir: &Path) -> Vec<i32> {
         let output = look(dir, how);
         let code = output.status.code();
         let text = output_text(&output);
-        assert!(matches!(code, Some(SOUND | CANNOT | DAMAGED)), "{how:?}: {code:?} {text}");
+        assert!(matches!(code, Some(SOUND | CANNOT | CORRUPT)), "{how:?}: {code:?} {text}");
         assert!(!text.contains("panicked"), "{how:?}: {text}");
         assert!(code == Some(SOUND) || !output.stderr.is_empty(), "{how:?} says nothing");
         code.unwrap()
@@ -244,7 +244,10 @@ fn every_log_command_accepts_an_intact_directory() {
     let kept = Kept::of_cluster(3);
     assert_eq!(look_in_every_way(&kept.dir()), [SOUND; 7]);
     let verified = kept.out(&["verify"], SOUND);
-    says(&verified, &["is intact: 12 entries, from 2 to 13, term 2, in ", "0 repair chunks"]);
+    assert_mentions(
+        &verified,
+        &["is intact: 12 entries, from 2 to 13, term 2, in ", "0 repair chunks"],
+    );
     let plan = kept.plan(SOUND);
     assert_eq!((&plan["start"], &plan["refused"]), (&"goes_on".into(), &serde_json::Value::Null));
     let exported = kept.export(SOUND);
@@ -278,9 +281,9 @@ fn snapshot_in_the_middle_of_the_log_is_not_corruption() {
 fn log_gap_is_reported_with_its_repair_plan() {
     let kept = Kept::of_cluster(3);
     let file = kept.flip(&[6, 7, 8]);
-    assert_eq!(look_in_every_way(&kept.dir()), [DAMAGED; 7]);
+    assert_eq!(look_in_every_way(&kept.dir()), [CORRUPT; 7]);
     let verified = output_text(&kept.look(&["verify"]));
-    says(
+    assert_mentions(
         &verified,
         &[
             "is corrupt: 12 entries, from 2 to 13, 3 of them corrupt",
@@ -290,8 +293,8 @@ fn log_gap_is_reported_with_its_repair_plan() {
             "the node will fetch these entries from other members when it starts",
         ],
     );
-    let plan = kept.out(&["repair-plan"], DAMAGED);
-    says(
+    let plan = kept.out(&["repair-plan"], CORRUPT);
+    assert_mentions(
         &plan,
         &[
             "would fetch entries 6 to 8 (ending in term 1) from `b` at 127.0.0.1:7002 and `c` at \
@@ -302,15 +305,15 @@ fn log_gap_is_reported_with_its_repair_plan() {
         ],
     );
     assert!(plan.lines().last().unwrap().starts_with("advice "), "{plan}");
-    let plan = kept.plan(DAMAGED);
+    let plan = kept.plan(CORRUPT);
     assert_eq!(plan["start"], "mends");
-    let hole = &plan["holes"][0];
-    assert_eq!((&hole["first"], &hole["last"]), (&6.into(), &8.into()));
-    assert_eq!(hole["last_term"], 1);
-    assert!(Path::new(hole["path"].as_str().unwrap()).exists(), "{hole}");
+    let gap = &plan["holes"][0];
+    assert_eq!((&gap["first"], &gap["last"]), (&6.into(), &8.into()));
+    assert_eq!(gap["last_term"], 1);
+    assert!(Path::new(gap["path"].as_str().unwrap()).exists(), "{gap}");
     assert_eq!(plan["asked"][1]["address"], "127.0.0.1:7003");
 
-    let exported = kept.export(DAMAGED);
+    let exported = kept.export(CORRUPT);
     let shown = |line: &serde_json::Value| {
         (line["index"].as_u64().unwrap(), line["certain"].as_bool().unwrap())
     };
@@ -318,7 +321,10 @@ fn log_gap_is_reported_with_its_repair_plan() {
     let expected: Vec<_> = before.chain((9..14).map(|index| (index, true))).collect();
     assert_eq!(exported.iter().map(shown).collect::<Vec<_>>(), expected);
     let aside = String::from_utf8(kept.look(&["export"]).stderr).unwrap();
-    says(&aside, &["missing: entries 6 to 8, up to term 1: ", "uncertain: entries 2 to 5"]);
+    assert_mentions(
+        &aside,
+        &["missing: entries 6 to 8, up to term 1: ", "uncertain: entries 2 to 5"],
+    );
     assert!(file.starts_with(kept.dir()));
 }
 
@@ -326,15 +332,15 @@ fn log_gap_is_reported_with_its_repair_plan() {
 fn each_of_several_log_gaps_is_reported() {
     let kept = Kept::of_cluster(2);
     kept.flip(&[3, 8, 11]);
-    let plan = kept.plan(DAMAGED);
+    let plan = kept.plan(CORRUPT);
     let firsts: Vec<_> =
-        plan["holes"].as_array().unwrap().iter().map(|hole| &hole["first"]).collect();
+        plan["holes"].as_array().unwrap().iter().map(|gap| &gap["first"]).collect();
     assert_eq!(firsts, [3, 8, 11]);
-    says(
+    assert_mentions(
         &output_text(&kept.look(&["verify"])),
         &["entry 3 is corrupt", "entry 8 is", "entry 11 is"],
     );
-    assert_eq!(kept.export(DAMAGED).len(), 9);
+    assert_eq!(kept.export(CORRUPT).len(), 9);
 }
 
 /// Peers supply the corrupt entries, and the tools then report how much of the log was repaired.
@@ -345,7 +351,7 @@ fn log_tools_count_repair_chunks() {
     let mut store = kept.open();
     store.log.mend(Position::new(1, 5), &[entry(1, 6)]).unwrap();
     drop(store);
-    says(&kept.out(&["verify"], SOUND), &["and 1 repair chunk\n"]);
+    assert_mentions(&kept.out(&["verify"], SOUND), &["and 1 repair chunk\n"]);
     assert_eq!(kept.plan(SOUND)["log"]["mended"], 1);
     assert_eq!(kept.export(SOUND).len(), 12);
 }
@@ -354,11 +360,14 @@ fn log_tools_count_repair_chunks() {
 fn repair_plan_advises_a_restore_for_a_corrupt_sole_voter() {
     let kept = Kept::of_cluster(1);
     let file = kept.flip(&[5]);
-    let plan = kept.plan(DAMAGED);
+    let plan = kept.plan(CORRUPT);
     assert_eq!(plan["start"], "refuses");
-    says(plan["refused"].as_str().unwrap(), &["the only voter"]);
-    says(plan["advice"].as_str().unwrap(), &["restore ", path(&file), "skiff log export"]);
-    assert_eq!(kept.export(DAMAGED).len(), 11);
+    assert_mentions(plan["refused"].as_str().unwrap(), &["the only voter"]);
+    assert_mentions(
+        plan["advice"].as_str().unwrap(),
+        &["restore ", path(&file), "skiff log export"],
+    );
+    assert_eq!(kept.export(CORRUPT).len(), 11);
 }
 
 /// Part of the last write before a crash is missing.
@@ -384,48 +393,52 @@ fn torn_write_is_reported_but_is_not_corruption() {
     fs::write(&file, bytes).unwrap();
     assert_eq!(look_in_every_way(copy.path()), [SOUND; 7]);
     let plan = output_text(&look(copy.path(), &["repair-plan"]));
-    says(&plan, &["dropped    the last write (batch ", "no evidence that it was synced"]);
-    says(&plan, &["starts normally", "--skip INDEX"]);
+    assert_mentions(
+        &plan,
+        &["dropped    the last write (batch ", "no evidence that it was synced"],
+    );
+    assert_mentions(&plan, &["starts normally", "--skip INDEX"]);
 }
 
 #[test]
 fn repair_plan_gives_the_reason_and_remedy_for_each_refusal() {
-    let told = |start: &str, spoil: &dyn Fn(&Kept), exit: i32, why: &[&str], advice: &[&str]| {
-        let kept = Kept::of_cluster(3);
-        spoil(&kept);
-        let codes = look_in_every_way(&kept.dir());
-        assert!(codes[2..].iter().all(|code| *code == exit), "{codes:?}");
-        let plan = kept.plan(exit);
-        assert_eq!(plan["start"], start, "{plan}");
-        says(plan["refused"].as_str().unwrap(), why);
-        says(plan["advice"].as_str().unwrap(), advice);
-        says(&kept.out(&["repair-plan"], exit), &[plan["advice"].as_str().unwrap()]);
-    };
+    let assert_verdict =
+        |start: &str, spoil: &dyn Fn(&Kept), exit: i32, why: &[&str], advice: &[&str]| {
+            let kept = Kept::of_cluster(3);
+            spoil(&kept);
+            let codes = look_in_every_way(&kept.dir());
+            assert!(codes[2..].iter().all(|code| *code == exit), "{codes:?}");
+            let plan = kept.plan(exit);
+            assert_eq!(plan["start"], start, "{plan}");
+            assert_mentions(plan["refused"].as_str().unwrap(), why);
+            assert_mentions(plan["advice"].as_str().unwrap(), advice);
+            assert_mentions(&kept.out(&["repair-plan"], exit), &[plan["advice"].as_str().unwrap()]);
+        };
     let refusal = |spoil: &dyn Fn(&Kept), exit, why: &[&str], advice: &[&str]| {
-        told("refuses", spoil, exit, why, advice);
+        assert_verdict("refuses", spoil, exit, why, advice);
     };
     // The node knows its peers, which do not need its data, so it can rejoin.
     let return_of = |spoil: &dyn Fn(&Kept), why: &[&str]| {
-        told(
+        assert_verdict(
             "begins_anew",
             spoil,
-            DAMAGED,
+            CORRUPT,
             why,
             &["start the node with `b`", "rejoins as a new node"],
         );
     };
     let remove = |path: PathBuf| fs::remove_file(path).unwrap();
-    told(
+    assert_verdict(
         "begins_anew",
         &|kept| remove(kept.file("IDENTITY")),
-        DAMAGED,
+        CORRUPT,
         &["IDENTITY is missing"],
         &["start the node with `a`", "rejoins as a new node"],
     );
-    told(
+    assert_verdict(
         "begins_anew",
         &|kept| fs::write(kept.file("IDENTITY"), "nothing like it").unwrap(),
-        DAMAGED,
+        CORRUPT,
         &["IDENTITY is corrupt"],
         &["start the node with `a`", "rejoins as a new node"],
     );
@@ -445,13 +458,13 @@ fn repair_plan_gives_the_reason_and_remedy_for_each_refusal() {
     );
     refusal(
         &|kept| fs::write(kept.snapshot(), "not at all").unwrap(),
-        DAMAGED,
+        CORRUPT,
         &["snapshot-", "is corrupt"],
         &["restore ", "from any copy of it"],
     );
     refusal(
         &|kept| remove(kept.snapshot()),
-        DAMAGED,
+        CORRUPT,
         &["which no snapshot covers"],
         &["restore the missing data"],
     );
@@ -501,12 +514,12 @@ fn a_file_that_cannot_be_opened_hides_no_other() {
 fn repair_plan_reports_a_removed_node_and_an_empty_directory() {
     let kept = Kept::with(3, Standing::Removed);
     let plan = kept.plan(SOUND);
-    says(plan["refused"].as_str().unwrap(), &["`a` was removed from its cluster"]);
+    assert_mentions(plan["refused"].as_str().unwrap(), &["`a` was removed from its cluster"]);
     let empty = tempfile::tempdir().unwrap();
     assert_eq!(look_in_every_way(empty.path()), [SOUND; 7]);
     let plan = output_text(&look(empty.path(), &["repair-plan"]));
-    says(&plan, &["start      creates a new node", "If it was a member before"]);
-    says(&output_text(&look(empty.path(), &["export"])), &["contains no data yet"]);
+    assert_mentions(&plan, &["start      creates a new node", "If it was a member before"]);
+    assert_mentions(&output_text(&look(empty.path(), &["export"])), &["contains no data yet"]);
 }
 
 #[test]
@@ -520,7 +533,7 @@ fn log_commands_report_a_path_that_is_not_a_directory() {
         for how in LOOKS {
             let output = look(&at(name), how);
             assert_eq!(output.status.code(), Some(CANNOT), "{}", output_text(&output));
-            says(&output_text(&output), &[path(&at(name)), "skiff serve --data-dir"]);
+            assert_mentions(&output_text(&output), &[path(&at(name)), "skiff serve --data-dir"]);
         }
     }
 }
@@ -539,7 +552,7 @@ fn symlinked_segments_are_followed_or_reported() {
     fs::remove_file(&file).unwrap();
     // The lost segment starts at entry 1, and only the next segment shows that it existed.
     symlink("/dev/zero", &file).unwrap();
-    assert_eq!(look_in_every_way(&kept.dir()), [DAMAGED; 7]);
+    assert_eq!(look_in_every_way(&kept.dir()), [CORRUPT; 7]);
 }
 
 /// A file whose header declares a short length is not read in full, because it may exceed memory.
@@ -549,8 +562,11 @@ fn oversized_snapshot_file_is_reported_as_corrupt() {
     let file = fs::OpenOptions::new().write(true).open(kept.snapshot()).unwrap();
     file.set_len(1 << 42).unwrap();
     let output = kept.look(&["repair-plan"]);
-    assert_eq!(output.status.code(), Some(DAMAGED), "{}", output_text(&output));
-    says(&output_text(&output), &["is corrupt at byte", "the checksum of its content is wrong"]);
+    assert_eq!(output.status.code(), Some(CORRUPT), "{}", output_text(&output));
+    assert_mentions(
+        &output_text(&output),
+        &["is corrupt at byte", "the checksum of its content is wrong"],
+    );
 }
 
 /// Flips a bit of `value` in each segment that contains it.
@@ -578,8 +594,11 @@ fn sole_voter_with_lost_entries_exits_with_the_corruption_code() {
     }
     server.kill();
     flip_value(&dir, "first-value");
-    says(&output_text(&look(&dir, &["repair-plan"])), &["refuses: this node is the only voter"]);
+    assert_mentions(
+        &output_text(&look(&dir, &["repair-plan"])),
+        &["refuses: this node is the only voter"],
+    );
     let mut server = Server::start(&args);
     server.wait_for_line("and this node is the only voter");
-    assert_eq!(server.ended().code(), Some(DAMAGED));
+    assert_eq!(server.ended().code(), Some(CORRUPT));
 }

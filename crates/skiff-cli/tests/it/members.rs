@@ -191,8 +191,8 @@ fn node_that_lost_its_log_rejoins() {
         .server(lost)
         .wait_for_line("rejoining as a new node: the other members hold all committed entries");
     assert_all_vote(&mut nodes);
-    let is_aside = |file: &PathBuf| file.to_str().unwrap().contains("aside-1-snapshot-");
-    assert!(files(&dir).iter().any(is_aside), "{:?}", files(&dir));
+    let is_quarantined = |file: &PathBuf| file.to_str().unwrap().contains("aside-1-snapshot-");
+    assert!(files(&dir).iter().any(is_quarantined), "{:?}", files(&dir));
 }
 
 /// The directory is replaced by a copy from before the node's last start. The same process then

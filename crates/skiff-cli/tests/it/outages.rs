@@ -14,8 +14,12 @@ use crate::{
 
 #[track_caller]
 fn expect(output: &Output, code: i32, text: &str) {
-    let said = output_text(output);
-    assert!(output.status.code() == Some(code) && said.contains(text), "{}: {said}", output.status);
+    let printed = output_text(output);
+    assert!(
+        output.status.code() == Some(code) && printed.contains(text),
+        "{}: {printed}",
+        output.status
+    );
 }
 
 fn at(nodes: &str, args: &[&str]) -> Output {

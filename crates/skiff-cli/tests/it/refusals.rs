@@ -19,7 +19,7 @@ fn written(listen: &str) -> tempfile::TempDir {
 
 const FAILED: i32 = 1;
 const USAGE: i32 = 2;
-const DAMAGED: i32 = 5;
+const CORRUPT: i32 = 5;
 const LISTEN: i32 = 6;
 
 /// Starts a node on the directory, asserts that it exits with code `exit`, and returns its output.
@@ -31,7 +31,7 @@ fn refused(exit: i32, directory: &tempfile::TempDir, listen: &str, more: &[&str]
     output_text(&output)
 }
 
-fn says(text: &str, all: &[&str]) {
+fn assert_mentions(text: &str, all: &[&str]) {
     for one in all {
         assert!(text.contains(one), "`{one}` is missing in: {text}");
     }
@@ -40,7 +40,7 @@ fn says(text: &str, all: &[&str]) {
 #[test]
 fn empty_directory_without_peers_is_refused_and_suggests_bootstrap_or_dev() {
     let directory = tempfile::tempdir().unwrap();
-    says(&refused(USAGE, &directory, &free_address(), &[]), &["--bootstrap", "--dev"]);
+    assert_mentions(&refused(USAGE, &directory, &free_address(), &[]), &["--bootstrap", "--dev"]);
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn a_file_in_place_of_the_directory_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("data"), "a file").unwrap();
     let text = refused(FAILED, &directory, &free_address(), &["--bootstrap"]);
-    says(&text, &[path(&directory.path().join("data"))]);
+    assert_mentions(&text, &[path(&directory.path().join("data"))]);
 }
 
 #[cfg(target_os = "linux")]
@@ -58,7 +58,7 @@ fn a_directory_that_cannot_be_written_to_is_refused_by_name() {
     let listen = free_address();
     let output = skiff(&["serve", "--listen", &listen, "--data-dir", dir, "--bootstrap"]);
     assert_eq!(output.status.code(), Some(1), "{}", output_text(&output));
-    says(&output_text(&output), &[dir]);
+    assert_mentions(&output_text(&output), &[dir]);
 }
 
 #[test]
@@ -66,13 +66,16 @@ fn a_port_in_use_is_refused_by_name() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let directory = tempfile::tempdir().unwrap();
-    says(&refused(LISTEN, &directory, &address, &["--bootstrap"]), &[&address, "in use"]);
+    assert_mentions(
+        &refused(LISTEN, &directory, &address, &["--bootstrap"]),
+        &[&address, "in use"],
+    );
 }
 
 #[test]
 fn listening_off_loopback_needs_insecure() {
     let directory = tempfile::tempdir().unwrap();
-    says(&refused(LISTEN, &directory, "0.0.0.0:0", &["--bootstrap"]), &["--insecure"]);
+    assert_mentions(&refused(LISTEN, &directory, "0.0.0.0:0", &["--bootstrap"]), &["--insecure"]);
 }
 
 #[test]
@@ -83,15 +86,18 @@ fn second_process_on_a_directory_reports_the_lock_holders_pid() {
     let mut server = Server::start(&["--listen", &listen, "--data-dir", path(&dir), "--bootstrap"]);
     server.wait_for_line("leads in term");
     let text = refused(FAILED, &directory, &free_address(), &["--bootstrap"]);
-    says(&text, &["in use", &server.pid().to_string()]);
+    assert_mentions(&text, &["in use", &server.pid().to_string()]);
 }
 
 #[test]
 fn the_directory_of_another_node_or_cluster_is_refused() {
     let listen = free_address();
     let directory = written(&listen);
-    says(&refused(FAILED, &directory, &listen, &["--id", "other"]), &["solo", "other"]);
-    says(&refused(FAILED, &directory, &listen, &["--cluster", "else"]), &["skiff", "else"]);
+    assert_mentions(&refused(FAILED, &directory, &listen, &["--id", "other"]), &["solo", "other"]);
+    assert_mentions(
+        &refused(FAILED, &directory, &listen, &["--cluster", "else"]),
+        &["skiff", "else"],
+    );
 }
 
 #[test]
@@ -99,7 +105,7 @@ fn segments_gone_identity_left() {
     let listen = free_address();
     let directory = written(&listen);
     segments(&directory.path().join("data")).iter().for_each(|file| fs::remove_file(file).unwrap());
-    says(&refused(DAMAGED, &directory, &listen, &["--bootstrap"]), &["lost data"]);
+    assert_mentions(&refused(CORRUPT, &directory, &listen, &["--bootstrap"]), &["lost data"]);
 }
 
 #[test]
@@ -107,7 +113,10 @@ fn directory_with_segments_but_no_identity_is_refused() {
     let listen = free_address();
     let directory = written(&listen);
     fs::remove_file(directory.path().join("data").join("IDENTITY")).unwrap();
-    says(&refused(DAMAGED, &directory, &listen, &["--bootstrap"]), &["lost data", "IDENTITY"]);
+    assert_mentions(
+        &refused(CORRUPT, &directory, &listen, &["--bootstrap"]),
+        &["lost data", "IDENTITY"],
+    );
 }
 
 #[test]
@@ -119,7 +128,7 @@ fn corrupt_identity_file_is_refused() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(&file, bytes).unwrap();
-    says(&refused(DAMAGED, &directory, &listen, &["--bootstrap"]), &["IDENTITY"]);
+    assert_mentions(&refused(CORRUPT, &directory, &listen, &["--bootstrap"]), &["IDENTITY"]);
 }
 
 #[test]
@@ -139,8 +148,8 @@ fn a_flipped_bit_in_an_acknowledged_record_is_refused_with_file_offset_and_index
     let at = bytes.windows(5).position(|window| window == b"value").unwrap();
     bytes[at] ^= 1;
     fs::write(&file, &bytes).unwrap();
-    says(
-        &refused(DAMAGED, &directory, &listen, &[]),
+    assert_mentions(
+        &refused(CORRUPT, &directory, &listen, &[]),
         &[path(&file), "at byte", "entries 3 to 3 are lost"],
     );
     let verify = skiff(&["log", "verify", path(&dir)]);
@@ -168,18 +177,18 @@ fn invalid_settings_are_refused_with_their_values() {
     let listen = free_address();
     let more =
         ["--bootstrap", "--min-election-timeout-ms", "200", "--max-election-timeout-ms", "150"];
-    says(&refused(USAGE, &directory, &listen, &more), &["200ms", "150ms"]);
+    assert_mentions(&refused(USAGE, &directory, &listen, &more), &["200ms", "150ms"]);
     let more = ["--bootstrap", "--heartbeat-ms", "150"];
-    says(
+    assert_mentions(
         &refused(USAGE, &directory, &listen, &more),
         &["min election timeout (150ms)", "heartbeat"],
     );
-    says(
+    assert_mentions(
         &refused(USAGE, &directory, &listen, &["--bootstrap", "--id", ""]),
         &["the id must not be empty"],
     );
     let more = ["--peers", "127.0.0.1:1,127.0.0.1:1"];
-    says(&refused(USAGE, &directory, &listen, &more), &["127.0.0.1:1", "twice"]);
+    assert_mentions(&refused(USAGE, &directory, &listen, &more), &["127.0.0.1:1", "twice"]);
 }
 
 #[test]

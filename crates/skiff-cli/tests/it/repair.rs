@@ -17,7 +17,7 @@ fn value(number: usize) -> String {
 }
 
 /// Flips a bit of each batch that holds one of these values.
-fn damage(cluster: &Cluster, node: usize, numbers: std::ops::Range<usize>) {
+fn corrupt(cluster: &Cluster, node: usize, numbers: std::ops::Range<usize>) {
     for file in segments(&cluster.dir(node)) {
         let mut bytes = fs::read(&file).unwrap();
         for number in numbers.clone() {
@@ -58,14 +58,14 @@ fn assert_all_is_there(cluster: &Cluster) {
 }
 
 /// Starts all three nodes, waits for the corrupt ones to report a repair, and checks their data.
-fn assert_repairs(mut cluster: Cluster, damaged: &[usize]) {
+fn assert_repairs(mut cluster: Cluster, corrupted: &[usize]) {
     let before: Vec<_> = (0..3).map(|node| identity(&cluster, node)).collect();
-    for node in damaged {
+    for node in corrupted {
         let verify = skiff(&["log", "verify", path(&cluster.dir(*node))]);
         assert_eq!(verify.status.code(), Some(5), "{}", output_text(&verify));
     }
     (0..3).for_each(|node| cluster.start(node));
-    for node in damaged {
+    for node in corrupted {
         let server = cluster.server(*node);
         server.wait_for_line("are corrupt and will be repaired from other members");
         server.wait_for_line("repaired the log");
@@ -85,17 +85,17 @@ fn assert_repairs(mut cluster: Cluster, damaged: &[usize]) {
 #[test]
 fn two_logs_corrupt_at_different_entries_are_repaired() {
     let cluster = written();
-    damage(&cluster, 0, 3..6);
-    damage(&cluster, 1, 20..22);
+    corrupt(&cluster, 0, 3..6);
+    corrupt(&cluster, 1, 20..22);
     assert_repairs(cluster, &[0, 1]);
 }
 
 #[test]
 fn three_logs_corrupt_at_different_entries_are_all_repaired() {
     let cluster = written();
-    damage(&cluster, 0, 3..6);
-    damage(&cluster, 1, 20..22);
-    damage(&cluster, 2, 10..14);
+    corrupt(&cluster, 0, 3..6);
+    corrupt(&cluster, 1, 20..22);
+    corrupt(&cluster, 2, 10..14);
     assert_repairs(cluster, &[0, 1, 2]);
 }
 
@@ -106,7 +106,7 @@ fn entries_lost_on_every_voter_are_reported_until_a_copy_is_restored() {
     let mut cluster = written();
     let files = segments(&cluster.dir(0));
     let copies: Vec<_> = files.iter().map(|file| fs::read(file).unwrap()).collect();
-    (0..3).for_each(|node| damage(&cluster, node, 7..8));
+    (0..3).for_each(|node| corrupt(&cluster, node, 7..8));
     (0..3).for_each(|node| cluster.start(node));
     for server in cluster.servers.iter_mut().flatten() {
         server.wait_for_line("every other voter has lost them too");
@@ -125,7 +125,7 @@ fn entries_lost_on_every_voter_are_reported_until_a_copy_is_restored() {
 #[test]
 fn on_lost_data_refuse_leaves_the_corrupt_directory_unchanged() {
     let mut cluster = written();
-    damage(&cluster, 0, 3..6);
+    corrupt(&cluster, 0, 3..6);
     let bytes = |cluster: &Cluster| -> Vec<Vec<u8>> {
         segments(&cluster.dir(0)).iter().map(|file| fs::read(file).unwrap()).collect()
     };
@@ -140,8 +140,8 @@ fn on_lost_data_refuse_leaves_the_corrupt_directory_unchanged() {
     assert_eq!(bytes(&cluster), before);
     cluster.start(1);
     cluster.start(2);
-    let mends = [&args[1..], &["--on-lost-data", "repair"]].concat();
-    let mut server = Server::start(&mends);
+    let repairing = [&args[1..], &["--on-lost-data", "repair"]].concat();
+    let mut server = Server::start(&repairing);
     server.wait_for_line("repaired the log");
     cluster.servers[0] = Some(server);
     assert_all_is_there(&cluster);

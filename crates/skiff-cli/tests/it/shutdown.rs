@@ -39,8 +39,8 @@ fn demonstration(directory: &Path) -> Child {
         .spawn()
         .unwrap();
     let lines = BufReader::new(demo.stdout.take().unwrap()).lines();
-    let told = lines.map_while(Result::ok).find(|line| line.contains("leads in term"));
-    assert!(told.is_some(), "it ended before there was a leader");
+    let reported = lines.map_while(Result::ok).find(|line| line.contains("leads in term"));
+    assert!(reported.is_some(), "it ended before there was a leader");
     assert_eq!(processes_of(directory).len(), 3);
     demo
 }

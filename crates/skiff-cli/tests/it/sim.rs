@@ -23,9 +23,9 @@ fn last(text: &str) -> Value {
 
 #[test]
 fn simulation_campaign_ends_with_a_json_summary() {
-    let (code, said, _) = sim(&["--seeds", "6", "--span", "1s", "--json"]);
+    let (code, printed, _) = sim(&["--seeds", "6", "--span", "1s", "--json"]);
     assert_eq!(code, Some(0));
-    let object = last(&said);
+    let object = last(&printed);
     assert_eq!((object["seeds"].as_u64(), object["failures"].as_u64()), (Some(6), Some(0)));
     let count = |name: &str| object[name].as_u64().unwrap();
     assert_eq!(count("strict_seeds") + count("relaxed_seeds"), 6);
@@ -55,10 +55,10 @@ fn simulation_failure_names_the_seed_checker_and_replay_command() {
     kept["canary"] = Value::Bool(true);
     let file = dir.path().join("lies.json");
     fs::write(&file, kept.to_string()).unwrap();
-    let (code, told, beside) = sim(&["--plan", path(&file), "--trace"]);
+    let (code, replayed, beside) = sim(&["--plan", path(&file), "--trace"]);
     assert_eq!(code, Some(5), "{beside}");
     assert!(beside.contains("lies failed: durable_before_told"), "{beside}");
-    assert!(told.contains("starts as") && told.contains(" ms  n"), "a trace: {told}");
+    assert!(replayed.contains("starts as") && replayed.contains(" ms  n"), "a trace: {replayed}");
 }
 
 #[test]
@@ -74,11 +74,11 @@ fn zero_counts_and_unknown_crash_cases_are_usage_errors() {
 
 #[test]
 fn a_part_runs_only_its_share() {
-    let (code, said, _) = sim(&["--explore", "--smoke", "--part", "7/7", "--json"]);
-    assert_eq!((code, &last(&said)["bounds"]), (Some(0), &Value::Array(Vec::new())));
+    let (code, printed, _) = sim(&["--explore", "--smoke", "--part", "7/7", "--json"]);
+    assert_eq!((code, &last(&printed)["bounds"]), (Some(0), &Value::Array(Vec::new())));
 
-    let (code, said, _) = sim(&["--crash-points", "--part", "1/1000000", "--json"]);
-    let object = last(&said);
+    let (code, printed, _) = sim(&["--crash-points", "--part", "1/1000000", "--json"]);
+    let object = last(&printed);
     let tried = object["scripts"].as_array().unwrap().iter().map(|script| script["tried"].as_u64());
     assert_eq!((code, tried.sum()), (Some(0), Some(1)));
 }
@@ -96,13 +96,13 @@ fn an_invalid_part_is_refused() {
 #[test]
 #[ignore = "long simulation: .ci/run runs it"]
 fn crash_point_run_ends_with_a_json_summary() {
-    let (code, said, _) = sim(&["--crash-points", "--smoke", "--json"]);
-    let object = last(&said);
+    let (code, printed, _) = sim(&["--crash-points", "--smoke", "--json"]);
+    let object = last(&printed);
     assert_eq!((code, object["failures"].as_u64()), (Some(0), Some(0)));
     assert!(object["cases"].as_u64().unwrap() > 100);
 
-    let (code, story, _) = sim(&["--crash-points", "--case", "roll/n0/op5/d/0ms"]);
-    assert!(code == Some(0) && story.contains("the power fails"), "{story}");
+    let (code, trace, _) = sim(&["--crash-points", "--case", "roll/n0/op5/d/0ms"]);
+    assert!(code == Some(0) && trace.contains("the power fails"), "{trace}");
 }
 
 #[test]

@@ -58,10 +58,10 @@ fn outcome_command_reports_the_commit_status_of_a_position() {
     let index = committed.to_string();
     let digits = &instance.as_str().unwrap()[..8];
     assert_eq!(ask(&index, &["--instance", digits]), (Some(0), "applied\n".to_owned()));
-    let (code, told) = ask(&index, &["--instance", "zz"]);
-    assert!(code == Some(4) && told.starts_with("other-instance\n"), "{told}");
-    let (code, told) = ask("900000", &["--timeout", "500ms"]);
-    assert!(code == Some(4) && told.starts_with("undecided\n"), "{told}");
+    let (code, reported) = ask(&index, &["--instance", "zz"]);
+    assert!(code == Some(4) && reported.starts_with("other-instance\n"), "{reported}");
+    let (code, reported) = ask("900000", &["--timeout", "500ms"]);
+    assert!(code == Some(4) && reported.starts_with("undecided\n"), "{reported}");
     let position = ["outcome", "2/t900", "--nodes", &nodes];
     assert_eq!(output_text(&skiff(&position)), "never\n");
     assert_eq!(skiff(&["outcome", "3"]).status.code(), Some(2));

@@ -21,11 +21,11 @@ fn killed_after_a_write(history: &History) -> Nodes {
     nodes
 }
 
-/// Asserts that the node prints each text in `said` and exits with code 1.
-fn stops_with(nodes: &mut Nodes, said: &[&str]) {
+/// Asserts that the node prints each text in `expected` and exits with code 1.
+fn stops_with(nodes: &mut Nodes, expected: &[&str]) {
     let server = nodes.server(0);
     let status = server.ended();
-    said.iter().for_each(|text| drop(server.wait_for_line(text)));
+    expected.iter().for_each(|text| drop(server.wait_for_line(text)));
     assert_eq!(status.code(), Some(1));
 }
 

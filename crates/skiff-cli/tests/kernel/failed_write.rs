@@ -175,7 +175,7 @@ fn silently_lost_write_is_repaired_from_other_members() {
 /// A file size limit truncates a write at any chosen byte, and fails the rest of the write.
 #[test]
 fn partial_write_stops_the_node_and_is_never_applied() {
-    for piece in [1, 160, 511, 512, 2900] {
+    for chunk in [1, 160, 511, 512, 2900] {
         let history = History::of_values(3000);
         let mut nodes = Nodes::new(1);
         // Unless it ignores `SIGXFSZ`, a process that exceeds the limit is killed.
@@ -186,7 +186,7 @@ fn partial_write_stops_the_node_and_is_never_applied() {
         (0..3).for_each(|number| nodes.put(&history, &format!("key-{number}")).unwrap());
         let end = nodes.end_of_log(0);
         let pid = Pid::from_raw(i32::try_from(nodes.server(0).pid()).unwrap());
-        let limit = Rlimit { current: Some(end + piece), maximum: None };
+        let limit = Rlimit { current: Some(end + chunk), maximum: None };
         prlimit(pid, Resource::Fsize, limit).unwrap();
         let error = nodes.put(&history, "cut-off").unwrap_err();
         assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
@@ -195,7 +195,7 @@ fn partial_write_stops_the_node_and_is_never_applied() {
         assert_eq!(server.ended().code(), Some(1));
         let log = fs::read(nodes.segment(0)).unwrap();
         let at = usize::try_from(end).unwrap();
-        let length = usize::try_from(piece).unwrap();
+        let length = usize::try_from(chunk).unwrap();
         assert_eq!(log[at..].iter().rposition(|byte| *byte != 0).map(|at| at < length), Some(true));
 
         nodes.start(0);

@@ -113,7 +113,7 @@ async fn deleting_groups_frees_a_full_volume() {
         node.stop().await.unwrap();
         host.force_delete(group).await.unwrap();
     }
-    eventually_async("free space", async || volume.mounted.room() > 40 * MEBI).await;
+    eventually_async("free space", async || volume.mounted.free_space() > 40 * MEBI).await;
     for node in &nodes[..2] {
         write(node, 1000).await;
         assert_eq!(node.read(Consistency::Linearizable, |ids| ids.0.len()).await, Ok(41));

@@ -53,7 +53,7 @@ impl Mounted {
     }
 
     /// The free space, in bytes.
-    pub(crate) fn room(&self) -> u64 {
+    pub(crate) fn free_space(&self) -> u64 {
         let found = fstatvfs(File::open(&self.at).unwrap()).unwrap();
         found.f_bfree * found.f_frsize
     }
@@ -63,11 +63,11 @@ impl Mounted {
         let path = self.at.join("ballast");
         let mut file = File::options().create(true).append(true).open(&path).unwrap();
         let zeros = vec![0; 1 << 20];
-        while let left @ 1.. = self.room().saturating_sub(bytes) {
+        while let left @ 1.. = self.free_space().saturating_sub(bytes) {
             let count = usize::try_from(left).unwrap().min(zeros.len());
             file.write_all(&zeros[..count]).unwrap();
         }
-        assert_eq!(self.room(), bytes);
+        assert_eq!(self.free_space(), bytes);
         Ballast { path }
     }
 

@@ -32,8 +32,8 @@ fn serves_while_one_is_slow(of_leader: bool) {
     }
     assert!(Duration::from_secs(2) * u32::try_from(WRITES).unwrap() > TIMEOUT);
     assert!(nodes.server(slow).runs());
-    let told = attached.leave();
-    assert!(told.contains("(DELAYED)"), "no sync was late: {told}");
+    let reported = attached.leave();
+    assert!(reported.contains("(DELAYED)"), "no sync was late: {reported}");
     nodes.check_that_all_agree(&history);
 }
 

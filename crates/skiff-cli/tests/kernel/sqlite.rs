@@ -92,7 +92,7 @@ async fn deleting_rows_frees_a_full_volume() {
     let node = volume.start().await;
     write_until_full(&node, INSERT).await;
     write(&node, "DELETE FROM t").await;
-    let freed = async || such_that(volume.disk.room(), |room| *room > 100 * MIB);
+    let freed = async || such_that(volume.disk.free_space(), |free_space| *free_space > 100 * MIB);
     eventually_async("free space", freed).await;
     write(&node, INSERT).await;
     assert_eq!(stored(&node).await, 1_000_000);
@@ -107,7 +107,7 @@ async fn closing_the_view_that_filled_a_volume_frees_it() {
     let view = node.read(Consistency::Local, Sqlite::view).await.unwrap().unwrap();
     write_until_full(&node, UPDATE).await;
     drop(view);
-    let freed = async || such_that(volume.disk.room(), |room| *room > 100 * MIB);
+    let freed = async || such_that(volume.disk.free_space(), |free_space| *free_space > 100 * MIB);
     eventually_async("free space", freed).await;
     write(&node, INSERT).await;
     node.stop().await.unwrap();

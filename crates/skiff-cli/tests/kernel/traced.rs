@@ -104,16 +104,16 @@ impl Trace {
 /// An `strace` attached to a running process. It detaches when dropped, if it has not already.
 pub(crate) struct Attached {
     strace: Child,
-    told: NamedTempFile,
+    trace_file: NamedTempFile,
     _stderr: BufReader<ChildStderr>,
 }
 
 impl Attached {
     /// Returns `None` if attaching is not permitted.
     pub(crate) fn to(pid: u32, change: &str) -> Option<Self> {
-        let told = NamedTempFile::new().unwrap();
+        let trace_file = NamedTempFile::new().unwrap();
         let mut strace = Command::new("strace")
-            .args(["-f", "-o", path(told.path()), "-e", "trace=fdatasync"])
+            .args(["-f", "-o", path(trace_file.path()), "-e", "trace=fdatasync"])
             .args(["-e", &format!("inject={change}"), "-p", &pid.to_string()])
             .stderr(Stdio::piped())
             .spawn()
@@ -121,7 +121,7 @@ impl Attached {
         let mut stderr = BufReader::new(strace.stderr.take().unwrap());
         let mut line = String::new();
         stderr.read_line(&mut line).unwrap();
-        let attached = Self { strace, told, _stderr: stderr };
+        let attached = Self { strace, trace_file, _stderr: stderr };
         if line.contains("attached") {
             return Some(attached);
         }
@@ -132,7 +132,7 @@ impl Attached {
     /// Detaches from the process, and returns the trace.
     pub(crate) fn leave(mut self) -> String {
         self.end();
-        fs::read_to_string(self.told.path()).unwrap()
+        fs::read_to_string(self.trace_file.path()).unwrap()
     }
 
     fn end(&mut self) {

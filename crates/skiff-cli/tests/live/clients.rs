@@ -17,7 +17,7 @@ use tokio::{runtime::Handle, task::JoinSet};
 use crate::{
     common::TIMEOUT,
     history::{End, History},
-    store::{Act, Op, Told},
+    store::{Action, Op, Reply},
 };
 
 /// The request timeout. It is short, because a client is idle while it waits for a partitioned
@@ -58,7 +58,7 @@ struct Shared {
     /// The addresses of the current nodes, to which clients send requests.
     addresses: Arc<Mutex<Vec<String>>>,
     /// The timeout of a request that any node may serve.
-    patience: Duration,
+    timeout: Duration,
     tls: Option<Tls>,
     calls: AtomicU64,
     stop: Arc<AtomicBool>,
@@ -69,14 +69,14 @@ impl Clients {
         runtime: &Handle,
         history: &Arc<History>,
         addresses: &Arc<Mutex<Vec<String>>>,
-        (count, patience): (u64, Duration),
+        (count, timeout): (u64, Duration),
         tls: Option<Tls>,
     ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let shared = Arc::new(Shared {
             history: Arc::clone(history),
             addresses: Arc::clone(addresses),
-            patience,
+            timeout,
             tls,
             calls: AtomicU64::new(0),
             stop: Arc::clone(&stop),
@@ -116,15 +116,16 @@ async fn call_on_and_on(shared: Arc<Shared>, mut rng: Rng, way: Way) {
             known = addresses;
         }
         let Some(one) = &all else { continue };
-        let any = &one.clone().with_timeout(shared.patience);
+        let any = &one.clone().with_timeout(shared.timeout);
         let number = shared.calls.fetch_add(1, Ordering::Relaxed);
         let generation = number / (KEYS * CALLS_A_KEY);
         let key = format!("{}-{generation}", rng.u64(..KEYS));
         let invoked = shared.history.now();
-        let (act, end) = match rng.u64(..10) {
-            0..5 => {
-                (Act::Put(number + 1), change(any, way, Command::put(&key, text(number + 1))).await)
-            }
+        let (action, end) = match rng.u64(..10) {
+            0..5 => (
+                Action::Put(number + 1),
+                change(any, way, Command::put(&key, text(number + 1))).await,
+            ),
             5 | 6 => {
                 let expected = (rng.u64(..4) > 0).then(|| rng.u64(1..=number + 1));
                 let command = Command::CompareAndSet {
@@ -132,16 +133,19 @@ async fn call_on_and_on(shared: Arc<Shared>, mut rng: Rng, way: Way) {
                     expected: expected.map(|value| text(value).into()),
                     value: Some(text(number + 1).into()),
                 };
-                (Act::CompareAndSet { expected, new: number + 1 }, change(any, way, command).await)
+                (
+                    Action::CompareAndSet { expected, new: number + 1 },
+                    change(any, way, command).await,
+                )
             }
-            7 => (Act::Get, get(any, None, &key).await),
+            7 => (Action::Get, get(any, None, &key).await),
             // Reads through one specific node, which may be a follower or may have been down.
             _ => {
                 let at = rng.usize(..known.len());
-                (Act::Get, get(one, Some(&known[at]), &key).await)
+                (Action::Get, get(one, Some(&known[at]), &key).await)
             }
         };
-        shared.history.note(Op { key, act }, invoked, end);
+        shared.history.note(Op { key, action }, invoked, end);
     }
 }
 
@@ -154,15 +158,15 @@ pub(crate) fn client(addresses: Vec<String>, tls: Option<&Tls>) -> Client<Kv> {
 }
 
 async fn change(client: &Client<Kv>, way: Way, command: Command) -> End {
-    let patient = client.clone().with_timeout(TIMEOUT);
+    let long_waiting = client.clone().with_timeout(TIMEOUT);
     let answer = match way {
         Way::Plain => client.command(command).await,
-        Way::Sessions => patient.command(command).await,
-        Way::Singles => patient.command_once(command).await,
+        Way::Sessions => long_waiting.command(command).await,
+        Way::Singles => long_waiting.command_once(command).await,
     };
     match answer {
-        Ok(Response::Done { previous }) => End::Answered(Told::Held(number(previous))),
-        Ok(Response::Differs { found }) => End::Answered(Told::Differs(number(found))),
+        Ok(Response::Done { previous }) => End::Answered(Reply::Held(number(previous))),
+        Ok(Response::Differs { found }) => End::Answered(Reply::Differs(number(found))),
         Ok(refused) => panic!("{refused:?}"),
         Err(error) if matches!(way, Way::Plain) => failed(&error),
         Err(error) => panic!("it was tried for {TIMEOUT:?} in vain: {error}"),
@@ -180,7 +184,7 @@ fn failed(error: &CommandError) -> End {
 pub(crate) async fn get(client: &Client<Kv>, address: Option<&str>, key: &str) -> End {
     let query = Query::Get { key: key.to_owned() };
     match client.query_at(address, Consistency::Linearizable, query).await {
-        Ok(Answer::Value(value)) => End::Answered(Told::Held(number(value))),
+        Ok(Answer::Value(value)) => End::Answered(Reply::Held(number(value))),
         Ok(answer) => panic!("{answer:?}"),
         Err(error) if address.is_some() => End::Silent(error.to_string()),
         Err(error) => End::Refused(error.to_string()),

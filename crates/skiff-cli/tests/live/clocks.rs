@@ -15,7 +15,7 @@ use crate::{
     common::{output_text, skip},
     history::End,
     partitions::leader_alone,
-    store::{Act, Op},
+    store::{Action, Op},
 };
 
 /// A wall clock for each node, offset from the host's clock by `libfaketime`.
@@ -74,7 +74,7 @@ fn run_date() -> std::process::Output {
 }
 
 /// Election timeouts that are long enough for a slow host to cause no election.
-pub(crate) const PATIENT: &[&str] =
+pub(crate) const LONG_TIMEOUTS: &[&str] =
     &["--min-election-timeout-ms", "2000", "--max-election-timeout-ms", "3000"];
 
 const LEASED: &[&str] =
@@ -116,7 +116,7 @@ fn lease_not_by_wall_clock() {
             let invoked = cluster.history.now();
             let end = cluster.run(get(&client.clone().with_timeout(ATTEMPT / 10), Some(at), &key));
             assert!(!matches!(end, End::Answered(_)), "it reads, and can ask nobody");
-            cluster.history.note(Op { key, act: Act::Get }, invoked, end);
+            cluster.history.note(Op { key, action: Action::Get }, invoked, end);
         }
         for consistency in [Consistency::Lease, Consistency::BoundedStale(1)] {
             let query = Query::Get { key: "0-0".to_owned() };
@@ -128,5 +128,5 @@ fn lease_not_by_wall_clock() {
             );
         }
     }
-    cluster.judge(clients, "wall clocks set back by a second, and ahead by an hour");
+    cluster.verify(clients, "wall clocks set back by a second, and ahead by an hour");
 }

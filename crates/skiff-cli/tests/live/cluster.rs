@@ -24,7 +24,7 @@ use crate::{
     common::{self, SKIFF, Server, TIMEOUT, Wait, eventually, free_address, name, such_that},
     history::{End, History},
     proxy::Network,
-    store::{Act, Op},
+    store::{Action, Op},
 };
 
 const CLIENTS: u64 = 6;
@@ -228,16 +228,16 @@ impl Cluster {
     }
 
     /// Starts clients with a longer timeout, so that a slow host causes no failed request.
-    pub(crate) fn patient_clients(&self) -> Clients {
+    pub(crate) fn clients_with_long_timeout(&self) -> Clients {
         self.clients_within(UNHURRIED)
     }
 
-    fn clients_within(&self, patience: Duration) -> Clients {
+    fn clients_within(&self, timeout: Duration) -> Clients {
         Clients::start(
             self.runtime.handle(),
             &self.history,
             &self.asked,
-            (CLIENTS, patience),
+            (CLIENTS, timeout),
             self.tls.clone(),
         )
     }
@@ -333,7 +333,7 @@ impl Cluster {
     }
 
     /// Stops the load, waits until all nodes have the same state, and checks the clients' history.
-    pub(crate) fn judge(self, clients: Clients, what: &str) {
+    pub(crate) fn verify(self, clients: Clients, what: &str) {
         self.network.heal();
         clients.stop();
         self.leader();
@@ -358,8 +358,8 @@ impl Cluster {
             let invoked = self.history.now();
             let end = self.run(get(&client, None, &key));
             assert!(matches!(end, End::Answered(_)), "{key} cannot be read");
-            self.history.note(Op { key, act: Act::Get }, invoked, end);
+            self.history.note(Op { key, action: Action::Get }, invoked, end);
         }
-        self.history.judge(what);
+        self.history.verify(what);
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     clients::UNHURRIED,
     cluster::Cluster,
     common::print_line,
-    partitions::{leader_alone, leader_hears_nobody},
+    partitions::{leader_alone, leader_receives_nothing},
     unknown_outcomes::{answered, member},
 };
 
@@ -38,7 +38,7 @@ fn kill_leaders(times: usize) {
     for time in 0..times {
         let leader = cluster.leader();
         // A leader that can still send replicates its entries. A fully isolated leader does not.
-        cluster.network.cut([leader_hears_nobody, leader_alone][time % 2](3, leader));
+        cluster.network.cut([leader_receives_nothing, leader_alone][time % 2](3, leader));
         unknown.extend(left_unknown(&cluster, leader, time));
         cluster.kill(&[leader]);
         cluster.network.heal();
@@ -54,12 +54,20 @@ fn kill_leaders(times: usize) {
         let newcomer = member(&cluster.founders()).await;
         let store = answered(|| newcomer.read(Consistency::Linearizable, Kv::clone)).await;
         for (key, position) in &unknown {
-            let fate =
+            let expected =
                 if store.get(key).is_some() { CommitStatus::Applied } else { CommitStatus::Never };
-            applied += usize::from(fate == CommitStatus::Applied);
-            assert_eq!(answered(|| newcomer.outcome(*position)).await, fate, "{key} at {position}");
+            applied += usize::from(expected == CommitStatus::Applied);
+            assert_eq!(
+                answered(|| newcomer.outcome(*position)).await,
+                expected,
+                "{key} at {position}"
+            );
             for client in &clients {
-                assert_eq!(client.outcome(*position).await.unwrap(), fate, "{key} at {position}");
+                assert_eq!(
+                    client.outcome(*position).await.unwrap(),
+                    expected,
+                    "{key} at {position}"
+                );
             }
         }
         newcomer.stop().await.unwrap();

@@ -10,7 +10,7 @@ use crate::{
     common::output_text,
     history::{End, History},
     lab::{Lab, NODES, addresses, block, rotate_ca},
-    store::{Act, Op},
+    store::{Action, Op},
 };
 
 #[test]
@@ -79,7 +79,7 @@ fn scenario(lab: &Lab) {
         let invoked = history.now();
         let end = lab.runtime.block_on(get(&admin, Some("d.example.com:7001"), &key));
         assert!(matches!(end, End::Answered(_)), "{key} cannot be read");
-        history.note(Op { key, act: Act::Get }, invoked, end);
+        history.note(Op { key, action: Action::Get }, invoked, end);
     }
-    history.judge("the deployment guide in network namespaces");
+    history.verify("the deployment guide in network namespaces");
 }

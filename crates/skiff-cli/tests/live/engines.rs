@@ -58,5 +58,5 @@ fn killed(times: u64, what: &str, options: fn(usize) -> &'static [&'static str])
         nodes.iter().for_each(|node| cluster.start(*node));
     }
     cluster.history.wait_for_more(300);
-    cluster.judge(clients, &format!("three nodes, {what}, killed, {times} times"));
+    cluster.verify(clients, &format!("three nodes, {what}, killed, {times} times"));
 }

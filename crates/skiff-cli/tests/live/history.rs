@@ -10,7 +10,7 @@ use skiff_sim::linearizability::{self, Observed, Verdict};
 
 use crate::{
     common::{TIMEOUT, print_line},
-    store::{Op, Store, Told},
+    store::{Op, Reply, Store},
 };
 
 pub(crate) struct History {
@@ -21,7 +21,7 @@ pub(crate) struct History {
 
 #[derive(Default)]
 struct State {
-    seen: Vec<Observed<Op, Told>>,
+    seen: Vec<Observed<Op, Reply>>,
     answered: u64,
     unknown: u64,
     refused: u64,
@@ -38,7 +38,7 @@ struct State {
 
 /// The outcome of a request, as its client saw it.
 pub(crate) enum End {
-    Answered(Told),
+    Answered(Reply),
     /// The request may have taken effect, or may still do so.
     Unknown(String),
     /// The request has not taken effect, and never will.
@@ -63,8 +63,8 @@ impl History {
             state.failed.push(reason.clone());
         }
         match end {
-            End::Answered(told) => {
-                if op.act.changes() {
+            End::Answered(reply) => {
+                if op.action.changes() {
                     let now = Instant::now();
                     let since = state.changed_at.replace(now);
                     let gap = since.map_or(Duration::ZERO, |at| now - at);
@@ -72,7 +72,7 @@ impl History {
                     state.new_gap = state.new_gap.max(gap);
                 }
                 state.answered += 1;
-                state.seen.push(Observed::answered(op, invoked, returned, told));
+                state.seen.push(Observed::answered(op, invoked, returned, reply));
             }
             End::Unknown(reason) => {
                 state.unknown += 1;
@@ -116,7 +116,7 @@ impl History {
     }
 
     /// Asserts that the history is linearizable, and prints a summary.
-    pub(crate) fn judge(&self, what: &str) {
+    pub(crate) fn verify(&self, what: &str) {
         let state = self.lock();
         match linearizability::check(&Store, &state.seen) {
             Verdict::Linearizable => {}
@@ -142,13 +142,14 @@ impl History {
 
 #[test]
 fn linearizability_checker_detects_duplicate_writes_and_stale_reads() {
-    let get = |held| (Op { key: "k".to_owned(), act: crate::store::Act::Get }, held);
-    let put = |value, held| (Op { key: "k".to_owned(), act: crate::store::Act::Put(value) }, held);
+    let get = |held| (Op { key: "k".to_owned(), action: crate::store::Action::Get }, held);
+    let put =
+        |value, held| (Op { key: "k".to_owned(), action: crate::store::Action::Put(value) }, held);
     let verdict = |calls: Vec<(Op, Option<u64>)>| {
         let seen = (0..)
             .step_by(2)
             .zip(calls)
-            .map(|(at, (op, held))| Observed::answered(op, at, at + 1, Told::Held(held)));
+            .map(|(at, (op, held))| Observed::answered(op, at, at + 1, Reply::Held(held)));
         linearizability::check(&Store, &seen.collect::<Vec<_>>())
     };
     let once = vec![put(1, None), put(2, Some(1)), get(Some(2))];

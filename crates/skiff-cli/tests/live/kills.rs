@@ -23,5 +23,5 @@ fn all_at_once(times: u64) {
         (0..3).for_each(|node| cluster.start(node));
     }
     cluster.history.wait_for_more(300);
-    cluster.judge(clients, &format!("all three nodes killed at once, {times} times"));
+    cluster.verify(clients, &format!("all three nodes killed at once, {times} times"));
 }

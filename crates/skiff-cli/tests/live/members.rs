@@ -40,7 +40,7 @@ fn replace_all(times: usize) {
         }
     }
     cluster.history.wait_for_more(100);
-    cluster.judge(clients, &format!("each of three replaced in turn, {times} times"));
+    cluster.verify(clients, &format!("each of three replaced in turn, {times} times"));
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn add_kill_remove(times: usize) {
         cluster.until_voters(&members);
     }
     cluster.history.wait_for_more(100);
-    cluster.judge(clients, &format!("two added, two killed and two removed, {times} times"));
+    cluster.verify(clients, &format!("two added, two killed and two removed, {times} times"));
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn adding_and_removing_a_member_fails_no_request_twenty_times() {
 
 fn more_and_less(times: usize) {
     let mut cluster = Cluster::bootstrapped(3);
-    let clients = cluster.patient_clients();
+    let clients = cluster.clients_with_long_timeout();
     let mut members = vec![0, 1, 2];
     for _ in 0..times {
         let new = cluster.add();
@@ -114,7 +114,7 @@ fn more_and_less(times: usize) {
     }
     cluster.history.wait_for_more(50);
     let failed = cluster.history.failed();
-    cluster.judge(clients, &format!("a member more and one less, {times} times"));
+    cluster.verify(clients, &format!("a member more and one less, {times} times"));
     assert!(failed.is_empty(), "{} failed: {:?}", failed.len(), failed.last());
 }
 
@@ -168,7 +168,7 @@ fn kill_in_mid_change(times: usize) {
         cluster.until_voters(&members);
     }
     print_line(&format!("{hits} of {tries} changes were half done when the leader was killed"));
-    cluster.judge(clients, &format!("leaders killed in mid-change, {times} times"));
+    cluster.verify(clients, &format!("leaders killed in mid-change, {times} times"));
 }
 
 /// Returns whether most of `others` receive the joint membership before the partitioned leader
@@ -196,7 +196,7 @@ fn settled(cluster: &Cluster) -> usize {
 #[test]
 fn hung_call_isolated_while_a_member_is_removed() {
     let mut cluster = Cluster::bootstrapped(3);
-    let clients = cluster.patient_clients();
+    let clients = cluster.clients_with_long_timeout();
     let leader = cluster.leader();
     let hung = (leader + 1) % 3;
     cluster.ask_no_more(hung);
@@ -210,6 +210,6 @@ fn hung_call_isolated_while_a_member_is_removed() {
     cluster.kill(&[hung]);
     cluster.history.wait_for_more(50);
     let failed = cluster.history.failed();
-    cluster.judge(clients, "a member removed that stands still");
+    cluster.verify(clients, "a member removed that stands still");
     assert!(failed.is_empty(), "{} failed: {:?}", failed.len(), failed.last());
 }

@@ -5,7 +5,7 @@ use std::{fs, sync::OnceLock};
 use skiff::{Tls, transport::TlsStatus};
 
 use crate::{
-    clocks::PATIENT,
+    clocks::LONG_TIMEOUTS,
     cluster::Cluster,
     common::{eventually, name, output_text, path, skiff, such_that},
 };
@@ -16,7 +16,7 @@ static SECURED: OnceLock<[Vec<&str>; 3]> = OnceLock::new();
 #[test]
 fn migration_to_tls_fails_no_request() {
     let mut cluster =
-        Cluster::bootstrapped_with(3, |node| SECURED.get().map_or(PATIENT, |all| &all[node]));
+        Cluster::bootstrapped_with(3, |node| SECURED.get().map_or(LONG_TIMEOUTS, |all| &all[node]));
     let dir = tempfile::tempdir().unwrap();
     let certs = dir.path().join("certs");
     let init = skiff(&["cert", "init", path(&certs), "--nodes", "n0,n1,n2"]);
@@ -27,10 +27,11 @@ fn migration_to_tls_fails_no_request() {
     let nodes = ["n0", "n1", "n2"];
     set_mode(&["n0", "n1", "n2", "admin"], "accept");
     cluster.tls = Some(Tls::from_dir(certs.join("admin")).unwrap());
-    let clients = cluster.patient_clients();
+    let clients = cluster.clients_with_long_timeout();
 
-    let options =
-        |node| [PATIENT, &["--tls", path(&certs.join(name(node))).to_owned().leak()]].concat();
+    let options = |node| {
+        [LONG_TIMEOUTS, &["--tls", path(&certs.join(name(node))).to_owned().leak()]].concat()
+    };
     SECURED.set([0, 1, 2].map(options)).unwrap();
     for node in 0..3 {
         cluster.history.wait_for_more(50);
@@ -55,7 +56,7 @@ fn migration_to_tls_fails_no_request() {
     cluster.history.wait_for_more(50);
     let failed = cluster.history.failed();
     let after = term(&cluster);
-    cluster.judge(clients, "a migration from plaintext to TLS");
+    cluster.verify(clients, "a migration from plaintext to TLS");
     assert_eq!((failed, after), (Vec::new(), before));
 }
 

@@ -71,8 +71,12 @@ fn flood(waves: usize) {
                 Ok(Some(answer)) => answer,
                 Ok(None) => break,
                 Err(_) => {
-                    let said = [0, 1, 2].map(|node| cluster.server(node).lines_so_far().join("\n"));
-                    panic!("silence after {number} answers of wave {wave}: {}", said.join("\n\n"))
+                    let printed =
+                        [0, 1, 2].map(|node| cluster.server(node).lines_so_far().join("\n"));
+                    panic!(
+                        "silence after {number} answers of wave {wave}: {}",
+                        printed.join("\n\n")
+                    )
                 }
             };
             match answer.result {
@@ -93,7 +97,7 @@ fn flood(waves: usize) {
     ));
     assert!(done > 0 && busy > 0, "{done} were done, {busy} refused as too much");
     assert!(growth < HELD, "the leader grew by {growth} bytes");
-    cluster.judge(clients, "a flood while a follower stood still");
+    cluster.verify(clients, "a flood while a follower stood still");
 }
 
 /// A connection that sends all its requests at once, without waiting for responses.
@@ -115,15 +119,15 @@ impl Crowd {
         let transport = TcpTransport::builder().queue(2 * WAVE).runtime(runtime.handle().clone());
         let transport = transport.build().unwrap();
         let connection = transport.connect(address).unwrap();
-        let (tell, answers) = channel();
+        let (sender, answers) = channel();
         let (greet, greeted) = channel();
         connection.listen(Inbox::new(move |signal| match signal {
             transport::Signal::Up => drop(greet.send(())),
             transport::Signal::Received(Envelope { body: Body::Answer(answer), .. }) => {
-                drop(tell.send(Some(*answer)));
+                drop(sender.send(Some(*answer)));
             }
             transport::Signal::Received(_) => {}
-            transport::Signal::Down(_) => drop(tell.send(None)),
+            transport::Signal::Down(_) => drop(sender.send(None)),
         }));
         greeted.recv_timeout(TIMEOUT).unwrap();
         let command = Command::put("flood", vec![7; BULK]).encode().unwrap();

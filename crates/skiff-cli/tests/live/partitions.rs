@@ -37,7 +37,7 @@ fn cut(count: usize, times: usize) {
         }
     }
     cluster
-        .judge(clients, &format!("a network of {count} cut {done} times in {} ways", KINDS.len()));
+        .verify(clients, &format!("a network of {count} cut {done} times in {} ways", KINDS.len()));
 }
 
 /// A function from the node count and the leader to the links to cut, and whether that partition
@@ -46,7 +46,7 @@ type Kind = (fn(usize, usize) -> Cuts, bool);
 
 const KINDS: [Kind; 6] = [
     (leader_speaks_to_nobody, true),
-    (leader_hears_nobody, true),
+    (leader_receives_nothing, true),
     (leader_alone, true),
     (bridge, false),
     (follower_is_the_bridge, false),
@@ -57,13 +57,13 @@ fn leader_speaks_to_nobody(count: usize, leader: usize) -> Cuts {
     (0..count).filter(|node| *node != leader).map(|node| (leader, node)).collect()
 }
 
-pub(crate) fn leader_hears_nobody(count: usize, leader: usize) -> Cuts {
+pub(crate) fn leader_receives_nothing(count: usize, leader: usize) -> Cuts {
     (0..count).filter(|node| *node != leader).map(|node| (node, leader)).collect()
 }
 
 pub(crate) fn leader_alone(count: usize, leader: usize) -> Cuts {
     let mut both = leader_speaks_to_nobody(count, leader);
-    both.append(&mut leader_hears_nobody(count, leader));
+    both.append(&mut leader_receives_nothing(count, leader));
     both
 }
 

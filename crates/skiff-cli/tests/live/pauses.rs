@@ -7,8 +7,8 @@ use crate::{
     clients::{ATTEMPT, get},
     cluster::Cluster,
     history::End,
-    partitions::leader_hears_nobody,
-    store::Told,
+    partitions::leader_receives_nothing,
+    store::Reply,
 };
 
 /// Only the test writes this key, while the leader is paused.
@@ -38,7 +38,7 @@ fn pause_leaders(times: u64) {
         // In every second round, a partition keeps the new leader's messages from arriving before
         // the read.
         if time % 2 == 0 {
-            cluster.network.cut(leader_hears_nobody(3, leader));
+            cluster.network.cut(leader_receives_nothing(3, leader));
         }
         let writer = cluster.client_of(cluster.until_another_leads(leader));
         cluster.run(writer.command_once(Command::put(KEY, time.to_string()))).unwrap();
@@ -47,14 +47,14 @@ fn pause_leaders(times: u64) {
         let hasty = reader.clone().with_timeout(ATTEMPT);
         let go_on = async { cluster.signal(leader, Signal::CONT) };
         let (first, ()) = cluster.run(async { tokio::join!(get(&hasty, Some(at), KEY), go_on) });
-        if let End::Answered(told) = first {
-            assert_eq!(told, Told::Held(Some(time)), "it read what it had before the pause");
+        if let End::Answered(reply) = first {
+            assert_eq!(reply, Reply::Held(Some(time)), "it read what it had before the pause");
         }
         cluster.network.heal();
-        let End::Answered(told) = cluster.run(get(&reader, Some(at), KEY)) else {
+        let End::Answered(reply) = cluster.run(get(&reader, Some(at), KEY)) else {
             panic!("it does not read again, through whoever leads now");
         };
-        assert_eq!(told, Told::Held(Some(time)));
+        assert_eq!(reply, Reply::Held(Some(time)));
     }
-    cluster.judge(clients, &format!("the leader paused and read at once, {times} times"));
+    cluster.verify(clients, &format!("the leader paused and read at once, {times} times"));
 }

@@ -1,10 +1,10 @@
 //! Restarts after a graceful shutdown, after data loss, and with a large replication lag.
 
-use crate::{clocks::PATIENT, cluster::Cluster};
+use crate::{clocks::LONG_TIMEOUTS, cluster::Cluster};
 
 #[test]
 fn rolling_restart_fails_no_request() {
-    rolling(Cluster::bootstrapped_with(3, |_| PATIENT), 1);
+    rolling(Cluster::bootstrapped_with(3, |_| LONG_TIMEOUTS), 1);
 }
 
 /// Uses the default timeouts, so it needs an idle host.
@@ -15,7 +15,7 @@ fn rolling_restart_fails_no_request_twenty_times() {
 }
 
 fn rolling(mut cluster: Cluster, times: usize) {
-    let clients = cluster.patient_clients();
+    let clients = cluster.clients_with_long_timeout();
     for _ in 0..times {
         for node in 0..3 {
             cluster.history.wait_for_more(50);
@@ -27,7 +27,7 @@ fn rolling(mut cluster: Cluster, times: usize) {
     }
     cluster.history.wait_for_more(50);
     let failed = cluster.history.failed();
-    cluster.judge(clients, &format!("each of three stopped and started, {times} times"));
+    cluster.verify(clients, &format!("each of three stopped and started, {times} times"));
     assert!(failed.is_empty(), "{} failed: {:?}", failed.len(), failed.last());
 }
 
@@ -60,7 +60,7 @@ fn wipe(times: usize) {
         assert_ne!(before, after, "it has a new identity");
     }
     cluster.history.wait_for_more(100);
-    cluster.judge(clients, &format!("a node wiped, {times} times"));
+    cluster.verify(clients, &format!("a node wiped, {times} times"));
 }
 
 #[test]
@@ -88,5 +88,5 @@ fn far_behind(bytes: usize) {
     cluster.server(away).wait_for_line("follows `");
     cluster.ask(away);
     cluster.history.wait_for_more(100);
-    cluster.judge(clients, &format!("a follower {} MiB behind", bytes >> 20));
+    cluster.verify(clients, &format!("a follower {} MiB behind", bytes >> 20));
 }

@@ -16,7 +16,7 @@ use crate::{
     common::{Server, eventually, free_address, output_text, path, print_line, rng, skip},
     history::{End, History},
     lab::{Lab, NODES, block, rotate_ca},
-    store::{Act, Op, Told},
+    store::{Action, Op, Reply},
 };
 
 const CLIENT: &str = "etcd-go-client";
@@ -88,7 +88,7 @@ fn scenario(lab: &Lab) {
         is_done.store(true, Relaxed);
         result.unwrap();
     });
-    history.judge("routine operations under etcd's Go client");
+    history.verify("routine operations under etcd's Go client");
 }
 
 fn operate(lab: &Lab, history: &History) {
@@ -208,11 +208,11 @@ fn load(lab: &Lab, history: &History, calls: &AtomicU64, is_done: &AtomicBool) {
     while !is_done.load(Relaxed) {
         let new = calls.fetch_add(1, Relaxed) + 1;
         let key = format!("{}-{}", new / 300, random.u8(..2));
-        let (act, line) = match random.u8(..3) {
-            0 => (Act::Get, format!("get {key}")),
-            1 => (Act::Put(new), format!("put {key} {new}")),
+        let (action, line) = match random.u8(..3) {
+            0 => (Action::Get, format!("get {key}")),
+            1 => (Action::Put(new), format!("put {key} {new}")),
             _ => (
-                Act::CompareAndSet { expected, new },
+                Action::CompareAndSet { expected, new },
                 format!("cas {key} {new} {}", expected.unwrap_or(0)),
             ),
         };
@@ -222,11 +222,11 @@ fn load(lab: &Lab, history: &History, calls: &AtomicU64, is_done: &AtomicBool) {
         let (kind, value) = answer.split_once(' ').unwrap();
         expected = value.parse().ok().filter(|value| *value > 0);
         let end = match kind {
-            "held" => End::Answered(Told::Held(expected)),
-            "differs" => End::Answered(Told::Differs(expected)),
+            "held" => End::Answered(Reply::Held(expected)),
+            "differs" => End::Answered(Reply::Differs(expected)),
             _ => End::Unknown(format!("{line}: {value}")),
         };
-        history.note(Op { key, act }, invoked, end);
+        history.note(Op { key, action }, invoked, end);
         thread::sleep(Duration::from_millis(10));
     }
     drop(client.stdin.take());

@@ -8,11 +8,11 @@ pub(crate) struct Store;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Op {
     pub(crate) key: String,
-    pub(crate) act: Act,
+    pub(crate) action: Action,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Act {
+pub(crate) enum Action {
     Get,
     /// Returns the key's previous value, which exposes a put that was applied twice.
     Put(u64),
@@ -22,14 +22,14 @@ pub(crate) enum Act {
     },
 }
 
-impl Act {
+impl Action {
     pub(crate) fn changes(self) -> bool {
         self != Self::Get
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Told {
+pub(crate) enum Reply {
     /// The key's current value for a get, or its previous value for a write.
     Held(Option<u64>),
     /// The compare-and-set failed, and the key keeps this value.
@@ -40,7 +40,7 @@ impl Model for Store {
     type Key = String;
     type State = Option<u64>;
     type Op = Op;
-    type Ret = Told;
+    type Ret = Reply;
 
     fn key(&self, op: &Op) -> String {
         op.key.clone()
@@ -50,31 +50,31 @@ impl Model for Store {
         None
     }
 
-    fn step(&self, held: &Option<u64>, op: &Op, told: Option<&Told>) -> Option<Option<u64>> {
-        let (after, answer) = match op.act {
-            Act::Get => (*held, Told::Held(*held)),
-            Act::Put(value) => (Some(value), Told::Held(*held)),
-            Act::CompareAndSet { expected, new } if expected == *held => {
-                (Some(new), Told::Held(*held))
+    fn step(&self, held: &Option<u64>, op: &Op, reply: Option<&Reply>) -> Option<Option<u64>> {
+        let (after, answer) = match op.action {
+            Action::Get => (*held, Reply::Held(*held)),
+            Action::Put(value) => (Some(value), Reply::Held(*held)),
+            Action::CompareAndSet { expected, new } if expected == *held => {
+                (Some(new), Reply::Held(*held))
             }
-            Act::CompareAndSet { .. } => (*held, Told::Differs(*held)),
+            Action::CompareAndSet { .. } => (*held, Reply::Differs(*held)),
         };
-        told.is_none_or(|told| *told == answer).then_some(after)
+        reply.is_none_or(|reply| *reply == answer).then_some(after)
     }
 
-    fn needs(&self, op: &Op, told: Option<&Told>) -> Needs<Option<u64>> {
-        match (op.act, told) {
-            (_, Some(Told::Held(held) | Told::Differs(held))) => Needs::Exactly(*held),
-            (Act::Put(_), None) => Needs::Nothing,
-            (Act::CompareAndSet { expected, .. }, None) => Needs::Exactly(expected),
-            (Act::Get, None) => Needs::Something,
+    fn needs(&self, op: &Op, reply: Option<&Reply>) -> Needs<Option<u64>> {
+        match (op.action, reply) {
+            (_, Some(Reply::Held(held) | Reply::Differs(held))) => Needs::Exactly(*held),
+            (Action::Put(_), None) => Needs::Nothing,
+            (Action::CompareAndSet { expected, .. }, None) => Needs::Exactly(expected),
+            (Action::Get, None) => Needs::Something,
         }
     }
 
-    fn leaves(&self, op: &Op, told: Option<&Told>) -> Leaves<Option<u64>> {
-        match (op.act, told) {
-            (Act::Get, _) | (_, Some(Told::Differs(_))) => Leaves::AsItWas,
-            (Act::Put(new) | Act::CompareAndSet { new, .. }, _) => Leaves::Exactly(Some(new)),
+    fn leaves(&self, op: &Op, reply: Option<&Reply>) -> Leaves<Option<u64>> {
+        match (op.action, reply) {
+            (Action::Get, _) | (_, Some(Reply::Differs(_))) => Leaves::AsItWas,
+            (Action::Put(new) | Action::CompareAndSet { new, .. }, _) => Leaves::Exactly(Some(new)),
         }
     }
 }

@@ -15,7 +15,7 @@ fn leadership_is_transferred_two_hundred_times() {
 
 fn hand_over(times: usize) {
     let cluster = Cluster::bootstrapped(3);
-    let clients = cluster.patient_clients();
+    let clients = cluster.clients_with_long_timeout();
     let mut gaps = Vec::new();
     for _ in 0..times {
         cluster.history.wait_for_more(50);
@@ -35,6 +35,6 @@ fn hand_over(times: usize) {
         longest.as_secs_f64() * 1e3,
     ));
     let failed = cluster.history.failed();
-    cluster.judge(clients, &format!("leadership handed over, {times} times"));
+    cluster.verify(clients, &format!("leadership handed over, {times} times"));
     assert!(failed.is_empty(), "{} failed: {:?}", failed.len(), failed.last());
 }

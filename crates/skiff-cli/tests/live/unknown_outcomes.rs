@@ -98,7 +98,7 @@ fn kill_leaders(times: u64) {
     print_line(&format!(
         "{killed} leaders killed: of {answered} calls {resolved} were in doubt, and none is any more"
     ));
-    cluster.judge(clients, &format!("leaders killed in mid-call, {killed} times"));
+    cluster.verify(clients, &format!("leaders killed in mid-call, {killed} times"));
 }
 
 /// Starts a learner in this process, which forwards commands to the leader.

@@ -29,7 +29,7 @@ fn rolling_upgrade_from_the_release_fails_no_request() {
     let released = env::var_os("SKIFF_RELEASED").expect("the path of the released program");
     let options = |node| if node == 1 { REDB } else { &REDB[1..] };
     let mut cluster = Cluster::bootstrapped_from(released.clone().into(), 3, options, None);
-    let clients = cluster.patient_clients();
+    let clients = cluster.clients_with_long_timeout();
     for node in 0..3 {
         cluster.program = SKIFF.into();
         restart_behind(&mut cluster, node);
@@ -47,7 +47,7 @@ fn rolling_upgrade_from_the_release_fails_no_request() {
     findings::healthy(&["--nodes", cluster.address(0)]);
     cluster.history.wait_for_more(200);
     let failed = cluster.history.failed();
-    cluster.judge(clients, "three nodes upgraded one by one");
+    cluster.verify(clients, "three nodes upgraded one by one");
     assert!(failed.is_empty(), "{} failed: {:?}", failed.len(), failed.last());
 }
 

@@ -17,9 +17,9 @@ use skiff_core::{
 use crate::common::{Cluster, Happened, MS, checker::Checker};
 
 /// A small pseudo-random number generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
@@ -49,7 +49,7 @@ impl Dice {
 
 /// A cluster under random faults.
 struct Chaos {
-    dice: Dice,
+    rng: Rng,
     cluster: Cluster,
     ids: Vec<NodeId>,
     token: u64,
@@ -64,16 +64,16 @@ struct Chaos {
 
 impl Chaos {
     fn new(seed: u64, options: Options) -> Self {
-        let mut dice = Dice::new(seed);
-        let nodes = 1 + dice.below(5) as u128;
+        let mut rng = Rng::new(seed);
+        let nodes = 1 + rng.below(5) as u128;
         let ids: Vec<NodeId> = (1..=nodes).map(NodeId).collect();
         let mut membership = Membership::of(ids.iter().copied());
-        if dice.chance(30) {
-            membership.voters = dice.some_of(&ids);
-            membership.outgoing = dice.some_of(&ids);
+        if rng.chance(30) {
+            membership.voters = rng.some_of(&ids);
+            membership.outgoing = rng.some_of(&ids);
         }
         membership.learners = ids.iter().copied().filter(|id| !membership.is_voter(*id)).collect();
-        let tiny = dice.chance(50);
+        let tiny = rng.chance(50);
         let mut cluster = Cluster::founded(membership, |config: &mut Config| {
             config.options = options;
             config.seed += seed;
@@ -85,65 +85,65 @@ impl Chaos {
                 config.apply_bytes = 90;
             }
         });
-        if !options.fixed_membership && dice.chance(20) {
-            begin_a_change(&mut dice, &mut cluster, &ids);
+        if !options.fixed_membership && rng.chance(20) {
+            begin_a_change(&mut rng, &mut cluster, &ids);
         }
-        let slow = [dice.chance(70), dice.chance(30), dice.chance(30)];
+        let slow = [rng.chance(70), rng.chance(30), rng.chance(30)];
         for member in cluster.members.values_mut() {
             [member.slow_disk, member.slow_machine, member.slow_loads] = slow;
-            member.durable_machine = dice.chance(30);
+            member.durable_machine = rng.chance(30);
         }
         cluster.checker = Some(Checker::default());
         cluster.start_all();
-        let loss = dice.below(30);
-        let crashes = dice.chance(50);
+        let loss = rng.below(30);
+        let crashes = rng.chance(50);
         let fixed = options.fixed_membership;
         let stuck = BTreeSet::new();
-        Self { dice, cluster, ids, token: 0, loss, crashes, fixed, stuck }
+        Self { rng, cluster, ids, token: 0, loss, crashes, fixed, stuck }
     }
 
     fn anybody(&mut self) -> NodeId {
-        self.ids[self.dice.below(self.ids.len())]
+        self.ids[self.rng.below(self.ids.len())]
     }
 
     fn step(&mut self) {
         let id = self.anybody();
-        match self.dice.below(100) {
+        match self.rng.below(100) {
             0..52 => self.move_a_message(),
             52..68 if !self.stuck.contains(&id) => self.cluster.persist(id),
-            68 if self.dice.chance(30) => self.refuse_a_write(id),
+            68 if self.rng.chance(30) => self.refuse_a_write(id),
             69..73 => self.cluster.finish_apply(id),
             73..76 => self.answer_a_load(id),
             76..83 => self.propose(),
-            83 if self.dice.chance(30) => self.change_members(),
+            83 if self.rng.chance(30) => self.change_members(),
             83..86 => {
                 self.token += 1;
                 self.cluster.read(id, self.token);
             }
-            86 if self.dice.chance(30) => self.transfer(id),
+            86 if self.rng.chance(30) => self.transfer(id),
             86..96 => {
-                self.cluster.now = self.cluster.now.after(self.dice.next() % (15 * MS));
+                self.cluster.now = self.cluster.now.after(self.rng.next() % (15 * MS));
                 self.cluster.step(id, Input::Timeout);
             }
-            96 if self.crashes && self.dice.chance(30) => {
-                let leader = self.cluster.leader().filter(|_| self.dice.chance(50));
+            96 if self.crashes && self.rng.chance(30) => {
+                let leader = self.cluster.leader().filter(|_| self.rng.chance(50));
                 self.cluster.crash(leader.unwrap_or(id));
             }
             97 => self.restart(id),
             98 => self.disturb_the_network(id),
-            99 if !self.stuck.remove(&id) && self.dice.chance(20) => drop(self.stuck.insert(id)),
+            99 if !self.stuck.remove(&id) && self.rng.chance(20) => drop(self.stuck.insert(id)),
             _ => {}
         }
     }
 
     fn disturb_the_network(&mut self, id: NodeId) {
-        match self.dice.below(10) {
+        match self.rng.below(10) {
             0..2 => {
                 let node = self.anybody();
                 self.cluster.step(id, Input::Unreachable { node });
             }
             2..4 => {
-                let leader = self.cluster.leader().filter(|_| self.dice.chance(50));
+                let leader = self.cluster.leader().filter(|_| self.rng.chance(50));
                 self.cluster.isolate(&[leader.unwrap_or(id)]);
             }
             4 => {
@@ -158,16 +158,16 @@ impl Chaos {
         if self.cluster.flights.is_empty() {
             return;
         }
-        let flight = if self.dice.chance(70) {
+        let flight = if self.rng.chance(70) {
             self.cluster.flights.remove(0)
         } else {
-            let at = self.dice.below(self.cluster.flights.len());
+            let at = self.rng.below(self.cluster.flights.len());
             self.cluster.flights.swap_remove(at)
         };
-        if self.dice.chance(5) {
+        if self.rng.chance(5) {
             self.cluster.flights.push(flight.clone());
         }
-        if !self.dice.chance(self.loss) {
+        if !self.rng.chance(self.loss) {
             self.cluster.deliver(flight);
         }
     }
@@ -184,7 +184,7 @@ impl Chaos {
     fn transfer(&mut self, to: NodeId) {
         self.token += 1;
         let token = Token(self.token);
-        let to = self.dice.chance(70).then_some(to);
+        let to = self.rng.chance(70).then_some(to);
         let leader = self.cluster.leader().unwrap_or(NodeId(1));
         self.cluster.step(leader, Input::TransferLeadership { token, to });
     }
@@ -197,7 +197,7 @@ impl Chaos {
             return;
         }
         let one = self.anybody();
-        let comes = self.dice.chance(50) && self.ids.len() < 9;
+        let comes = self.rng.chance(50) && self.ids.len() < 9;
         let id = if comes { NodeId(20 + self.ids.len() as u128) } else { one };
         if comes {
             self.cluster.join(id);
@@ -206,14 +206,14 @@ impl Chaos {
             return;
         }
         let node = Node { name: id.to_string(), address: String::new(), level: 0 };
-        let change = match self.dice.below(5) {
+        let change = match self.rng.below(5) {
             0 => Change::AddLearner { id, node },
             1 | 2 if comes => Change::Replace { old: one, id, node },
             1..4 => Change::AddVoter { id, node },
             _ => Change::Remove { id: one },
         };
         self.token += 1;
-        let token = if self.dice.chance(20) { Token::ZERO } else { Token(self.token) };
+        let token = if self.rng.chance(20) { Token::ZERO } else { Token(self.token) };
         self.cluster.step(leader, Input::ChangeMembership { token, change });
     }
 
@@ -232,7 +232,7 @@ impl Chaos {
         // An error is fatal if the state machine needs the entries, so such a load is only
         // shortened.
         let applies = member.raft.as_ref().is_some_and(|r| wanted.from > r.status().applied);
-        match self.dice.below(10) {
+        match self.rng.below(10) {
             0 if !applies => result = Err(LoadError::Failed),
             1 => result = result.map(|entries| entries.into_iter().take(1).collect()),
             _ => {}
@@ -314,10 +314,10 @@ impl Chaos {
 }
 
 /// Sets up logs as if the leader of term 1 had sent a membership change to only some nodes.
-fn begin_a_change(dice: &mut Dice, cluster: &mut Cluster, ids: &[NodeId]) {
+fn begin_a_change(rng: &mut Rng, cluster: &mut Cluster, ids: &[NodeId]) {
     let mut joint = Membership::of(ids.iter().copied());
     joint.outgoing = cluster.membership.voters.clone();
-    joint.voters = dice.some_of(ids);
+    joint.voters = rng.some_of(ids);
     joint.learners = ids.iter().copied().filter(|id| !joint.is_voter(*id)).collect();
     if cluster.membership.is_joint() {
         return;
@@ -327,7 +327,7 @@ fn begin_a_change(dice: &mut Dice, cluster: &mut Cluster, ids: &[NodeId]) {
     for id in ids {
         let store = &mut cluster.member(*id).store;
         store.hard = HardState { term: Term(1), vote: Some(ids[0]) };
-        if dice.chance(40) {
+        if rng.chance(40) {
             store.entries = vec![entry.clone()];
         }
     }
@@ -392,10 +392,10 @@ fn setting_members_at_any_time_breaks_no_invariant() {
         chaos.cluster.may_stop = true;
         chaos.cluster.checker = None;
         for _ in 0..1_000 {
-            if chaos.dice.chance(5) {
+            if chaos.rng.chance(5) {
                 let id = chaos.anybody();
                 let ids = chaos.ids.clone();
-                let membership = Membership::of(chaos.dice.some_of(&ids));
+                let membership = Membership::of(chaos.rng.some_of(&ids));
                 chaos.cluster.step(id, Input::SetMembership { membership: Box::new(membership) });
             }
             chaos.step();

@@ -108,9 +108,9 @@ fn message() -> impl Strategy<Value = Message> {
 #[derive(Clone, Debug)]
 enum Step {
     /// A message in the node's own term plus this offset.
-    Said(NodeId, u64, Message),
+    Receive(NodeId, u64, Message),
     /// A message in exactly this term.
-    SaidIn(NodeId, u64, Message),
+    ReceiveInTerm(NodeId, u64, Message),
     /// The node's deadline expires.
     Due,
     Pass(u64),
@@ -129,8 +129,8 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        16 => (node(), 0_u64..2, message()).prop_map(|(from, up, m)| Step::Said(from, up, m)),
-        4 => (node(), number(), message()).prop_map(|(from, term, m)| Step::SaidIn(from, term, m)),
+        16 => (node(), 0_u64..2, message()).prop_map(|(from, up, m)| Step::Receive(from, up, m)),
+        4 => (node(), number(), message()).prop_map(|(from, term, m)| Step::ReceiveInTerm(from, term, m)),
         6 => Just(Step::Due),
         2 => (0_u64..400).prop_map(Step::Pass),
         6 => Just(Step::Persist),
@@ -195,8 +195,12 @@ fn begin((options, terms, membership, slow): Beginning) -> Cluster {
 fn act(cluster: &mut Cluster, step: Step, token: u64) {
     let term = cluster.raft(ME).term().0;
     match step {
-        Step::Said(from, up, message) => cluster.hear(from, ME, term.saturating_add(up), message),
-        Step::SaidIn(from, term, message) => cluster.hear(from, ME, term, message),
+        Step::Receive(from, up, message) => {
+            cluster.receive_crafted(from, ME, term.saturating_add(up), message)
+        }
+        Step::ReceiveInTerm(from, term, message) => {
+            cluster.receive_crafted(from, ME, term, message)
+        }
         Step::Due => cluster.time_out(ME),
         Step::Pass(ms) => {
             cluster.now = cluster.now.after(ms * MS);

@@ -18,7 +18,7 @@ fn empty_append(seq: u64, round: u64, prev: Position) -> Message {
 }
 
 /// Returns the time until the node's deadline, in milliseconds.
-fn patience(cluster: &Cluster, id: NodeId) -> u64 {
+fn time_to_deadline(cluster: &Cluster, id: NodeId) -> u64 {
     cluster.raft(id).deadline().unwrap().since(cluster.now) / MS
 }
 
@@ -49,8 +49,8 @@ fn rule_1_a_refusal_does_not_raise_the_voters_term() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
     let last = Position::new(9, 9);
-    cluster.hear(C, B, 8, Message::Vote { last, transfer: false });
-    cluster.hear(C, B, 8, Message::PreVote { campaign: Term(9), last });
+    cluster.receive_crafted(C, B, 8, Message::Vote { last, transfer: false });
+    cluster.receive_crafted(C, B, 8, Message::PreVote { campaign: Term(9), last });
     assert_eq!(cluster.raft(B).term(), Term(1));
     assert_eq!(cluster.raft(B).leader(), Some(A));
     cluster.flights.clear();
@@ -124,12 +124,12 @@ fn rule_2_check_quorum_does_not_count_learners() {
 fn rule_3_a_transfers_votes_bypass_the_refusals() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
-    cluster.hear(A, B, 1, Message::TimeoutNow);
+    cluster.receive_crafted(A, B, 1, Message::TimeoutNow);
     assert!(
         cluster.flights.iter().all(|f| matches!(f.message, Message::Vote { transfer: true, .. }))
     );
     // A heartbeat from the old leader arrives in between, and must not stop the campaign.
-    cluster.hear(A, B, 1, empty_append(90, 90, Position::new(1, 1)));
+    cluster.receive_crafted(A, B, 1, empty_append(90, 90, Position::new(1, 1)));
     assert_eq!(cluster.state(B), StateName::Candidate);
     cluster.settle();
     assert!(cluster.raft(B).is_leader());
@@ -196,13 +196,13 @@ fn rule_8_granting_a_pre_vote_postpones_the_own_candidacy() {
     let at = cluster.raft(B).deadline().unwrap();
     cluster.now = at;
     let last = Position::ZERO;
-    cluster.hear(A, B, 0, Message::PreVote { campaign: Term(1), last });
-    assert_eq!(patience(&cluster, B), 50);
+    cluster.receive_crafted(A, B, 0, Message::PreVote { campaign: Term(1), last });
+    assert_eq!(time_to_deadline(&cluster, B), 50);
     // A refusal postpones nothing: a candidate that cannot win must not delay a better one.
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.now = at;
-    cluster.hear(A, B, 0, Message::PreVote { campaign: Term(0), last });
-    assert_eq!(patience(&cluster, B), 0);
+    cluster.receive_crafted(A, B, 0, Message::PreVote { campaign: Term(0), last });
+    assert_eq!(time_to_deadline(&cluster, B), 0);
 }
 
 /// When its connection to the leader closes, a follower starts a pre-vote after a random part of a
@@ -216,7 +216,7 @@ fn rule_8_closed_leader_connection_shortens_election_timeout() {
         cluster.make_leader(A);
         cluster.crash(A);
         cluster.step(B, Input::Unreachable { node: A });
-        waits.push(patience(&cluster, B));
+        waits.push(time_to_deadline(&cluster, B));
         cluster.step(C, Input::Unreachable { node: A });
         let start = cluster.now;
         assert!(cluster.run_until(1_000, |c| c.leader().is_some()));
@@ -351,8 +351,8 @@ fn rule_9_slow_state_machine_never_causes_an_election() {
 fn rule_10_a_refused_append_restarts_the_timer() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     for seq in 1..40 {
-        cluster.hear(A, B, 1, empty_append(seq, seq, Position::new(1, 1_000)));
-        assert!(patience(&cluster, B) >= 150);
+        cluster.receive_crafted(A, B, 1, empty_append(seq, seq, Position::new(1, 1_000)));
+        assert!(time_to_deadline(&cluster, B) >= 150);
         let refused = cluster.flights.pop().unwrap();
         let Message::AppendReply(reply) = refused.message else { panic!() };
         assert!(matches!(reply.outcome, AppendOutcome::Mismatch { .. }));
@@ -369,7 +369,7 @@ fn rule_11_voter_timer_starts_when_its_vote_is_sent() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.member(B).slow_disk = true;
     let last = Position::ZERO;
-    cluster.hear(A, B, 1, Message::Vote { last, transfer: false });
+    cluster.receive_crafted(A, B, 1, Message::Vote { last, transfer: false });
     for _ in 0..5 {
         cluster.now = cluster.now.after(200 * MS);
         cluster.step(B, Input::Timeout);
@@ -378,7 +378,7 @@ fn rule_11_voter_timer_starts_when_its_vote_is_sent() {
     assert!(cluster.flights.is_empty());
     cluster.persist(B);
     assert_eq!(cluster.flights.len(), 1);
-    assert!(patience(&cluster, B) >= 150);
+    assert!(time_to_deadline(&cluster, B) >= 150);
 }
 
 /// Refusing a vote does not restart the timer: a stale candidate that keeps asking must not delay a
@@ -390,12 +390,12 @@ fn rule_11_a_refused_vote_restarts_nothing() {
     cluster.start(B);
     let at = cluster.raft(B).deadline().unwrap();
     // The first request makes B a follower in a new term. The later requests are in that term.
-    cluster.hear(A, B, 2, Message::Vote { last: Position::ZERO, transfer: false });
+    cluster.receive_crafted(A, B, 2, Message::Vote { last: Position::ZERO, transfer: false });
     let restarted = cluster.raft(B).deadline().unwrap();
     assert!(restarted.since(at) <= 300 * MS);
     for _ in 0..5 {
         cluster.now = cluster.now.after(20 * MS);
-        cluster.hear(A, B, 2, Message::Vote { last: Position::ZERO, transfer: false });
+        cluster.receive_crafted(A, B, 2, Message::Vote { last: Position::ZERO, transfer: false });
         assert_eq!(cluster.raft(B).deadline(), Some(restarted));
     }
 }
@@ -409,7 +409,7 @@ fn rule_11_candidate_timer_starts_when_its_vote_requests_are_sent() {
     cluster.now = cluster.now.after(140 * MS);
     cluster.persist(A);
     assert_eq!(cluster.flights.len(), 2);
-    assert!(patience(&cluster, A) >= 150);
+    assert!(time_to_deadline(&cluster, A) >= 150);
 }
 
 /// The timeout range doubles after each failed election, up to a factor of eight, until a leader
@@ -420,11 +420,11 @@ fn rule_11_the_range_doubles_after_failed_rounds() {
     cluster.isolate(&[A]);
     cluster.time_out(A);
     for factor in [1, 2, 4, 8, 8, 8] {
-        assert!((150 * factor..=300 * factor).contains(&patience(&cluster, A)));
+        assert!((150 * factor..=300 * factor).contains(&time_to_deadline(&cluster, A)));
         cluster.time_out(A);
     }
-    cluster.hear(B, A, 99, empty_append(1, 1, Position::ZERO));
-    assert!((150..=300).contains(&patience(&cluster, A)));
+    cluster.receive_crafted(B, A, 99, empty_append(1, 1, Position::ZERO));
+    assert!((150..=300).contains(&time_to_deadline(&cluster, A)));
 }
 
 /// A heartbeat reply waits only for the term to be durable. The leader gets its reply at once,

@@ -77,8 +77,8 @@ fn section_3_4_election_safety() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
     cluster.time_out(A);
     let last = Position::ZERO;
-    cluster.hear(A, C, 1, Message::Vote { last, transfer: false });
-    cluster.hear(B, C, 1, Message::Vote { last, transfer: false });
+    cluster.receive_crafted(A, C, 1, Message::Vote { last, transfer: false });
+    cluster.receive_crafted(B, C, 1, Message::Vote { last, transfer: false });
     assert!(matches!(
         cluster.sent(C)[..],
         [Message::VoteReply { granted: true }, Message::VoteReply { granted: false }]
@@ -91,9 +91,9 @@ fn section_3_4_election_safety() {
 fn section_3_4_a_candidate_yields_to_the_winner_only() {
     let mut cluster = with_logs(3, &[&[], &[], &[]], no_pre_vote());
     cluster.time_out(A);
-    cluster.hear(B, A, 3, append(1, (0, 0), Vec::new(), 0));
+    cluster.receive_crafted(B, A, 3, append(1, (0, 0), Vec::new(), 0));
     assert_eq!(cluster.state(A), StateName::Candidate);
-    cluster.hear(B, A, 4, append(1, (0, 0), Vec::new(), 0));
+    cluster.receive_crafted(B, A, 4, append(1, (0, 0), Vec::new(), 0));
     assert_eq!((cluster.state(A), cluster.raft(A).leader()), (StateName::Follower, Some(B)));
 }
 
@@ -120,7 +120,7 @@ fn section_3_4_timeouts_are_spread_over_the_interval() {
 fn section_3_3_a_higher_term_is_adopted() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
-    cluster.hear(B, A, 7, Message::VoteReply { granted: false });
+    cluster.receive_crafted(B, A, 7, Message::VoteReply { granted: false });
     assert_eq!((cluster.state(A), cluster.raft(A).term()), (StateName::Follower, Term(7)));
     assert_eq!(cluster.members[&A].store.hard, HardState { term: Term(7), vote: None });
 }
@@ -129,7 +129,7 @@ fn section_3_3_a_higher_term_is_adopted() {
 #[test]
 fn section_3_3_a_stale_request_is_rejected() {
     let mut cluster = with_logs(5, &[&[1], &[1], &[1]], Options::default());
-    cluster.hear(B, A, 4, append(1, (0, 0), log(&[1, 1]), 2));
+    cluster.receive_crafted(B, A, 4, append(1, (0, 0), log(&[1, 1]), 2));
     assert_eq!(cluster.raft(A).last(), Position::new(1, 1), "nothing is taken from it");
     assert_eq!(cluster.flights[0].term, Term(5));
 }
@@ -177,12 +177,12 @@ fn section_3_5_appends_are_sent_until_all_have_them() {
 #[test]
 fn section_3_5_the_consistency_check() {
     let mut cluster = with_logs(2, &[&[1, 1, 2], &[1, 1, 1, 1], &[1]], Options::default());
-    cluster.hear(A, B, 3, append(1, (3, 2), vec![entry(4, 3)], 0));
+    cluster.receive_crafted(A, B, 3, append(1, (3, 2), vec![entry(4, 3)], 0));
     assert_eq!(cluster.terms(B), [1, 1, 1, 1], "refused as a whole");
     let [Message::AppendReply(reply)] = cluster.sent(B)[..] else { panic!() };
     let hint = Position::new(1, 3);
     assert_eq!(reply.outcome, AppendOutcome::Mismatch { prev: Index(3), hint });
-    cluster.hear(A, B, 3, append(2, (2, 1), vec![entry(3, 2), entry(4, 3)], 0));
+    cluster.receive_crafted(A, B, 3, append(2, (2, 1), vec![entry(3, 2), entry(4, 3)], 0));
     assert_eq!(cluster.terms(B), [1, 1, 2, 3]);
 }
 
@@ -335,7 +335,7 @@ fn section_3_7_requests_are_idempotent() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     let first = append(1, (0, 0), log(&[1, 1]), 0);
     for _ in 0..3 {
-        cluster.hear(A, B, 1, first.clone());
+        cluster.receive_crafted(A, B, 1, first.clone());
     }
     assert_eq!(cluster.terms(B), [1, 1]);
     let replies = cluster.sent(B);
@@ -390,7 +390,7 @@ fn section_3_8_vote_is_persisted_before_reply_is_sent() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.member(B).slow_disk = true;
     let last = Position::ZERO;
-    cluster.hear(A, B, 1, Message::Vote { last, transfer: false });
+    cluster.receive_crafted(A, B, 1, Message::Vote { last, transfer: false });
     assert!(cluster.flights.is_empty());
     cluster.persist(B);
     assert_eq!(cluster.sent(B), [&Message::VoteReply { granted: true }]);
@@ -420,7 +420,7 @@ fn section_3_9_availability() {
 fn section_3_10_timeout_now() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
-    cluster.hear(A, B, 1, Message::TimeoutNow);
+    cluster.receive_crafted(A, B, 1, Message::TimeoutNow);
     assert_eq!(cluster.raft(B).term(), Term(2));
     cluster.settle();
     assert!(cluster.raft(B).is_leader());

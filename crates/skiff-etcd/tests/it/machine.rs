@@ -14,61 +14,61 @@ use crate::requests::{delete, modified_at, put, put_many, range, txn};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn operation(dice: &mut Rng, depth: u8) -> Request {
-    let key = *dice.pick(&["a", "ab", "b", "bc", "c"]);
-    match dice.below(if depth < 2 { 6 } else { 5 }) {
-        0 => Request::RequestRange(RangeRequest { revision: number(dice, 20), ..range(key) }),
-        1 => Request::RequestDeleteRange(delete(dice.pick::<&str>(&["a*", "b", "c"]))),
+fn operation(rng: &mut Rng, depth: u8) -> Request {
+    let key = *rng.pick(&["a", "ab", "b", "bc", "c"]);
+    match rng.below(if depth < 2 { 6 } else { 5 }) {
+        0 => Request::RequestRange(RangeRequest { revision: number(rng, 20), ..range(key) }),
+        1 => Request::RequestDeleteRange(delete(rng.pick::<&str>(&["a*", "b", "c"]))),
         5 => {
-            let mut nested = txn((0..dice.below(4)).map(|_| operation(dice, depth + 1)));
-            nested.failure = txn((0..dice.below(3)).map(|_| operation(dice, depth + 1))).success;
-            nested.compare.push(modified_at(key, number(dice, 2)));
+            let mut nested = txn((0..rng.below(4)).map(|_| operation(rng, depth + 1)));
+            nested.failure = txn((0..rng.below(3)).map(|_| operation(rng, depth + 1))).success;
+            nested.compare.push(modified_at(key, number(rng, 2)));
             Request::RequestTxn(nested)
         }
         _ => {
-            let value = vec![b'v'; usize::try_from(dice.below(40)).unwrap()];
-            Request::RequestPut(PutRequest { lease: number(dice, 3), ..put(key, value) })
+            let value = vec![b'v'; usize::try_from(rng.below(40)).unwrap()];
+            Request::RequestPut(PutRequest { lease: number(rng, 3), ..put(key, value) })
         }
     }
 }
 
-fn number(dice: &mut Rng, end: u64) -> i64 {
-    dice.below(end).cast_signed()
+fn number(rng: &mut Rng, end: u64) -> i64 {
+    rng.below(end).cast_signed()
 }
 
-fn command(dice: &mut Rng) -> Command {
-    let kind = match dice.below(40) {
-        0..=3 => Kind::Grant(LeaseGrantRequest { ttl: number(dice, 4), id: number(dice, 3) }),
-        4 => Kind::Revoke(LeaseId { id: number(dice, 3) }),
+fn command(rng: &mut Rng) -> Command {
+    let kind = match rng.below(40) {
+        0..=3 => Kind::Grant(LeaseGrantRequest { ttl: number(rng, 4), id: number(rng, 3) }),
+        4 => Kind::Revoke(LeaseId { id: number(rng, 3) }),
         5 => Kind::Renew(Renewals { leases: vec![1, 2] }),
-        6..=8 => Kind::Compact(CompactionRequest { revision: number(dice, 100), physical: false }),
+        6..=8 => Kind::Compact(CompactionRequest { revision: number(rng, 100), physical: false }),
         9 => Kind::Tick(Empty {}),
         10 => {
-            let action = *dice.pick(&[1, 2, 2, 2]);
-            Kind::Alarm(AlarmRequest { action, member_id: 1, alarm: *dice.pick(&[1, 1, 2]) })
+            let action = *rng.pick(&[1, 2, 2, 2]);
+            Kind::Alarm(AlarmRequest { action, member_id: 1, alarm: *rng.pick(&[1, 1, 2]) })
         }
         11 => Kind::Publish(Publish {
-            member: Some(ClientUrls { name: dice.below(3).to_string(), urls: vec!["u".into()] }),
-            quota: *dice.pick(&[0, 5000, 1 << 20]),
-            cluster_id: dice.below(3),
-            restore_bump: dice.below(3),
+            member: Some(ClientUrls { name: rng.below(3).to_string(), urls: vec!["u".into()] }),
+            quota: *rng.pick(&[0, 5000, 1 << 20]),
+            cluster_id: rng.below(3),
+            restore_bump: rng.below(3),
         }),
-        12..=15 => auth_change(dice).into(),
-        _ => match operation(dice, 0) {
+        12..=15 => auth_change(rng).into(),
+        _ => match operation(rng, 0) {
             Request::RequestPut(put) => Kind::Put(put),
             Request::RequestDeleteRange(delete) => Kind::Delete(delete),
             request => Kind::Txn(txn([request])),
         },
     };
-    let name = (*dice.pick(&["root", "root", "a"])).to_owned();
+    let name = (*rng.pick(&["root", "root", "a"])).to_owned();
     Command { kind: Some(kind), user: Some(Principal { name, ..Principal::default() }) }
 }
 
-fn auth_change(dice: &mut Rng) -> auth_change::Change {
+fn auth_change(rng: &mut Rng) -> auth_change::Change {
     use auth_change::Change;
-    let name = (*dice.pick(&["root", "a"])).to_owned();
+    let name = (*rng.pick(&["root", "a"])).to_owned();
     let perm = Some(Permission { perm_type: 2, key: "b".into(), range_end: vec![0].into() });
-    match dice.below(6) {
+    match rng.below(6) {
         0 => Change::AddUser(User { name, ..User::default() }),
         1 => Change::AddRole(NameRequest { name }),
         2 => Change::GrantRole(GrantRoleRequest { user: name.clone(), role: name }),

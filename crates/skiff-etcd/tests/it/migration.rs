@@ -139,13 +139,13 @@ fn a_key_without_its_lease_is_kept_and_makes_no_node_diverge() {
     assert_eq!((keys_without_lease, store.get(b"k")), (1, Some(&b"value"[..])));
     store.apply(grant(2).into(), At::default());
     let mut restored = Store::new();
-    let mark = Checkpoint::new(
+    let checkpoint = Checkpoint::new(
         Default::default(),
         Default::default(),
         Default::default(),
         Default::default(),
     );
-    restored.restore(&mut &snapshot(&store)[..], 1, mark).unwrap();
+    restored.restore(&mut &snapshot(&store)[..], 1, checkpoint).unwrap();
     for node in [&mut store, &mut restored] {
         node.apply(Kind::Revoke(LeaseId { id: 2 }).into(), At::default());
     }

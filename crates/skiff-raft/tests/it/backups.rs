@@ -12,7 +12,7 @@ use skiff::{
 
 use crate::common::{Counter, all_ready, leader, soon, start, until};
 
-fn wish(name: &str) -> Restore {
+fn restore_options(name: &str) -> Restore {
     Restore { name: name.to_owned(), address: name.to_owned(), cluster: None }
 }
 
@@ -34,7 +34,8 @@ async fn serve(network: &MemoryNetwork, dir: &Path, name: &str) -> Node<Counter>
 async fn restored<M: Snapshots>(file: &Path, dir: &Path) -> Result<Restored, RestoreError> {
     let file = file.to_owned();
     let dir = dir.to_owned();
-    let restored = tokio::task::spawn_blocking(move || restore::<M>(&file, &dir, &wish("r")));
+    let restored =
+        tokio::task::spawn_blocking(move || restore::<M>(&file, &dir, &restore_options("r")));
     restored.await.unwrap()
 }
 
@@ -127,8 +128,8 @@ async fn cancelled_backup_leaves_no_partial_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup");
     for nth in 0..20 {
-        let patience = Duration::from_micros(nth * 150);
-        if tokio::time::timeout(patience, nodes[0].backup(&file)).await.is_ok() {
+        let timeout = Duration::from_micros(nth * 150);
+        if tokio::time::timeout(timeout, nodes[0].backup(&file)).await.is_ok() {
             fs::remove_file(&file).unwrap();
         }
         // The next backup first waits for the disk operations of the cancelled one.
@@ -175,10 +176,10 @@ async fn client_backs_up_from_any_reachable_node() {
     let client = client.with_timeout(Duration::from_millis(500));
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup");
-    let mut told = Vec::new();
-    let copied = client.backup(&file, false, |done, of| told.push((done, of)));
+    let mut emitted = Vec::new();
+    let copied = client.backup(&file, false, |done, of| emitted.push((done, of)));
     let done = soon("a backup", copied).await.unwrap();
-    assert_eq!(told.last(), Some(&(done.size, done.size)));
+    assert_eq!(emitted.last(), Some(&(done.size, done.size)));
     let error = client.backup(&file, false, |_, _| {}).await.unwrap_err();
     assert!(matches!(error, BackupError::Exists { .. }));
     let again = soon("a backup", client.backup(&file, true, |_, _| {})).await.unwrap();

@@ -30,14 +30,14 @@ const NEVER: Duration = Duration::from_secs(3600);
 /// A counter's durable data: the value at its checkpoint, and the result of each later batch.
 #[derive(Clone, Default)]
 struct Kept {
-    mark: Option<(Checkpoint, i64)>,
+    checkpoint: Option<(Checkpoint, i64)>,
     batches: Vec<(Bytes, i64)>,
 }
 
 impl Kept {
     fn value(&self) -> i64 {
-        let marked = self.mark.as_ref().map_or(0, |(_, value)| *value);
-        self.batches.last().map_or(marked, |(_, value)| *value)
+        let checkpointed = self.checkpoint.as_ref().map_or(0, |(_, value)| *value);
+        self.batches.last().map_or(checkpointed, |(_, value)| *value)
     }
 
     /// Simulates a crash that loses all but the first `batches` batches.
@@ -106,29 +106,32 @@ impl Snapshots for Counter {
         &mut self,
         from: &mut dyn Read,
         _: u32,
-        mark: Checkpoint,
+        checkpoint: Checkpoint,
     ) -> Result<(), MachineError> {
         let mut value = [0; 8];
         from.read_exact(&mut value)?;
-        let mark = Some((mark, i64::from_le_bytes(value)));
-        *self.medium.kept() = Kept { mark, batches: Vec::new() };
+        let checkpoint = Some((checkpoint, i64::from_le_bytes(value)));
+        *self.medium.kept() = Kept { checkpoint, batches: Vec::new() };
         Ok(())
     }
 
     fn opened_at(&self) -> Opened {
-        let Kept { mark, batches } = self.medium.kept().clone();
+        let Kept { checkpoint, batches } = self.medium.kept().clone();
         let stored = batches.into_iter().map(|(stored, _)| stored).collect();
-        mark.map_or(Opened::Empty, |(mark, _)| Opened::At { mark: Box::new(mark), stored })
+        checkpoint.map_or(Opened::Empty, |(checkpoint, _)| Opened::At {
+            mark: Box::new(checkpoint),
+            stored,
+        })
     }
 
-    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
+    fn checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), MachineError> {
         self.medium.asked.send_modify(|asked| *asked += 1);
         let _open = self.medium.gate.lock().unwrap();
         if *self.medium.fails.lock().unwrap() {
             return Err(MachineError::new("the medium is read-only"));
         }
         let mut kept = self.medium.kept();
-        *kept = Kept { mark: Some((mark, kept.value())), batches: Vec::new() };
+        *kept = Kept { checkpoint: Some((checkpoint, kept.value())), batches: Vec::new() };
         Ok(())
     }
 }
@@ -176,21 +179,22 @@ async fn power_loss_never_leaves_state_machine_ahead_of_log() {
     let disk = SimDisk::new();
     let medium = Medium::default();
     let node = start(&disk, &medium, 16).await.unwrap();
-    let (told, mut grows) = watch::channel(0_i64);
+    let (results, mut grows) = watch::channel(0_i64);
     let adding: Vec<_> = (0..4)
         .map(|_| {
             let node = node.clone();
-            let told = told.clone();
+            let results = results.clone();
             tokio::spawn(async move {
                 while node.command(1).await.is_ok() {
-                    told.send_modify(|told| *told += 1);
+                    results.send_modify(|results| *results += 1);
                 }
             })
         })
         .collect();
     for round in 0..12 {
         let wanted = *grows.borrow() + 5 + round;
-        let acknowledged = *soon("more", grows.wait_for(|told| *told >= wanted)).await.unwrap();
+        let acknowledged =
+            *soon("more", grows.wait_for(|results| *results >= wanted)).await.unwrap();
         let kept = medium.kept().clone();
         let cut = disk.fork();
         cut.crash(|_| CommitStatus::Drop);
@@ -226,8 +230,8 @@ async fn state_machine_ahead_of_its_log_is_rejected() {
         let newer = medium.kept().clone();
         node.stop().await.unwrap();
         let error = start(&copy(&old_log), &Medium::of(newer), every).await.unwrap_err();
-        let told = error.to_string();
-        assert!(told.contains("applied") && told.contains("ends"), "{told}");
+        let results = error.to_string();
+        assert!(results.contains("applied") && results.contains("ends"), "{results}");
         assert!(!error.is_of_another_machine(), "to take the machine away would hide the loss");
         let node = start(&copy(&old_log), &Medium::of(old), every).await.unwrap();
         assert_eq!(value(&node).await, 10);
@@ -251,12 +255,12 @@ async fn state_machine_from_another_log_is_rejected() {
     add(&node, 10).await;
     node.stop().await.unwrap();
     let error = start(&copy(&other_log), &Medium::of(first.clone()), 4).await.unwrap_err();
-    let told = error.to_string();
-    let (mark, _) = first.mark.as_ref().unwrap();
+    let results = error.to_string();
+    let (checkpoint, _) = first.checkpoint.as_ref().unwrap();
     assert!(
-        told.contains(&mark.position.to_string())
-            && told.contains("restore a log and a state machine"),
-        "{told}"
+        results.contains(&checkpoint.position.to_string())
+            && results.contains("restore a log and a state machine"),
+        "{results}"
     );
     assert!(error.is_of_another_machine());
     // Without the foreign data, the node rebuilds its state from its own log.
@@ -284,14 +288,14 @@ async fn a_failing_checkpoint_stops_the_node_and_loses_nothing() {
         error.contains("cannot checkpoint") && error.contains("the medium is read-only"),
         "{error}"
     );
-    let told = async {
+    let results = async {
         loop {
             if let Event::Error(error) = events.next().await.unwrap() {
                 return error.to_string();
             }
         }
     };
-    assert_eq!(soon("the event", told).await, error);
+    assert_eq!(soon("the event", results).await, error);
     drop(node);
     let kept = medium.kept().clone();
     assert!(!kept.batches.is_empty(), "what came since the last mark is all that is of interest");
@@ -325,7 +329,7 @@ async fn stop_waits_for_the_final_checkpoint() {
     drop(shut);
     soon("the stop", stopping).await.unwrap().unwrap();
     let kept = medium.kept().clone();
-    assert_eq!((kept.mark.unwrap().0.position.index, kept.batches.len()), (Index(last), 0));
+    assert_eq!((kept.checkpoint.unwrap().0.position.index, kept.batches.len()), (Index(last), 0));
 }
 
 /// If the final checkpoint fails, `stop` returns the error, and the log still has every command.

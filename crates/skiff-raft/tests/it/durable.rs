@@ -50,11 +50,11 @@ fn start(cluster: &mut Cluster, node: usize) {
     cluster.start_as(node, command);
 }
 
-/// Repeatedly adds one until `ends` is set, and records each response in `told`.
-async fn add(client: Client<Counter>, ends: Arc<AtomicBool>, told: watch::Sender<Vec<i64>>) {
+/// Repeatedly adds one until `ends` is set, and records each response in `results`.
+async fn add(client: Client<Counter>, ends: Arc<AtomicBool>, results: watch::Sender<Vec<i64>>) {
     while !ends.load(Ordering::Relaxed) {
         let value = client.command(1).await.unwrap();
-        told.send_modify(|told| told.push(value));
+        results.send_modify(|results| results.push(value));
     }
 }
 
@@ -67,14 +67,14 @@ async fn killed_again_and_again(rounds: u64) {
         client.with_timeout(Duration::from_secs(60)).exactly_once(Duration::from_secs(600));
     let ends = Arc::new(AtomicBool::new(false));
     assert_eq!(client.command(1).await.unwrap(), 1);
-    let (told, mut grows) = watch::channel(vec![1]);
+    let (results, mut grows) = watch::channel(vec![1]);
     let adding = (0..CLIENTS)
-        .map(|_| tokio::spawn(add(client.clone(), Arc::clone(&ends), told.clone())))
+        .map(|_| tokio::spawn(add(client.clone(), Arc::clone(&ends), results.clone())))
         .collect::<Vec<_>>();
     for round in 0..rounds {
         // Waits for new commands before each kill, so that there is data to lose.
         let wanted = grows.borrow().len() + rng.usize(..300);
-        grows.wait_for(|told| told.len() >= wanted).await.unwrap();
+        grows.wait_for(|results| results.len() >= wanted).await.unwrap();
         // Every fourth round kills all nodes at once.
         let killed: Vec<usize> = if round % 4 == 3 { vec![0, 1, 2] } else { vec![rng.usize(..3)] };
         killed.iter().for_each(|node| cluster.server(*node).assert_runs());
@@ -86,10 +86,10 @@ async fn killed_again_and_again(rounds: u64) {
         one.await.unwrap();
     }
     // Each command got a distinct value, and the counter does not exceed the number of commands.
-    let mut told = grows.borrow().clone();
-    told.sort_unstable();
-    let count = i64::try_from(told.len()).unwrap();
-    assert_eq!(told, (1..=count).collect::<Vec<_>>());
+    let mut results = grows.borrow().clone();
+    results.sort_unstable();
+    let count = i64::try_from(results.len()).unwrap();
+    assert_eq!(results, (1..=count).collect::<Vec<_>>());
     for address in cluster.addresses.clone() {
         let read = client.query_at(Some(&address), Consistency::Linearizable, ()).await;
         assert_eq!(read.unwrap(), Some(count), "{address}");

@@ -88,9 +88,9 @@ async fn start(store: &Gauged) -> (Node<Counter>, Events) {
     (node, events)
 }
 
-async fn told(events: &mut Events, wanted: impl Fn(&Event) -> bool) {
-    let mut told = async || while !wanted(&events.next().await.unwrap()) {};
-    soon("an event", told()).await;
+async fn wait_for_event(events: &mut Events, wanted: impl Fn(&Event) -> bool) {
+    let mut wait_for_event = async || while !wanted(&events.next().await.unwrap()) {};
+    soon("an event", wait_for_event()).await;
 }
 
 #[tokio::test]
@@ -100,7 +100,7 @@ async fn node_detects_full_disk_and_resumes_when_the_condition_clears() {
     let (node, mut events) = start(&store).await;
     assert_eq!(soon("a response", node.command(1)).await, Ok(1));
     store.0.free.store(999, Ordering::SeqCst);
-    told(&mut events, |event| matches!(event, Event::Full { .. })).await;
+    wait_for_event(&mut events, |event| matches!(event, Event::Full { .. })).await;
     let error = soon("a refusal", node.command(1)).await.unwrap_err();
     assert!(matches!(error, CommandError::Full { .. }), "{error:?}");
     assert_eq!((error.code(), error.outcome()), ("ENOSPC", Outcome::NotApplied));
@@ -110,7 +110,7 @@ async fn node_detects_full_disk_and_resumes_when_the_condition_clears() {
     }
     // If the free space is unknown, the node rejects nothing.
     store.0.panics.store(true, Ordering::SeqCst);
-    told(&mut events, |event| matches!(event, Event::RoomAgain)).await;
+    wait_for_event(&mut events, |event| matches!(event, Event::RoomAgain)).await;
     assert_eq!(soon("a response", node.command(1)).await, Ok(2));
 }
 
@@ -122,7 +122,7 @@ async fn a_feed_hold_can_advance_and_be_released_on_a_full_disk() {
     node.hold_feed("outbox", skiff::Cursor::START).await.unwrap();
     node.command(1).await.unwrap();
     store.0.free.store(999, Ordering::SeqCst);
-    told(&mut events, |event| matches!(event, Event::Full { .. })).await;
+    wait_for_event(&mut events, |event| matches!(event, Event::Full { .. })).await;
     node.hold_feed("outbox", node.cursor()).await.unwrap();
     node.release_feed("outbox").await.unwrap();
 }
@@ -137,7 +137,7 @@ async fn rejected_write_triggers_free_space_check_and_one_event() {
         .await
         .unwrap_err();
     assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
-    told(&mut events, |event| matches!(event, Event::WriteRefused { .. })).await;
+    wait_for_event(&mut events, |event| matches!(event, Event::WriteRefused { .. })).await;
     let mut refusals = 0;
     while refusals == 0 || store.0.refused.load(Ordering::SeqCst) < 4 {
         let error = soon("a refusal", node.command(1)).await.unwrap_err();
@@ -151,7 +151,7 @@ async fn rejected_write_triggers_free_space_check_and_one_event() {
     let refused = refused.load(Ordering::SeqCst);
     assert!(looks >= 2 && looks <= refused + 3, "{looks} looks, {refused} refused writes");
     store.0.refuses.store(false, Ordering::SeqCst);
-    told(&mut events, |event| {
+    wait_for_event(&mut events, |event| {
         assert!(!matches!(event, Event::WriteRefused { .. }), "it is told once");
         matches!(event, Event::RoomAgain)
     })

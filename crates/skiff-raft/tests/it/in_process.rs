@@ -100,21 +100,21 @@ async fn subscriber_before_start_receives_startup_events_in_order() {
     let node = idle.start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();
     node.command(1).await.unwrap();
-    let mut told = Vec::new();
+    let mut emitted = Vec::new();
     loop {
         let event = soon("an event", events.next()).await.unwrap();
         let applied = matches!(event, Event::AppliedLog(_));
-        told.push(event);
+        emitted.push(event);
         if applied {
             break;
         }
     }
-    let at = |wanted: &Event| told.iter().position(|event| event == wanted);
+    let at = |wanted: &Event| emitted.iter().position(|event| event == wanted);
     let loaded = at(&Event::Loaded).unwrap();
     let follower = at(&Event::State(State::Follower)).unwrap();
     let candidate = at(&Event::State(State::Candidate)).unwrap();
     let leader = at(&Event::State(State::Leader)).unwrap();
-    assert!(loaded < follower && follower < candidate && candidate < leader, "{told:?}");
+    assert!(loaded < follower && follower < candidate && candidate < leader, "{emitted:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,8 +135,8 @@ async fn every_call_can_be_made_from_a_spawned_task() {
 async fn ready_timeout_names_the_unresponsive_peer() {
     let network = MemoryNetwork::new();
     let nodes = start(&network, &["a", "b"], |builder| builder.peers(["a", "b", "absent"])).await;
-    let patience = std::time::Duration::from_millis(300);
-    let error = soon("an answer", nodes[0].ready_within(patience)).await.unwrap_err();
+    let timeout = std::time::Duration::from_millis(300);
+    let error = soon("an answer", nodes[0].ready_within(timeout)).await.unwrap_err();
     assert!(error.to_string().contains("no response from absent"), "{error}");
     let error = soon("an answer", nodes[0].command(1)).await.unwrap_err();
     assert_eq!((error.code(), error.leader()), ("ENOTLEADER", None));

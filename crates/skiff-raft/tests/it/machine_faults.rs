@@ -130,8 +130,8 @@ async fn responses_are_delivered_before_the_next_batch_is_applied() {
     for call in calls {
         soon("a response", call).await.unwrap();
     }
-    let said = NOTED.lock().unwrap().clone();
-    assert_eq!(said, ["applied", "answered"].repeat(3));
+    let notes = NOTED.lock().unwrap().clone();
+    assert_eq!(notes, ["applied", "answered"].repeat(3));
 }
 
 /// Increments two counters, and panics between the two on the command 3.

@@ -36,16 +36,16 @@ async fn members_are_added_and_removed_through_any_node() {
     let left = others.remove(1);
     let mut status = left.watch();
     soon("removed", status.wait_for(|status| status.standing == "removed")).await.unwrap();
-    let mut told = Vec::new();
-    while told.last() != Some(&"left") {
+    let mut emitted = Vec::new();
+    while emitted.last() != Some(&"left") {
         match soon("an event", events.next()).await.unwrap() {
-            Event::MemberJoined { .. } => told.push("joined"),
-            Event::MemberPromoted { .. } => told.push("promoted"),
-            Event::MemberLeft { .. } => told.push("left"),
+            Event::MemberJoined { .. } => emitted.push("joined"),
+            Event::MemberPromoted { .. } => emitted.push("promoted"),
+            Event::MemberLeft { .. } => emitted.push("left"),
             _ => {}
         }
     }
-    assert_eq!(told, ["joined", "promoted", "joined", "promoted", "left"]);
+    assert_eq!(emitted, ["joined", "promoted", "joined", "promoted", "left"]);
 }
 
 #[tokio::test]

@@ -81,9 +81,9 @@ async fn leader(nodes: &[Node<Seen>]) -> Node<Seen> {
             }
             let [a, b, c] = &mut watched[..] else { panic!("there are three") };
             tokio::select! {
-                told = a.next() => drop(told.unwrap()),
-                told = b.next() => drop(told.unwrap()),
-                told = c.next() => drop(told.unwrap()),
+                next = a.next() => drop(next.unwrap()),
+                next = b.next() => drop(next.unwrap()),
+                next = c.next() => drop(next.unwrap()),
             }
         }
     };
@@ -91,13 +91,13 @@ async fn leader(nodes: &[Node<Seen>]) -> Node<Seen> {
 }
 
 /// Waits until the node knows the entry's commit status, and returns it.
-async fn fate(node: &Node<Seen>, position: EntryPosition) -> CommitStatus {
+async fn commit_status(node: &Node<Seen>, position: EntryPosition) -> CommitStatus {
     let mut watched = node.watch();
     let known = async {
         loop {
             match node.outcome(position).await.unwrap() {
                 CommitStatus::Undecided => drop(watched.next().await.unwrap()),
-                fate => return fate,
+                commit_status => return commit_status,
             }
         }
     };
@@ -137,10 +137,10 @@ async fn every_unknown_outcome_is_eventually_resolved() {
         }
         others.iter().for_each(|other| network.heal(leading.id(), other));
     }
-    judge(&nodes, ledger).await;
+    verify(&nodes, ledger).await;
 }
 
-async fn judge(nodes: &[Node<Seen>], ledger: Ledger) {
+async fn verify(nodes: &[Node<Seen>], ledger: Ledger) {
     leader(nodes).await;
     let read = nodes[0].read(Consistency::Linearizable, Clone::clone);
     let Seen(seen) = soon("a read", read).await.unwrap();
@@ -153,7 +153,7 @@ async fn judge(nodes: &[Node<Seen>], ledger: Ledger) {
         let expected =
             if seen.contains_key(&number) { CommitStatus::Applied } else { CommitStatus::Never };
         for node in nodes {
-            assert_eq!(fate(node, position).await, expected, "{number} at {position}");
+            assert_eq!(commit_status(node, position).await, expected, "{number} at {position}");
         }
     }
     assert!(unknown > 0, "no outcome was unknown: this tests nothing");

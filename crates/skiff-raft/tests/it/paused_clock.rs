@@ -104,7 +104,7 @@ impl Snapshots for SlowStart {
 
     fn opened_at(&self) -> Opened {
         match self.checkpoint.lock().unwrap().clone() {
-            Some(mark) => Opened::At { mark: Box::new(mark), stored: Vec::new() },
+            Some(checkpoint) => Opened::At { mark: Box::new(checkpoint), stored: Vec::new() },
             None => Opened::Empty,
         }
     }

@@ -244,14 +244,14 @@ async fn apply_failure_does_not_advance() {
     let why = soon("the end", node.stopped()).await.unwrap_err().to_string();
     assert!(why.contains("three is too much") && why.contains("index"), "{why}");
     assert_eq!(node.status().await.applied, applied);
-    let mut told = false;
+    let mut emitted = false;
     while let Some(event) = events.next().await {
-        told |= matches!(event, Event::Error(_));
-        if told {
+        emitted |= matches!(event, Event::Error(_));
+        if emitted {
             break;
         }
     }
-    assert!(told);
+    assert!(emitted);
 }
 
 /// The bug: a restarted single node stayed a candidate, or led without having replayed its log.

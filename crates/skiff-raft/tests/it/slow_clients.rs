@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use crate::common::{self, Counter, soon};
 
 /// The maximum number of envelopes in flight to a client.
-const ROOM: usize = 16;
+const QUEUE_LIMIT: usize = 16;
 
 /// A client that is not reading yet, so all messages to it stay in flight.
 struct Client {
@@ -30,11 +30,13 @@ impl Client {
         let client = Self { connection: transport.connect("a").unwrap(), _transport: transport };
         let cluster = "skiff".to_owned();
         let standing = Standing::Client;
-        client.say(Body::Hello(Box::new(Hello { cluster, standing, ..Hello::default() }))).unwrap();
+        client
+            .send(Body::Hello(Box::new(Hello { cluster, standing, ..Hello::default() })))
+            .unwrap();
         client
     }
 
-    fn say(&self, body: Body) -> Result<(), NotSent> {
+    fn send(&self, body: Body) -> Result<(), NotSent> {
         let from = NodeId(0);
         let to = NodeId(0);
         self.connection.send(Envelope { group: 0, from, to, boot: 0, body })
@@ -42,7 +44,7 @@ impl Client {
 
     fn ask(&self, id: u64, command: &impl Encoded) -> Result<(), NotSent> {
         let ask = Ask::Command(command.encode().unwrap());
-        self.say(Body::Request(Box::new(Request { id, timeout_ms: 600_000, hops: 0, ask })))
+        self.send(Body::Request(Box::new(Request { id, timeout_ms: 600_000, hops: 0, ask })))
     }
 }
 
@@ -56,22 +58,22 @@ async fn alone<M: Snapshots>(machine: M, network: &MemoryNetwork) -> Node<M> {
 /// If responses were dropped on a full connection, their callers would wait until they timed out.
 #[tokio::test]
 async fn responses_are_queued_while_client_connection_is_full() {
-    let network = MemoryNetwork::with_limit(ROOM);
+    let network = MemoryNetwork::with_limit(QUEUE_LIMIT);
     let node = alone(Counter::default(), &network).await;
     let client = Client::of(&network);
-    let count = 10 * ROOM as u64;
+    let count = 10 * QUEUE_LIMIT as u64;
     for id in 1..=count {
         while client.ask(id, &1_i64) == Err(NotSent::Full) {
             tokio::task::yield_now().await;
         }
     }
     common::until(&node, |status| status.waiting_calls == 0 && status.applied > count).await;
-    let (tell, mut told) = mpsc::unbounded_channel();
-    client.connection.listen(Inbox::new(move |signal| drop(tell.send(signal))));
+    let (sender, mut received) = mpsc::unbounded_channel();
+    client.connection.listen(Inbox::new(move |signal| drop(sender.send(signal))));
     let mut answered = Vec::new();
-    while answered.len() < 10 * ROOM {
+    while answered.len() < 10 * QUEUE_LIMIT {
         if let Signal::Received(Envelope { body: Body::Answer(answer), .. }) =
-            soon("an answer", told.recv()).await.unwrap()
+            soon("an answer", received.recv()).await.unwrap()
         {
             assert!(answer.result.is_ok(), "{answer:?}");
             answered.push(answer.id);
@@ -99,7 +101,7 @@ impl StateMachine for Talker {
 /// and its next request fails.
 #[tokio::test]
 async fn client_that_reads_no_responses_is_disconnected() {
-    let network = MemoryNetwork::with_limit(ROOM);
+    let network = MemoryNetwork::with_limit(QUEUE_LIMIT);
     let node = alone(Talker, &network).await;
     let client = Client::of(&network);
     let ends = async {
@@ -112,7 +114,7 @@ async fn client_that_reads_no_responses_is_disconnected() {
         unreachable!("it asks until the connection ends")
     };
     let asked = soon("the end of the connection", ends).await;
-    assert!(asked > ROOM as u64, "{asked} asked: more wait than have room on their way");
+    assert!(asked > QUEUE_LIMIT as u64, "{asked} asked: more wait than have room on their way");
     node.stop().await.unwrap();
 }
 

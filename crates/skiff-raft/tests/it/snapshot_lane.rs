@@ -125,8 +125,8 @@ async fn fill(node: &Node<Blocks>, numbers: std::ops::Range<u64>) {
 }
 
 async fn installed(events: &mut Events) {
-    while let Some(told) = soon("an event", events.next()).await {
-        if matches!(told, Event::SnapshotInstalled { .. }) {
+    while let Some(next) = soon("an event", events.next()).await {
+        if matches!(next, Event::SnapshotInstalled { .. }) {
             return;
         }
     }
@@ -157,12 +157,12 @@ async fn concurrent_snapshot_transfers_resume_after_disconnect() {
 
     // By then, each of the two followers has half of the snapshot.
     *counted.cut_at.lock().unwrap() = Some(size);
-    let (d, mut told_d) = start(directory.path(), &all, 3).await;
-    let (e, mut told_e) = start(directory.path(), &all, 4).await;
+    let (d, mut events_d) = start(directory.path(), &all, 3).await;
+    let (e, mut events_e) = start(directory.path(), &all, 4).await;
     let mut goes_on = 1000;
     let mut meanwhile = 0;
     let arrive = async {
-        tokio::join!(installed(&mut told_d), installed(&mut told_e));
+        tokio::join!(installed(&mut events_d), installed(&mut events_e));
     };
     tokio::pin!(arrive);
     // Commands succeed during the transfer, and no election starts.

@@ -47,16 +47,16 @@ impl Gate {
     /// Blocks the next snapshot at `place`. Returns a channel that reports when the snapshot gets
     /// there, and the flag that releases it.
     fn shut(&self, place: Place) -> (mpsc::Receiver<()>, Arc<AtomicBool>) {
-        let (tell, told) = mpsc::channel();
+        let (sender, blocked) = mpsc::channel();
         let opened = Arc::<AtomicBool>::default();
-        *self.shut.lock().unwrap() = Some((place, tell, Arc::clone(&opened)));
-        (told, opened)
+        *self.shut.lock().unwrap() = Some((place, sender, Arc::clone(&opened)));
+        (blocked, opened)
     }
 
     fn pass(&self, place: Place, mut wait: impl FnMut() -> io::Result<()>) -> io::Result<()> {
         let shut = self.shut.lock().unwrap().take_if(|(at, ..)| *at == place);
-        let Some((_, tell, opened)) = shut else { return Ok(()) };
-        let _gone = tell.send(());
+        let Some((_, sender, opened)) = shut else { return Ok(()) };
+        let _gone = sender.send(());
         while !opened.load(Ordering::SeqCst) {
             wait()?;
         }
@@ -123,8 +123,8 @@ async fn leader(nodes: &[(Node<Slow>, Arc<Gate>)]) -> (Node<Slow>, Arc<Gate>) {
     nodes.iter().find(|(node, _)| node.id() == leader.id()).unwrap().clone()
 }
 
-async fn heard(told: mpsc::Receiver<()>) {
-    soon("a snapshot", tokio::task::spawn_blocking(move || told.recv())).await.unwrap().unwrap();
+async fn wait_until_blocked(blocked: mpsc::Receiver<()>) {
+    soon("a snapshot", tokio::task::spawn_blocking(move || blocked.recv())).await.unwrap().unwrap();
 }
 
 /// The bug: snapshot work ran in the loop that sends heartbeats, which caused endless elections.
@@ -136,12 +136,12 @@ async fn loop_free_of_snapshot_work() {
     for place in [Place::View, Place::Written] {
         let (leader, gate) = leader(&nodes).await;
         leader.command(1).await.unwrap();
-        let (told, opens) = gate.shut(place);
+        let (blocked, opens) = gate.shut(place);
         let taking = tokio::spawn({
             let leader = leader.clone();
             async move { leader.snapshot().await }
         });
-        heard(told).await;
+        wait_until_blocked(blocked).await;
         let term = leader.status().await.term;
         let since = Instant::now();
         // Runs for longer than `max_election_timeout`.
@@ -172,10 +172,10 @@ async fn stop_meets_snapshot() {
         let nodes = three(&network, 150).await;
         let (leader, gate) = leader(&nodes).await;
         leader.command(1).await.unwrap();
-        let (told, opens) = gate.shut(place);
+        let (blocked, opens) = gate.shut(place);
         let waits = |node: Node<Slow>| tokio::spawn(async move { node.snapshot().await });
         let calls = [waits(leader.clone()), waits(leader.clone())];
-        heard(told).await;
+        wait_until_blocked(blocked).await;
         let stopping = leader.clone();
         let stop = tokio::spawn(async move { stopping.stop().await });
         soon("the driver's end", leader.stopped()).await.unwrap();
@@ -240,9 +240,9 @@ async fn stop_during_snapshot_transfer() {
     }
     let (c, mut events) = blocks(&network, &directory, "c").await;
     loop {
-        let told = soon("a snapshot", events.next()).await.expect("it goes on");
-        assert!(!matches!(told, Event::SnapshotInstalled { .. }));
-        if matches!(told, Event::SnapshotReceiving { .. }) {
+        let blocked = soon("a snapshot", events.next()).await.expect("it goes on");
+        assert!(!matches!(blocked, Event::SnapshotInstalled { .. }));
+        if matches!(blocked, Event::SnapshotReceiving { .. }) {
             break;
         }
     }
@@ -291,15 +291,15 @@ async fn chunk_timeout_resumes() {
     let leads = if a.status().await.state == "leader" { a.clone() } else { b.clone() };
     until(&leads, |status| status.first > 60).await;
 
-    let pieces = Arc::<AtomicU64>::default();
+    let chunks = Arc::<AtomicU64>::default();
     let lost = Arc::<AtomicU64>::default();
     let kept = Arc::<Mutex<Vec<((&str, u64), u64)>>>::default();
     for from in ["a", "b"] {
-        let pieces = Arc::clone(&pieces);
+        let chunks = Arc::clone(&chunks);
         let lost = Arc::clone(&lost);
         network.lose(from, "c", move |envelope| {
-            let is_piece = matches!(envelope.body, Body::Piece(_));
-            let is_lost = is_piece && pieces.fetch_add(1, Ordering::SeqCst) % 10 == 4;
+            let is_chunk = matches!(envelope.body, Body::Piece(_));
+            let is_lost = is_chunk && chunks.fetch_add(1, Ordering::SeqCst) % 10 == 4;
             lost.fetch_add(u64::from(is_lost), Ordering::SeqCst);
             is_lost
         });
@@ -315,12 +315,12 @@ async fn chunk_timeout_resumes() {
     }
     let (c, mut events) = blocks(&network, &directory, "c").await;
     loop {
-        let told = soon("a snapshot", events.next()).await.expect("it goes on");
-        if matches!(told, Event::SnapshotInstalled { .. }) {
+        let blocked = soon("a snapshot", events.next()).await.expect("it goes on");
+        if matches!(blocked, Event::SnapshotInstalled { .. }) {
             break;
         }
     }
-    assert!(lost.load(Ordering::SeqCst) >= 3, "{lost:?} of {pieces:?} pieces were lost");
+    assert!(lost.load(Ordering::SeqCst) >= 3, "{lost:?} of {chunks:?} pieces were lost");
     let kept = kept.lock().unwrap().clone();
     assert!(!kept.is_empty(), "it is said where something is missing");
     let goes_back = kept.windows(2).find(|pair| pair[0].0 == pair[1].0 && pair[0].1 > pair[1].1);

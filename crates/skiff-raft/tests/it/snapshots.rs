@@ -50,8 +50,8 @@ async fn fill(node: &Node<Blocks>, numbers: std::ops::Range<u64>) {
 /// Returns the first `Some` that `wanted` gives for an event.
 async fn event<T>(events: &mut Events, what: &str, wanted: impl Fn(&Event) -> Option<T>) -> T {
     loop {
-        let told = soon(what, events.next()).await.expect("the node tells more");
-        if let Some(answer) = wanted(&told) {
+        let next = soon(what, events.next()).await.expect("the node tells more");
+        if let Some(answer) = wanted(&next) {
             return answer;
         }
     }
@@ -76,7 +76,7 @@ async fn follower_behind_compacted_log_receives_snapshot() {
     assert!(compacted.snapshot + 1 >= compacted.first && compacted.last - compacted.first < 250);
 
     let (c, mut events) = start(&network, directory.path(), "c").await;
-    let installed = event(&mut events, "a snapshot", |told| match told {
+    let installed = event(&mut events, "a snapshot", |next| match next {
         Event::SnapshotInstalled { position } => Some(position.index),
         _ => None,
     });
@@ -98,8 +98,8 @@ async fn follower_behind_compacted_log_receives_snapshot() {
     for node in [&a, &b, &c] {
         node.stop().await.unwrap();
     }
-    while let Some(told) = soon("an event", events.next()).await {
-        assert!(!matches!(told, Event::SnapshotReceiving { .. }), "{told:?}");
+    while let Some(next) = soon("an event", events.next()).await {
+        assert!(!matches!(next, Event::SnapshotReceiving { .. }), "{next:?}");
     }
 }
 
@@ -134,7 +134,7 @@ async fn write(node: &Node<Length>, mebibytes: usize) {
 
 /// Waits for the next snapshot to start, and returns its index.
 async fn begun(events: &mut Events) -> u64 {
-    let begun = event(events, "a snapshot", |told| match told {
+    let begun = event(events, "a snapshot", |next| match next {
         Event::SnapshotStarted { position } => Some(position.index.0),
         _ => None,
     });
@@ -161,12 +161,12 @@ async fn snapshots_are_taken_on_request_alone() {
     write(&node, 80).await;
     let taken = soon("a snapshot", node.snapshot()).await.unwrap();
     assert_eq!(begun(&mut events).await, taken.index.0, "none was taken before");
-    let done = event(&mut events, "its end", |told| match told {
+    let done = event(&mut events, "its end", |next| match next {
         Event::SnapshotTaken { position, .. } => Some(position.index),
         _ => None,
     });
     assert_eq!(done.await, taken.index);
-    let base = event(&mut events, "a shorter log", |told| match told {
+    let base = event(&mut events, "a shorter log", |next| match next {
         Event::LogCompacted { base } => Some(base.index.0),
         _ => None,
     });

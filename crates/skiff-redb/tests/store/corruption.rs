@@ -13,7 +13,7 @@ use skiff_kv::{Command, Query};
 use skiff_redb::RedbKv;
 use skiff_replica::Applier;
 
-use super::{apply, begin, entries, mark};
+use super::{apply, begin, checkpoint, entries};
 
 const PAGE: usize = 4096;
 /// Enough for a branch page with several leaves.
@@ -28,7 +28,7 @@ fn fill(path: &Path) -> Vec<u8> {
     let mut store = begin(path);
     let puts: Vec<_> = (0..KEYS).map(|number| Command::put(key(number), vec![b'v'; 400])).collect();
     apply(&mut store, &entries(2, &puts));
-    store.checkpoint(mark(LAST)).unwrap();
+    store.checkpoint(checkpoint(LAST)).unwrap();
     drop(store);
     fs::read(path).unwrap()
 }
@@ -167,7 +167,7 @@ fn an_intact_file_passes_scrubs_while_it_grows_and_shrinks() {
     for (index, size) in (LAST + 1..).zip([900_000, 1, 70_000, 0, 0].repeat(4)) {
         let scrub = thread::spawn(store.machine().scrub().unwrap());
         apply(&mut store, &entries(index, &[Command::put("large", vec![1; size])]));
-        store.checkpoint(mark(index)).unwrap();
+        store.checkpoint(checkpoint(index)).unwrap();
         scrub.join().unwrap().unwrap();
     }
 }

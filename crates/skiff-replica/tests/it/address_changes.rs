@@ -77,7 +77,7 @@ fn unmoved_node_relays_addresses_of_members_it_does_not_know() {
         let leader = world.elect_among(|_| true);
         let call =
             world.call(&leader, Call::Change(MemberChange::Replace { name, address }), 30 * SECOND);
-        assert!(matches!(world.wait(&call), Answer::Told(_)));
+        assert!(matches!(world.wait(&call), Answer::Encoded(_)));
         world.run(SECOND);
         world.crash(old);
     }
@@ -96,10 +96,11 @@ fn oversized_address_is_not_relayed_in_a_handshake() {
         stranger.hello.address = "x".repeat(length);
         let link = stranger.meets(&mut world, "b");
         world.run(2 * SECOND);
-        let told = world.said_to("b", link).iter().rev().find_map(|said| match &said.body {
-            Body::Hello(hello) => Some(hello.moved.len()),
-            _ => None,
-        });
-        assert_eq!(told, Some(passed_on));
+        let reported =
+            world.sent_to("b", link).iter().rev().find_map(|outgoing| match &outgoing.body {
+                Body::Hello(hello) => Some(hello.moved.len()),
+                _ => None,
+            });
+        assert_eq!(reported, Some(passed_on));
     }
 }

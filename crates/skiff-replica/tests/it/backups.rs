@@ -10,9 +10,9 @@ use crate::world::{
     Answer, CallId, MS, SECOND, Spec, TIMEOUT, World, followers, stranger::Stranger,
 };
 
-fn told(world: &mut World, call: &CallId) -> Bytes {
+fn reply(world: &mut World, call: &CallId) -> Bytes {
     match world.wait(call) {
-        Answer::Told(bytes) => bytes,
+        Answer::Encoded(bytes) => bytes,
         other => panic!("{other:?}"),
     }
 }
@@ -26,7 +26,7 @@ fn refused(world: &mut World, call: &CallId) -> SnapshotError {
 
 fn take(world: &mut World, name: &str) -> TakenSnapshot {
     let call = world.call(name, Call::Snapshot, TIMEOUT);
-    TakenSnapshot::decode(&told(world, &call)).expect("it says what was taken")
+    TakenSnapshot::decode(&reply(world, &call)).expect("it says what was taken")
 }
 
 fn command(world: &mut World, name: &str, by: i64) {
@@ -35,13 +35,13 @@ fn command(world: &mut World, name: &str, by: i64) {
 }
 
 fn begin(world: &mut World, name: &str) -> Offer {
-    let call = world.call(name, piece(None, 0, 0), TIMEOUT);
-    let envelope = wire::decode(told(world, &call)).expect("an envelope");
+    let call = world.call(name, chunk(None, 0, 0), TIMEOUT);
+    let envelope = wire::decode(reply(world, &call)).expect("an envelope");
     let Body::Offer(offer) = envelope.body else { panic!("{envelope:?}") };
     *offer
 }
 
-const fn piece(position: Option<Position>, offset: u64, bytes_max: u32) -> Call {
+const fn chunk(position: Option<Position>, offset: u64, bytes_max: u32) -> Call {
     Call::Backup { position, offset, bytes_max }
 }
 
@@ -81,7 +81,7 @@ fn concurrent_snapshot_requests_are_coalesced_and_cover_applied_entries() {
     let leader = world.elect();
     command(&mut world, &leader, 1);
     let calls: Vec<CallId> = (0..3).map(|_| world.call(&leader, Call::Snapshot, TIMEOUT)).collect();
-    let same: Vec<Bytes> = calls.iter().map(|call| told(&mut world, call)).collect();
+    let same: Vec<Bytes> = calls.iter().map(|call| reply(&mut world, call)).collect();
     assert!(same.iter().all(|one| *one == same[0]), "they are told of one");
     assert_eq!(snapshots_begun(&world, &leader), 1);
 
@@ -90,8 +90,9 @@ fn concurrent_snapshot_requests_are_coalesced_and_cover_applied_entries() {
     command(&mut world, &leader, 2);
     let applied = applied(&world, &leader);
     let second = world.call(&leader, Call::Snapshot, TIMEOUT);
-    told(&mut world, &first);
-    let second = TakenSnapshot::decode(&told(&mut world, &second)).expect("it says what was taken");
+    reply(&mut world, &first);
+    let second =
+        TakenSnapshot::decode(&reply(&mut world, &second)).expect("it says what was taken");
     assert!(second.index >= applied, "{second:?}");
 }
 
@@ -100,7 +101,7 @@ fn non_member_rejects_snapshot_and_backup_requests() {
     let mut world = World::new();
     world.add("a", Spec::peers(&["a", "b"]));
     world.run(10 * MS);
-    for call in [Call::Snapshot, piece(None, 0, 0)] {
+    for call in [Call::Snapshot, chunk(None, 0, 0)] {
         let call = world.call("a", call, TIMEOUT);
         let error = refused(&mut world, &call);
         let SnapshotError::Refused { why: NoSnapshot::NotMember, .. } = error else {
@@ -124,14 +125,14 @@ fn backup_contains_every_acknowledged_command() {
     assert!(offer.position.index >= acknowledged, "{offer:?}");
     let mut content = Vec::new();
     while (content.len() as u64) < offer.size {
-        let ask = piece(Some(offer.position), content.len() as u64, 100);
+        let ask = chunk(Some(offer.position), content.len() as u64, 100);
         let call = world.call(&follower, ask, TIMEOUT);
-        let bytes = told(&mut world, &call);
+        let bytes = reply(&mut world, &call);
         assert!(!bytes.is_empty() && bytes.len() <= 100);
         content.extend_from_slice(&bytes);
     }
-    let call = world.call(&follower, piece(Some(offer.position), offer.size, 100), TIMEOUT);
-    assert!(told(&mut world, &call).is_empty(), "it ends where it ends");
+    let call = world.call(&follower, chunk(Some(offer.position), offer.size, 100), TIMEOUT);
+    assert!(reply(&mut world, &call).is_empty(), "it ends where it ends");
     // Sessions first, then fifty numbers of eight bytes.
     assert!(content.len() > 400);
     assert_eq!(content[content.len() - 8..], 49_i64.to_le_bytes());
@@ -152,9 +153,9 @@ fn backup_respects_the_snapshot_rate_limit() {
     let mut length = 0;
     let begun = world.now;
     while length < offer.size {
-        let ask = piece(Some(offer.position), length, u32::MAX);
+        let ask = chunk(Some(offer.position), length, u32::MAX);
         let call = world.call(&leader, ask, TIMEOUT);
-        length += told(&mut world, &call).len() as u64;
+        length += reply(&mut world, &call).len() as u64;
         let longest = RATE * world.now.since(begun) / SECOND + RATE / 4 + 1;
         assert!(length <= longest, "{length} bytes in {} ms", world.now.since(begun) / MS);
     }
@@ -163,7 +164,7 @@ fn backup_respects_the_snapshot_rate_limit() {
 }
 
 /// The default chunk size, and the default limit on bytes in flight to one member.
-const PIECE: u64 = 256 << 10;
+const CHUNK: u64 = 256 << 10;
 const WINDOW: u64 = 4 << 20;
 
 #[test]
@@ -186,12 +187,12 @@ fn snapshot_transfer_to_a_follower_respects_the_rate_limit() {
     let mut size = 0;
     let begun = world.now;
     while let Some(transfer) = world.status(&leader).sending.first() {
-        let most = RATE * world.now.since(begun) / SECOND + PIECE;
+        let most = RATE * world.now.since(begun) / SECOND + CHUNK;
         assert!(transfer.kept <= most, "{transfer:?}, {most} at most");
         size = transfer.size;
         world.run(10 * MS);
     }
-    assert!(size > 10 * PIECE, "it was large enough to be held back");
+    assert!(size > 10 * CHUNK, "it was large enough to be held back");
     assert!(world.now.since(begun) < 2 * size * SECOND / RATE, "and is sent as fast as it may");
     world.until("it has all", |world| world.value(&lags) == 400_020);
 }
@@ -207,19 +208,19 @@ fn snapshot_bytes_in_flight_are_limited_by_the_window() {
     receiver.hello.joins = Joins::AsLearner;
     let link = receiver.meets(&mut world, "a");
     world.run(SECOND);
-    receiver.says_hello(&mut world, "a", link);
-    let offer = world.said_to("a", link).iter().find_map(|said| match &said.body {
+    receiver.send_hello(&mut world, "a", link);
+    let offer = world.sent_to("a", link).iter().find_map(|outgoing| match &outgoing.body {
         Body::Offer(offer) => Some((**offer).clone()),
         _ => None,
     });
     let Offer { transfer, size, .. } = offer.expect("it is offered what the cluster began with");
-    assert!(size > WINDOW + 2 * PIECE);
-    for kept in [0, PIECE] {
+    assert!(size > WINDOW + 2 * CHUNK);
+    for kept in [0, CHUNK] {
         let got = Got { transfer, kept, progress: Progress::Going };
-        world.strange("a", link, receiver.says(Body::Got(Box::new(got))));
+        world.strange("a", link, receiver.wrap(Body::Got(Box::new(got))));
         world.run(100 * MS);
-        let sent = world.said_to("a", link).iter().map(|said| match &said.body {
-            Body::Piece(piece) => piece.bytes.len() as u64,
+        let sent = world.sent_to("a", link).iter().map(|outgoing| match &outgoing.body {
+            Body::Piece(chunk) => chunk.bytes.len() as u64,
             _ => 0,
         });
         assert_eq!(sent.sum::<u64>(), kept + WINDOW);
@@ -234,7 +235,7 @@ fn partitioned_node_refuses_backups_but_takes_snapshots() {
     for other in followers(&world, &leader) {
         world.cut(&leader, &other);
     }
-    let call = world.call(&leader, piece(None, 0, 0), TIMEOUT);
+    let call = world.call(&leader, chunk(None, 0, 0), TIMEOUT);
     assert!(matches!(world.wait(&call), Answer::Refused(_)), "it may have missed something");
     take(&mut world, &leader);
 }
@@ -246,7 +247,7 @@ fn snapshot_file_is_retained_while_a_backup_reads_it() {
     command(&mut world, &leader, 1);
     let offer = begin(&mut world, &leader);
     let ask = |world: &mut World| {
-        let call = world.call(&leader, piece(Some(offer.position), 0, 10), TIMEOUT);
+        let call = world.call(&leader, chunk(Some(offer.position), 0, 10), TIMEOUT);
         world.wait(&call)
     };
     // Two snapshots are retained, so one newer snapshot may be taken, but the next must wait.
@@ -256,12 +257,12 @@ fn snapshot_file_is_retained_while_a_backup_reads_it() {
     let later = world.call(&leader, Call::Snapshot, 40 * SECOND);
     for _ in 0..5 {
         world.run(2 * SECOND);
-        assert!(matches!(ask(&mut world), Answer::Told(_)));
+        assert!(matches!(ask(&mut world), Answer::Encoded(_)));
         assert!(world.answer(&later).is_none(), "the file would be gone");
     }
     // The client stops requesting chunks, so the waiting snapshot proceeds.
     world.run(15 * SECOND);
-    let Some(Answer::Told(taken)) = world.answer(&later) else { panic!("nothing was taken") };
+    let Some(Answer::Encoded(taken)) = world.answer(&later) else { panic!("nothing was taken") };
     let taken = TakenSnapshot::decode(&taken).expect("it says what was taken");
     assert!(taken.index > offer.position.index);
     let Answer::Refused(refused) = ask(&mut world) else { panic!("it is gone") };
@@ -278,7 +279,7 @@ fn backup_of_a_superseded_snapshot_fails_with_snapshot_gone() {
     command(&mut world, &leader, 1);
     let offer = begin(&mut world, &leader);
     let refusal_of = |world: &mut World| {
-        let call = world.call(&leader, piece(Some(offer.position), 0, 10), TIMEOUT);
+        let call = world.call(&leader, chunk(Some(offer.position), 0, 10), TIMEOUT);
         for transfer in 0..10 {
             let result = Err("there is no such file".to_owned());
             world.input(&leader, Input::PieceRead { transfer, offset: 0, result });
@@ -295,11 +296,11 @@ fn backup_of_a_superseded_snapshot_fails_with_snapshot_gone() {
 fn chunk_requests_for_unknown_snapshots_are_rejected() {
     let mut world = World::of_three();
     let leader = world.elect();
-    let call = world.call(&leader, piece(Some(Position::new(1, 1)), 0, u32::MAX), TIMEOUT);
+    let call = world.call(&leader, chunk(Some(Position::new(1, 1)), 0, u32::MAX), TIMEOUT);
     world.wait(&call);
     for position in [Position::default(), Position::new(9, 900), Position::new(u64::MAX, u64::MAX)]
     {
-        let call = world.call(&leader, piece(Some(position), u64::MAX, 0), TIMEOUT);
+        let call = world.call(&leader, chunk(Some(position), u64::MAX, 0), TIMEOUT);
         assert_eq!(refused(&mut world, &call).code(), "ESNAPSHOTGONE");
     }
     assert!(world.is_running(&leader));
@@ -318,7 +319,7 @@ fn corrupt_snapshot_is_replaced() {
     world.crash(&lags);
     (0..20).for_each(|_| command(&mut world, &leader, 1));
     take(&mut world, &leader);
-    world.damage_snapshot(&leader);
+    world.corrupt_snapshot(&leader);
     world.start(&lags);
 
     world.until("it has all", |world| world.value(&lags) == 20);
@@ -337,8 +338,8 @@ fn backup_tasks_stream_only_if_the_snapshot_cannot_be_stored() {
         command(&mut world, "a", 1);
         world.notify("a", skiff_replica::Notice::Detached(detached));
         let offer = begin(&mut world, "a");
-        let read = world.call("a", piece(Some(offer.position), 0, 100), TIMEOUT);
-        assert!(!told(&mut world, &read).is_empty());
+        let read = world.call("a", chunk(Some(offer.position), 0, 100), TIMEOUT);
+        assert!(!reply(&mut world, &read).is_empty());
         assert_eq!(world.node_mut("a").running.as_ref().unwrap().stream_jobs, stream_jobs);
     }
 }

@@ -48,11 +48,11 @@ fn bootstrap_waits_for_a_late_peer_and_reports_its_address() {
     for name in ["a", "b"] {
         assert_eq!(world.status(name).state, State::Idle);
         assert!(waits(&world, name).contains(&"no response from c:1".to_owned()));
-        let told = world.events(name).iter().any(|event| match event {
+        let reported = world.events(name).iter().any(|event| match event {
             Event::Waiting(waits) => waits.contains(&Waiting::Address { address: "c:1".into() }),
             _ => false,
         });
-        assert!(told, "{name} says for whom it waits");
+        assert!(reported, "{name} says for whom it waits");
     }
     assert!(instances(&world).is_empty());
     world.add("c", spec);
@@ -305,11 +305,11 @@ fn two_of_three_wiped() {
             assert_ne!(world.status("a").state, State::Leader);
             let core = world.status("a").core.expect("a member");
             assert!(core.last.index > core.base.index, "the data is still there");
-            let told = world.events("a").iter().any(|event| {
+            let reported = world.events("a").iter().any(|event| {
                 matches!(event, Event::AdmissionWaits { name, reason, .. }
                     if name == "b" && reason.contains("(reachable voters: `a`)"))
             });
-            assert!(told, "{:?}", world.events("a"));
+            assert!(reported, "{:?}", world.events("a"));
         }
     }
 }
@@ -417,11 +417,11 @@ fn join_after_a_command_reports_an_error() {
     }
     world.join("a", "b:1");
     world.run(SECOND);
-    let told = world.events("a").iter().any(|event| {
+    let reported = world.events("a").iter().any(|event| {
         matches!(event, Event::PeerRefused { address, reason: Refusal::OtherInstance { .. } }
             if address == "b:1")
     });
-    assert!(told, "{:?}", world.events("a"));
+    assert!(reported, "{:?}", world.events("a"));
     assert!(world.is_running("a") && world.is_running("b"));
 }
 
@@ -487,13 +487,13 @@ fn peer_of_another_cluster_is_rejected_with_both_cluster_names() {
     world.add("a", Spec::peers(&["a", "b"]));
     world.add("b", Spec { cluster: Some("other".into()), ..Spec::peers(&["a", "b"]) });
     world.run(SECOND);
-    let told = world.events("a").iter().any(|event| match event {
+    let reported = world.events("a").iter().any(|event| match event {
         Event::PeerRefused { reason: Refusal::OtherCluster { ours, theirs }, .. } => {
             (ours.as_str(), theirs.as_str()) == ("orders", "other")
         }
         _ => false,
     });
-    assert!(told, "{:?}", world.events("a"));
+    assert!(reported, "{:?}", world.events("a"));
     assert!(instances(&world).is_empty());
 }
 

@@ -8,9 +8,9 @@ use skiff_replica::{Consistency, Standing};
 use crate::world::{Answer, CallId, MS, SECOND, Spec, World, node::Crash};
 
 /// A deterministic pseudo-random number generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self, sides: u64) -> u64 {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -26,7 +26,7 @@ impl Dice {
 struct Life<'a> {
     world: World,
     names: &'a [&'a str],
-    dice: Dice,
+    rng: Rng,
     /// How many more disks may be lost.
     wipes: u64,
     number: i64,
@@ -40,7 +40,7 @@ impl<'a> Life<'a> {
         let mut life = Self {
             world: World::new(),
             names,
-            dice: Dice(seed.wrapping_mul(7919) + 1),
+            rng: Rng(seed.wrapping_mul(7919) + 1),
             wipes,
             number: 0,
             calls: Vec::new(),
@@ -53,9 +53,9 @@ impl<'a> Life<'a> {
     }
 
     fn act(&mut self) {
-        let name = self.dice.pick(self.names);
+        let name = self.rng.pick(self.names);
         let running = self.world.is_running(name);
-        match self.dice.roll(12) {
+        match self.rng.roll(12) {
             0 if running => self.world.crash(name),
             1 if running && self.wipes > 0 => {
                 self.wipes -= 1;
@@ -63,14 +63,14 @@ impl<'a> Life<'a> {
             }
             0..=4 if !running => {
                 let crash = Crash {
-                    jobs: usize::try_from(self.dice.roll(60)).expect("a small number"),
-                    done: self.dice.roll(2) == 0,
+                    jobs: usize::try_from(self.rng.roll(60)).expect("a small number"),
+                    done: self.rng.roll(2) == 0,
                 };
-                self.world.spec(name).crash = (self.dice.roll(3) == 0).then_some(crash);
+                self.world.spec(name).crash = (self.rng.roll(3) == 0).then_some(crash);
                 self.world.start(name);
             }
-            5 => self.world.cut(name, self.dice.pick(self.names)),
-            6 | 7 => self.world.heal(name, self.dice.pick(self.names)),
+            5 => self.world.cut(name, self.rng.pick(self.names)),
+            6 | 7 => self.world.heal(name, self.rng.pick(self.names)),
             8..=10 if running => {
                 self.number += 1;
                 let call = self.world.command(name, self.number);
@@ -81,7 +81,7 @@ impl<'a> Life<'a> {
             }
             _ => {}
         }
-        let time = match self.dice.roll(4) {
+        let time = match self.rng.roll(4) {
             0 => 500 * MS,
             1 => 50 * MS,
             _ => 5 * MS,

@@ -13,7 +13,7 @@ fn compare(world: &mut World, name: &str) -> CallId {
 
 fn found(world: &mut World, call: &CallId) -> Comparison {
     match world.wait(call) {
-        Answer::Told(found) => Comparison::decode(&found).expect("a comparison"),
+        Answer::Encoded(found) => Comparison::decode(&found).expect("a comparison"),
         other => panic!("{other:?}"),
     }
 }
@@ -66,8 +66,8 @@ fn diverged_follower_stops_and_reports_the_index_range() {
     assert_eq!(differs(&world, &sick), Some((Some(before), all.index)));
     add(&mut world, &leader, 6);
     world.run(2 * SECOND);
-    let told = |event: &Event| matches!(event, Event::ReplicasDiffer(found) if *found == all);
-    assert!(world.events(&leader).iter().any(told));
+    let reported = |event: &Event| matches!(event, Event::ReplicasDiffer(found) if *found == all);
+    assert!(world.events(&leader).iter().any(reported));
 
     // The diverged node also refuses to restart, unless it rejoins as a new node.
     world.start(&sick);
@@ -110,9 +110,9 @@ fn just_found_out() -> (World, String, String) {
 
 #[test]
 fn diverged_node_reports_the_index_range_even_during_shutdown() {
-    for told in [Input::Leave, Input::Stop] {
+    for reported in [Input::Leave, Input::Stop] {
         let (mut world, _, sick) = just_found_out();
-        world.input(&sick, told);
+        world.input(&sick, reported);
         world.until("it ends", |world| differs(world, &sick).is_some());
     }
 }
@@ -136,7 +136,7 @@ fn diverged_node_advertises_its_term_and_durable_index_until_it_stops() {
     let link = world.stranger(&sick);
     world.until("it ends", |world| world.stopped(&sick).is_some());
     let (_, index) = differs(&world, &sick).expect("it has ended");
-    let Body::Hello(hello) = &world.said_to(&sick, link)[0].body else { panic!("no hello") };
+    let Body::Hello(hello) = &world.sent_to(&sick, link)[0].body else { panic!("no hello") };
     assert_eq!((hello.term, hello.durable), (world.status(&leader).term, index));
 }
 
@@ -154,8 +154,9 @@ fn divergence_without_a_majority_is_reported_and_stops_no_node() {
     world.run(5 * SECOND);
     for name in [&leader, &others[1]] {
         assert!(world.is_running(name));
-        let told = world.events(name).iter().filter(|one| matches!(one, Event::ReplicasDiffer(_)));
-        assert_eq!(told.count(), 1, "{name}");
+        let reported =
+            world.events(name).iter().filter(|one| matches!(one, Event::ReplicasDiffer(_)));
+        assert_eq!(reported.count(), 1, "{name}");
     }
     // The third node restarts, reaches the same entry, and breaks the tie.
     world.start(&others[0]);
@@ -179,7 +180,7 @@ fn lagging_node_detects_divergence_after_catching_up_under_a_new_leader() {
     assert_eq!((all.equal.len(), &all.silent), (2, &vec![sick.clone()]));
     assert!(world.is_running(&sick));
     let call = world.call(&leader, Call::Transfer(None), TIMEOUT);
-    assert!(matches!(world.wait(&call), Answer::Told(_)));
+    assert!(matches!(world.wait(&call), Answer::Encoded(_)));
     for other in ["a", "b", "c"].iter().filter(|name| **name != sick) {
         world.heal(&sick, other);
     }

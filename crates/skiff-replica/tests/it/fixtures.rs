@@ -25,7 +25,7 @@ pub(crate) fn entry(index: u64, payload: Payload) -> Entry {
     Entry { term: Term(1), index: Index(index), time: LogTime(index * 10), payload }
 }
 
-pub(crate) fn mark(index: u64) -> Checkpoint {
+pub(crate) fn checkpoint(index: u64) -> Checkpoint {
     let membership = Membership::of([NodeId(5)]);
     Checkpoint::new(InstanceId(9), NodeId(5), Position::new(1, index), membership)
 }

@@ -32,17 +32,18 @@ impl Forwarding {
 
     /// The requests that reached the leader so far.
     fn requests(&self) -> Vec<Request> {
-        let said = self.world.said_to("b", self.link).iter();
-        said.filter_map(|envelope| match &envelope.body {
-            Body::Request(request) => Some((**request).clone()),
-            _ => None,
-        })
-        .collect()
+        let outgoing = self.world.sent_to("b", self.link).iter();
+        outgoing
+            .filter_map(|envelope| match &envelope.body {
+                Body::Request(request) => Some((**request).clone()),
+                _ => None,
+            })
+            .collect()
     }
 
     fn answer(&mut self, id: u64, result: Result<Bytes, Refusal>) {
         let answer = Body::Answer(Box::new(WireAnswer { id, result }));
-        self.world.strange("b", self.link, self.leader.says(answer));
+        self.world.strange("b", self.link, self.leader.wrap(answer));
     }
 }
 
@@ -102,7 +103,7 @@ fn forward_once_and_to_whom_asked() {
         let requests = forwarding.requests();
         for request in &requests[seen..] {
             let body = Body::Request(Box::new(request.clone()));
-            forwarding.world.strange("b", forwarding.link, forwarding.leader.says(body));
+            forwarding.world.strange("b", forwarding.link, forwarding.leader.wrap(body));
         }
         seen = requests.len();
         let answers = answers(&forwarding.world, "b", forwarding.link);
@@ -160,12 +161,13 @@ fn request(id: u64, ask: Ask) -> Envelope {
 }
 
 fn answers(world: &World, name: &str, link: LinkId) -> Vec<WireAnswer> {
-    let said = world.said_to(name, link).iter();
-    said.filter_map(|envelope| match &envelope.body {
-        Body::Answer(answer) => Some((**answer).clone()),
-        _ => None,
-    })
-    .collect()
+    let outgoing = world.sent_to(name, link).iter();
+    outgoing
+        .filter_map(|envelope| match &envelope.body {
+            Body::Answer(answer) => Some((**answer).clone()),
+            _ => None,
+        })
+        .collect()
 }
 
 #[test]
@@ -234,8 +236,8 @@ fn request_before_the_handshake_is_rejected_and_counted() {
     world.run(10 * MS);
     assert!(world.was_closed(&leader, link));
     assert_eq!(world.status(&leader).refused, before + 1);
-    let told = world.events(&leader).iter().any(|e| matches!(e, Event::PeerRefused { .. }));
-    assert!(told);
+    let reported = world.events(&leader).iter().any(|e| matches!(e, Event::PeerRefused { .. }));
+    assert!(reported);
     let call = world.command(&leader, 1);
     assert_eq!(world.wait(&call), Answer::Response(1), "others are served");
 }

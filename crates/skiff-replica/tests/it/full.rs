@@ -14,14 +14,14 @@ use crate::world::{
 
 const MEBI: u64 = 1 << 20;
 /// Two segments and the reserve, and a quarter more.
-const MARK: u64 = 96 * MEBI;
+const WATERMARK: u64 = 96 * MEBI;
 const ENOUGH: u64 = 120 * MEBI;
 
 /// Reports the free disk space to the node, as its store would.
 fn measure(world: &mut World, name: &str, free: u64) {
-    let room =
+    let space =
         DiskSpace { path: "/data".into(), free, own: 0, total: 1 << 40, step: 16 * MEBI, log: 0 };
-    world.input(name, Input::Room { room: Some(room) });
+    world.input(name, Input::Room { room: Some(space) });
     world.run(MS);
 }
 
@@ -48,7 +48,7 @@ fn assert_full(world: &mut World, call: &CallId) {
 }
 
 /// Counts the node's `Full`, `WriteRefused` and `RoomAgain` events.
-fn told(world: &World, name: &str) -> [usize; 3] {
+fn event_counts(world: &World, name: &str) -> [usize; 3] {
     let count = |is: fn(&Event) -> bool| world.events(name).iter().filter(|one| is(one)).count();
     [
         count(|event| matches!(event, Event::Full { .. })),
@@ -62,11 +62,11 @@ fn leader_rejects_commands_below_the_free_space_watermark() {
     let mut world = World::of_three();
     let leader = world.elect();
     let term = world.status(&leader).term;
-    measure(&mut world, &leader, MARK);
+    measure(&mut world, &leader, WATERMARK);
     let call = world.command(&leader, 1);
     assert_eq!(world.wait(&call), Answer::Response(1));
     fill_others(&mut world, &leader);
-    for free in [MARK - 1, 0, MARK, ENOUGH - 1] {
+    for free in [WATERMARK - 1, 0, WATERMARK, ENOUGH - 1] {
         measure(&mut world, &leader, free);
         let last = world.status(&leader).core.map(|core| core.last);
         let call = world.command(&leader, 1000);
@@ -79,7 +79,7 @@ fn leader_rejects_commands_below_the_free_space_watermark() {
     free_all(&mut world, &leader);
     let call = world.command(&leader, 2);
     assert_eq!(world.wait(&call), Answer::Response(3));
-    assert_eq!(told(&world, &leader), [1, 0, 1]);
+    assert_eq!(event_counts(&world, &leader), [1, 0, 1]);
     world.run(SECOND);
     for name in world.names() {
         assert_eq!(world.history(&name), [1, 2]);
@@ -127,14 +127,14 @@ fn client_of_a_full_leader_gets_enospc() {
     fill_others(&mut world, &leader);
     measure(&mut world, &leader, 0);
     let link = world.stranger(&leader);
-    let says = |body| Envelope { group: 0, from: NodeId(0), to: NodeId(0), boot: 0, body };
+    let wrap = |body| Envelope { group: 0, from: NodeId(0), to: NodeId(0), boot: 0, body };
     let hello = Hello { cluster: "orders".into(), standing: Standing::Client, ..Hello::default() };
-    world.strange(&leader, link, says(Body::Hello(Box::new(hello))));
+    world.strange(&leader, link, wrap(Body::Hello(Box::new(hello))));
     let ask = Ask::Command(bytes("\x05"));
     let request = Request { id: 1, timeout_ms: 1000, hops: 0, ask };
-    world.strange(&leader, link, says(Body::Request(Box::new(request))));
+    world.strange(&leader, link, wrap(Body::Request(Box::new(request))));
     world.run(20 * MS);
-    let refusal = world.said_to(&leader, link).iter().find_map(|envelope| match &envelope.body {
+    let refusal = world.sent_to(&leader, link).iter().find_map(|envelope| match &envelope.body {
         Body::Answer(answer) => answer.result.clone().err(),
         _ => None,
     });
@@ -180,12 +180,12 @@ fn a_follower_with_a_full_disk_does_not_make_the_leader_refuse() {
     world.run(20 * SECOND);
     assert_eq!(world.leader(), Some(leader.clone()));
     assert_eq!((world.value(&leader), world.value(&full)), (10, 0));
-    assert_eq!(told(&world, &full), [1, 1, 0], "it says so once");
-    assert_eq!(told(&world, &leader), [0, 0, 0]);
+    assert_eq!(event_counts(&world, &full), [1, 1, 0], "it says so once");
+    assert_eq!(event_counts(&world, &leader), [0, 0, 0]);
     world.spec(&full).full = false;
     measure(&mut world, &full, ENOUGH);
     world.until("it has caught up", |world| world.value(&full) == 10);
-    assert_eq!(told(&world, &full), [1, 1, 1]);
+    assert_eq!(event_counts(&world, &full), [1, 1, 1]);
 }
 
 /// A command in the refused write may take effect, and does. Later commands are rejected at once
@@ -209,12 +209,12 @@ fn sole_voter_with_a_full_disk_rejects_new_commands() {
     assert!(matches!(world.wait(&read), Answer::Read(0, _)));
     let call = world.command("a", 1000);
     assert_eq!(refused(&mut world, &call).to_string(), "no room at all");
-    assert_eq!((told(&world, "a"), world.status("a").state), ([0, 1, 0], State::Leader));
+    assert_eq!((event_counts(&world, "a"), world.status("a").state), ([0, 1, 0], State::Leader));
     world.spec("a").full = false;
     world.until("the write is retried", |world| world.value("a") == 1);
     let call = world.command("a", 2);
     assert_eq!(world.wait(&call), Answer::Response(3));
-    assert_eq!((told(&world, "a"), world.history("a")), ([0, 1, 1], vec![1, 2]));
+    assert_eq!((event_counts(&world, "a"), world.history("a")), ([0, 1, 1], vec![1, 2]));
 }
 
 /// The second write is refused while a command waits for the node to become leader.
@@ -232,7 +232,7 @@ fn sole_voter_with_a_full_disk_rejects_held_commands() {
     world.run(MS);
     assert_eq!(world.answer(&call), None, "it will lead, shortly");
     world.spec("a").full = true;
-    world.until("it campaigns", |world| told(world, "a")[1] == 1);
+    world.until("it campaigns", |world| event_counts(world, "a")[1] == 1);
     assert_full(&mut world, &call);
     world.spec("a").full = false;
     assert!(matches!(world.wait(&read), Answer::Read(0, _)), "the read waits");

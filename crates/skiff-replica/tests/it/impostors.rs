@@ -40,7 +40,7 @@ fn a_members_id_under_another_name_is_rejected() {
         world.crash(&down);
         world.run(5 * SECOND);
         let link = stranger.meets(&mut world, &leader);
-        world.strange(&leader, link, stranger.says(stale()));
+        world.strange(&leader, link, stranger.wrap(stale()));
         world.run(SECOND);
         assert_eq!(world.stopped(&leader), None, "{standing:?}");
         assert!(world.was_closed(&leader, link) && rejected_for_its_name(&world, &leader));
@@ -64,7 +64,7 @@ fn a_node_that_is_loading_its_snapshot_checks_names() {
     assert!(world.status("a").core.is_none(), "the core does not run yet");
     let link = world.stranger("a");
     for body in [Body::Hello(Box::new(stranger.hello.clone())), stale()] {
-        world.strange("a", link, stranger.says(body));
+        world.strange("a", link, stranger.wrap(body));
     }
     world.run(SECOND);
     assert_eq!(world.stopped("a"), None);
@@ -88,9 +88,9 @@ fn a_peer_is_rejected_once_the_log_gives_its_id_another_name() {
     let prev = Position::new(1, 1);
     let append = Append { seq: 2, round: Round(1), prev, entries, commit: Index(1) };
     let message = Message::Append(append);
-    world.strange("b", to_leader, leader.says(Body::Raft { term, message }));
+    world.strange("b", to_leader, leader.wrap(Body::Raft { term, message }));
     world.run(10 * MS);
-    world.strange("b", link, early.says(stale()));
+    world.strange("b", link, early.wrap(stale()));
     world.run(SECOND);
     assert_eq!(world.stopped("b"), None);
     assert!(world.was_closed("b", link) && rejected_for_its_name(&world, "b"));
@@ -105,7 +105,7 @@ fn a_peer_cannot_change_its_name_during_a_connection() {
     let link = stranger.meets(&mut world, "a");
     assert!(!world.was_closed("a", link));
     stranger.hello.name = "z".into();
-    stranger.says_hello(&mut world, "a", link);
+    stranger.send_hello(&mut world, "a", link);
     assert!(world.was_closed("a", link));
 }
 
@@ -116,7 +116,7 @@ fn client_handshake_cannot_impersonate_a_member() {
     let leader = world.elect();
     world.run(2 * SECOND);
     let call = world.call(&leader, Call::Compare, TIMEOUT);
-    let Answer::Told(found) = world.wait(&call) else { panic!("no comparison") };
+    let Answer::Encoded(found) = world.wait(&call) else { panic!("no comparison") };
     let next = Comparison::decode(&found).unwrap().index.next();
     for member in followers(&world, &leader) {
         let mut client = impostor(&world, &member);
@@ -126,7 +126,7 @@ fn client_handshake_cannot_impersonate_a_member() {
         assert!(!world.was_closed(&leader, link));
     }
     let call = world.call(&leader, Call::Compare, TIMEOUT);
-    let Answer::Told(found) = world.wait(&call) else { panic!("no comparison") };
+    let Answer::Encoded(found) = world.wait(&call) else { panic!("no comparison") };
     let found = Comparison::decode(&found).unwrap();
     assert!(found.index == next && found.is_equal(), "{found:?}");
     world.run(2 * SECOND);

@@ -24,13 +24,13 @@ fn not_transferred(world: &mut World, call: &CallId) -> TransferError {
 }
 
 fn assert_done(world: &mut World, call: &CallId) {
-    assert_eq!(world.wait(call), Answer::Told(bytes("")));
+    assert_eq!(world.wait(call), Answer::Encoded(bytes("")));
 }
 
-fn fate(world: &mut World, name: &str, position: EntryPosition) -> CommitStatus {
+fn commit_status(world: &mut World, name: &str, position: EntryPosition) -> CommitStatus {
     let call = world.call(name, Call::Fate(position), TIMEOUT);
     match world.wait(&call) {
-        Answer::Told(word) => String::from_utf8_lossy(&word).parse().expect("a fate"),
+        Answer::Encoded(word) => String::from_utf8_lossy(&word).parse().expect("a fate"),
         other => panic!("{other:?}"),
     }
 }
@@ -44,13 +44,13 @@ fn leadership_transfers_to_the_named_target_and_emits_events() {
     assert_done(&mut world, &call);
     assert_eq!(world.leader(), Some(to.clone()));
     assert_eq!(world.status(&leader).leader.map(|leader| leader.name), Some(to.clone()));
-    let told = |event: &Event| match event {
+    let reported = |event: &Event| match event {
         Event::TransferStarted { to } => Some(format!("started {}", to.name)),
         Event::TransferDone { to } => Some(format!("done {}", to.name)),
         _ => None,
     };
-    let told: Vec<_> = world.events(&leader).iter().filter_map(told).collect();
-    assert_eq!(told, [format!("started {to}"), format!("done {to}")]);
+    let reported: Vec<_> = world.events(&leader).iter().filter_map(reported).collect();
+    assert_eq!(reported, [format!("started {to}"), format!("done {to}")]);
 }
 
 #[test]
@@ -123,8 +123,8 @@ fn commands_wait_for_the_end_of_a_transfer() {
     assert_eq!(world.wait(&call), Answer::Response(5));
     let error = not_transferred(&mut world, &failed);
     let TransferError::NotTransferred { why } = error else { panic!("{error:?}") };
-    let is_told = |event: &Event| matches!(event, Event::TransferAborted { to: one, why: because } if one.name == to && *because == why);
-    assert!(world.events(&leader).iter().any(is_told), "{:?}", world.events(&leader));
+    let is_reported = |event: &Event| matches!(event, Event::TransferAborted { to: one, why: because } if one.name == to && *because == why);
+    assert!(world.events(&leader).iter().any(is_reported), "{:?}", world.events(&leader));
     assert_eq!(world.leader(), Some(leader));
 }
 
@@ -198,24 +198,24 @@ fn repeated_graceful_shutdown_waits_but_stop_is_immediate() {
     assert_eq!(refused(&mut world, &call).outcome(), Outcome::Unknown);
 }
 
-fn says(body: Body) -> Envelope {
+fn wrap(body: Body) -> Envelope {
     Envelope { group: 0, from: NodeId(0), to: NodeId(0), boot: 0, body }
 }
 
 fn hello(farewell: bool) -> Envelope {
     let cluster = "orders".to_owned();
     let hello = Hello { cluster, standing: Standing::Client, farewell, ..Hello::default() };
-    says(Body::Hello(Box::new(hello)))
+    wrap(Body::Hello(Box::new(hello)))
 }
 
 fn command(id: u64) -> Envelope {
     let ask = Ask::Command(bytes("\x01"));
-    says(Body::Request(Box::new(Request { id, timeout_ms: 5000, hops: 0, ask })))
+    wrap(Body::Request(Box::new(Request { id, timeout_ms: 5000, hops: 0, ask })))
 }
 
-fn answers(said: &[Envelope]) -> Vec<&WireAnswer> {
+fn answers(outgoing: &[Envelope]) -> Vec<&WireAnswer> {
     let answer = |envelope: &Envelope| matches!(envelope.body, Body::Answer(_));
-    let answers = said.iter().filter(|envelope| answer(envelope));
+    let answers = outgoing.iter().filter(|envelope| answer(envelope));
     answers
         .filter_map(|envelope| match &envelope.body {
             Body::Answer(answer) => Some(answer.as_ref()),
@@ -224,8 +224,8 @@ fn answers(said: &[Envelope]) -> Vec<&WireAnswer> {
         .collect()
 }
 
-fn was_told_to_leave(said: &[Envelope]) -> bool {
-    said.iter().any(|envelope| matches!(&envelope.body, Body::Hello(hello) if hello.leaving))
+fn was_asked_to_leave(outgoing: &[Envelope]) -> bool {
+    outgoing.iter().any(|envelope| matches!(&envelope.body, Body::Hello(hello) if hello.leaving))
 }
 
 /// A client's request may be in flight when a node stops. So the node notifies the client first,
@@ -241,12 +241,12 @@ fn graceful_shutdown_waits_for_clients_to_disconnect() {
     world.input(&leader, Input::Leave);
     world.run(100 * MS);
     assert!(world.is_running(&leader), "the client has not said farewell");
-    assert!(was_told_to_leave(world.said_to(&leader, link)));
+    assert!(was_asked_to_leave(world.sent_to(&leader, link)));
     // This request was already in flight.
     world.strange(&leader, link, command(2));
     world.run(10 * MS);
-    let said = world.said_to(&leader, link).to_vec();
-    let answers = answers(&said);
+    let outgoing = world.sent_to(&leader, link).to_vec();
+    let answers = answers(&outgoing);
     assert_eq!(answers.len(), 2);
     assert!(answers[0].result.is_ok());
     let refusal = answers[1].result.as_ref().expect_err("it takes no more");
@@ -293,9 +293,9 @@ fn commands_forwarded_to_a_stopping_leader_are_not_lost() {
 }
 
 fn measure(world: &mut World, name: &str, free: u64) {
-    let room =
+    let space =
         DiskSpace { path: "/data".into(), free, own: 0, total: 1 << 40, log: 0, step: 16 << 20 };
-    world.input(name, Input::Room { room: Some(room) });
+    world.input(name, Input::Room { room: Some(space) });
 }
 
 #[test]
@@ -343,10 +343,10 @@ fn outcome_of_another_instance() {
     let ours = EntryPosition { instance, term, index: Index(3) };
     let theirs = EntryPosition { instance: InstanceId(instance.0 + 1), ..ours };
     for name in world.names() {
-        assert_eq!(fate(&mut world, &name, ours), CommitStatus::Applied);
-        assert_eq!(fate(&mut world, &name, theirs), CommitStatus::OtherInstance);
+        assert_eq!(commit_status(&mut world, &name, ours), CommitStatus::Applied);
+        assert_eq!(commit_status(&mut world, &name, theirs), CommitStatus::OtherInstance);
         let ahead = EntryPosition { index: Index(900), ..ours };
-        assert_eq!(fate(&mut world, &name, ahead), CommitStatus::Undecided);
+        assert_eq!(commit_status(&mut world, &name, ahead), CommitStatus::Undecided);
     }
 }
 
@@ -364,16 +364,16 @@ fn commit_status_resolves_an_unknown_outcome() {
     let error = refused(&mut world, &lost);
     assert_eq!(error.outcome(), Outcome::Unknown, "{error:?}");
     let position = error.position().expect("it was appended");
-    assert_eq!(fate(&mut world, &leader, position), CommitStatus::Undecided);
+    assert_eq!(commit_status(&mut world, &leader, position), CommitStatus::Undecided);
     world.until("another leads", |world| world.leader().is_some_and(|name| name != leader));
     world.run(SECOND);
     for name in &others {
-        assert_eq!(fate(&mut world, name, position), CommitStatus::Never);
+        assert_eq!(commit_status(&mut world, name, position), CommitStatus::Never);
     }
     others.iter().for_each(|name| world.heal(&leader, name));
     world.run(SECOND);
     for name in world.names() {
-        assert_eq!(fate(&mut world, &name, position), CommitStatus::Never, "{name}");
+        assert_eq!(commit_status(&mut world, &name, position), CommitStatus::Never, "{name}");
         assert_eq!((world.value(&name), world.status(&name).state == State::Idle), (1, false));
     }
 }

@@ -64,10 +64,10 @@ fn node_with_lost_data_rejoins_under_a_new_id() {
         world.run(14 * SECOND);
         assert!(world.is_lost(&lost), "nothing was set aside yet");
         assert_eq!(world.status(&lost).standing, Standing::Lost);
-        let said = words(&world, &lost);
+        let logged = words(&world, &lost);
         assert!(
-            said.contains("the log is gone") && said.contains("the node replaces that member"),
-            "{said}"
+            logged.contains("the log is gone") && logged.contains("the node replaces that member"),
+            "{logged}"
         );
         world.until("it is a voter again", |world| are_voters(world, &names));
         assert_ne!(world.status(&lost).node, before);
@@ -100,8 +100,8 @@ fn lost_data_is_not_quarantined_without_a_majority() {
     world.run(3 * GONE);
     assert!(world.is_lost(&leader) && world.is_lost(&lost));
     assert_eq!(world.leader(), None);
-    let said = words(&world, &lost);
-    assert!(said.contains("no majority") && said.contains("start 1 of `"), "{said}");
+    let logged = words(&world, &lost);
+    assert!(logged.contains("no majority") && logged.contains("start 1 of `"), "{logged}");
     // Restoring one directory makes a majority, so the other node can rejoin as a new node.
     world.put_back(&leader);
     world.start(&leader);
@@ -126,8 +126,8 @@ fn node_with_lost_data_blocks_a_new_bootstrap() {
         assert_eq!(instances(&world), before);
         for name in names {
             assert_ne!(world.status(name).standing, Standing::Member);
-            let said = words(&world, name);
-            assert!(said.contains("lost") || name == lost, "{name}: {said}");
+            let logged = words(&world, name);
+            assert!(logged.contains("lost") || name == lost, "{name}: {logged}");
         }
     }
 }
@@ -201,7 +201,7 @@ fn node_with_lost_data_rejoins_after_all_its_peers_were_replaced() {
         let address = format!("{new}:1");
         let change = Call::Change(MemberChange::Replace { name, address });
         let call = world.call(&at, change, GONE);
-        assert!(matches!(world.wait(&call), Answer::Told(_)));
+        assert!(matches!(world.wait(&call), Answer::Encoded(_)));
         world.until("it knows", |world| world.status(old).standing == Standing::Removed);
         world.crash(old);
     }
@@ -220,7 +220,7 @@ fn removed_node_with_lost_data_does_not_rejoin_automatically() {
     world.lose(&lost);
     let change = Call::Change(MemberChange::Remove { name: lost.clone() });
     let call = world.call(&leader, change, GONE);
-    assert!(matches!(world.wait(&call), Answer::Told(_)));
+    assert!(matches!(world.wait(&call), Answer::Encoded(_)));
     world.start(&lost);
     world.run(GONE);
     assert_eq!(world.status(&lost).standing, Standing::Removed);
@@ -306,7 +306,7 @@ fn node_with_stale_directory_stops_and_rejoins_while_a_peer_is_down() {
     world.run(5 * SECOND);
     let link = other.meets(&mut world, &old);
     let reason = "opened once, of twice".to_owned();
-    world.strange(&old, link, other.says(Body::OldCopy { reason }));
+    world.strange(&old, link, other.wrap(Body::OldCopy { reason }));
     world.run(SECOND / 10);
     assert!(matches!(world.stopped(&old), Some(Err(ReplicaError::OldCopy { .. }))));
     world.start(&knows);
@@ -340,8 +340,8 @@ fn loss_of_acknowledged_entries_is_reported_and_stops_the_follower() {
     world.lose_entries(&name, end);
     world.start(&name);
     world.until("it is told", |world| {
-        let told = Event::Reverted { node: core.id, matched: end, last: end.prev() };
-        world.events(&leader).contains(&told)
+        let reported = Event::Reverted { node: core.id, matched: end, last: end.prev() };
+        world.events(&leader).contains(&reported)
     });
     world.until("it ends", |world| !world.is_running(&name));
     let stopped = world.stopped(&name);
@@ -375,13 +375,13 @@ fn does_not_vote_without_what_it_had(genesis_bytes: Option<usize>) {
     fresh.hello.joins = wire::Joins::AsVoter;
     let link = fresh.meets(&mut world, "a");
     world.run(SECOND);
-    let said = world.said_to("a", link);
+    let logged = world.sent_to("a", link);
     let puts_off =
         |body: &Body| matches!(body, Body::NotYet { reason, .. } if reason.contains("--rejoin"));
-    assert!(said.iter().any(|envelope| puts_off(&envelope.body)), "{said:?}");
+    assert!(logged.iter().any(|envelope| puts_off(&envelope.body)), "{logged:?}");
     let lets_in =
         |body: &Body| matches!(body, Body::Genesis(_) | Body::Admission(_) | Body::Offer(_));
-    assert!(!said.iter().any(|envelope| lets_in(&envelope.body)), "{said:?}");
+    assert!(!logged.iter().any(|envelope| lets_in(&envelope.body)), "{logged:?}");
 }
 
 /// A leader receives no messages from itself, but must not count as absent: a new node cannot
@@ -399,8 +399,8 @@ fn leader_is_not_replaced_by_a_newcomer_claiming_its_address() {
     world.run(SECOND);
     let core = world.status(&leader).core.expect("it leads");
     assert_eq!(core.membership.nodes.len(), 3, "{:?}", core.membership);
-    let said = world.said_to(&leader, link);
-    assert!(said.iter().any(|one| matches!(one.body, Body::NotYet { .. })), "{said:?}");
+    let logged = world.sent_to(&leader, link);
+    assert!(logged.iter().any(|one| matches!(one.body, Body::NotYet { .. })), "{logged:?}");
 }
 
 /// Two wiped founders agree with each other at once. The member that joined later is not on their

@@ -11,7 +11,7 @@ use skiff_replica::{
     Snapshots, StateMachine, Stateless, Token,
 };
 
-use crate::fixtures::{Sum, entry, mark};
+use crate::fixtures::{Sum, checkpoint, entry};
 
 fn command(index: u64, command: impl Encoded) -> Entry {
     entry(index, Payload::Command(command.encode().expect("it can be encoded")))
@@ -96,20 +96,20 @@ fn a_state_that_is_captured_can_be_restored() {
     applier.apply(&apply(vec![command(1, 41)], &[]), &mut Vec::new()).expect("it applies");
     let content = applier.capture().expect("it captures");
     let mut other = Applier::new(Sum::default());
-    other.restore(&content, mark(1)).expect("it restores");
+    other.restore(&content, checkpoint(1)).expect("it restores");
     assert_eq!(other.machine().value, 41);
     assert_eq!(other.applied(), Index(1));
     other.apply(&apply(vec![command(2, 1)], &[]), &mut Vec::new()).expect("it goes on");
     assert_eq!(other.machine().value, 42);
-    assert!(other.restore(b"\xc1", mark(3)).is_err());
+    assert!(other.restore(b"\xc1", checkpoint(3)).is_err());
     assert!(other.apply(&apply(vec![command(3, 1)], &[]), &mut Vec::new()).is_err());
 }
 
 #[test]
 fn apply_context_is_deterministic_and_unique_per_command() {
     #[derive(Clone, Default, Serialize, Deserialize)]
-    struct Told(Vec<(u64, u64, u64, u64)>);
-    impl StateMachine for Told {
+    struct Recorder(Vec<(u64, u64, u64, u64)>);
+    impl StateMachine for Recorder {
         type Command = Raw;
         type Response = u64;
         fn apply(&mut self, _: Raw, at: At) -> u64 {
@@ -118,28 +118,28 @@ fn apply_context_is_deterministic_and_unique_per_command() {
         }
     }
     let entries: Vec<_> = (2..200).map(|index| command(index, Raw::from("x"))).collect();
-    let told = |instance| {
-        let mut applier = Applier::new(Told::default());
+    let reported = |instance| {
+        let mut applier = Applier::new(Recorder::default());
         let content = applier.capture().expect("it captures");
-        let mark = Checkpoint::new(
+        let checkpoint = Checkpoint::new(
             InstanceId(instance),
             NodeId(1),
             Position::new(1, 1),
             Membership::default(),
         );
-        applier.restore(&content, mark).expect("it restores");
+        applier.restore(&content, checkpoint).expect("it restores");
         for chunk in entries.chunks(7) {
             let apply = apply(chunk.to_vec(), &[]);
             applier.apply(&apply, &mut Vec::new()).expect("it applies");
         }
         applier.machine().0.clone()
     };
-    let mut one = told(1);
-    assert_eq!(one, told(1));
+    let mut one = reported(1);
+    assert_eq!(one, reported(1));
     assert_eq!((one[0].0, one[0].1, one[0].2), (2, 1, 20));
-    assert_ne!(one, told(2));
-    one.sort_by_key(|told| told.3);
-    one.dedup_by_key(|told| told.3);
+    assert_ne!(one, reported(2));
+    one.sort_by_key(|reported| reported.3);
+    one.dedup_by_key(|reported| reported.3);
     assert_eq!(one.len(), 198);
 }
 
@@ -203,7 +203,7 @@ fn struct_gains_field() {
     old.apply(&apply(entries, &[]), &mut Vec::new()).expect("it applies");
     let content = old.capture().expect("it captures");
     let mut grown = Applier::new(Grown::default());
-    grown.restore(&content, mark(1)).expect("it reads the old state");
+    grown.restore(&content, checkpoint(1)).expect("it reads the old state");
     let entries =
         vec![command(2, OldCommand { by: 6 }), command(3, GrownCommand { twice: true, by: 1 })];
     grown.apply(&apply(entries, &[]), &mut Vec::new()).expect("it reads both");
@@ -211,7 +211,7 @@ fn struct_gains_field() {
     assert_eq!(grown.machine().name, "was 0");
     let mut content = Vec::new();
     grown.view(Index(3)).expect("it gives a view")(&mut content).expect("it is written");
-    grown.restore(&content, mark(3).with_version(1)).expect("it reads its own state");
+    grown.restore(&content, checkpoint(3).with_version(1)).expect("it reads its own state");
     assert_eq!(grown.machine().count, 2);
     assert_eq!(MachineFormat::of::<Grown>().version, 1);
     assert_eq!(MachineFormat::of::<Old>().codec, MachineFormat::of::<Grown>().codec);
@@ -238,7 +238,7 @@ impl Encoded for Byte {
 #[derive(Default)]
 struct Engine<S> {
     bytes: Vec<u8>,
-    mark: Option<Vec<u8>>,
+    checkpoint: Option<Vec<u8>>,
     stored: Vec<Bytes>,
     /// The version of the state machine that wrote the restored snapshot.
     given: u32,
@@ -280,27 +280,29 @@ impl<S: Send + Sync + 'static> Snapshots for Engine<S> {
         &mut self,
         from: &mut dyn Read,
         of: u32,
-        mark: Checkpoint,
+        checkpoint: Checkpoint,
     ) -> Result<(), MachineError> {
         self.given = of;
         self.bytes.clear();
         from.read_to_end(&mut self.bytes)?;
         self.stored.clear();
-        self.mark = Some(mark.encode().to_vec());
+        self.checkpoint = Some(checkpoint.encode().to_vec());
         Ok(())
     }
 
     fn opened_at(&self) -> Opened {
-        let mark = self.mark.as_ref().and_then(|mark| Checkpoint::decode(mark).ok());
+        let checkpoint =
+            self.checkpoint.as_ref().and_then(|checkpoint| Checkpoint::decode(checkpoint).ok());
         let stored = self.stored.clone();
-        mark.map_or(Opened::Empty, |mark| Opened::At { mark: Box::new(mark), stored })
+        checkpoint
+            .map_or(Opened::Empty, |checkpoint| Opened::At { mark: Box::new(checkpoint), stored })
     }
 }
 
 #[test]
 fn engine_applies_a_whole_batch_exactly_once() {
     let mut applier = Applier::new(Engine::<String>::default());
-    applier.restore(b"ab", mark(1).with_version(3)).expect("it restores");
+    applier.restore(b"ab", checkpoint(1).with_version(3)).expect("it restores");
     assert_eq!(applier.machine().given, 3);
     let Opened::At { mark: kept, .. } = applier.machine().opened_at() else { panic!("no mark") };
     assert_eq!(kept.version, 4, "what it keeps is its own");
@@ -309,10 +311,10 @@ fn engine_applies_a_whole_batch_exactly_once() {
     applier.apply(&apply(entries.clone(), &[(3, 1)]), &mut responses).expect("it applies");
     assert_eq!(responses, [(Token(1), 4)]);
     assert_eq!(applier.machine().transactions, 1);
-    let Engine { bytes, mark, stored, .. } = applier.machine();
+    let Engine { bytes, checkpoint, stored, .. } = applier.machine();
     let kept = Engine::<String> {
         bytes: bytes.clone(),
-        mark: mark.clone(),
+        checkpoint: checkpoint.clone(),
         stored: stored.clone(),
         ..Engine::default()
     };
@@ -392,8 +394,8 @@ fn state_machine_batches_plain_commands_but_not_session_commands() {
     let mut responses = Vec::new();
     assert_eq!(applier.apply(&apply(entries, &tokens), &mut responses), Ok(Index(8)));
     assert_eq!(applier.machine().0, [vec![1, 2], vec![4], vec![6], vec![8]]);
-    let told = [(101, 10), (102, 20), (106, 60), (108, 80)];
-    assert_eq!(responses, told.map(|(token, response)| (Token(token), response)));
+    let reported = [(101, 10), (102, 20), (106, 60), (108, 80)];
+    assert_eq!(responses, reported.map(|(token, response)| (Token(token), response)));
     let answers = applier.take_answers();
     assert_eq!(answers.len(), 3);
     assert_eq!(answers[1].result, answers[2].result, "a command of a session is executed once");
@@ -401,14 +403,14 @@ fn state_machine_batches_plain_commands_but_not_session_commands() {
 
 #[test]
 fn checkpoint_round_trips_and_rejects_invalid_bytes() {
-    let mark = mark(7);
-    assert_eq!(Checkpoint::decode(&mark.encode()), Ok(mark.clone()));
-    let mut newer = mark.encode().to_vec();
+    let checkpoint = checkpoint(7);
+    assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint.clone()));
+    let mut newer = checkpoint.encode().to_vec();
     newer[0] = 9;
     let error = Checkpoint::decode(&newer).expect_err("a newer one");
     assert!(error.reason.contains('9'), "{error}");
     for short in 0..newer.len() {
-        assert!(Checkpoint::decode(&mark.encode()[..short]).is_err());
+        assert!(Checkpoint::decode(&checkpoint.encode()[..short]).is_err());
     }
 }
 

@@ -30,7 +30,7 @@ fn replace(name: &str, address: &str) -> Call {
 
 fn change(world: &mut World, at: &str, call: Call) {
     let call = world.call(at, call, LONG);
-    assert_eq!(world.wait(&call), Answer::Told(Bytes::new()));
+    assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
 }
 
 fn change_error(world: &mut World, at: &str, call: Call) -> ChangeError {
@@ -98,7 +98,7 @@ fn a_fresh_node_is_admitted_at_its_own_request() {
     until_voters(&mut world, &["a", "b", "c"]);
     done(&mut world, 2);
     world.until("all to have it", |world| ["b", "c"].iter().all(|n| world.history(n) == [5, 2]));
-    let told = |name: &str, of: &str| {
+    let reported = |name: &str, of: &str| {
         let joined = world.events(name).iter().any(
             |event| matches!(event, Event::MemberJoined { name, voter: false, .. } if name == of),
         );
@@ -108,7 +108,7 @@ fn a_fresh_node_is_admitted_at_its_own_request() {
             .any(|event| matches!(event, Event::MemberPromoted { name, .. } if name == of));
         joined && promoted
     };
-    assert!(told("a", "c") && told("c", "c") && told("b", "c"));
+    assert!(reported("a", "c") && reported("c", "c") && reported("b", "c"));
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn while_the_members_change_another_change_is_refused() {
     let error = change_error(&mut world, &asked[1], remove(&asked[2]));
     assert_eq!(why(&error), ChangeRejection::InProgress, "{error}");
     assert_eq!(error.code(), "ECHANGEINPROGRESS");
-    assert_eq!(world.wait(&first), Answer::Told(Bytes::new()));
+    assert_eq!(world.wait(&first), Answer::Encoded(Bytes::new()));
     change(&mut world, &asked[1], remove(&asked[2]));
 }
 
@@ -308,8 +308,8 @@ fn member_restarted_at_a_new_address_reconnects() {
             let known = core.membership.nodes.values().find(|node| node.name == moved);
             known.is_some_and(|node| node.address == "elsewhere:1")
         });
-        let is_told = |event: &Event| matches!(event, Event::MemberMoved { name, address, .. } if *name == moved && address == "elsewhere:1");
-        world.until("it is told", |world| world.events(&leader).iter().any(is_told));
+        let is_reported = |event: &Event| matches!(event, Event::MemberMoved { name, address, .. } if *name == moved && address == "elsewhere:1");
+        world.until("it is told", |world| world.events(&leader).iter().any(is_reported));
         done_at(&mut world, &leader);
         world.until("it has all", |world| world.history(&moved) == [1]);
         assert!(world.now < back.after(2 * SECOND), "away for {away}: {:?}", world.now);
@@ -332,10 +332,10 @@ fn unreachable_voter_delays_promotion_of_a_new_node() {
     world.run(10 * SECOND);
     assert_eq!(members(&world, &leader).1, ["d"]);
     let words: Vec<_> = world.status(&leader).waiting_for.iter().map(ToString::to_string).collect();
-    let says = |text: &str| words.iter().any(|word| word.contains(text));
-    assert!(says("`d` stays a learner"), "{words:?}");
-    assert!(says(&format!("skiff member remove {silent}")), "{words:?}");
-    assert!(says(&format!("skiff member replace {silent}")), "{words:?}");
+    let mentions = |text: &str| words.iter().any(|word| word.contains(text));
+    assert!(mentions("`d` stays a learner"), "{words:?}");
+    assert!(mentions(&format!("skiff member remove {silent}")), "{words:?}");
+    assert!(mentions(&format!("skiff member replace {silent}")), "{words:?}");
     change(&mut world, &leader, remove(&silent));
     world.until("it is a voter", |world| voters(world, &leader).contains(&"d".to_owned()));
 }
@@ -363,15 +363,15 @@ fn wiped_node_replaces_its_former_id() {
     assert_eq!(voters(&world, &leader), ["a", "b", "c"]);
     done_at(&mut world, &leader);
     world.until("it has all", |world| world.history(&wiped) == [5, 1]);
-    let told = |event: &&Event| {
+    let reported = |event: &&Event| {
         let joined = matches!(event, Event::MemberJoined { .. } | Event::MemberPromoted { .. });
         joined || matches!(event, Event::MemberLeft { .. })
     };
-    let told: Vec<_> = world.events(&leader).iter().filter(told).collect();
+    let reported: Vec<_> = world.events(&leader).iter().filter(reported).collect();
     let [Event::MemberJoined { .. }, Event::MemberPromoted { .. }, Event::MemberLeft { .. }] =
-        told[..]
+        reported[..]
     else {
-        panic!("both places change in one step: {told:?}");
+        panic!("both places change in one step: {reported:?}");
     };
 }
 
@@ -461,7 +461,7 @@ fn membership_change_succeeds_despite_a_lost_response() {
                 world.start(&leader);
             }
             let answer = world.wait(&call);
-            assert_eq!(answer, Answer::Told(Bytes::new()), "{kind}, after {after}");
+            assert_eq!(answer, Answer::Encoded(Bytes::new()), "{kind}, after {after}");
         }
     }
     assert!(lost > 60, "{lost}");

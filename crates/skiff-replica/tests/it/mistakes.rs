@@ -164,7 +164,7 @@ fn a_non_member_neither_stops_a_node_nor_marks_its_data() {
         stranger.hello.instance = world.status("a").instance.map(|instance| instance.0);
         for name in ["a", "b", "c"] {
             let link = stranger.meets(&mut world, name);
-            world.strange(name, link, stranger.says(body.clone()));
+            world.strange(name, link, stranger.wrap(body.clone()));
             world.run(SECOND);
             assert_eq!(world.stopped(name), None, "{body:?}");
             assert_eq!(world.status(name).standing, Standing::Member, "{body:?}");
@@ -187,7 +187,7 @@ fn an_invitation_only_cluster_admits_invited_nodes_and_repairs_members() {
     assert!(waits(&world, "d").contains("skiff member add d:1"), "{}", waits(&world, "d"));
     let invitation = MemberChange::AddVoter { address: "d:1".to_owned() };
     let call = world.call(&leader, Call::Change(invitation), 10 * SECOND);
-    assert_eq!(world.wait(&call), Answer::Told(Bytes::new()));
+    assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
 
     world.crash("d");
     world.lose("d");
@@ -226,7 +226,7 @@ fn a_second_replacement_supersedes_the_first() {
         world.add(new, Spec { disk, ..Spec::default() });
         let change = MemberChange::Replace { name: old.clone(), address: format!("{new}:1") };
         let call = world.call(&leader, Call::Change(change), 2 * SECOND);
-        assert_eq!(matches!(world.wait(&call), Answer::Told(_)), new == "y");
+        assert_eq!(matches!(world.wait(&call), Answer::Encoded(_)), new == "y");
     }
     world.spec("x").disk = 0;
     world.run(30 * SECOND);
@@ -312,9 +312,9 @@ fn a_sole_voter_with_a_full_disk_serves_reads() {
 fn a_leader_refuses_writes_that_need_a_full_follower() {
     let mut world = World::of_three();
     let leader = world.elect();
-    let room = skiff_storage::DiskSpace { free: 1 << 10, total: 1 << 30, ..Default::default() };
+    let space = skiff_storage::DiskSpace { free: 1 << 10, total: 1 << 30, ..Default::default() };
     for (full, follower) in followers(&world, &leader).iter().enumerate() {
-        world.input(follower, skiff_replica::Input::Room { room: Some(room.clone()) });
+        world.input(follower, skiff_replica::Input::Room { room: Some(space.clone()) });
         world.run(100 * MS);
         let call = world.command(&leader, 1);
         assert_eq!(matches!(world.wait(&call), Answer::Refused(Refused::Full { .. })), full == 1);

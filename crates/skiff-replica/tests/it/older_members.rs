@@ -18,7 +18,7 @@ fn led_by(leader: &str) -> World {
     let first = world.elect();
     world.run(SECOND);
     let transfer = world.call(&first, Call::Transfer(Some(leader.into())), SECOND);
-    assert!(matches!(world.wait(&transfer), Answer::Told(_)));
+    assert!(matches!(world.wait(&transfer), Answer::Encoded(_)));
     world.run(SECOND);
     world
 }
@@ -27,7 +27,7 @@ fn demote(world: &mut World, name: &str) -> Option<ChangeRejection> {
     let call = world.ask("a", Ask::Demote { name: name.into() });
     match world.wait(&call) {
         Answer::Refused(Refused::Change { why, .. }) => Some(why),
-        Answer::Told(_) => None,
+        Answer::Encoded(_) => None,
         other => panic!("{other:?}"),
     }
 }

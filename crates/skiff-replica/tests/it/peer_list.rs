@@ -15,7 +15,7 @@ fn warnings(world: &World, name: &str) -> Vec<String> {
 
 fn change(world: &mut World, change: MemberChange) {
     let call = world.call("a", Call::Change(change), 30 * SECOND);
-    assert_eq!(world.wait(&call), Answer::Told(Bytes::new()));
+    assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
 }
 
 /// Restarts `b` with this list, and returns its warnings.

@@ -31,14 +31,14 @@ fn newcomer_is_admitted_only_if_it_requests_to_join() {
     let link = stranger.meets(&mut world, "a");
     world.run(SECOND);
     let admitted = |world: &World| {
-        world.said_to("a", link).iter().any(|said| matches!(said.body, Body::Admission(_)))
+        world.sent_to("a", link).iter().any(|outgoing| matches!(outgoing.body, Body::Admission(_)))
     };
     assert!(!world.was_closed("a", link));
     assert!(!admitted(&world), "it was told of no peers, and asks for nothing");
     stranger.hello.joins = Joins::AsLearner;
-    stranger.says_hello(&mut world, "a", link);
+    stranger.send_hello(&mut world, "a", link);
     world.run(SECOND);
-    stranger.says_hello(&mut world, "a", link);
+    stranger.send_hello(&mut world, "a", link);
     assert!(admitted(&world));
     let peers = world.status("a").peers;
     assert_eq!((peers.len(), peers[0].connected, peers[0].voter), (1, true, false));
@@ -55,7 +55,7 @@ fn member_that_reports_its_own_removal_is_removed() {
     world.run(SECOND);
     assert_eq!(world.status("a").peers.len(), 1);
     stranger.hello.standing = wire::Standing::Removed;
-    stranger.says_hello(&mut world, "a", link);
+    stranger.send_hello(&mut world, "a", link);
     world.run(SECOND);
     assert!(world.status("a").peers.is_empty());
 }
@@ -186,8 +186,8 @@ fn member_with_stale_directory_is_refused() {
     old.hello.instance = world.status(&leader).instance.map(|instance| instance.0);
     let link = old.meets(&mut world, &leader);
     assert_eq!(refusals(&world, &leader).last(), Some(&Refusal::OldData { theirs: 1, seen: 2 }));
-    let said = world.said_to(&leader, link).last().map(|envelope| envelope.body.clone());
-    assert!(matches!(said, Some(Body::OldCopy { .. })), "it is told why: {said:?}");
+    let outgoing = world.sent_to(&leader, link).last().map(|envelope| envelope.body.clone());
+    assert!(matches!(outgoing, Some(Body::OldCopy { .. })), "it is told why: {outgoing:?}");
     world.run(SECOND);
     assert!(world.was_closed(&leader, link));
 }
@@ -217,7 +217,7 @@ fn invalid_handshakes_are_rejected() {
     let changes = whole();
     let link = changes.meets(&mut world, "a");
     assert!(!world.was_closed("a", link));
-    Stranger::new(6, "y").says_hello(&mut world, "a", link);
+    Stranger::new(6, "y").send_hello(&mut world, "a", link);
     assert!(world.was_closed("a", link));
     assert_eq!(world.status("a").refused, 7);
 }
@@ -264,13 +264,13 @@ fn genesis_is_validated_before_it_is_adopted() {
         },
     ];
     for genesis in others {
-        world.strange("b", link, founder.says(Body::Genesis(Box::new(genesis.clone()))));
+        world.strange("b", link, founder.wrap(Body::Genesis(Box::new(genesis.clone()))));
         world.run(100 * MS);
         assert_eq!(world.status("b").standing, Standing::Fresh, "{genesis:?}");
     }
     let reasons: Vec<_> = refusals(&world, "b").iter().map(ToString::to_string).collect();
     assert!(reasons.iter().any(|reason| reason.contains("version 1")), "{reasons:?}");
-    world.strange("b", link, founder.says(Body::Genesis(Box::new(good))));
+    world.strange("b", link, founder.wrap(Body::Genesis(Box::new(good))));
     world.run(100 * MS);
     assert_eq!(world.status("b").standing, Standing::Member);
     assert_eq!(world.status("b").instance, Some(InstanceId(9)));
@@ -327,8 +327,8 @@ fn listed_peer_that_connects_first_is_not_reported_as_a_list_mismatch() {
         peer.meets(&mut world, "a");
         world.run(SECOND);
         let words: Vec<_> = world.status("a").waiting_for.iter().map(ToString::to_string).collect();
-        let told = words.iter().any(|w| w.ends_with("has a different peer list, with z"));
-        assert_eq!(told, stranger, "{words:?}");
+        let reported = words.iter().any(|w| w.ends_with("has a different peer list, with z"));
+        assert_eq!(reported, stranger, "{words:?}");
         assert!(words.contains(&"no response from b:1".to_owned()), "{words:?}");
     }
 }
@@ -347,7 +347,7 @@ fn node_removed_while_joining_learns_of_its_removal() {
     assert!(!core.membership.contains(world.status("d").node), "it knows too much");
     let removal = Call::Change(MemberChange::Remove { name: "d".into() });
     let call = world.call(&leader, removal, 30 * SECOND);
-    assert_eq!(world.wait(&call), Answer::Told(Bytes::new()));
+    assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
     ["a", "b", "c"].iter().for_each(|other| world.heal(other, "d"));
     world.until("it knows", |world| world.status("d").standing == Standing::Removed);
 }

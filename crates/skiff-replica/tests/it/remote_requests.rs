@@ -30,12 +30,13 @@ fn ask(world: &mut World, name: &str, link: LinkId, id: u64, command: Bytes) {
 }
 
 fn answers(world: &World, name: &str, link: LinkId) -> Vec<WireAnswer> {
-    let said = world.said_to(name, link).iter();
-    said.filter_map(|envelope| match &envelope.body {
-        Body::Answer(answer) => Some((**answer).clone()),
-        _ => None,
-    })
-    .collect()
+    let outgoing = world.sent_to(name, link).iter();
+    outgoing
+        .filter_map(|envelope| match &envelope.body {
+            Body::Answer(answer) => Some((**answer).clone()),
+            _ => None,
+        })
+        .collect()
 }
 
 /// A request that arrives while too much is in flight must be answered. Otherwise it would count as
@@ -78,13 +79,13 @@ fn a_node_does_not_become_a_client() {
     let link = stranger.meets(&mut world, &leader);
     assert!(!world.was_closed(&leader, link));
     stranger.hello.standing = Standing::Client;
-    stranger.says_hello(&mut world, &leader, link);
+    stranger.send_hello(&mut world, &leader, link);
     assert!(world.was_closed(&leader, link));
-    let told = world
+    let reported = world
         .events(&leader)
         .iter()
         .any(|event| matches!(event, Event::PeerRefused { reason: Refusal::Protocol { .. }, .. }));
-    assert!(told);
+    assert!(reported);
     let left = world.events(&leader).iter().any(|event| {
         matches!(event, Event::PeerDisconnected { peer, .. } if peer.name.as_deref() == Some("x"))
     });
@@ -122,10 +123,10 @@ fn message_before_the_handshake_is_dropped_without_disconnecting() {
         last: Index(1),
         outcome: AppendOutcome::Matched(Index(1)),
     });
-    world.strange(&leader, link, stranger.says(Body::Raft { term, message }));
+    world.strange(&leader, link, stranger.wrap(Body::Raft { term, message }));
     world.run(5 * MS);
     assert!(!world.was_closed(&leader, link));
-    stranger.says_hello(&mut world, &leader, link);
+    stranger.send_hello(&mut world, &leader, link);
     let status = world.status(&leader);
     assert!(status.peers.iter().any(|peer| peer.name.as_deref() == Some("x") && peer.connected));
     assert_eq!(status.term, term);

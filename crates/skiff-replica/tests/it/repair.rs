@@ -26,27 +26,27 @@ fn entry(term: u64, index: u64) -> Entry {
     Entry { term: Term(term), index: Index(index), time: LogTime(index), payload }
 }
 
-fn mending() -> Replica {
-    replica(open_hole)
+fn repairing() -> Replica {
+    replica(open_gap)
 }
 
-fn open_hole(log: &mut Recovered) {
+fn open_gap(log: &mut Recovered) {
     log.truncate_from(Index(5));
-    log.open_hole(hole(5, Position::new(2, 8)));
+    log.open_hole(gap(5, Position::new(2, 8)));
 }
 
-fn hole(first: u64, last: Position) -> Gap {
+fn gap(first: u64, last: Position) -> Gap {
     let path = PathBuf::new();
     let reason = String::new();
     Gap { first: Index(first), last, path, offset: 0, reason }
 }
 
-fn mending_log() -> Recovered {
+fn repairing_log() -> Recovered {
     let mut log =
         Recovered { hard_state: HardState { term: Term(2), vote: None }, ..Recovered::default() };
     log.begin_after(Position::new(1, 1));
     (2..7).for_each(|index| log.append(&entry(1, index)));
-    open_hole(&mut log);
+    open_gap(&mut log);
     log
 }
 
@@ -119,7 +119,7 @@ fn jobs(replica: &mut Replica) -> Vec<Job> {
 /// Connects the peer and delivers its hello.
 fn meet(replica: &mut Replica) -> LinkId {
     let link = LinkId::Accepted(1);
-    let says = |body| Envelope { group: 0, from: PEER, to: NodeId(0), boot: 1, body };
+    let wrap = |body| Envelope { group: 0, from: PEER, to: NodeId(0), boot: 1, body };
     let hello = Hello {
         cluster: "orders".into(),
         instance: Some(9),
@@ -131,14 +131,14 @@ fn meet(replica: &mut Replica) -> LinkId {
     };
     let now = Instant(2_000_000);
     replica.step(now, Input::Signal { link, signal: Signal::Up });
-    let received = Signal::Received(says(Body::Hello(Box::new(hello))));
+    let received = Signal::Received(wrap(Body::Hello(Box::new(hello))));
     replica.step(now, Input::Signal { link, signal: received });
     link
 }
 
 /// Returns a node that has sent its peer a `Fetch` for the gap.
 fn asked() -> (Replica, LinkId, Fetch) {
-    let mut replica = mending();
+    let mut replica = repairing();
     drop(jobs(&mut replica));
     let link = meet(&mut replica);
     let fetch = jobs(&mut replica).into_iter().find_map(|job| match job {
@@ -150,7 +150,7 @@ fn asked() -> (Replica, LinkId, Fetch) {
 
 fn answer(fetched: impl FnOnce(Fetch) -> Fetched) -> Vec<Job> {
     let (mut replica, link, fetch) = asked();
-    says(&mut replica, link, Body::Fetched(Box::new(fetched(fetch))));
+    deliver(&mut replica, link, Body::Fetched(Box::new(fetched(fetch))));
     jobs(&mut replica)
 }
 
@@ -223,15 +223,15 @@ fn corruption_found_after_repair_stops_the_node_as_corrupt() {
     replica.step(Instant(4_000_000), Input::Mended { prev, result: Ok(()) });
     assert!(jobs(&mut replica).contains(&Job::Reload));
     let path = PathBuf::from("log-1");
-    let damage =
+    let corruption =
         StoreError::Corrupt { path, offset: 512, index: None, reason: "it is torn".into() };
-    let told = damage.to_string();
-    replica.step(Instant(5_000_000), Input::Reloaded { result: Err(damage.into()) });
+    let reported = corruption.to_string();
+    replica.step(Instant(5_000_000), Input::Reloaded { result: Err(corruption.into()) });
     let stops = jobs(&mut replica).into_iter().find_map(|job| match job {
         Job::Stop(result) => Some(result),
         _ => None,
     });
-    assert_eq!(stops, Some(Err(ReplicaError::Store { reason: told, damaged: true })));
+    assert_eq!(stops, Some(Err(ReplicaError::Store { reason: reported, damaged: true })));
 }
 
 /// The node emits events from the detection of a gap until its repair.
@@ -246,12 +246,12 @@ fn log_gap_and_its_repair_are_reported() {
     };
     let mut replica = replica(|log| {
         log.remarks.push("the tail was torn".into());
-        open_hole(log);
+        open_gap(log);
     });
-    let told = events(&mut replica);
-    assert!(told.contains(&Event::Remark("the tail was torn".into())), "{told:?}");
-    let is_hole = |event: &Event| matches!(event, Event::Hole(hole) if hole.first == Index(5));
-    assert!(told.iter().any(is_hole), "{told:?}");
+    let reported = events(&mut replica);
+    assert!(reported.contains(&Event::Remark("the tail was torn".into())), "{reported:?}");
+    let is_gap = |event: &Event| matches!(event, Event::Hole(gap) if gap.first == Index(5));
+    assert!(reported.iter().any(is_gap), "{reported:?}");
 
     let link = meet(&mut replica);
     drop(jobs(&mut replica));
@@ -277,7 +277,7 @@ fn log_gap_and_its_repair_are_reported() {
     give(&mut replica, 2);
     replica.step(Instant(901_000_000), Input::Mended { prev, result: Ok(()) });
     drop(jobs(&mut replica));
-    let mut log = mending_log();
+    let mut log = repairing_log();
     log.holes.clear();
     replica.step(Instant(902_000_000), Input::Reloaded { result: Ok(log) });
     assert!(events(&mut replica).contains(&Event::Mended));
@@ -288,17 +288,17 @@ fn log_gap_and_its_repair_are_reported() {
 #[test]
 fn gap_that_no_peer_can_repair_is_reported_once() {
     let mut replica = replica(|log| {
-        open_hole(log);
+        open_gap(log);
         log.memberships.push((Index(2), members(&[(ME, "a"), (PEER, "b")])));
     });
     let link = meet(&mut replica);
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for tenth in 1..200 {
         let now = Instant(tenth * 100_000_000);
         replica.step(now, Input::Timeout);
         for job in jobs(&mut replica) {
             match job {
-                Job::Event(Event::HoleStays(hole)) => told.push((hole.first, hole.last.index)),
+                Job::Event(Event::HoleStays(gap)) => reported.push((gap.first, gap.last.index)),
                 Job::Send { envelope: Envelope { body: Body::Fetch(fetch), .. }, .. } => {
                     let fetched =
                         Fetched { id: fetch.id, found: Found::Damaged, ..Fetched::default() };
@@ -310,7 +310,7 @@ fn gap_that_no_peer_can_repair_is_reported_once() {
             }
         }
     }
-    assert_eq!(told, [(Index(5), Index(8))]);
+    assert_eq!(reported, [(Index(5), Index(8))]);
 }
 
 #[test]
@@ -430,7 +430,7 @@ fn fetch_returns_the_entries_that_are_still_readable() {
     assert_eq!(given.entries.last().map(Entry::position), Some(last));
 }
 
-fn says(replica: &mut Replica, link: LinkId, body: Body) {
+fn deliver(replica: &mut Replica, link: LinkId, body: Body) {
     let envelope = Envelope { group: 0, from: PEER, to: ME, boot: 1, body };
     let signal = Signal::Received(envelope);
     replica.step(Instant(3_000_000), Input::Signal { link, signal });
@@ -441,9 +441,9 @@ fn says(replica: &mut Replica, link: LinkId, body: Body) {
 fn offered(position: Position) -> (Vec<Job>, Vec<Job>) {
     let (mut replica, link, fetch) = asked();
     let now = Instant(3_000_000);
-    let says = |replica: &mut Replica, body| says(replica, link, body);
+    let deliver = |replica: &mut Replica, body| deliver(replica, link, body);
     let gone = Fetched { id: fetch.id, found: Found::Compacted, ..Fetched::default() };
-    says(&mut replica, Body::Fetched(Box::new(gone)));
+    deliver(&mut replica, Body::Fetched(Box::new(gone)));
     let offer = Offer {
         transfer: 1,
         position,
@@ -453,19 +453,19 @@ fn offered(position: Position) -> (Vec<Job>, Vec<Job>) {
         size: 3,
         ..Offer::default()
     };
-    says(&mut replica, Body::Offer(Box::new(offer)));
+    deliver(&mut replica, Body::Offer(Box::new(offer)));
     let at_once = jobs(&mut replica);
-    let piece = SnapshotPiece { transfer: 1, offset: 0, bytes: Bytes::from_static(b"abc") };
-    says(&mut replica, Body::Piece(Box::new(piece)));
+    let chunk = SnapshotPiece { transfer: 1, offset: 0, bytes: Bytes::from_static(b"abc") };
+    deliver(&mut replica, Body::Piece(Box::new(chunk)));
     let kept = jobs(&mut replica).into_iter().find_map(|job| match job {
-        Job::KeepPiece(piece) => Some(piece.reception),
+        Job::KeepPiece(chunk) => Some(chunk.reception),
         _ => None,
     });
     let Some(reception) = kept else { return (at_once, Vec::new()) };
     replica.step(now, Input::PieceKept { reception, upto: 3, result: Ok(()) });
     let mut then = jobs(&mut replica);
     assert!(then.contains(&Job::Reload), "pieces may have come: {then:?}");
-    let log = mending_log();
+    let log = repairing_log();
     replica.step(now, Input::Reloaded { result: Ok(log) });
     then.extend(jobs(&mut replica));
     if let Some(write) = then.iter().find_map(|job| match job {
@@ -474,7 +474,7 @@ fn offered(position: Position) -> (Vec<Job>, Vec<Job>) {
     }) {
         replica.step(now, Input::Persisted { write });
         then.extend(jobs(&mut replica));
-        let mut log = mending_log();
+        let mut log = repairing_log();
         log.compact_to(position);
         replica.step(now, Input::Reloaded { result: Ok(log) });
         then.extend(jobs(&mut replica));
@@ -532,22 +532,28 @@ fn repair_rejects_a_snapshot_that_ends_inside_the_gap() {
 #[test]
 fn entries_before_a_gap_do_not_trigger_a_snapshot_restore() {
     let snapshot = Position::new(3, 3);
-    let with_a_hole = replica_with(snapshot, |log| {
-        log.open_hole(hole(2, Position::new(2, 4)));
+    let with_a_gap = replica_with(snapshot, |log| {
+        log.open_hole(gap(2, Position::new(2, 4)));
         log.append(&entry(2, 5));
-        log.open_hole(hole(6, Position::new(3, 6)));
+        log.open_hole(gap(6, Position::new(3, 6)));
         log.append(&entry(3, 7));
     });
     let with_entries = replica_with(snapshot, |log| {
         log.truncate_from(Index(2));
         (2..6).for_each(|index| log.append(&entry(2, index)));
-        log.open_hole(hole(6, Position::new(3, 6)));
+        log.open_hole(gap(6, Position::new(3, 6)));
         log.append(&entry(3, 7));
     });
-    for mut replica in [with_a_hole, with_entries] {
-        let told = jobs(&mut replica);
-        assert!(told.iter().any(|job| matches!(job, Job::Event(Event::Hole(_)))), "{told:?}");
-        assert!(!told.iter().any(|job| matches!(job, Job::RestoreSnapshot { .. })), "{told:?}");
+    for mut replica in [with_a_gap, with_entries] {
+        let reported = jobs(&mut replica);
+        assert!(
+            reported.iter().any(|job| matches!(job, Job::Event(Event::Hole(_)))),
+            "{reported:?}"
+        );
+        assert!(
+            !reported.iter().any(|job| matches!(job, Job::RestoreSnapshot { .. })),
+            "{reported:?}"
+        );
     }
 }
 
@@ -559,27 +565,30 @@ fn gap_from_a_term_before_the_snapshot_is_discarded() {
     let mut replica = replica_with(snapshot, |log| {
         log.truncate_from(Index(2));
         log.append(&entry(3, 2));
-        log.open_hole(hole(3, Position::new(2, 3)));
+        log.open_hole(gap(3, Position::new(2, 3)));
         log.append(&entry(4, 4));
     });
-    let told = jobs(&mut replica);
+    let reported = jobs(&mut replica);
     let restores =
         |job: &Job| matches!(job, Job::RestoreSnapshot { position, .. } if *position == snapshot);
-    assert!(told.iter().any(restores), "{told:?}");
-    assert!(!told.iter().any(|job| matches!(job, Job::Write(_))), "the store would refuse that");
+    assert!(reported.iter().any(restores), "{reported:?}");
+    assert!(
+        !reported.iter().any(|job| matches!(job, Job::Write(_))),
+        "the store would refuse that"
+    );
 }
 
 /// The snapshot lists one member, and the entries that added the others are lost. The node still
 /// fetches from those peers as soon as they connect.
 #[test]
 fn repair_fetches_from_a_peer_missing_from_the_known_membership() {
-    let mut replica = replica_of(members(&[(ME, "a")]), Position::new(1, 1), open_hole);
+    let mut replica = replica_of(members(&[(ME, "a")]), Position::new(1, 1), open_gap);
     meet(&mut replica);
     let asks = |job: &Job| {
         matches!(job, Job::Send { envelope: Envelope { body: Body::Fetch(_), .. }, .. })
     };
-    let told = jobs(&mut replica);
-    assert!(told.iter().any(asks), "{told:?}");
+    let reported = jobs(&mut replica);
+    assert!(reported.iter().any(asks), "{reported:?}");
 }
 
 /// The first of several snapshots is deleted before a slow state machine reaches it, so the state
@@ -595,7 +604,7 @@ fn slow_state_machine_restores_the_newest_snapshot() {
         let terms = vec![(Index(1), Term(1))];
         let codec = "own".into();
         let offer = Offer { transfer, position, membership, terms, codec, ..Offer::default() };
-        says(&mut replica, link, Body::Offer(Box::new(offer)));
+        deliver(&mut replica, link, Body::Offer(Box::new(offer)));
         replica.step(now, Input::PieceKept { reception, upto: 0, result: Ok(()) });
         for job in jobs(&mut replica) {
             if let Job::Write(write) = job {

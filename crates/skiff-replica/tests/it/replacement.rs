@@ -27,7 +27,7 @@ fn partitioned_member_keeps_its_name_against_a_namesake() {
     for _ in 0..30 {
         for (other, link) in &links {
             if !world.was_closed(other, *link) {
-                namesake.says_hello(&mut world, other, *link);
+                namesake.send_hello(&mut world, other, *link);
             }
         }
         world.run(100 * MS);
@@ -60,7 +60,7 @@ fn with_an_heir(world: &mut World) -> (String, String, impl Fn(&mut World, u64) 
         for _ in 0..10 * seconds {
             for (link, other) in &links {
                 if !world.was_closed(other, *link) {
-                    heir.says_hello(world, other, *link);
+                    heir.send_hello(world, other, *link);
                 }
             }
             world.run(90 * MS);
@@ -100,7 +100,7 @@ fn removing_a_member_also_removes_its_pending_replacement() {
     let (leader, member, _) = with_an_heir(&mut world);
     let removal = Call::Change(MemberChange::Remove { name: member.clone() });
     let call = world.call(&leader, removal, 30 * SECOND);
-    assert_eq!(world.wait(&call), Answer::Told(Bytes::new()));
+    assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
     let left = members(&world, &leader);
     assert!(left.nodes.values().all(|node| node.name != member), "{left:?}");
 }
@@ -123,7 +123,7 @@ fn node_replaced_under_its_own_name_learns_of_its_removal() {
     let mut world = World::of_three();
     let leader = world.elect();
     let (old, _, call) = replaced(&mut world, &leader);
-    assert_eq!(world.wait(&call), Answer::Told(Bytes::new()));
+    assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
     world.start(&old);
     let is_out = |world: &World| world.status(&old).standing == skiff_replica::Standing::Removed;
     world.until("it knows", is_out);
@@ -154,9 +154,9 @@ fn stale_leader_does_not_report_an_unknown_member_as_removed() {
     let mut learner = Stranger::new(77, "x");
     learner.hello.standing = Standing::Member;
     learner.hello.instance = world.status(&leader).instance.map(|instance| instance.0);
-    let is_told = |world: &World, link| {
-        let said = world.said_to(&leader, link);
-        said.iter().any(|one| matches!(one.body, Body::NotYet { removed: true, .. }))
+    let is_reported = |world: &World, link| {
+        let outgoing = world.sent_to(&leader, link);
+        outgoing.iter().any(|one| matches!(one.body, Body::NotYet { removed: true, .. }))
     };
     for other in followers(&world, &leader) {
         world.cut(&leader, &other);
@@ -164,13 +164,13 @@ fn stale_leader_does_not_report_an_unknown_member_as_removed() {
     let link = learner.meets(&mut world, &leader);
     assert_eq!(world.status(&leader).state, State::Leader);
     world.run(SECOND);
-    assert!(!is_told(&world, link));
+    assert!(!is_reported(&world, link));
     for other in world.names() {
         world.heal(&leader, &other);
     }
     world.elect();
     world.run(SECOND);
-    learner.says_hello(&mut world, &leader, link);
+    learner.send_hello(&mut world, &leader, link);
     world.run(SECOND);
-    assert!(is_told(&world, link));
+    assert!(is_reported(&world, link));
 }

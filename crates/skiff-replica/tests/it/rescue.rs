@@ -200,7 +200,7 @@ fn a_backup_of_an_older_snapshot_does_not_delay_the_rescue() {
     let mut world = alone(Spec::default());
     for call in [Call::Backup { position: None, offset: 0, bytes_max: 0 }, Call::Snapshot] {
         let call = world.call("a", call, SECOND);
-        assert!(matches!(world.wait(&call), Answer::Told(_)));
+        assert!(matches!(world.wait(&call), Answer::Encoded(_)));
         add(&mut world, "a", 1);
     }
     assert_eq!(newest(&mut world).position.index, Index(28));

@@ -71,7 +71,7 @@ fn a_run_is_appended_only_if_each_of_its_commands_would_be() {
     let odd = |command| Case { odd: (command, SECOND), ..usual() };
     let after = |input| Case { before: Some(input), ..usual() };
     let free = |free| {
-        let room = DiskSpace {
+        let space = DiskSpace {
             path: "/data".into(),
             free,
             own: 0,
@@ -79,7 +79,7 @@ fn a_run_is_appended_only_if_each_of_its_commands_would_be() {
             step: 16 << 20,
             log: 0,
         };
-        after(Input::Room { room: Some(room) })
+        after(Input::Room { room: Some(space) })
     };
     let transfer = |to: &str| {
         let call = Call::Transfer(Some(to.to_owned()));

@@ -8,7 +8,7 @@ use skiff_replica::{
 };
 
 use crate::{
-    fixtures::{Sum, entry, mark},
+    fixtures::{Sum, checkpoint, entry},
     world::{self, Answer, CallId, SECOND, Spec, TIMEOUT, World, followers},
 };
 
@@ -57,8 +57,11 @@ fn commands_with_and_without_a_session_can_interleave() {
     assert_eq!(done, Ok(Index(5)));
     assert_eq!(responses, [(Token(2), 1), (Token(4), 13)]);
     let answers = applier.take_answers();
-    let told: Vec<_> = answers.iter().map(|one| (one.token, one.executed)).collect();
-    assert_eq!(told, [(Some(Token(1)), false), (Some(Token(3)), true), (Some(Token(5)), false)]);
+    let reported: Vec<_> = answers.iter().map(|one| (one.token, one.executed)).collect();
+    assert_eq!(
+        reported,
+        [(Some(Token(1)), false), (Some(Token(3)), true), (Some(Token(5)), false)]
+    );
     assert_eq!(
         (answers[1].result.clone(), answers[2].result.clone()),
         (answered(11), answered(11))
@@ -98,8 +101,9 @@ fn decide_at_apply_not_before() {
     for size in 1..=entries.len() {
         let mut applier = Applier::new(Sum::default());
         let batches = entries.chunks(size);
-        let told: Vec<_> = batches.flat_map(|batch| apply(&mut applier, batch.to_vec())).collect();
-        assert_eq!(told[1..], wanted, "in batches of {size}");
+        let reported: Vec<_> =
+            batches.flat_map(|batch| apply(&mut applier, batch.to_vec())).collect();
+        assert_eq!(reported[1..], wanted, "in batches of {size}");
         all.push((applier.machine().value, applier.sessions().encode()));
     }
     assert!(all.iter().all(|one| *one == all[0]), "{all:?}");
@@ -109,7 +113,7 @@ fn decide_at_apply_not_before() {
 #[derive(Clone, Debug)]
 struct Durable {
     sum: Sum,
-    mark: Checkpoint,
+    checkpoint: Checkpoint,
     stored: Vec<Bytes>,
 }
 
@@ -145,20 +149,20 @@ impl Snapshots for Durable {
         Err(MachineError::new("it is not asked to"))
     }
 
-    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
-        self.mark = mark;
+    fn checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), MachineError> {
+        self.checkpoint = checkpoint;
         self.stored.clear();
         Ok(())
     }
 
     fn opened_at(&self) -> Opened {
-        Opened::At { mark: Box::new(self.mark.clone()), stored: self.stored.clone() }
+        Opened::At { mark: Box::new(self.checkpoint.clone()), stored: self.stored.clone() }
     }
 }
 
 #[test]
 fn sessions_with_durable_machine() {
-    let machine = Durable { sum: Sum::default(), mark: mark(0), stored: Vec::new() };
+    let machine = Durable { sum: Sum::default(), checkpoint: checkpoint(0), stored: Vec::new() };
     let mut applier = Applier::new(machine);
     apply(&mut applier, vec![begin(1), in_session(2, 1, 1, 10), in_session(3, 1, 2, 100)]);
     let kept = applier.machine().clone();
@@ -167,17 +171,17 @@ fn sessions_with_durable_machine() {
     let mut applier = Applier::new(kept.clone());
     assert_eq!(applier.applied(), Index(3));
     apply(&mut applier, vec![begin(1), in_session(2, 1, 1, 10), in_session(3, 1, 2, 100)]);
-    let told = apply(&mut applier, vec![in_session(4, 1, 2, 100), in_session(5, 1, 1, 10)]);
-    assert_eq!(told, [answered(110), Err(Refused::Acknowledged)]);
+    let reported = apply(&mut applier, vec![in_session(4, 1, 2, 100), in_session(5, 1, 1, 10)]);
+    assert_eq!(reported, [answered(110), Err(Refused::Acknowledged)]);
     assert_eq!(applier.machine().sum.value, 110, "neither was executed again");
     // The session tables equal those of a node that never restarted.
     let mut again = Applier::new(kept);
     apply(&mut again, vec![begin(1), in_session(2, 1, 1, 10), in_session(3, 1, 2, 100)]);
     assert_eq!(again.sessions().encode(), tables);
     // A checkpoint contains the complete session tables.
-    again.checkpoint(mark(3)).expect("it stands there");
-    assert_eq!(again.machine().mark.sessions, tables);
-    assert!(again.checkpoint(mark(4)).is_err(), "it does not stand there");
+    again.checkpoint(checkpoint(3)).expect("it stands there");
+    assert_eq!(again.machine().checkpoint.sessions, tables);
+    assert!(again.checkpoint(checkpoint(4)).is_err(), "it does not stand there");
     let kept = again.machine().clone();
     let mut applier = Applier::new(kept);
     assert_eq!(apply(&mut applier, vec![in_session(4, 1, 2, 100)]), [answered(110)]);
@@ -191,20 +195,20 @@ fn snapshots_include_sessions() {
     apply(&mut applier, vec![begin(1), in_session(2, 1, 1, 10)]);
     let content = applier.capture().expect("it can");
     let tables = applier.sessions().encode();
-    let with_sessions = mark(2).with_sessions(tables.clone());
+    let with_sessions = checkpoint(2).with_sessions(tables.clone());
     assert_eq!(Checkpoint::decode(&with_sessions.encode()), Ok(with_sessions));
     let content = [&applier.sessions().head()[..], &content].concat();
     let mut other = Applier::new(Sum::default());
     apply(&mut other, vec![begin(1)]);
-    assert!(other.restore(&content[..12], mark(2)).is_err());
-    other.restore(&content, mark(2)).expect("it can");
+    assert!(other.restore(&content[..12], checkpoint(2)).is_err());
+    other.restore(&content, checkpoint(2)).expect("it can");
     assert_eq!(other.sessions().encode(), tables);
-    let told = apply(&mut other, vec![in_session(3, 1, 1, 10), in_session(4, 1, 2, 1)]);
-    assert_eq!(told, [answered(10), answered(11)]);
+    let reported = apply(&mut other, vec![in_session(3, 1, 1, 10), in_session(4, 1, 2, 1)]);
+    assert_eq!(reported, [answered(10), answered(11)]);
 }
 
 fn session_of(answer: Answer) -> u64 {
-    let Answer::Told(bytes) = answer else { panic!("{answer:?}") };
+    let Answer::Encoded(bytes) = answer else { panic!("{answer:?}") };
     u64::from_le_bytes(bytes.as_ref().try_into().expect("eight bytes"))
 }
 
@@ -228,8 +232,8 @@ fn failed_try_not_remembered() {
     let follower = followers(&world, &leader).remove(0);
     let refused = gives(&mut world, &follower, session, 1, 5);
     assert!(matches!(refused, Answer::Refused(Refused::NotLeader { .. })), "{refused:?}");
-    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Told(bytes(5)));
-    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Told(bytes(5)));
+    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Encoded(bytes(5)));
+    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Encoded(bytes(5)));
     assert_eq!(world.value(&leader), 5);
 }
 
@@ -248,8 +252,8 @@ fn retry_across_failover_once() {
     world.crash(&leader);
     let next = world.elect();
     assert_ne!(next, leader);
-    assert_eq!(gives(&mut world, &next, session, 1, 5), Answer::Told(bytes(5)));
-    assert_eq!(gives(&mut world, &next, session, 2, 1), Answer::Told(bytes(6)));
+    assert_eq!(gives(&mut world, &next, session, 1, 5), Answer::Encoded(bytes(5)));
+    assert_eq!(gives(&mut world, &next, session, 2, 1), Answer::Encoded(bytes(6)));
     let old = Answer::Refused(Refused::Acknowledged);
     assert_eq!(gives(&mut world, &next, session, 1, 5), old);
     assert_eq!(world.value(&next), 6);
@@ -271,7 +275,7 @@ fn retry_on_node_restored_from_snapshot_executes_once() {
     for number in 1..20 {
         assert_eq!(
             gives(&mut world, &leader, session, number, 1),
-            Answer::Told(bytes(number as i64))
+            Answer::Encoded(bytes(number as i64))
         );
     }
     world.spec(&away).machine = SECOND / 20;
@@ -281,8 +285,8 @@ fn retry_on_node_restored_from_snapshot_executes_once() {
     assert!(world.events(&away).iter().any(is_given));
     world.crash(&leader);
     assert_eq!(world.elect_among(|name| *name == away), away);
-    assert_eq!(gives(&mut world, &away, session, 19, 1), Answer::Told(bytes(19)));
-    assert_eq!(gives(&mut world, &away, session, 20, 1), Answer::Told(bytes(20)));
+    assert_eq!(gives(&mut world, &away, session, 19, 1), Answer::Encoded(bytes(19)));
+    assert_eq!(gives(&mut world, &away, session, 20, 1), Answer::Encoded(bytes(20)));
     assert_eq!(world.value(&away), 20);
 }
 
@@ -293,7 +297,7 @@ fn no_expiry_without_leader() {
     let mut world = World::of_three();
     let leader = world.elect();
     let session = begins(&mut world, &leader, 10_000);
-    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Told(bytes(5)));
+    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Encoded(bytes(5)));
     for name in world.names() {
         world.crash(&name);
     }
@@ -302,8 +306,8 @@ fn no_expiry_without_leader() {
         world.start(&name);
     }
     let leader = world.elect();
-    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Told(bytes(5)));
-    assert_eq!(gives(&mut world, &leader, session, 2, 5), Answer::Told(bytes(10)));
+    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Encoded(bytes(5)));
+    assert_eq!(gives(&mut world, &leader, session, 2, 5), Answer::Encoded(bytes(10)));
     world.run(11 * SECOND);
     let leader = world.elect();
     let expired = Answer::Refused(Refused::SessionExpired);
@@ -318,7 +322,7 @@ fn no_expiry_without_a_quorum() {
     let mut world = World::of_three();
     let leader = world.elect();
     let session = begins(&mut world, &leader, 10_000);
-    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Told(bytes(5)));
+    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Encoded(bytes(5)));
     let pairs = [("a", "b"), ("b", "c"), ("c", "a")];
     pairs.iter().for_each(|(one, other)| world.cut(one, other));
     world.run(60 * SECOND);
@@ -328,7 +332,7 @@ fn no_expiry_without_a_quorum() {
     pairs.iter().for_each(|(one, other)| world.heal(one, other));
     let leader = world.elect();
     assert!(world.with_election.is_none());
-    assert_eq!(gives(&mut world, &leader, session, 3, 5), Answer::Told(bytes(15)));
+    assert_eq!(gives(&mut world, &leader, session, 3, 5), Answer::Encoded(bytes(15)));
 }
 
 /// After a long idle period, the leader appends an entry and crashes as soon as a follower has it.
@@ -355,7 +359,7 @@ fn new_leaders_clock_resumes_from_its_last_log_entry() {
     let (leader, _) = after_a_pause(&mut world, begin);
     // The first entry of the new leader's term follows the entry that began the session.
     let session = world.status(&leader).core.expect("a member").last.index.prev().0;
-    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Told(bytes(5)));
+    assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Encoded(bytes(5)));
     world.run(20 * SECOND);
     let expired = Answer::Refused(Refused::SessionExpired);
     assert_eq!(gives(&mut world, &leader, session, 2, 5), expired);
@@ -382,10 +386,10 @@ fn single_command_session_executes_once_across_leaders() {
         let call = world.call(&next, single(7, until, by), TIMEOUT);
         world.wait(&call)
     };
-    assert_eq!([again(5), again(5)], [Answer::Told(bytes(5)), Answer::Told(bytes(5))]);
+    assert_eq!([again(5), again(5)], [Answer::Encoded(bytes(5)), Answer::Encoded(bytes(5))]);
     // A different key identifies a different command.
     let call = world.call(&next, single(8, until, 1), TIMEOUT);
-    assert_eq!(world.wait(&call), Answer::Told(bytes(6)));
+    assert_eq!(world.wait(&call), Answer::Encoded(bytes(6)));
     world.run(20 * SECOND);
     assert!(time(&mut world, &next) > until);
     for key in [7, 9] {
@@ -407,7 +411,7 @@ fn log_time_from_a_crashed_leader_is_valid_at_the_next_leader() {
     let next = world.elect();
     for _ in 0..2 {
         let call = world.call(&next, single(7, until, 5), TIMEOUT);
-        assert_eq!(world.wait(&call), Answer::Told(bytes(5)));
+        assert_eq!(world.wait(&call), Answer::Encoded(bytes(5)));
     }
     world.run(5 * SECOND);
     let call = world.call(&next, single(8, until, 5), TIMEOUT);
@@ -425,7 +429,10 @@ fn session_is_preserved_when_a_follower_forwards_it() {
         let sum = i64::try_from(number).expect("small");
         let answer = world.wait(&call);
         // `World` decodes a response that comes from another node.
-        assert!([Answer::Told(bytes(sum)), Answer::Response(sum)].contains(&answer), "{answer:?}");
+        assert!(
+            [Answer::Encoded(bytes(sum)), Answer::Response(sum)].contains(&answer),
+            "{answer:?}"
+        );
     }
     assert_eq!(world.value(&leader), 3);
 }

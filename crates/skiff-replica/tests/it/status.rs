@@ -52,7 +52,7 @@ fn leader_reports_replication_lag_and_failure_tolerance() {
 }
 
 /// Runs until the node has emitted a matching event.
-fn hear(world: &mut World, name: &str, what: &str, is_it: impl Fn(&Event) -> bool) {
+fn wait_for_event(world: &mut World, name: &str, what: &str, is_it: impl Fn(&Event) -> bool) {
     world.until(what, |world| world.events(name).iter().any(&is_it));
 }
 
@@ -65,10 +65,10 @@ fn leader_changes_and_peer_connections_emit_events() {
     for (name, other) in [(&others[0], &others[1]), (&others[1], &others[0])] {
         for peer in [&first, other] {
             let is_it = |event: &Event| matches!(event, Event::PeerConnected(it) if it.name.as_ref() == Some(peer));
-            hear(&mut world, name, "a peer", is_it);
+            wait_for_event(&mut world, name, "a peer", is_it);
         }
         let is_it = |event: &Event| matches!(event, Event::LeaderChanged { leader: Some(it), term: of } if it.name == first && *of == term);
-        hear(&mut world, name, "the first leader", is_it);
+        wait_for_event(&mut world, name, "the first leader", is_it);
     }
     world.crash(&first);
     let second = world.elect_among(|name| *name != first);
@@ -101,8 +101,8 @@ fn snapshot_transfer_emits_start_and_end_events() {
     world.start(&far);
     world.until("the state", |world| world.value(&far) == 210);
     let is_it = |event: &Event| matches!(event, Event::SnapshotSent { .. });
-    hear(&mut world, &leader, "the end", is_it);
-    let told = world.events(&leader).iter().filter_map(|event| match event {
+    wait_for_event(&mut world, &leader, "the end", is_it);
+    let reported = world.events(&leader).iter().filter_map(|event| match event {
         Event::SnapshotSending { node, position } => Some(("begins", *node, *position)),
         Event::SnapshotSent { node, position } => Some(("ends", *node, *position)),
         _ => None,
@@ -112,7 +112,10 @@ fn snapshot_transfer_emits_start_and_end_events() {
         _ => None,
     });
     let position = installed.expect("it was told");
-    assert_eq!(told.collect::<Vec<_>>(), [("begins", node, position), ("ends", node, position)]);
+    assert_eq!(
+        reported.collect::<Vec<_>>(),
+        [("begins", node, position), ("ends", node, position)]
+    );
 }
 
 /// All nodes are restarted, so the leader must read from its log the entries that a follower lacks.

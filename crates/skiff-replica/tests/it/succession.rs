@@ -15,9 +15,9 @@ const CAUSES: [fn(&mut World); 6] = [
     |world| drop(world.call("a", Call::Transfer(None), TIMEOUT)),
     |world| drop(world.call("a", Call::Change(MemberChange::Remove { name: "a".into() }), TIMEOUT)),
     |world| {
-        let room =
+        let space =
             DiskSpace { path: "/data".into(), free: 0, own: 0, total: 1 << 40, log: 0, step: 1 };
-        world.input("a", Input::Room { room: Some(room) });
+        world.input("a", Input::Room { room: Some(space) });
     },
     |world| {
         world.spec("a").disk = 60 * SECOND;

@@ -51,11 +51,11 @@ fn old_node_reports_an_incompatible_snapshot_and_serves_local_reads() {
                     upgrade this node";
     assert!(words.ends_with(expected), "{words}");
     let leader = world.elect_among(|name| *name != old);
-    let told = |event: &Event| match event {
+    let reported = |event: &Event| match event {
         Event::SnapshotAborted { reason, .. } => reason.ends_with(&format!("upgrade `{old}`")),
         _ => false,
     };
-    world.until("its leader says so", |world| world.events(&leader).iter().any(told));
+    world.until("its leader says so", |world| world.events(&leader).iter().any(reported));
     world.run(5 * SECOND);
     let read = world.read(&old, Consistency::Local);
     assert!(matches!(world.wait(&read), Answer::Read(6, _)), "it serves what it has");
@@ -75,13 +75,13 @@ fn old_newcomer_reports_an_incompatible_state_version() {
         let leader = world.elect();
         add(&mut world, &leader, 3);
         world.add("d", spec(0));
-        let says = |world: &World| {
+        let mentions = |world: &World| {
             let waits = world.status("d").waiting_for;
             waits
                 .iter()
                 .any(|one| one.to_string().ends_with("reads up to version 0: upgrade this node"))
         };
-        world.until("it says so", says);
+        world.until("it says so", mentions);
         upgrade(&mut world, &["d".to_owned()], 1);
         world.until("it is a voter", |world| world.status("d").voter && world.value("d") == 6);
     }

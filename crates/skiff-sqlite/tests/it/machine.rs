@@ -165,14 +165,14 @@ fn a_restore_stores_upgraded_data_with_its_checkpoint_and_spares_open_views() {
         let file = dir.path().join(FILE);
         let mut machine = Sqlite::<Script<1>>::open(existing(&file, 1)).unwrap();
         let view = machine.view().ok().filter(|_| has_view);
-        let mut mark = Checkpoint::default().with_version(1);
-        mark.position.index = Index(9);
-        machine.restore(&mut &content[..], 0, mark.clone()).unwrap();
+        let mut checkpoint = Checkpoint::default().with_version(1);
+        checkpoint.position.index = Index(9);
+        machine.restore(&mut &content[..], 0, checkpoint.clone()).unwrap();
         assert_eq!(view.map(|view| rows(&view)), has_view.then(|| vec![1]));
         assert_eq!(rows(&machine.view().unwrap()), [70]);
         drop(machine);
         let opened = Sqlite::<Script<1>>::open(&file).unwrap().opened_at();
-        assert_eq!(opened, Opened::At { mark: mark.into(), stored: Vec::new() });
+        assert_eq!(opened, Opened::At { mark: checkpoint.into(), stored: Vec::new() });
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
     }
 }

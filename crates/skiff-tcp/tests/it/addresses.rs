@@ -43,18 +43,18 @@ fn port_in_use_error_states_the_cause_and_remedy() {
 
 #[test]
 fn plaintext_non_loopback_listener_requires_the_insecure_option() {
-    let said = refused(TcpTransport::builder(), "0.0.0.0:0");
+    let message = refused(TcpTransport::builder(), "0.0.0.0:0");
     assert!(
-        said.starts_with("cannot listen on 0.0.0.0:0: the address is not a loopback"),
-        "{said}"
+        message.starts_with("cannot listen on 0.0.0.0:0: the address is not a loopback"),
+        "{message}"
     );
-    assert!(said.contains("`--insecure`") && said.contains("`.insecure(true)`"), "{said}");
+    assert!(message.contains("`--insecure`") && message.contains("`.insecure(true)`"), "{message}");
 }
 
 #[test]
 fn wildcard_listen_address_requires_an_advertised_address() {
-    let said = refused(TcpTransport::builder().insecure(true), "0.0.0.0:0");
-    assert!(said.contains("`.advertise(..)`"), "{said}");
+    let message = refused(TcpTransport::builder().insecure(true), "0.0.0.0:0");
+    assert!(message.contains("`.advertise(..)`"), "{message}");
     let given = open(TcpTransport::builder().advertise("db1.example:7000"), "127.0.0.1:0");
     assert_eq!(given.unwrap().as_deref(), Some("db1.example:7000"));
 }
@@ -62,8 +62,8 @@ fn wildcard_listen_address_requires_an_advertised_address() {
 #[test]
 fn invalid_listen_address_is_rejected() {
     for listen in ["", "7000", "127.0.0.1", "127.0.0.1:70000"] {
-        let said = refused(TcpTransport::builder(), listen);
-        assert!(said.contains("expected HOST:PORT"), "{listen}: {said}");
+        let message = refused(TcpTransport::builder(), listen);
+        assert!(message.contains("expected HOST:PORT"), "{listen}: {message}");
     }
 }
 

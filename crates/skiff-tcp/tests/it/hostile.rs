@@ -70,7 +70,7 @@ fn dialer_rejects_a_listener_with_no_common_version() {
         }
     });
     node.wait_counted(|counted| counted.refused_version >= 1);
-    assert_eq!(node.told(), []);
+    assert_eq!(node.recorded(), []);
     connection.close();
     answer.join().unwrap();
 }
@@ -123,11 +123,11 @@ fn rolled_back_node_reads() {
             .iter()
             .map(|_| {
                 let (mut stream, _) = listener.accept().unwrap();
-                let mut said = [0; 36];
-                stream.read_exact(&mut said).unwrap();
-                assert_eq!(said[8..12], preamble((1, 1), CONTROL, 1)[8..12], "what it speaks");
+                let mut greeting = [0; 36];
+                stream.read_exact(&mut greeting).unwrap();
+                assert_eq!(greeting[8..12], preamble((1, 1), CONTROL, 1)[8..12], "what it speaks");
                 stream.write_all(&welcome(versions, agreed)).unwrap();
-                (said[12], stream)
+                (greeting[12], stream)
             })
             .collect();
         if agreed == 1 {
@@ -143,9 +143,9 @@ fn rolled_back_node_reads() {
 #[test]
 fn corrupt_preamble_and_unknown_lane_are_rejected() {
     let node = node();
-    let mut damaged = preamble((1, 1), CONTROL, 1);
-    damaged[20] ^= 1;
-    for bytes in [damaged, preamble((1, 1), 9, 1)] {
+    let mut corrupt = preamble((1, 1), CONTROL, 1);
+    corrupt[20] ^= 1;
+    for bytes in [corrupt, preamble((1, 1), 9, 1)] {
         let mut stream = raw(&node.address);
         stream.write_all(&bytes).unwrap();
         assert_eq!(read_to_end(&mut stream), b"");
@@ -193,16 +193,19 @@ fn flipped_byte_closes_only_that_connection() {
         let mut sound = RawPeer::dial(&node.address, 2);
         peer.control.write_all(&framed(&heartbeat(1))).unwrap();
         node.wait_received(&heartbeat(1));
-        let mut damaged = framed(&heartbeat(2));
-        damaged[at] ^= 0x10;
-        peer.control.write_all(&damaged).unwrap();
+        let mut corrupt = framed(&heartbeat(2));
+        corrupt[at] ^= 0x10;
+        peer.control.write_all(&corrupt).unwrap();
         assert_eq!(node.wait_down(), reason);
         peer.is_closed();
         sound.control.write_all(&framed(&heartbeat(3))).unwrap();
         node.wait_received(&heartbeat(3));
-        let told = node.told();
-        assert!(!told.contains(&Signal::Received(heartbeat(2))), "it was delivered");
-        assert_eq!(told.iter().filter(|told| matches!(told, Signal::Down(_))).count(), 1);
+        let recorded = node.recorded();
+        assert!(!recorded.contains(&Signal::Received(heartbeat(2))), "it was delivered");
+        assert_eq!(
+            recorded.iter().filter(|recorded| matches!(recorded, Signal::Down(_))).count(),
+            1
+        );
     }
 }
 
@@ -226,7 +229,7 @@ fn unknown_envelope_kind_is_dropped_without_closing_the_connection() {
     peer.control.write_all(&frame(&[0x9a, 0x06, 0])).unwrap();
     peer.control.write_all(&framed(&heartbeat(1))).unwrap();
     node.wait_received(&heartbeat(1));
-    assert_eq!(node.told(), [Signal::Up, Signal::Received(heartbeat(1))]);
+    assert_eq!(node.recorded(), [Signal::Up, Signal::Received(heartbeat(1))]);
     assert_eq!(node.transport.counters().unknown_envelopes, 1);
 }
 
@@ -238,7 +241,7 @@ fn listener_rejects_frames_sent_before_the_welcome() {
     early.write_all(&framed(&heartbeat(1))).unwrap();
     assert_eq!(read_to_end(&mut early), b"");
     node.wait_counted(|counted| counted.refused_garbage == 1);
-    assert_eq!(node.told(), []);
+    assert_eq!(node.recorded(), []);
 }
 
 #[test]
@@ -250,7 +253,7 @@ fn lanes_of_two_connections_are_not_joined() {
     stale.write_all(&preamble((1, 1), BULK, 2)).unwrap();
     assert_eq!(read_to_end(&mut control), b"");
     assert_eq!(read_to_end(&mut stale), b"");
-    assert_eq!(node.told(), []);
+    assert_eq!(node.recorded(), []);
 }
 
 #[test]
@@ -262,7 +265,7 @@ fn duplicate_lane_closes_both_sockets_and_frees_the_connection_id() {
         stream
     });
     both.iter_mut().for_each(|stream| assert_eq!(read_to_end(stream), b""));
-    assert_eq!(node.told(), []);
+    assert_eq!(node.recorded(), []);
     // The connection ID is free again.
     RawPeer::dial(&node.address, 1);
     node.wait_up();
@@ -293,7 +296,7 @@ fn closing_any_lane_closes_the_whole_connection() {
         dying.shutdown(Shutdown::Both).unwrap();
         assert_eq!(node.wait_down(), "closed by the peer");
         peer.is_closed();
-        assert_eq!(node.told().len(), 2, "told once: {:?}", node.told());
+        assert_eq!(node.recorded().len(), 2, "told once: {:?}", node.recorded());
     }
 }
 
@@ -319,7 +322,7 @@ fn slow_senders_of_large_frames_lose_their_memory_to_others() {
     let mut waiting = RawPeer::dial(&node.address, 6);
     waiting.control.write_all(&framed(&huge)).unwrap();
     eventually("the huge frame, and the end of a slow sender", || {
-        let has_arrived = node.told().contains(&Signal::Received(huge.clone()));
+        let has_arrived = node.recorded().contains(&Signal::Received(huge.clone()));
         has_arrived && node.transport.counters().stalled > 0
     });
 }
@@ -333,7 +336,9 @@ fn an_ordinary_frame_does_not_queue_behind_huge_ones() {
     let ordinary = bulk(7, 50_000);
     let mut peer = RawPeer::dial(&node.address, u128::from(HUGE) + 1);
     peer.control.write_all(&framed(&ordinary)).unwrap();
-    eventually("the ordinary frame", || node.told().contains(&Signal::Received(ordinary.clone())));
+    eventually("the ordinary frame", || {
+        node.recorded().contains(&Signal::Received(ordinary.clone()))
+    });
     // With a single queue, this frame would wait until nearly all slow senders were closed.
     assert!(node.transport.counters().stalled < HUGE / 2);
 }

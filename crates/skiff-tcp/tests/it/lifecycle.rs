@@ -65,7 +65,7 @@ fn keepalives_keep_an_idle_connection_open() {
             stream.write_all(&ping).unwrap();
         }
     }
-    assert_eq!(node.told(), [Signal::Up]);
+    assert_eq!(node.recorded(), [Signal::Up]);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn connection_limits_are_enforced_and_freed_slots_are_reused() {
         let second = Node::start(TcpTransport::builder().idle_timeout(NEVER));
         let waiting = second.dial(&node.address);
         node.wait_counted(|counted| counted.refused_over_limit > 3);
-        assert_eq!(second.told(), []);
+        assert_eq!(second.recorded(), []);
         assert_eq!(connection.send(heartbeat(1)), Ok(()));
         node.wait_received(&heartbeat(1));
         connection.close();
@@ -138,9 +138,10 @@ fn client_quota_reserves_connection_slots_for_members() {
         (0..2).for_each(|_| assert_eq!(client.send(hello.clone()), Ok(())));
         assert_eq!(client.send(heartbeat(7)), Ok(()));
     }
-    let heard =
-        |told: &[Signal]| told.iter().filter(|one| **one == Signal::Received(heartbeat(7))).count();
-    node.wait("three clients", |told| (heard(told) == 3).then_some(()));
+    let received = |recorded: &[Signal]| {
+        recorded.iter().filter(|one| **one == Signal::Received(heartbeat(7))).count()
+    };
+    node.wait("three clients", |recorded| (received(recorded) == 3).then_some(()));
     let surplus = dial(4);
     assert_eq!(surplus.send(hello.clone()), Ok(()));
     assert_eq!(node.wait_down(), "too many client connections");
@@ -150,8 +151,9 @@ fn client_quota_reserves_connection_slots_for_members() {
     node.wait_received(&heartbeat(1));
     // Closing a client frees its slot.
     clients[0].close();
-    let ends = |told: &[Signal]| told.iter().filter(|one| matches!(one, Signal::Down(_))).count();
-    node.wait("its end", |told| (ends(told) == 2).then_some(()));
+    let ends =
+        |recorded: &[Signal]| recorded.iter().filter(|one| matches!(one, Signal::Down(_))).count();
+    node.wait("its end", |recorded| (ends(recorded) == 2).then_some(()));
     let next = dial(6);
     assert_eq!((next.send(hello), next.send(heartbeat(8))), (Ok(()), Ok(())));
     node.wait_received(&heartbeat(8));
@@ -198,8 +200,8 @@ fn messages_sent_before_close_are_delivered() {
         connection.send(bulk(2, 100)).unwrap();
         connection.close();
         b.wait_down();
-        let mut heard: Vec<u64> = b.told().iter().filter_map(number).collect();
-        heard.sort_unstable();
-        assert_eq!(heard, [1, 2]);
+        let mut received: Vec<u64> = b.recorded().iter().filter_map(number).collect();
+        received.sort_unstable();
+        assert_eq!(received, [1, 2]);
     }
 }

@@ -17,7 +17,7 @@ use skiff_tcp::TcpTransport;
 use skiff_test_support::eventually;
 use skiff_transport::{Answer, Ask, Body, Envelope, NotSent, Request, Signal};
 
-use crate::support::{BULK, CONTROL, LANES, Node, SNAPSHOTS, bulk, heartbeat, lock, number, piece};
+use crate::support::{BULK, CONTROL, LANES, Node, SNAPSHOTS, bulk, chunk, heartbeat, lock, number};
 
 const NEVER: Duration = Duration::from_secs(600);
 
@@ -112,7 +112,7 @@ fn flow(mut from: TcpStream, mut to: TcpStream, gate: Arc<Gate>) {
     });
 }
 
-fn said(body: Body) -> Envelope {
+fn envelope_of(body: Body) -> Envelope {
     Envelope { group: 0, from: NodeId(1), to: NodeId(2), boot: 1, body }
 }
 
@@ -134,20 +134,22 @@ fn snapshot_never_delays_heartbeat_or_entries() {
     let gate = &proxy.there[usize::from(SNAPSHOTS)];
     gate.set(true);
     for sent in 0..40 {
-        assert_eq!(connection.send(piece(1000 + sent, 1 << 20)), Ok(()));
+        assert_eq!(connection.send(chunk(1000 + sent, 1 << 20)), Ok(()));
     }
     for sent in 0..50 {
         assert_eq!(connection.send(heartbeat(2 * sent)), Ok(()));
         assert_eq!(connection.send(bulk(2 * sent + 1, 10_000)), Ok(()));
     }
-    let heard = |told: &[Signal], from: u64, to: u64| -> Vec<u64> {
-        told.iter().filter_map(number).filter(|number| (from..to).contains(number)).collect()
+    let received = |recorded: &[Signal], from: u64, to: u64| -> Vec<u64> {
+        recorded.iter().filter_map(number).filter(|number| (from..to).contains(number)).collect()
     };
-    b.wait("heartbeats and entries", |told| (heard(told, 0, 1000).len() == 100).then_some(()));
-    assert!(heard(&b.told(), 1000, u64::MAX).is_empty(), "no piece came by");
+    b.wait("heartbeats and entries", |recorded| {
+        (received(recorded, 0, 1000).len() == 100).then_some(())
+    });
+    assert!(received(&b.recorded(), 1000, u64::MAX).is_empty(), "no piece came by");
     gate.set(false);
-    b.wait("all pieces, in order", |told| {
-        (heard(told, 1000, u64::MAX) == (1000..1040).collect::<Vec<_>>()).then_some(())
+    b.wait("all pieces, in order", |recorded| {
+        (received(recorded, 1000, u64::MAX) == (1000..1040).collect::<Vec<_>>()).then_some(())
     });
 }
 
@@ -167,18 +169,19 @@ fn bulk_never_delays_heartbeat() {
     for sent in 0..100 {
         assert_eq!(connection.send(heartbeat(sent)), Ok(()));
     }
-    let numbers = |told: &[Signal]| -> Vec<u64> { told.iter().filter_map(number).collect() };
-    let heard = b.wait("all heartbeats", |told| {
-        let heard = numbers(told);
-        (heard.len() >= 100).then_some(heard)
+    let numbers =
+        |recorded: &[Signal]| -> Vec<u64> { recorded.iter().filter_map(number).collect() };
+    let received = b.wait("all heartbeats", |recorded| {
+        let received = numbers(recorded);
+        (received.len() >= 100).then_some(received)
     });
-    assert!(heard.iter().copied().eq(0..100), "{heard:?}");
+    assert!(received.iter().copied().eq(0..100), "{received:?}");
     proxy.there[usize::from(BULK)].set(false);
-    let heard = b.wait("all bulk", |told| {
-        let heard = numbers(told);
-        (heard.len() >= 140).then(|| heard[100..].to_vec())
+    let received = b.wait("all bulk", |recorded| {
+        let received = numbers(recorded);
+        (received.len() >= 140).then(|| received[100..].to_vec())
     });
-    assert!(heard.iter().copied().eq(1000..1040), "{heard:?}");
+    assert!(received.iter().copied().eq(1000..1040), "{received:?}");
 }
 
 /// Forwarded commands and their responses must not queue ahead of heartbeats.
@@ -195,9 +198,9 @@ fn large_requests_and_responses_never_delay_heartbeats() {
     proxy.back[bulk].set(true);
     let heavy = Bytes::from(vec![7; 1 << 20]);
     let request = Request { id: 1, timeout_ms: 1, hops: 1, ask: Ask::Command(heavy.clone()) };
-    let request = said(Body::Request(Box::new(request)));
-    let answer = said(Body::Answer(Box::new(Answer { id: 1, result: Ok(heavy) })));
-    let light = said(Body::Answer(Box::new(Answer { id: 2, result: Ok(Bytes::new()) })));
+    let request = envelope_of(Body::Request(Box::new(request)));
+    let answer = envelope_of(Body::Answer(Box::new(Answer { id: 1, result: Ok(heavy) })));
+    let light = envelope_of(Body::Answer(Box::new(Answer { id: 2, result: Ok(Bytes::new()) })));
     let accepted = b.accepted().remove(0);
     for (from, to, heavy) in [(&connection, &b, &request), (&accepted, &a, &answer)] {
         for _ in 0..40 {
@@ -207,14 +210,15 @@ fn large_requests_and_responses_never_delay_heartbeats() {
             assert_eq!(from.send(envelope), Ok(()));
         }
         to.wait_received(&heartbeat(2));
-        let told: Vec<_> = to.told().into_iter().filter(|signal| *signal != Signal::Up).collect();
+        let recorded: Vec<_> =
+            to.recorded().into_iter().filter(|signal| *signal != Signal::Up).collect();
         let expected = [heartbeat(1), light.clone(), heartbeat(2)].map(Signal::Received);
-        assert!(told == expected, "{} were told", told.len());
+        assert!(recorded == expected, "{} were told", recorded.len());
     }
     proxy.there[bulk].set(false);
     proxy.back[bulk].set(false);
-    b.wait("all", |told| (told.len() == 44).then_some(()));
-    a.wait("all", |told| (told.len() == 44).then_some(()));
+    b.wait("all", |recorded| (recorded.len() == 44).then_some(()));
+    a.wait("all", |recorded| (recorded.len() == 44).then_some(()));
 }
 
 /// If entries arrived before the hello that identifies their sender, the sender would be rejected.
@@ -227,19 +231,20 @@ fn first_control_message_is_delivered_before_later_bulk_messages() {
     let bulk_gate = &proxy.there[usize::from(BULK)];
     for round in 1..=20 {
         let connection = a.dial(&proxy.address);
-        let ups = |told: &[Signal]| told.iter().filter(|signal| **signal == Signal::Up).count();
-        a.wait("a connection to come up", |told| (ups(told) == round).then_some(()));
+        let ups =
+            |recorded: &[Signal]| recorded.iter().filter(|signal| **signal == Signal::Up).count();
+        a.wait("a connection to come up", |recorded| (ups(recorded) == round).then_some(()));
         control.set(true);
         let passed = bulk_gate.passed.load(Ordering::SeqCst);
         assert_eq!(connection.send(heartbeat(1)), Ok(()));
         assert_eq!(connection.send(bulk(2, 1000)), Ok(()));
         eventually("the bulk message", || bulk_gate.passed.load(Ordering::SeqCst) >= passed + 1000);
         control.set(false);
-        let heard = b.wait("both", |told| {
-            let heard: Vec<u64> = told.iter().filter_map(number).collect();
-            (heard.len() == 2 * round).then_some(heard)
+        let received = b.wait("both", |recorded| {
+            let received: Vec<u64> = recorded.iter().filter_map(number).collect();
+            (received.len() == 2 * round).then_some(received)
         });
-        assert_eq!(heard, [1, 2].repeat(round));
+        assert_eq!(received, [1, 2].repeat(round));
     }
 }
 
@@ -253,7 +258,7 @@ fn bulk_message_is_delivered_without_a_prior_control_message() {
     a.wait_up();
     assert_eq!(connection.send(bulk(1, 1000)), Ok(()));
     b.wait_received(&bulk(1, 1000));
-    assert!(!b.told().iter().any(|signal| matches!(signal, Signal::Down(_))));
+    assert!(!b.recorded().iter().any(|signal| matches!(signal, Signal::Down(_))));
 }
 
 /// If the network drops all packets but closes nothing, a node must not wait for the old connection
@@ -281,8 +286,8 @@ fn dead_link_noticed_fast() {
     // The hanging connection attempts time out one after the other.
     a.wait_counted(|counted| counted.connect_timeouts + counted.handshake_timeouts >= 2);
     shut(false);
-    let ups = |told: &[Signal]| told.iter().filter(|signal| **signal == Signal::Up).count();
-    a.wait("the connection to come up again", |told| (ups(told) >= 2).then_some(()));
+    let ups = |recorded: &[Signal]| recorded.iter().filter(|signal| **signal == Signal::Up).count();
+    a.wait("the connection to come up again", |recorded| (ups(recorded) >= 2).then_some(()));
     a.wait("it to take something", |_| connection.send(heartbeat(2)).is_ok().then_some(()));
     b.wait_received(&heartbeat(2));
 }
@@ -306,15 +311,15 @@ fn old_connection_late_reply() {
     b.wait_down();
     assert_eq!(old.send(heartbeat(51)), Err(NotSent::Down));
     proxy.back[usize::from(CONTROL)].set(false);
-    let ups = |told: &[Signal]| told.iter().filter(|signal| **signal == Signal::Up).count();
-    a.wait("the connection to come up again", |told| (ups(told) == 2).then_some(()));
+    let ups = |recorded: &[Signal]| recorded.iter().filter(|signal| **signal == Signal::Up).count();
+    a.wait("the connection to come up again", |recorded| (ups(recorded) == 2).then_some(()));
     assert_eq!(connection.send(heartbeat(60)), Ok(()));
     b.wait_received(&heartbeat(60));
     let new = b.accepted().remove(1);
     assert_eq!(new.send(heartbeat(100)), Ok(()));
     a.wait_received(&heartbeat(100));
-    let told = a.told();
-    assert!(matches!(&told[..], [Signal::Up, Signal::Down(_), Signal::Up, _]), "{told:?}");
+    let recorded = a.recorded();
+    assert!(matches!(&recorded[..], [Signal::Up, Signal::Down(_), Signal::Up, _]), "{recorded:?}");
 }
 
 /// The connection is cut repeatedly, from both sides at once. `Up` and `Down` always alternate.
@@ -324,9 +329,9 @@ fn up_and_down_signals_alternate_across_repeated_disconnects() {
     let b = node();
     let proxy = Proxy::to(&b.address);
     let connection = a.dial(&proxy.address);
-    let ups = |told: &[Signal]| told.iter().filter(|signal| **signal == Signal::Up).count();
+    let ups = |recorded: &[Signal]| recorded.iter().filter(|signal| **signal == Signal::Up).count();
     for round in 1..=30 {
-        a.wait("the connection to come up", |told| (ups(told) >= round).then_some(()));
+        a.wait("the connection to come up", |recorded| (ups(recorded) >= round).then_some(()));
         let _ = connection.send(heartbeat(1));
         let _ = connection.send(bulk(2, 1000));
         if round % 2 == 0 {
@@ -337,7 +342,7 @@ fn up_and_down_signals_alternate_across_repeated_disconnects() {
         }
     }
     let mut up = false;
-    for signal in a.told() {
+    for signal in a.recorded() {
         match signal {
             Signal::Up => assert!(!std::mem::replace(&mut up, true), "up twice"),
             Signal::Down(_) => assert!(std::mem::take(&mut up), "down twice"),

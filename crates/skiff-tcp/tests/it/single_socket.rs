@@ -6,7 +6,7 @@ use skiff_tcp::TcpTransport;
 use skiff_test_support::{Relay, eventually};
 use skiff_transport::Signal;
 
-use crate::support::{Node, RawPeer, bulk, framed, heartbeat, piece};
+use crate::support::{Node, RawPeer, bulk, chunk, framed, heartbeat};
 
 #[test]
 fn a_client_passes_through_a_round_robin_balancer() {
@@ -18,9 +18,9 @@ fn a_client_passes_through_a_round_robin_balancer() {
     connection.send(heartbeat(1)).unwrap();
     let received = Signal::Received(heartbeat(1));
     let node = eventually("a node to receive the heartbeat", || {
-        [&a, &b, &c].into_iter().find(|node| node.told().contains(&received))
+        [&a, &b, &c].into_iter().find(|node| node.recorded().contains(&received))
     });
-    for envelope in [bulk(2, 1 << 20), piece(3, 10)] {
+    for envelope in [bulk(2, 1 << 20), chunk(3, 10)] {
         connection.send(envelope.clone()).unwrap();
         node.wait_received(&envelope);
     }

@@ -187,8 +187,9 @@ impl Scenario {
             Fault::Write => self.disk.fail_write(nth + 1),
             Fault::Full => {
                 let used: u64 = self.used();
-                let room = self.pick(&[0, 1, 100, 511, 512, 700, 5_000, 16_383, 16_384, 40_000]);
-                self.disk.limit(Some(used + room));
+                let free_space =
+                    self.pick(&[0, 1, 100, 511, 512, 700, 5_000, 16_383, 16_384, 40_000]);
+                self.disk.limit(Some(used + free_space));
             }
         }
         self.note(format!("fault: {fault:?} at {nth}"));

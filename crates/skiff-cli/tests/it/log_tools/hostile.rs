@@ -15,7 +15,7 @@ fn a_directory_that_is_read_only_is_shown_and_not_started() {
     // Permissions do not restrict root.
     if !geteuid().is_root() {
         assert_eq!(plan["start"], "refuses");
-        says(plan["refused"].as_str().unwrap(), &["is not writable"]);
+        assert_mentions(plan["refused"].as_str().unwrap(), &["is not writable"]);
     }
 }
 
@@ -44,7 +44,7 @@ fn a_directory_in_use_is_shown_while_it_is_written() {
     let pid = server.pid();
     let found: serde_json::Value = serde_json::from_str(&plan(&dir)).unwrap();
     assert_eq!((&found["in_use_by"], &found["start"]), (&pid.into(), &"refuses".into()));
-    says(found["advice"].as_str().unwrap(), &[&format!("do nothing: process {pid}")]);
+    assert_mentions(found["advice"].as_str().unwrap(), &[&format!("do nothing: process {pid}")]);
     assert!(server.runs());
     server.kill();
     // The process ID is still recorded, but no process holds the lock.

@@ -15,7 +15,7 @@ use skiff_sqlite::{
 use skiff_wal::DiskPersistence;
 use tempfile::TempDir;
 
-use super::{CANNOT, DAMAGED, SOUND};
+use super::{CANNOT, CORRUPT, SOUND};
 use crate::common::{output_text, path, skiff};
 
 /// The directory of a stopped node, with a snapshot after the initial one.
@@ -59,7 +59,7 @@ fn corrupt_feed_history_is_told_from_a_torn_last_frame() {
     flip(second);
     verify(dir.path(), SOUND, "is intact");
     flip(0);
-    verify(dir.path(), DAMAGED, path(&file));
+    verify(dir.path(), CORRUPT, path(&file));
 }
 
 #[test]
@@ -89,16 +89,16 @@ fn what_remains_beside_a_missing_sqlite_database_is_not_taken_for_it() {
     let write = |name: &str, content: &str| fs::write(dir.path().join(name), content).unwrap();
     for copy in ["machine-a.db-displaced", "machine-a.db.corrupt", "machine-a.db-skiff-tmp-x"] {
         write(copy, database);
-        verify(dir.path(), DAMAGED, "missing or older");
+        verify(dir.path(), CORRUPT, "missing or older");
     }
     write("machine-a.db-wal", "log");
     write("machine-a.db-shm", "index");
     write("machine-a.db.yesterday", database);
-    verify(dir.path(), DAMAGED, "missing or older");
+    verify(dir.path(), CORRUPT, "missing or older");
 
     for name in ["machine-a.db", "machine-a.db-skiff-rescue"] {
         write(name, database);
-        verify(dir.path(), DAMAGED, &format!("corrupt data in {}", path(&dir.path().join(name))));
+        verify(dir.path(), CORRUPT, &format!("corrupt data in {}", path(&dir.path().join(name))));
         fs::remove_file(dir.path().join(name)).unwrap();
     }
     write("machine-a.db", database);
@@ -175,13 +175,13 @@ async fn a_corrupt_or_stale_sqlite_database_is_reported() {
     fs::remove_dir(&unreadable_log).unwrap();
 
     fs::write(&file, stale).unwrap();
-    verify(dir.path(), DAMAGED, "missing or older");
+    verify(dir.path(), CORRUPT, "missing or older");
 
     let mut corrupt = current;
     let at = corrupt.windows(6).position(|text| text == b"fourth").unwrap();
     corrupt[at] ^= 1;
     fs::write(&file, corrupt).unwrap();
-    verify(dir.path(), DAMAGED, &format!("corrupt data in {}", path(&file)));
+    verify(dir.path(), CORRUPT, &format!("corrupt data in {}", path(&file)));
     let plan = output_text(&skiff(&["log", "repair-plan", path(dir.path()), "--json"]));
     assert!(plan.contains(r#""start":"refuses""#), "{plan}");
 }

@@ -135,9 +135,9 @@ fn a_host_name_that_the_node_does_not_advertise_is_reported() {
     let ip = network.socket("c").to_string();
     let _servers = [network.start("a", "a"), network.start("b", "b"), network.start_at("c", &ip)];
     assert!(!network.run(&["member", "add", &network.address("b")]).contains("note"));
-    let said = network.run(&["member", "add", &name]);
-    assert!(said.contains(&format!("the cluster stores {ip}")), "{said}");
-    assert!(said.contains(&format!("--advertise {name}")), "{said}");
+    let printed = network.run(&["member", "add", &name]);
+    assert!(printed.contains(&format!("the cluster stores {ip}")), "{printed}");
+    assert!(printed.contains(&format!("--advertise {name}")), "{printed}");
 }
 
 #[test]

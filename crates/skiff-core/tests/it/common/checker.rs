@@ -64,14 +64,21 @@ impl Checker {
                 assert!(*index >= self.floors[token], "read {token} missed a commit");
             }
             Output::Send { to, term, message } => {
-                self.said(cluster, node, *to, *term, message);
+                self.check_sent(cluster, node, *to, *term, message);
             }
             _ => {}
         }
     }
 
     /// Checks a message as it is sent: the state that it promises or reports must be durable.
-    fn said(&mut self, cluster: &Cluster, from: NodeId, to: NodeId, term: Term, message: &Message) {
+    fn check_sent(
+        &mut self,
+        cluster: &Cluster,
+        from: NodeId,
+        to: NodeId,
+        term: Term,
+        message: &Message,
+    ) {
         let store = &cluster.members[&from].store;
         assert!(store.hard.term >= term, "{from} spoke in a term that is not durable");
         match message {
@@ -96,8 +103,8 @@ impl Checker {
 
     /// A leader's log only grows, so the entry that it sent for an index is fixed for its term.
     fn appended(&mut self, term: Term, append: &Append) {
-        let said = append.entries.iter().map(Entry::position).chain([append.prev]);
-        for Position { term: of, index } in said.filter(|position| *position != Position::ZERO) {
+        let sent = append.entries.iter().map(Entry::position).chain([append.prev]);
+        for Position { term: of, index } in sent.filter(|position| *position != Position::ZERO) {
             let first = *self.logs.entry((term, index)).or_insert(of);
             assert_eq!(first, of, "the leader of term {term} changed its entry {index}");
         }

@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     /// Delivers a message from `from` to `to`, regardless of the sender's actual state.
-    pub fn hear(&mut self, from: NodeId, to: NodeId, term: u64, message: Message) {
+    pub fn receive_crafted(&mut self, from: NodeId, to: NodeId, term: u64, message: Message) {
         self.step(to, Input::Message { from, term: Term(term), message });
     }
 

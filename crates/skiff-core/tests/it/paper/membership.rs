@@ -7,7 +7,7 @@ use super::*;
 fn section_4_1_latest_membership_in_the_log_applies() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     let bigger = Membership::of([A, B, C, D, E]);
-    cluster.hear(A, B, 1, append(1, (0, 0), vec![change(1, 1, bigger.clone())], 0));
+    cluster.receive_crafted(A, B, 1, append(1, (0, 0), vec![change(1, 1, bigger.clone())], 0));
     assert_eq!(**cluster.raft(B).membership(), bigger);
     assert_eq!(cluster.raft(B).committed(), Index::ZERO);
 }
@@ -17,8 +17,8 @@ fn section_4_1_latest_membership_in_the_log_applies() {
 fn section_4_1_truncation_restores_the_previous_membership() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     let smaller = Membership::of([A, B]);
-    cluster.hear(A, B, 1, append(1, (0, 0), vec![change(1, 1, smaller)], 0));
-    cluster.hear(C, B, 2, append(1, (0, 0), vec![entry(1, 2)], 0));
+    cluster.receive_crafted(A, B, 1, append(1, (0, 0), vec![change(1, 1, smaller)], 0));
+    cluster.receive_crafted(C, B, 2, append(1, (0, 0), vec![entry(1, 2)], 0));
     assert_eq!(**cluster.raft(B).membership(), Membership::of([A, B, C]));
 }
 
@@ -27,9 +27,9 @@ fn section_4_1_truncation_restores_the_previous_membership() {
 fn section_4_1_requests_from_non_members_are_processed() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     let last = Position::ZERO;
-    cluster.hear(E, A, 1, Message::Vote { last, transfer: false });
+    cluster.receive_crafted(E, A, 1, Message::Vote { last, transfer: false });
     assert_eq!(cluster.sent(A), [&Message::VoteReply { granted: true }]);
-    cluster.hear(E, A, 1, append(1, (0, 0), log(&[1]), 0));
+    cluster.receive_crafted(E, A, 1, append(1, (0, 0), log(&[1]), 0));
     assert_eq!(cluster.terms(A), [1]);
 }
 

@@ -17,9 +17,9 @@ fn commit_not_past_verified() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |_| {});
     cluster.put(A, 1, None, log(&[1; 10]));
     cluster.start(A);
-    cluster.hear(B, A, 2, append(1, (9, 1), Vec::new(), 11));
+    cluster.receive_crafted(B, A, 2, append(1, (9, 1), Vec::new(), 11));
     assert_eq!(cluster.raft(A).committed(), Index(9));
-    cluster.hear(B, A, 2, append(2, (9, 1), vec![entry(10, 2)], 11));
+    cluster.receive_crafted(B, A, 2, append(2, (9, 1), vec![entry(10, 2)], 11));
     assert_eq!(cluster.raft(A).committed(), Index(10));
     assert_eq!(cluster.terms(A)[9], 2);
 }
@@ -88,10 +88,10 @@ fn fast_path_with_config_entry() {
     cluster.start(A);
     cluster.time_out(A);
     assert!(!cluster.raft(A).is_leader(), "B must vote, too");
-    cluster.hear(B, A, 2, skiff_core::Message::VoteReply { granted: true });
+    cluster.receive_crafted(B, A, 2, skiff_core::Message::VoteReply { granted: true });
     assert!(cluster.raft(A).is_leader());
     assert_eq!(cluster.raft(A).committed(), Index::ZERO, "one of two holds the new entry");
-    cluster.hear(B, A, 2, matched(1, 4));
+    cluster.receive_crafted(B, A, 2, matched(1, 4));
     assert_eq!(cluster.raft(A).committed(), Index(4));
 }
 
@@ -103,7 +103,7 @@ fn commit_noop_without_traffic() {
     for order in 0..6 {
         let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
         cluster.time_out(A);
-        cluster.hear(B, A, 1, skiff_core::Message::VoteReply { granted: true });
+        cluster.receive_crafted(B, A, 1, skiff_core::Message::VoteReply { granted: true });
         cluster.member(A).slow_disk = order % 2 == 0;
         cluster.flights.retain(|flight| flight.to == B || flight.to == C);
         cluster.deliver_if(|flight| order != 1 || flight.to == C);
@@ -167,10 +167,10 @@ fn unknown_entry_stops_not_skips() {
     let payload = skiff_core::Payload::Unknown { kind: 9, body };
     let unknown = skiff_core::Entry { payload, ..entry(2, 1) };
     let entries = vec![entry(1, 1), unknown, entry(3, 1)];
-    cluster.hear(A, B, 1, append(1, (0, 0), entries.clone(), 0));
+    cluster.receive_crafted(A, B, 1, append(1, (0, 0), entries.clone(), 0));
     assert_eq!(cluster.acknowledged(B), Some(Index(3)), "stored as it came");
     assert_eq!(cluster.members[&B].store.entries, entries);
-    cluster.hear(A, B, 1, append(2, (3, 1), Vec::new(), 3));
+    cluster.receive_crafted(A, B, 1, append(2, (3, 1), Vec::new(), 3));
     let expected = skiff_core::Fatal::UnknownEntry { index: Index(2), kind: 9 };
     assert_eq!(cluster.members[&B].stopped, Some(expected));
     assert_eq!(cluster.members[&B].applied.len(), 1);
@@ -178,7 +178,7 @@ fn unknown_entry_stops_not_skips() {
     cluster.crash(B);
     cluster.member(B).stopped = None;
     cluster.start(B);
-    cluster.hear(A, B, 1, append(9, (3, 1), Vec::new(), 3));
+    cluster.receive_crafted(A, B, 1, append(9, (3, 1), Vec::new(), 3));
     assert!(cluster.members[&B].stopped.is_some());
     cluster.step(B, Input::Timeout);
     assert_eq!(cluster.members[&B].applied.len(), 1);

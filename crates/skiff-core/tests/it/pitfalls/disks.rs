@@ -161,7 +161,7 @@ fn lagging_load_never_delays_votes() {
     let wanted = cluster.member(A).wanted.pop_front().expect("old entries are asked for");
     let last = cluster.raft(A).last();
     cluster.flights.clear();
-    cluster.hear(B, A, 2, Message::Vote { last, transfer: true });
+    cluster.receive_crafted(B, A, 2, Message::Vote { last, transfer: true });
     assert_eq!(cluster.sent(A), [&Message::VoteReply { granted: true }]);
     assert_eq!(cluster.members[&A].store.hard.vote, Some(B), "and it is durable");
     // A load that completes after leadership has ended is ignored.
@@ -175,11 +175,11 @@ fn lagging_load_never_delays_votes() {
     cluster.put(B, 1, None, log(&[1; 9]));
     cluster.member(B).slow_loads = true;
     cluster.start(B);
-    cluster.hear(A, B, 1, append(1, (9, 1), Vec::new(), 9));
+    cluster.receive_crafted(A, B, 1, append(1, (9, 1), Vec::new(), 9));
     assert!(!cluster.members[&B].wanted.is_empty(), "it reads its log back to apply it");
     cluster.now = cluster.now.after(400 * MS);
     cluster.flights.clear();
-    cluster.hear(C, B, 2, vote((9, 1)));
+    cluster.receive_crafted(C, B, 2, vote((9, 1)));
     assert_eq!(cluster.sent(B), [&Message::VoteReply { granted: true }]);
 }
 

@@ -19,16 +19,16 @@ fn no_pre_vote() -> Options {
 #[test]
 fn one_grant_per_term() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
-    cluster.hear(A, B, 3, vote((0, 0)));
-    cluster.hear(C, B, 3, vote((9, 2)));
+    cluster.receive_crafted(A, B, 3, vote((0, 0)));
+    cluster.receive_crafted(C, B, 3, vote((9, 2)));
     let answers = [true, false].map(|granted| Message::VoteReply { granted });
     assert_eq!(cluster.sent(B), answers.iter().collect::<Vec<_>>());
 
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
     cluster.time_out(B);
     cluster.flights.clear();
-    cluster.hear(A, B, 1, append(1, (0, 0), Vec::new(), 0));
-    cluster.hear(C, B, 1, vote((9, 9)));
+    cluster.receive_crafted(A, B, 1, append(1, (0, 0), Vec::new(), 0));
+    cluster.receive_crafted(C, B, 1, vote((9, 9)));
     assert!(cluster.sent(B).contains(&&Message::VoteReply { granted: false }));
     assert_eq!(cluster.raft(B).status().vote, Some(B));
 }
@@ -43,8 +43,8 @@ fn term_never_goes_back() {
         cluster.put(B, 2, None, log(&[1, 2, 2]));
         cluster.start(B);
         cluster.member(B).slow_disk = true;
-        cluster.hear(A, B, 4, vote((9, 3)));
-        cluster.hear(A, B, 4, append(1, (1, 1), vec![entry(2, 3)], 0));
+        cluster.receive_crafted(A, B, 4, vote((9, 3)));
+        cluster.receive_crafted(A, B, 4, append(1, (1, 1), vec![entry(2, 3)], 0));
         (0..writes).for_each(|_| cluster.persist(B));
         let left = !cluster.sent(B).is_empty();
         let voted = cluster.sent(B).contains(&&Message::VoteReply { granted: true });
@@ -54,7 +54,7 @@ fn term_never_goes_back() {
         assert_eq!(left, writes > 0, "nothing leaves before the term is durable");
         assert!(!left || cluster.raft(B).term() == Term(4));
         cluster.flights.clear();
-        cluster.hear(C, B, 4, vote((9, 3)));
+        cluster.receive_crafted(C, B, 4, vote((9, 3)));
         let again = cluster.sent(B).contains(&&Message::VoteReply { granted: true });
         assert!(!(voted && again), "a second vote after {writes} writes");
         cluster.time_out(B);
@@ -79,7 +79,7 @@ fn stale_leader_restamped() {
     };
     raft.step(now, propose(1));
     raft.step(now, Input::Timeout);
-    cluster.hear(B, A, 2, append(1, (1, 1), vec![entry(2, 2)], 0));
+    cluster.receive_crafted(B, A, 2, append(1, (1, 1), vec![entry(2, 2)], 0));
     assert!(cluster.sent(A).iter().all(|message| matches!(message, Message::AppendReply(_))));
     assert_eq!(cluster.terms(A), [1, 2], "the old entry did not get the new term");
     assert!(matches!(cluster.answer(A, 1), Some(Err(Reject::LeadershipLost { .. }))));
@@ -91,13 +91,13 @@ fn stale_leader_restamped() {
 fn held_reply_after_role_change() {
     // The follower switches to another leader.
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
-    cluster.hear(A, C, 1, append(1, (0, 0), Vec::new(), 0));
+    cluster.receive_crafted(A, C, 1, append(1, (0, 0), Vec::new(), 0));
     cluster.flights.clear();
     cluster.member(C).slow_disk = true;
-    cluster.hear(A, C, 1, append(2, (0, 0), log(&[1]), 0));
+    cluster.receive_crafted(A, C, 1, append(2, (0, 0), log(&[1]), 0));
     cluster.now = cluster.now.after(400 * MS);
     cluster.flights.clear();
-    cluster.hear(B, C, 2, vote((1, 1)));
+    cluster.receive_crafted(B, C, 2, vote((1, 1)));
     cluster.persist(C);
     assert!(cluster.flights.is_empty(), "nothing for A any more, and nothing for B yet");
     cluster.persist(C);
@@ -106,10 +106,10 @@ fn held_reply_after_role_change() {
 
     // The follower becomes a candidate and then the leader before the write completes.
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
-    cluster.hear(A, C, 1, append(1, (0, 0), Vec::new(), 0));
+    cluster.receive_crafted(A, C, 1, append(1, (0, 0), Vec::new(), 0));
     cluster.flights.clear();
     cluster.member(C).slow_disk = true;
-    cluster.hear(A, C, 1, append(2, (0, 0), log(&[1]), 0));
+    cluster.receive_crafted(A, C, 1, append(2, (0, 0), log(&[1]), 0));
     cluster.flights.clear();
     cluster.time_out(C);
     assert_eq!(cluster.state(C), StateName::Candidate);
@@ -118,7 +118,7 @@ fn held_reply_after_role_change() {
     cluster.persist(C);
     assert!(cluster.sent(C).iter().all(|message| matches!(message, Message::Vote { .. })));
     cluster.flights.clear();
-    cluster.hear(B, C, 2, Message::VoteReply { granted: true });
+    cluster.receive_crafted(B, C, 2, Message::VoteReply { granted: true });
     assert!(cluster.raft(C).is_leader());
     assert!(cluster.sent(C).iter().all(|message| matches!(message, Message::Append(_))));
 }
@@ -131,7 +131,7 @@ fn last_term_from_snapshot() {
     cluster.put(B, 3, None, Vec::new());
     cluster.member(B).store.base = Position::new(3, 10);
     cluster.start(B);
-    cluster.hear(A, B, 4, vote((9, 3)));
+    cluster.receive_crafted(A, B, 4, vote((9, 3)));
     assert_eq!(cluster.sent(B), [&Message::VoteReply { granted: false }]);
     cluster.flights.clear();
     cluster.time_out(B);
@@ -146,16 +146,16 @@ fn last_term_from_snapshot() {
 fn timer_reset_only_when_earned() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
     cluster.now = cluster.raft(B).deadline().unwrap();
-    cluster.hear(A, B, 1, vote((0, 0)));
+    cluster.receive_crafted(A, B, 1, vote((0, 0)));
     assert!(cluster.raft(B).deadline().unwrap().since(cluster.now) >= 150 * MS);
 
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |c| c.options = no_pre_vote());
     cluster.put(B, 1, None, log(&[1, 1]));
     cluster.start(B);
-    cluster.hear(A, B, 1, vote((1, 1)));
+    cluster.receive_crafted(A, B, 1, vote((1, 1)));
     let until = cluster.raft(B).deadline().unwrap();
     while cluster.now < until {
-        cluster.hear(A, B, 1, vote((1, 1)));
+        cluster.receive_crafted(A, B, 1, vote((1, 1)));
         cluster.now = cluster.now.after(75 * MS);
     }
     cluster.step(B, Input::Timeout);
@@ -235,10 +235,10 @@ fn busy_follower_keeps_faith() {
 fn transfer_beats_heartbeat() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
-    cluster.hear(A, B, 1, Message::TimeoutNow);
+    cluster.receive_crafted(A, B, 1, Message::TimeoutNow);
     assert_eq!(cluster.raft(B).term(), Term(2), "straight to candidate");
     let requests = std::mem::take(&mut cluster.flights);
-    cluster.hear(A, B, 1, append(9, (1, 1), Vec::new(), 1));
+    cluster.receive_crafted(A, B, 1, append(9, (1, 1), Vec::new(), 1));
     requests.into_iter().for_each(|flight| cluster.deliver(flight));
     cluster.settle();
     assert!(cluster.raft(B).is_leader());
@@ -250,7 +250,7 @@ fn transfer_beats_heartbeat() {
 fn timer_starts_after_the_sync() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
     cluster.member(B).slow_disk = true;
-    cluster.hear(A, B, 1, vote((0, 0)));
+    cluster.receive_crafted(A, B, 1, vote((0, 0)));
     cluster.now = cluster.now.after(270 * MS);
     cluster.step(B, Input::Timeout);
     assert_eq!(cluster.state(B), StateName::Follower);
@@ -264,13 +264,13 @@ fn timer_starts_after_the_sync() {
 fn late_built_vote() {
     let mut cluster = Cluster::new(&[1, 2, 3, 4, 5], |c| c.options = no_pre_vote());
     cluster.member(C).slow_disk = true;
-    cluster.hear(A, C, 5, vote((0, 0)));
-    cluster.hear(B, C, 6, vote((0, 0)));
+    cluster.receive_crafted(A, C, 5, vote((0, 0)));
+    cluster.receive_crafted(B, C, 6, vote((0, 0)));
     cluster.persist(C);
     assert!(cluster.flights.is_empty());
     // Term 6 gets a leader before its write completes. The vote for B is dropped or still valid.
-    cluster.hear(B, C, 6, append(1, (0, 0), Vec::new(), 0));
-    cluster.hear(D, C, 6, vote((9, 9)));
+    cluster.receive_crafted(B, C, 6, append(1, (0, 0), Vec::new(), 0));
+    cluster.receive_crafted(D, C, 6, vote((9, 9)));
     cluster.persist(C);
     for flight in &cluster.flights {
         assert_eq!(flight.term, Term(6));
@@ -286,7 +286,7 @@ fn late_built_vote() {
 fn candidate_does_not_count_append_reply_or_stale_vote() {
     let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options = no_pre_vote());
     cluster.time_out(A);
-    cluster.hear(B, A, 1, matched(1, 0));
-    cluster.hear(C, A, 0, Message::VoteReply { granted: true });
+    cluster.receive_crafted(B, A, 1, matched(1, 0));
+    cluster.receive_crafted(C, A, 0, Message::VoteReply { granted: true });
     assert_eq!(cluster.state(A), StateName::Candidate);
 }

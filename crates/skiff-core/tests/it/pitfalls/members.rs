@@ -50,11 +50,11 @@ fn config_rollback_exact() {
     let c3 = Membership::of([A, B, C, D]);
     let tail =
         vec![entry(11, 1), change(12, 1, c2.clone()), entry(13, 1), change(14, 1, c3.clone())];
-    cluster.hear(A, B, 1, append(1, (10, 1), tail, 0));
+    cluster.receive_crafted(A, B, 1, append(1, (10, 1), tail, 0));
     assert_eq!(**cluster.raft(B).membership(), c3);
-    cluster.hear(C, B, 2, append(1, (12, 1), vec![entry(13, 2)], 0));
+    cluster.receive_crafted(C, B, 2, append(1, (12, 1), vec![entry(13, 2)], 0));
     assert_eq!(**cluster.raft(B).membership(), c2);
-    cluster.hear(A, B, 3, append(1, (10, 1), vec![entry(11, 3)], 0));
+    cluster.receive_crafted(A, B, 3, append(1, (10, 1), vec![entry(11, 3)], 0));
     assert_eq!(**cluster.raft(B).membership(), Membership::of([A, B, C]));
 }
 
@@ -206,7 +206,7 @@ fn node_that_was_never_a_member_does_not_campaign() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |c| c.options = options);
     cluster.join(D);
     let entries = vec![entry(1, 1), change(2, 1, Membership::of([A, B]))];
-    cluster.hear(A, D, 1, append(1, (0, 0), entries, 0));
+    cluster.receive_crafted(A, D, 1, append(1, (0, 0), entries, 0));
     assert_eq!(**cluster.raft(D).membership(), Membership::of([A, B]));
     let term = cluster.raft(D).term();
     cluster.run(5_000);
@@ -274,7 +274,7 @@ fn re_added_id_resets_progress() {
     add_voter(&mut cluster, A, 3, E);
     cluster.settle();
     for seq in 0..64 {
-        cluster.hear(C, A, term.0, crate::common::craft::matched(seq, matched.0));
+        cluster.receive_crafted(C, A, term.0, crate::common::craft::matched(seq, matched.0));
     }
     let peers = cluster.raft(A).status().peers;
     assert!(!peers.contains_key(&C), "it is nobody's peer");
@@ -285,7 +285,7 @@ fn re_added_id_resets_progress() {
     cluster.flights.clear();
     let last = cluster.raft(E).last();
     let vote = crate::common::craft::vote((last.index.0, last.term.0));
-    cluster.hear(B, E, term.0, vote);
+    cluster.receive_crafted(B, E, term.0, vote);
     let grants = |flight: &crate::common::Flight| {
         matches!(flight.message, Message::VoteReply { granted: true, .. })
     };

@@ -173,7 +173,7 @@ fn retried_read_index_requests_do_not_accumulate() {
     cluster.settle();
     cluster.isolate(&[A]);
     for batch in 0..ASKED {
-        cluster.hear(B, A, 1, Message::ReadIndex { batch });
+        cluster.receive_crafted(B, A, 1, Message::ReadIndex { batch });
         if batch % 50 == 0 {
             cluster.time_out(A);
             cluster.settle();

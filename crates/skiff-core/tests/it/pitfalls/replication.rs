@@ -15,17 +15,17 @@ use crate::common::{
 #[test]
 fn truncate_only_on_conflict() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
-    cluster.hear(A, B, 1, append(1, (0, 0), log(&[1; 5]), 0));
+    cluster.receive_crafted(A, B, 1, append(1, (0, 0), log(&[1; 5]), 0));
     cluster.member(B).slow_disk = true;
-    cluster.hear(A, B, 1, append(2, (1, 1), vec![entry(2, 1)], 0));
-    cluster.hear(A, B, 1, append(3, (2, 1), Vec::new(), 0));
+    cluster.receive_crafted(A, B, 1, append(2, (1, 1), vec![entry(2, 1)], 0));
+    cluster.receive_crafted(A, B, 1, append(3, (2, 1), Vec::new(), 0));
     assert!(cluster.members[&B].pending.is_none(), "nothing is written");
     assert_eq!(cluster.raft(B).last(), Position::new(1, 5));
     cluster.crash(B);
     cluster.start(B);
     assert_eq!(cluster.raft(B).last(), Position::new(1, 5), "a crash here loses nothing");
     cluster.member(B).slow_disk = false;
-    cluster.hear(C, B, 3, append(1, (3, 1), vec![entry(4, 3)], 0));
+    cluster.receive_crafted(C, B, 3, append(1, (3, 1), vec![entry(4, 3)], 0));
     assert_eq!(cluster.terms(B), [1, 1, 1, 3]);
 }
 
@@ -35,7 +35,7 @@ fn ack_only_what_matched() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |_| {});
     cluster.put(B, 1, None, log(&[1; 9]));
     cluster.start(B);
-    cluster.hear(A, B, 2, append(1, (3, 1), vec![entry(4, 1)], 0));
+    cluster.receive_crafted(A, B, 2, append(1, (3, 1), vec![entry(4, 1)], 0));
     assert_eq!(cluster.acknowledged(B), Some(Index(4)));
 }
 
@@ -50,8 +50,8 @@ fn match_never_decreases() {
     cluster.settle();
     let before = cluster.raft(A).status().peers[&B];
     assert_eq!(before.matched, Index(10));
-    cluster.hear(B, A, 1, mismatch(2, 5, (3, 1), 3));
-    cluster.hear(B, A, 1, matched(2, 3));
+    cluster.receive_crafted(B, A, 1, mismatch(2, 5, (3, 1), 3));
+    cluster.receive_crafted(B, A, 1, matched(2, 3));
     let after = cluster.raft(A).status().peers[&B];
     assert_eq!((after.matched, after.next), (before.matched, before.next));
     assert!(cluster.flights.is_empty(), "nothing is sent again");
@@ -66,8 +66,8 @@ fn written_mark_after_truncation() {
     cluster.start(B);
     cluster.member(B).slow_disk = true;
     let tail = (7..=9).map(|index| entry(index, 1)).collect();
-    cluster.hear(A, B, 1, append(1, (6, 1), tail, 0));
-    cluster.hear(C, B, 2, append(1, (6, 1), vec![entry(7, 2), entry(8, 2)], 0));
+    cluster.receive_crafted(A, B, 1, append(1, (6, 1), tail, 0));
+    cluster.receive_crafted(C, B, 2, append(1, (6, 1), vec![entry(7, 2), entry(8, 2)], 0));
     cluster.flights.clear();
     cluster.persist(B);
     assert!(cluster.acknowledged(B).is_none_or(|index| index <= Index(6)));
@@ -139,7 +139,7 @@ fn late_refusal_is_not_amnesia() {
     cluster.propose(A, 1, "x");
     cluster.settle();
     let seq = 1; // That of an Append long before the acknowledgement.
-    cluster.hear(B, A, 1, mismatch(seq, 2, (1, 1), 1));
+    cluster.receive_crafted(B, A, 1, mismatch(seq, 2, (1, 1), 1));
     assert!(cluster.flights.is_empty());
     let reverted = |event: &Event| matches!(event, Event::Reverted { .. });
     assert!(!cluster.members[&A].events.iter().any(reverted));
@@ -153,7 +153,7 @@ fn late_built_match() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |_| {});
     cluster.put(B, 2, None, log(&[1, 1, 1, 1, 1, 2, 2, 2, 2]));
     cluster.start(B);
-    cluster.hear(A, B, 3, append(1, (5, 1), Vec::new(), 0));
+    cluster.receive_crafted(A, B, 3, append(1, (5, 1), Vec::new(), 0));
     assert_eq!(cluster.acknowledged(B), Some(Index(5)));
 }
 
@@ -167,16 +167,16 @@ fn persisted_aba() {
     cluster.start(B);
     cluster.member(B).slow_disk = true;
     let pair = || vec![entry(6, 1), entry(7, 1)];
-    cluster.hear(A, B, 1, append(1, (5, 1), pair(), 0));
-    cluster.hear(C, B, 2, append(1, (5, 1), vec![entry(6, 2)], 0));
-    cluster.hear(A, B, 3, append(1, (5, 1), pair(), 0));
+    cluster.receive_crafted(A, B, 1, append(1, (5, 1), pair(), 0));
+    cluster.receive_crafted(C, B, 2, append(1, (5, 1), vec![entry(6, 2)], 0));
+    cluster.receive_crafted(A, B, 3, append(1, (5, 1), pair(), 0));
     cluster.flights.clear();
     cluster.persist(B);
     assert!(cluster.acknowledged(B).is_none_or(|index| index <= Index(5)));
     cluster.crash(B);
     assert_eq!(cluster.members[&B].store.hard.term, Term(1), "a crash here comes back in term 1");
     cluster.start(B);
-    cluster.hear(A, B, 3, append(2, (5, 1), pair(), 0));
+    cluster.receive_crafted(A, B, 3, append(2, (5, 1), pair(), 0));
     cluster.persist(B);
     assert_eq!(cluster.acknowledged(B), Some(Index(7)));
     assert_eq!(cluster.terms(B), [1; 7]);
@@ -207,7 +207,7 @@ fn hint_is_inside_the_log() {
         let mut cluster = Cluster::founded(Membership::of([A, B, C]), |_| {});
         cluster.put(B, 6, None, log(terms));
         cluster.start(B);
-        cluster.hear(A, B, 9, append(1, (50, 8), Vec::new(), 0));
+        cluster.receive_crafted(A, B, 9, append(1, (50, 8), Vec::new(), 0));
         let [Message::AppendReply(reply)] = cluster.sent(B)[..] else { panic!("no answer") };
         let AppendOutcome::Mismatch { prev, hint } = reply.outcome else { panic!("it matched") };
         assert_eq!((prev, hint), (Index(50), cluster.raft(B).last()));
@@ -339,7 +339,7 @@ fn stale_mismatch_hint_does_not_trigger_snapshot() {
     };
     let seq = cluster.flights.iter().find_map(second).expect("two are on their way");
     let before = has.index.0 - 1;
-    cluster.hear(B, A, term.0, mismatch(seq, has.index.0 + 1, (before, term.0), before));
+    cluster.receive_crafted(B, A, term.0, mismatch(seq, has.index.0 + 1, (before, term.0), before));
     assert_ne!(cluster.raft(A).status().peers[&B].state, PeerState::NeedsSnapshot);
     cluster.run(500);
     assert_eq!(cluster.commands(B), cluster.commands(A));

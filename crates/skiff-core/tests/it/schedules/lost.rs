@@ -94,12 +94,12 @@ fn entries_lost_by_follower_do_not_count_towards_commit() {
     c.start(C);
     c.drain(C);
     // C reports its loss, and receives no entries yet.
-    let said =
+    let sent =
         |c: &Cluster| c.members[&A].events.iter().any(|e| matches!(e, Event::Reverted { .. }));
     c.time_out(A);
     c.deliver_if(|f| f.to == C);
     c.deliver_if(|f| f.from == C);
-    assert!(said(&c));
+    assert!(sent(&c));
     c.flights.retain(|f| f.to != C);
     // D receives the entry, so two of five nodes have it.
     for _ in 0..4 {

@@ -28,7 +28,7 @@ pub(super) struct Data {
     value: i64,
     /// The bytes that a snapshot has besides the value.
     pub(super) padding: usize,
-    mark: Option<Checkpoint>,
+    checkpoint: Option<Checkpoint>,
     stored: Vec<Bytes>,
 }
 
@@ -100,24 +100,25 @@ impl Snapshots for Engine {
         &mut self,
         from: &mut dyn Read,
         _: u32,
-        mark: Checkpoint,
+        checkpoint: Checkpoint,
     ) -> Result<(), MachineError> {
         drop(self.gate.try_lock().unwrap_or_else(|_| self.gate.blocking_lock()));
         let mut value = [0; 8];
         from.read_exact(&mut value)?;
         let padding = io::copy(from, &mut io::sink())?.try_into().unwrap();
         *self.data() = Data { value: i64::from_le_bytes(value), padding, ..Data::default() };
-        self.checkpoint(mark)
+        self.checkpoint(checkpoint)
     }
 
     fn opened_at(&self) -> Opened {
-        let Data { mark, stored, .. } = self.data().clone();
-        mark.map_or(Opened::Empty, |mark| Opened::At { mark: Box::new(mark), stored })
+        let Data { checkpoint, stored, .. } = self.data().clone();
+        checkpoint
+            .map_or(Opened::Empty, |checkpoint| Opened::At { mark: Box::new(checkpoint), stored })
     }
 
-    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
+    fn checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), MachineError> {
         let mut data = self.data();
-        data.mark = Some(mark);
+        data.checkpoint = Some(checkpoint);
         data.stored = Vec::new();
         Ok(())
     }

@@ -24,41 +24,41 @@ async fn reason_with_the_refusal() {
     let old = soon("a leader", leader(&nodes)).await;
     let others: Vec<_> = nodes.iter().filter(|node| node.id() != old.id()).collect();
     let mut codes = BTreeSet::new();
-    let mut told = |error: &CommandError, code: &str, outcome: Outcome| {
+    let mut assert_error = |error: &CommandError, code: &str, outcome: Outcome| {
         assert_eq!((error.code(), error.outcome()), (code, outcome), "{error}");
         codes.insert(code.to_owned());
     };
 
     let error = others[0].command(1).await.unwrap_err();
-    told(&error, "ENOTLEADER", Outcome::NotApplied);
+    assert_error(&error, "ENOTLEADER", Outcome::NotApplied);
     assert_eq!(error.leader().unwrap().name, old.id());
     let error = old.command(i64::MAX).await.unwrap_err();
-    told(&error, "ETOOLARGE", Outcome::NotApplied);
+    assert_error(&error, "ETOOLARGE", Outcome::NotApplied);
 
     others.iter().for_each(|node| network.cut(old.id(), node.id()));
     let calls: Vec<_> = (0..100)
         .map(|call| {
             let node = old.clone();
-            let patience = if call == 0 { 300 } else { 10_000 };
-            let patience = Duration::from_millis(patience);
-            tokio::spawn(async move { node.command_within(1, patience).await.unwrap_err() })
+            let timeout = if call == 0 { 300 } else { 10_000 };
+            let timeout = Duration::from_millis(timeout);
+            tokio::spawn(async move { node.command_within(1, timeout).await.unwrap_err() })
         })
         .collect();
     let mut errors = Vec::new();
     for call in calls {
         errors.push(soon("an answer", call).await.unwrap());
     }
-    told(&errors[0], "ETIMEOUT", Outcome::Unknown);
-    told(&errors[1], "ELEADERSHIPLOST", Outcome::Unknown);
+    assert_error(&errors[0], "ETIMEOUT", Outcome::Unknown);
+    assert_error(&errors[1], "ELEADERSHIPLOST", Outcome::Unknown);
     assert!(errors[1].position().is_some(), "it says where it would be");
-    told(&errors[99], "EBUSY", Outcome::NotApplied);
+    assert_error(&errors[99], "EBUSY", Outcome::NotApplied);
 
     // The old leader knows of no leader, so its error names none, and in particular not itself.
     let error = old.command(1).await.unwrap_err();
-    told(&error, "ENOTLEADER", Outcome::NotApplied);
+    assert_error(&error, "ENOTLEADER", Outcome::NotApplied);
     assert_eq!(error.leader(), None);
     old.stop().await.unwrap();
-    told(&old.command(1).await.unwrap_err(), "ESTOPPED", Outcome::NotApplied);
+    assert_error(&old.command(1).await.unwrap_err(), "ESTOPPED", Outcome::NotApplied);
     assert_eq!(codes.len(), 6);
 }
 

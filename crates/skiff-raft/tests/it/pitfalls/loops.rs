@@ -69,12 +69,12 @@ async fn queue_before_timer() {
     let leading = soon("another leads", leading).await;
     until(&held, |status| status.leader.as_deref() == Some(leading.id())).await;
 
-    let (said, mut saying) = tokio::sync::mpsc::unbounded_channel();
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
     for to in ["a", "c"] {
-        let said = said.clone();
+        let sender = sender.clone();
         network.lose("b", to, move |envelope| {
             if let Body::Raft { message, .. } = &envelope.body {
-                let _gone = said.send(message.clone());
+                let _gone = sender.send(message.clone());
             }
             false
         });
@@ -86,25 +86,25 @@ async fn queue_before_timer() {
         let _released = released.recv();
     });
     soon("the loop to stand still", is_held).await.unwrap();
-    while saying.try_recv().is_ok() {}
+    while receiver.try_recv().is_ok() {}
     let mut events = held.events();
     // Eight heartbeats take at least 350 ms.
     so_many_more(&mut count(&network, leading.id(), "b"), 8).await;
     release.send(()).unwrap();
     loop {
-        match soon("a word of it", saying.recv()).await.unwrap() {
+        match soon("a word of it", receiver.recv()).await.unwrap() {
             Message::AppendReply(_) => break,
             Message::PreVote { .. } | Message::Vote { .. } => panic!("it campaigned"),
             _ => {}
         }
     }
     // Any election timeout event was emitted before that reply.
-    let mut told = std::pin::pin!(async {
+    let mut emitted = std::pin::pin!(async {
         while let Some(event) = events.next().await {
             assert!(!matches!(event, Event::ElectionTimeout), "it thought of campaigning");
         }
     });
-    assert!(told.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    assert!(emitted.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     held.stop().await.unwrap();
     own.shutdown_background();
 }

@@ -20,7 +20,7 @@ use crate::common::{NAMES, eventually, node_on, soon, until};
 pub(super) struct Recorder {
     gate: Arc<Mutex<()>>,
     seen: Arc<Mutex<Vec<u64>>>,
-    mark: Option<Checkpoint>,
+    checkpoint: Option<Checkpoint>,
 }
 
 impl Recorder {
@@ -54,8 +54,11 @@ impl Snapshots for Recorder {
     }
 
     fn opened_at(&self) -> Opened {
-        let mark = self.mark.clone();
-        mark.map_or(Opened::Empty, |mark| Opened::At { stored: Vec::new(), mark: Box::new(mark) })
+        let checkpoint = self.checkpoint.clone();
+        checkpoint.map_or(Opened::Empty, |checkpoint| Opened::At {
+            stored: Vec::new(),
+            mark: Box::new(checkpoint),
+        })
     }
 }
 
@@ -160,9 +163,9 @@ async fn apply_lag_bounded() {
 #[tokio::test]
 async fn old_engine_new_directory() {
     let instance = InstanceId(0xabcd_ef01 << 96);
-    let mark =
+    let checkpoint =
         Checkpoint::new(instance, NodeId(1), Position::new(1, 7), Membership::of([NodeId(1)]));
-    let old = || Recorder { mark: Some(mark.clone()), ..Recorder::default() };
+    let old = || Recorder { checkpoint: Some(checkpoint.clone()), ..Recorder::default() };
     let error = Node::builder().state_machine(old()).bootstrap().start().await.unwrap_err();
     let error = error.to_string();
     assert!(error.contains(&instance.to_string()) && error.contains("is new"), "{error}");

@@ -40,12 +40,12 @@ fn wiped_voter_no_vote() {
     world.run(20 * SECOND);
     assert_eq!(world.leader(), None, "no leader rather than a lost entry");
     assert_eq!(world.status(&wiped).standing, Standing::Fresh);
-    let told = world
+    let reported = world
         .events(&behind)
         .iter()
         .any(|event| matches!(event, Event::AdmissionWaits { name, .. } if *name == wiped));
     let words: Vec<_> = world.status(&wiped).waiting_for.iter().map(ToString::to_string).collect();
-    assert!(told && words.iter().any(|word| word.contains(&behind)), "both say so: {words:?}");
+    assert!(reported && words.iter().any(|word| word.contains(&behind)), "both say so: {words:?}");
     world.start(&leader);
     world.until("it leads again", |world| world.leader().as_ref() == Some(&leader));
     assert_eq!(done(&mut world, &leader, 1), 8);
@@ -181,7 +181,7 @@ fn clone_with_higher_boot() {
         world.until("the original is back", |world| {
             world.status(&leader).peers.iter().all(|peer| peer.connected)
         });
-        copy.says_hello(&mut world, &leader, link);
+        copy.send_hello(&mut world, &leader, link);
         assert!(world.was_closed(&leader, link), "round {round}");
         assert_eq!(refusals(&world), std::slice::from_ref(&expected), "both addresses are named");
     }

@@ -149,8 +149,8 @@ fn message_states_remedy() {
         fs::write(&path, &text).expect("it can be written");
     }
     let golden = fs::read_to_string(&path).expect("it is there");
-    for (said, read) in text.lines().zip(golden.lines()) {
-        assert_eq!(said, read, "to keep it: run the test with UPDATE_GOLDENFILES=1");
+    for (line, read) in text.lines().zip(golden.lines()) {
+        assert_eq!(line, read, "to keep it: run the test with UPDATE_GOLDENFILES=1");
     }
     assert_eq!(text.len(), golden.len());
 }

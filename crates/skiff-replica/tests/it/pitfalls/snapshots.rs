@@ -42,15 +42,15 @@ fn checksum(content: &Bytes) -> u32 {
     checksum
 }
 
-fn piece(transfer: u64, content: &Bytes, from: usize, to: usize) -> Body {
+fn chunk(transfer: u64, content: &Bytes, from: usize, to: usize) -> Body {
     let offset = from as u64;
     let bytes = content.slice(from..to);
     Body::Piece(Box::new(SnapshotPiece { transfer, offset, bytes }))
 }
 
 fn ends(world: &World, link: LinkId) -> Vec<(u64, Progress)> {
-    let said = world.said_to("b", link).iter();
-    let got = said.filter_map(|envelope| match &envelope.body {
+    let outgoing = world.sent_to("b", link).iter();
+    let got = outgoing.filter_map(|envelope| match &envelope.body {
         Body::Got(got) => Some(Got::clone(got)),
         _ => None,
     });
@@ -66,17 +66,17 @@ fn chunk_of_one_snapshot_does_not_complete_another() {
     let (mut world, leader, link) = follower();
     let old = content(80);
     let new = content(20);
-    let say = |world: &mut World, body| world.strange("b", link, leader.says(body));
+    let send = |world: &mut World, body| world.strange("b", link, leader.wrap(body));
     let body = offer(&world, 1, 50, &old);
-    say(&mut world, body);
+    send(&mut world, body);
     world.run(30 * MS);
-    say(&mut world, piece(1, &old, 0, 300));
+    send(&mut world, chunk(1, &old, 0, 300));
     world.run(MS);
     let body = offer(&world, 2, 50, &new);
-    say(&mut world, body);
+    send(&mut world, body);
     world.run(50 * MS);
     assert_eq!(ends(&world, link), [], "nothing of the second has come");
-    say(&mut world, piece(2, &new, 0, new.len()));
+    send(&mut world, chunk(2, &new, 0, new.len()));
     world.run(200 * MS);
     assert_eq!(world.stopped("b"), None);
     assert_eq!(ends(&world, link), [(2, Progress::Done)]);
@@ -92,24 +92,24 @@ fn two_snapshots_in_flight() {
         let (mut world, leader, link) = follower();
         let old = content(40);
         let new = content(80);
-        let say = |world: &mut World, body| world.strange("b", link, leader.says(body));
+        let send = |world: &mut World, body| world.strange("b", link, leader.wrap(body));
         let body = offer(&world, 1, 50, &old);
-        say(&mut world, body);
+        send(&mut world, body);
         world.run(30 * MS);
-        say(&mut world, piece(1, &old, 0, 100));
+        send(&mut world, chunk(1, &old, 0, 100));
         if order == 0 {
             // The first snapshot is complete, but not yet durable, when the second is offered.
-            say(&mut world, piece(1, &old, 100, old.len()));
+            send(&mut world, chunk(1, &old, 100, old.len()));
         }
         world.run(MS);
         let body = offer(&world, 2, 90, &new);
-        say(&mut world, body);
+        send(&mut world, body);
         world.run(MS);
-        say(&mut world, piece(2, &new, 0, 300));
+        send(&mut world, chunk(2, &new, 0, 300));
         if order == 1 {
-            say(&mut world, piece(1, &old, 100, old.len()));
+            send(&mut world, chunk(1, &old, 100, old.len()));
         }
-        say(&mut world, piece(2, &new, 300, new.len()));
+        send(&mut world, chunk(2, &new, 300, new.len()));
         world.run(200 * MS);
         assert_eq!(world.stopped("b"), None, "order {order}");
         assert!(
@@ -123,9 +123,9 @@ fn two_snapshots_in_flight() {
         let position = Position::new(9, 90);
         assert_eq!(last, Some(&Event::SnapshotInstalled { position }), "order {order}");
         // Late chunks of the first snapshot change nothing, and a new offer of it is refused.
-        say(&mut world, piece(1, &old, 100, old.len()));
+        send(&mut world, chunk(1, &old, 100, old.len()));
         let body = offer(&world, 3, 50, &old);
-        say(&mut world, body);
+        send(&mut world, body);
         world.run(100 * MS);
         assert!(ends(&world, link).contains(&(3, Progress::Refused)), "order {order}");
         assert_eq!(world.value("b"), (1..=80).sum::<i64>(), "order {order}");

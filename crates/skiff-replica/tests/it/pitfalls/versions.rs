@@ -11,7 +11,7 @@ use crate::world::{Answer, SECOND, Spec, TIMEOUT, World};
 fn compare(world: &mut World, name: &str) -> Result<Comparison, Refused> {
     let call = world.call(name, Call::Compare, TIMEOUT);
     match world.wait(&call) {
-        Answer::Told(found) => Ok(Comparison::decode(&found).expect("a comparison")),
+        Answer::Encoded(found) => Ok(Comparison::decode(&found).expect("a comparison")),
         Answer::Refused(refused) => Err(refused),
         other => panic!("{other:?}"),
     }
@@ -30,12 +30,12 @@ fn feature_waits_for_all_members() {
     let leader = world.elect();
     if leader != "c" {
         let call = world.call(&leader, Call::Transfer(Some("c".to_owned())), TIMEOUT);
-        assert!(matches!(world.wait(&call), Answer::Told(_)), "votes do not depend on versions");
+        assert!(matches!(world.wait(&call), Answer::Encoded(_)), "votes do not depend on versions");
     }
     assert_eq!(world.elect(), "c");
     assert!(compare(&mut world, "a").is_err());
     let call = world.call("c", Call::Transfer(Some("a".to_owned())), TIMEOUT);
-    assert!(matches!(world.wait(&call), Answer::Told(_)));
+    assert!(matches!(world.wait(&call), Answer::Encoded(_)));
     assert_eq!(world.elect(), "a");
     let refused = compare(&mut world, "a").expect_err("one is old");
     assert!(
@@ -52,7 +52,7 @@ fn feature_waits_for_all_members() {
     world.crash("b");
     let gone = MemberChange::Remove { name: "c".to_owned() };
     let call = world.call("a", Call::Change(gone), 10 * SECOND);
-    assert!(matches!(world.wait(&call), Answer::Told(_)));
+    assert!(matches!(world.wait(&call), Answer::Encoded(_)));
     // After these restarts, the leader has never received a message from `b`, which is down.
     for name in ["a", "d"] {
         world.crash(name);
@@ -99,7 +99,7 @@ fn lead(world: &mut World, name: &str) {
     let leader = world.elect();
     if leader != name {
         let call = world.call(&leader, Call::Transfer(Some(name.to_owned())), TIMEOUT);
-        assert!(matches!(world.wait(&call), Answer::Told(_)));
+        assert!(matches!(world.wait(&call), Answer::Encoded(_)));
     }
     assert_eq!(world.elect(), name);
 }

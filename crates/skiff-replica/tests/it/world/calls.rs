@@ -10,9 +10,9 @@ impl World {
         self.command_within(name, by, TIMEOUT)
     }
 
-    pub(crate) fn command_within(&mut self, name: &str, by: i64, patience: u64) -> CallId {
+    pub(crate) fn command_within(&mut self, name: &str, by: i64, timeout: u64) -> CallId {
         let command = by.encode().expect("a number can be encoded");
-        self.call(name, Call::Command(command), patience)
+        self.call(name, Call::Command(command), timeout)
     }
 
     /// Submits an ordered command.
@@ -37,8 +37,8 @@ impl World {
         self.call(name, Call::Read(consistency), TIMEOUT)
     }
 
-    pub(crate) fn call(&mut self, name: &str, call: Call, patience: u64) -> CallId {
-        let deadline = self.now.after(patience);
+    pub(crate) fn call(&mut self, name: &str, call: Call, timeout: u64) -> CallId {
+        let deadline = self.now.after(timeout);
         let id = self.number_call(name, &call);
         let token = id.2;
         self.happen(name, 0, Happening::Input(Input::Call { token, call, deadline }));

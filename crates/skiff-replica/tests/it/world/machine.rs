@@ -33,7 +33,7 @@ pub(crate) type Disk = Arc<Mutex<Kept>>;
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
     history: Vec<i64>,
-    pub(crate) mark: Option<Checkpoint>,
+    pub(crate) checkpoint: Option<Checkpoint>,
     stored: Vec<Bytes>,
     /// The number of snapshots restored.
     pub(crate) restores: usize,
@@ -47,13 +47,13 @@ impl Counter {
         Self { value, history, disk: Some(Arc::clone(disk)), ..Self::default() }
     }
 
-    fn keep(&self, stored: Option<Bytes>, mark: Option<Checkpoint>) {
+    fn keep(&self, stored: Option<Bytes>, checkpoint: Option<Checkpoint>) {
         let Some(disk) = &self.disk else { return };
         let mut kept = disk.lock().expect("no panic");
         kept.history.clone_from(&self.history);
-        if mark.is_some() {
+        if checkpoint.is_some() {
             kept.stored.clear();
-            kept.mark = mark;
+            kept.checkpoint = checkpoint;
         }
         kept.stored.extend(stored);
     }
@@ -98,8 +98,8 @@ impl Snapshots for Counter {
     fn opened_at(&self) -> Opened {
         let Some(disk) = &self.disk else { return Opened::Empty };
         let kept = disk.lock().expect("no panic");
-        kept.mark.clone().map_or(Opened::Empty, |mark| Opened::At {
-            mark: Box::new(mark),
+        kept.checkpoint.clone().map_or(Opened::Empty, |checkpoint| Opened::At {
+            mark: Box::new(checkpoint),
             stored: kept.stored.clone(),
         })
     }
@@ -115,7 +115,7 @@ impl Snapshots for Counter {
         &mut self,
         from: &mut dyn Read,
         _: u32,
-        mark: Checkpoint,
+        checkpoint: Checkpoint,
     ) -> Result<(), MachineError> {
         let mut content = Vec::new();
         from.read_to_end(&mut content)?;
@@ -126,12 +126,12 @@ impl Snapshots for Counter {
         if let Some(disk) = &self.disk {
             disk.lock().expect("no panic").restores += 1;
         }
-        self.keep(None, Some(mark));
+        self.keep(None, Some(checkpoint));
         Ok(())
     }
 
-    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
-        self.keep(None, Some(mark));
+    fn checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), MachineError> {
+        self.keep(None, Some(checkpoint));
         Ok(())
     }
 }

@@ -43,7 +43,7 @@ pub(crate) enum Answer {
     /// A completed read: the state machine's value, and the index at which the read was ready.
     Read(i64, Index),
     /// The encoded response to a session or admin request.
-    Told(Bytes),
+    Encoded(Bytes),
     Refused(Refused),
 }
 
@@ -85,7 +85,7 @@ pub(crate) enum Happening {
         value: i64,
     },
     /// A local caller receives the result of a session request.
-    Told {
+    SessionResult {
         token: Token,
         result: Result<Bytes, Refused>,
     },
@@ -162,7 +162,7 @@ impl World {
         self.node_mut(name).crash();
         for (other, link) in self.network.drop_node(name) {
             let down = Signal::Down("the other side is gone".to_owned());
-            self.tell(&other, link, down);
+            self.send_signal(&other, link, down);
         }
     }
 
@@ -218,7 +218,7 @@ impl World {
 
     pub(crate) fn cut(&mut self, one: &str, other: &str) {
         for (name, link) in self.network.cut(one, other) {
-            self.tell(&name, link, Signal::Down("the network is cut".to_owned()));
+            self.send_signal(&name, link, Signal::Down("the network is cut".to_owned()));
         }
     }
 
@@ -262,8 +262,8 @@ impl World {
     }
 
     /// Corrupts the file of the node's newest snapshot.
-    pub(crate) fn damage_snapshot(&mut self, name: &str) {
-        self.node_mut(name).is_snapshot_damaged = true;
+    pub(crate) fn corrupt_snapshot(&mut self, name: &str) {
+        self.node_mut(name).is_snapshot_corrupt = true;
     }
 
     /// The state machine's value.
@@ -285,7 +285,7 @@ impl World {
     /// Sets the state machine version in the checkpoint of the node's durable state machine.
     pub(crate) fn written_by(&self, name: &str, version: u32) {
         let mut kept = self.nodes[name].kept.lock().expect("no panic");
-        kept.mark.as_mut().expect("it has a mark").version = version;
+        kept.checkpoint.as_mut().expect("it has a mark").version = version;
     }
 
     pub(crate) fn events(&self, name: &str) -> &[Event] {
@@ -391,8 +391,8 @@ impl World {
                 self.answered(&name, token, Answer::Response(value));
                 None
             }
-            Happening::Told { token, result } => {
-                let answer = result.map_or_else(Answer::Refused, Answer::Told);
+            Happening::SessionResult { token, result } => {
+                let answer = result.map_or_else(Answer::Refused, Answer::Encoded);
                 self.answered(&name, token, answer);
                 None
             }
@@ -478,7 +478,11 @@ impl World {
             Job::Close { link } => {
                 self.node_mut(name).closed.insert(link);
                 if let Some((other, link)) = self.network.close(name, link) {
-                    self.tell(&other, link, Signal::Down("closed by the other side".to_owned()));
+                    self.send_signal(
+                        &other,
+                        link,
+                        Signal::Down("closed by the other side".to_owned()),
+                    );
                 }
             }
             Job::ReadReady { token, index } => {
@@ -488,7 +492,7 @@ impl World {
             Job::Respond { token, response } => {
                 let id = (name.to_owned(), self.nodes[name].run, token);
                 let answer = match self.orders.contains(&id) {
-                    true => Answer::Told(response),
+                    true => Answer::Encoded(response),
                     false => Answer::Response(i64::decode(&response).expect("a response")),
                 };
                 self.answered(name, token, answer);
@@ -514,8 +518,8 @@ impl World {
                         node::Done::Answer(token, value) => {
                             self.happen(name, after, Happening::Answer { token, value });
                         }
-                        node::Done::Told(token, result) => {
-                            self.happen(name, after, Happening::Told { token, result });
+                        node::Done::SessionResult(token, result) => {
+                            self.happen(name, after, Happening::SessionResult { token, result });
                         }
                     }
                 }
@@ -547,8 +551,8 @@ impl World {
             let latency = if is_bulk { 10 * MS } else { MS };
             let happening = Happening::Arrive { connection, link, envelope };
             self.push(self.now.after(latency), &other, run, happening);
-        } else if let Some(said) = self.strangers.get_mut(&(name.to_owned(), link)) {
-            said.push(envelope);
+        } else if let Some(outgoing) = self.strangers.get_mut(&(name.to_owned(), link)) {
+            outgoing.push(envelope);
         }
     }
 
@@ -565,12 +569,12 @@ impl World {
         }
         let accepted = self.node_mut(&target).accept();
         self.network.connect((name, link, address), (&target, accepted));
-        self.tell(name, link, Signal::Up);
-        self.tell(&target, accepted, Signal::Up);
+        self.send_signal(name, link, Signal::Up);
+        self.send_signal(&target, accepted, Signal::Up);
     }
 
     /// Delivers a connection signal to a node. A dialled connection that is down is redialled.
-    fn tell(&mut self, name: &str, link: LinkId, signal: Signal) {
+    fn send_signal(&mut self, name: &str, link: LinkId, signal: Signal) {
         if let (LinkId::Dialled(_), Signal::Down(_)) = (link, &signal)
             && let Some(address) = self.network.address_of(name, link)
         {
@@ -583,7 +587,7 @@ impl World {
     pub(crate) fn stranger(&mut self, name: &str) -> LinkId {
         let link = self.node_mut(name).accept();
         self.strangers.insert((name.to_owned(), link), Vec::new());
-        self.tell(name, link, Signal::Up);
+        self.send_signal(name, link, Signal::Up);
         link
     }
 
@@ -598,7 +602,7 @@ impl World {
     }
 
     /// Returns the envelopes that the node has sent on a connection opened with `stranger`.
-    pub(crate) fn said_to(&self, name: &str, link: LinkId) -> &[Envelope] {
+    pub(crate) fn sent_to(&self, name: &str, link: LinkId) -> &[Envelope] {
         &self.strangers[&(name.to_owned(), link)]
     }
 

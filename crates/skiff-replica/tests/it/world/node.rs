@@ -113,7 +113,7 @@ pub(crate) struct Node {
     /// Whether the directory is corrupt beyond repair.
     pub(crate) is_lost: bool,
     /// Whether the file of the newest snapshot is corrupt.
-    pub(crate) is_snapshot_damaged: bool,
+    pub(crate) is_snapshot_corrupt: bool,
     /// The amount by which the boot counter is lowered at the next start.
     pub(crate) older: u64,
     /// The run number, which keeps events for an earlier run from reaching a later run.
@@ -145,7 +145,7 @@ pub(crate) enum Done {
     Input(Input),
     Answer(Token, i64),
     /// The result of a session request.
-    Told(Token, Result<Bytes, Refused>),
+    SessionResult(Token, Result<Bytes, Refused>),
 }
 
 impl Node {
@@ -157,7 +157,7 @@ impl Node {
             kept: Disk::default(),
             wiped: 0,
             is_lost: false,
-            is_snapshot_damaged: false,
+            is_snapshot_corrupt: false,
             older: 0,
             run: 0,
             running: None,
@@ -358,7 +358,7 @@ impl Node {
                 return done(disk, Input::SnapshotTaken { position: meta.position, result });
             }
             Job::TakeSnapshot { .. } => {
-                self.is_snapshot_damaged = false;
+                self.is_snapshot_corrupt = false;
                 after += self.spec.snapshot_write;
             }
             Job::Describe { token } => {
@@ -377,7 +377,7 @@ impl Node {
         let Running { store, applier, incoming, .. } = running;
         let Some(mut input) = execute(job, store, applier, incoming) else { return Vec::new() };
         if let Input::PieceRead { result: Ok(bytes), .. } = &mut input
-            && self.is_snapshot_damaged
+            && self.is_snapshot_corrupt
         {
             *bytes = vec![0; bytes.len()].into();
         }
@@ -419,7 +419,7 @@ impl Running {
                 if remote {
                     Done::Input(Input::Responded { token, result })
                 } else {
-                    Done::Told(token, result)
+                    Done::SessionResult(token, result)
                 },
             ));
         }

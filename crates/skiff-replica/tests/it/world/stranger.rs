@@ -28,8 +28,8 @@ impl Stranger {
     }
 
     /// Starts a node `b` as a follower of a mock leader in `term`. Returns the world, the leader
-    /// and their connection. `patience` is the time that `b` gets to adopt the genesis.
-    pub(crate) fn leads(b: Spec, term: Term, patience: u64) -> (World, Self, LinkId) {
+    /// and their connection. `timeout` is the time that `b` gets to adopt the genesis.
+    pub(crate) fn leads(b: Spec, term: Term, timeout: u64) -> (World, Self, LinkId) {
         let mut world = World::new();
         world.add("b", b);
         world.run(10 * MS);
@@ -47,8 +47,8 @@ impl Stranger {
             codec: "own".into(),
             content: bytes(""),
         };
-        world.strange("b", link, leader.says(Body::Genesis(Box::new(genesis))));
-        world.run(patience);
+        world.strange("b", link, leader.wrap(Body::Genesis(Box::new(genesis))));
+        world.run(timeout);
         let append = Append {
             seq: 1,
             round: Round(1),
@@ -57,12 +57,12 @@ impl Stranger {
             commit: Index(1),
         };
         let message = Message::Append(append);
-        world.strange("b", link, leader.says(Body::Raft { term, message }));
-        world.run(patience / 2);
+        world.strange("b", link, leader.wrap(Body::Raft { term, message }));
+        world.run(timeout / 2);
         (world, leader, link)
     }
 
-    pub(crate) fn says(&self, body: Body) -> Envelope {
+    pub(crate) fn wrap(&self, body: Body) -> Envelope {
         let from = NodeId(self.node);
         let boot = self.boot;
         Envelope { group: 0, from, to: NodeId(0), boot, body }
@@ -71,12 +71,12 @@ impl Stranger {
     /// Connects to a node and sends a hello.
     pub(crate) fn meets(&self, world: &mut World, name: &str) -> LinkId {
         let link = world.stranger(name);
-        self.says_hello(world, name, link);
+        self.send_hello(world, name, link);
         link
     }
 
-    pub(crate) fn says_hello(&self, world: &mut World, name: &str, link: LinkId) {
-        world.strange(name, link, self.says(Body::Hello(Box::new(self.hello.clone()))));
+    pub(crate) fn send_hello(&self, world: &mut World, name: &str, link: LinkId) {
+        world.strange(name, link, self.wrap(Body::Hello(Box::new(self.hello.clone()))));
         world.run(5 * MS);
     }
 }

@@ -45,19 +45,19 @@ pub(crate) struct Node {
 
 #[derive(Default)]
 struct Notes {
-    told: Mutex<Told>,
+    recorded: Mutex<Recorded>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Told {
+struct Recorded {
     signals: Vec<Signal>,
     accepted: Vec<Arc<dyn Connection>>,
 }
 
 impl Notes {
     fn note(&self, signal: Signal) {
-        lock(&self.told).signals.push(signal);
+        lock(&self.recorded).signals.push(signal);
         self.changed.notify_all();
     }
 }
@@ -79,7 +79,7 @@ impl Node {
         let mut node = Self::client(builder);
         let noting = node.notes.clone();
         let accepted = Accepted::new(move |connection: Arc<dyn Connection>| {
-            lock(&noting.told).accepted.push(connection.clone());
+            lock(&noting.recorded).accepted.push(connection.clone());
             let noting = noting.clone();
             connection.listen(Inbox::new(move |signal| noting.note(signal)));
         });
@@ -101,25 +101,27 @@ impl Node {
     /// Waits until `found` returns a value for the signals received so far.
     pub(crate) fn wait<T>(&self, what: &str, mut found: impl FnMut(&[Signal]) -> Option<T>) -> T {
         let began = Instant::now();
-        let mut told = lock(&self.notes.told);
+        let mut recorded = lock(&self.notes.recorded);
         loop {
-            if let Some(found) = found(&told.signals) {
+            if let Some(found) = found(&recorded.signals) {
                 return found;
             }
             let left = DEADLINE.checked_sub(began.elapsed());
             let left = left.unwrap_or_else(|| panic!("waited in vain for {what}"));
-            told = self.notes.changed.wait_timeout(told, left).expect("no panic").0;
+            recorded = self.notes.changed.wait_timeout(recorded, left).expect("no panic").0;
         }
     }
 
     pub(crate) fn wait_up(&self) {
-        self.wait("a connection to come up", |told| told.contains(&Signal::Up).then_some(()));
+        self.wait("a connection to come up", |recorded| {
+            recorded.contains(&Signal::Up).then_some(())
+        });
     }
 
     /// Waits for the first `Down` signal, and returns its reason.
     pub(crate) fn wait_down(&self) -> String {
-        self.wait("a connection to go down", |told| {
-            told.iter().find_map(|signal| match signal {
+        self.wait("a connection to go down", |recorded| {
+            recorded.iter().find_map(|signal| match signal {
                 Signal::Down(reason) => Some(reason.clone()),
                 Signal::Up | Signal::Received(_) => None,
             })
@@ -128,15 +130,15 @@ impl Node {
 
     pub(crate) fn wait_received(&self, envelope: &Envelope) {
         let signal = Signal::Received(envelope.clone());
-        self.wait("an envelope", |told| told.contains(&signal).then_some(()));
+        self.wait("an envelope", |recorded| recorded.contains(&signal).then_some(()));
     }
 
-    pub(crate) fn told(&self) -> Vec<Signal> {
-        lock(&self.notes.told).signals.clone()
+    pub(crate) fn recorded(&self) -> Vec<Signal> {
+        lock(&self.notes.recorded).signals.clone()
     }
 
     pub(crate) fn accepted(&self) -> Vec<Arc<dyn Connection>> {
-        lock(&self.notes.told).accepted.clone()
+        lock(&self.notes.recorded).accepted.clone()
     }
 
     /// Waits until the counters are as expected.
@@ -160,7 +162,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.transport.shutdown();
-        let accepted = std::mem::take(&mut lock(&self.notes.told).accepted);
+        let accepted = std::mem::take(&mut lock(&self.notes.recorded).accepted);
         drop(accepted);
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -192,7 +194,7 @@ pub(crate) fn bulk(number: u64, length: usize) -> Envelope {
 }
 
 /// A snapshot chunk.
-pub(crate) fn piece(number: u64, length: usize) -> Envelope {
+pub(crate) fn chunk(number: u64, length: usize) -> Envelope {
     let bytes = Bytes::from(vec![7; length]);
     let body = Body::Piece(Box::new(SnapshotPiece { transfer: number, offset: 0, bytes }));
     Envelope { group: 0, from: NodeId(1), to: NodeId(2), boot: 1, body }
@@ -203,7 +205,7 @@ pub(crate) fn number(signal: &Signal) -> Option<u64> {
     let Signal::Received(envelope) = signal else { return None };
     match &envelope.body {
         Body::Raft { message: Message::Append(append), .. } => Some(append.seq),
-        Body::Piece(piece) => Some(piece.transfer),
+        Body::Piece(chunk) => Some(chunk.transfer),
         _ => None,
     }
 }

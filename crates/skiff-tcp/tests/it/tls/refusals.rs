@@ -14,7 +14,7 @@ use skiff_transport::{Accepted, Local, Signal, Transport};
 
 use super::{SINGLE, der, flagged_preamble, party, provider, raw_tls, reports};
 use crate::support::{
-    DEADLINE, LANES, Node, bulk, heartbeat, piece,
+    DEADLINE, LANES, Node, bulk, chunk, heartbeat,
     pki::{CaExt, HolderExt},
     preamble, raw, runtime,
 };
@@ -31,7 +31,7 @@ fn a_relay_sees_the_payload_on_no_lane() {
         for envelope in [
             super::hello("orders", "b", skiff_transport::Standing::Member),
             bulk(1, 64),
-            piece(2, 64),
+            chunk(2, 64),
         ] {
             connection.send(envelope.clone()).unwrap();
             server.wait_received(&envelope);
@@ -67,7 +67,7 @@ fn dialer_and_listener_both_report_why_a_certificate_was_rejected() {
         let _connection = dialler.dial(&server.address);
         reports(&dialler, at_dialler);
         reports(&server, at_listener);
-        assert_eq!((server.told(), dialler.told()), (vec![], vec![]));
+        assert_eq!((server.recorded(), dialler.recorded()), (vec![], vec![]));
     }
 }
 
@@ -80,7 +80,7 @@ fn plaintext_and_tls_peers_report_the_mismatch_and_never_fall_back() {
     reports(&plain, "the remote side uses TLS");
     reports(&secured, "the node does not use TLS");
     reports(&secured, "connected in plaintext");
-    assert_eq!((secured.told(), plain.told()), (vec![], vec![]));
+    assert_eq!((secured.recorded(), plain.recorded()), (vec![], vec![]));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn an_unusable_certificate_gets_no_welcome() {
         assert_eq!(socket.read(&mut [0]).unwrap_or(0), 0, "{reason}");
         reports(&server, reason);
     }
-    assert_eq!(server.told(), []);
+    assert_eq!(server.recorded(), []);
     let mut socket = raw_tls(&server.address, &ca, Some(&ca.issue("read/b")));
     socket.write_all(&flagged_preamble(SINGLE)).unwrap();
     socket.read_exact(&mut [0; 20]).unwrap();
@@ -145,7 +145,7 @@ fn lanes_of_two_identities_do_not_join() {
     let _others = (lane(LANES[2], &member), lane(LANES[1], &member));
     control.read_exact(&mut [0; 20]).unwrap();
     assert_eq!(intruder.read(&mut [0]).unwrap_or(0), 0, "the intruder was welcomed");
-    assert_eq!(server.told(), [Signal::Up]);
+    assert_eq!(server.recorded(), [Signal::Up]);
 }
 
 #[test]

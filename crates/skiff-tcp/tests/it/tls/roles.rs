@@ -34,14 +34,14 @@ fn least_role(name: &str) -> Role {
 }
 
 #[derive(Debug, PartialEq)]
-enum Fate {
+enum Delivery {
     Delivered,
     Denied(String),
     Disconnected,
 }
 
 /// Sends an envelope on a new connection, and then a request that every role may send.
-fn fate(ca: &Ca, role: Role, sent: &Envelope) -> Fate {
+fn delivery(ca: &Ca, role: Role, sent: &Envelope) -> Delivery {
     let server = party(&ca.tls("peer/a"));
     let sender = party(&ca.tls(&format!("{role}/x")));
     let connection = sender.dial(&server.address);
@@ -56,19 +56,19 @@ fn fate(ca: &Ca, role: Role, sent: &Envelope) -> Fate {
     let is_last = |signal: &Signal| {
         *signal == Signal::Received(last.clone()) || matches!(signal, Signal::Down(_))
     };
-    server.wait("the last message", |told| told.iter().any(is_last).then_some(()));
-    let told = server.told();
-    if told.contains(&Signal::Received(sent.clone())) {
-        Fate::Delivered
-    } else if told.contains(&Signal::Received(status)) {
-        Fate::Denied(denial(&sender))
+    server.wait("the last message", |recorded| recorded.iter().any(is_last).then_some(()));
+    let recorded = server.recorded();
+    if recorded.contains(&Signal::Received(sent.clone())) {
+        Delivery::Delivered
+    } else if recorded.contains(&Signal::Received(status)) {
+        Delivery::Denied(denial(&sender))
     } else {
-        Fate::Disconnected
+        Delivery::Disconnected
     }
 }
 
 fn denial(client: &Node) -> String {
-    let refusal = client.wait("a denial", |told| match told.last()? {
+    let refusal = client.wait("a denial", |recorded| match recorded.last()? {
         Signal::Received(Envelope { body: Body::Answer(answer), .. }) => {
             answer.result.clone().err()
         }
@@ -86,10 +86,10 @@ fn each_role_sends_exactly_its_messages() {
         let needed = least_role(name);
         tried.insert(needed);
         for role in ROLES {
-            match fate(&ca, role, &example) {
-                Fate::Delivered if role >= needed => {}
-                Fate::Disconnected if role < needed && needed == Role::Peer => {}
-                Fate::Denied(message)
+            match delivery(&ca, role, &example) {
+                Delivery::Delivered if role >= needed => {}
+                Delivery::Disconnected if role < needed && needed == Role::Peer => {}
+                Delivery::Denied(message)
                     if role < needed && message.contains(&format!("needs the {needed} role")) => {}
                 other => panic!("{name} from {role}: {other:?}"),
             }
@@ -106,12 +106,12 @@ fn a_hello_must_match_the_certificate() {
             for (cluster, name) in [("orders", "x"), ("orders", "y"), ("other", "x")] {
                 let is_true = standing == Standing::Client || (role == Role::Peer && name == "x");
                 let expected = if is_true && cluster == "orders" {
-                    Fate::Delivered
+                    Delivery::Delivered
                 } else {
-                    Fate::Disconnected
+                    Delivery::Disconnected
                 };
-                let fate = fate(&ca, role, &hello(cluster, name, standing));
-                assert_eq!(fate, expected, "{role} as {standing:?} {name} of {cluster}");
+                let delivery = delivery(&ca, role, &hello(cluster, name, standing));
+                assert_eq!(delivery, expected, "{role} as {standing:?} {name} of {cluster}");
             }
         }
     }
@@ -122,9 +122,12 @@ fn a_client_cannot_claim_a_node_id() {
     let ca = Ca::new("CA");
     let hello = hello("orders", "", Standing::Client);
     let as_member = Envelope { from: skiff_core::NodeId(2), ..hello.clone() };
-    assert_eq!(fate(&ca, Role::Admin, &as_member), Fate::Disconnected);
-    assert_eq!(fate(&ca, Role::Admin, &Envelope { group: 1, ..as_member }), Fate::Disconnected);
-    assert_eq!(fate(&ca, Role::Admin, &Envelope { group: 1, ..hello }), Fate::Delivered);
+    assert_eq!(delivery(&ca, Role::Admin, &as_member), Delivery::Disconnected);
+    assert_eq!(
+        delivery(&ca, Role::Admin, &Envelope { group: 1, ..as_member }),
+        Delivery::Disconnected
+    );
+    assert_eq!(delivery(&ca, Role::Admin, &Envelope { group: 1, ..hello }), Delivery::Delivered);
 }
 
 #[test]
@@ -138,8 +141,8 @@ fn repeated_and_server_hellos_are_checked_against_the_certificate() {
         server.accepted()[0].send(hello("orders", name, Standing::Member)).unwrap();
     }
     assert!(client.wait_down().contains(r#"skiff://orders/peer/a claimed to be the node "b""#));
-    assert_eq!(client.told()[1], Signal::Received(hello("orders", "a", Standing::Member)));
-    assert!(matches!(client.told()[2], Signal::Down(_)));
+    assert_eq!(client.recorded()[1], Signal::Received(hello("orders", "a", Standing::Member)));
+    assert!(matches!(client.recorded()[2], Signal::Down(_)));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use skiff_transport::{Connection, Signal, Standing, Transport};
 
 use super::{RENEWAL, SINGLE, eventually, flagged_preamble, hello, party, raw_tls, reports};
 use crate::support::{
-    Node, bulk, frame, framed, heartbeat, number, piece,
+    Node, bulk, chunk, frame, framed, heartbeat, number,
     pki::{CaExt, HolderExt},
     raw,
 };
@@ -35,7 +35,7 @@ fn issued_by(nodes: &[&Node], issuer: Option<&str>) {
 fn pump(connection: &dyn Connection, stop: &AtomicBool) -> u64 {
     let mut sent = 0;
     while !stop.load(Ordering::Relaxed) {
-        for envelope in [heartbeat(sent), bulk(sent + 1, 3000), piece(sent + 2, 3000)] {
+        for envelope in [heartbeat(sent), bulk(sent + 1, 3000), chunk(sent + 2, 3000)] {
             connection.send(envelope).unwrap();
         }
         sent += 3;
@@ -95,9 +95,9 @@ fn migration_and_rotation_lose_no_message_and_end_no_connection() {
         pumps.map(|pump| pump.join().unwrap())
     });
     for (node, sent) in [&a, &b].into_iter().zip(sent) {
-        node.wait("all messages", |told| (told.len() as u64 > sent).then_some(()));
+        node.wait("all messages", |recorded| (recorded.len() as u64 > sent).then_some(()));
         let numbers: Vec<u64> =
-            node.told()[1..].iter().map(|one| number(one).expect("no Down")).collect();
+            node.recorded()[1..].iter().map(|one| number(one).expect("no Down")).collect();
         for lane in 0..3 {
             let got = numbers.iter().copied().filter(|number| number % 3 == lane);
             assert!(got.eq((lane..sent).step_by(3)), "lane {lane} lost or reordered messages");
@@ -118,7 +118,10 @@ fn a_client_renews_its_socket_through_a_load_balancer() {
     issued_by(&[&a], Some("CN=old"));
     own.replace(new.issue("read/x").pem(&[&old, &new])).unwrap();
     issued_by(&[&a], Some("CN=new"));
-    assert_eq!([client.told(), a.told(), b.told()], [vec![Signal::Up], vec![Signal::Up], vec![]]);
+    assert_eq!(
+        [client.recorded(), a.recorded(), b.recorded()],
+        [vec![Signal::Up], vec![Signal::Up], vec![]]
+    );
 }
 
 #[test]
@@ -145,7 +148,7 @@ fn revocation_distrust_and_require_end_open_connections() {
         remote.wait_down();
         connections[1].send(heartbeat(1)).unwrap();
         server.wait_received(&heartbeat(1));
-        assert_eq!(bystander.told(), [Signal::Up]);
+        assert_eq!(bystander.recorded(), [Signal::Up]);
     }
 }
 
@@ -183,7 +186,7 @@ fn a_plaintext_socket_from_before_require_delivers_nothing_after_it() {
     tls.replace(own).unwrap();
     secured.write_all(&frame(&[0, 1])).unwrap();
     assert_eq!(server.wait_down(), "TLS is now required");
-    assert_eq!(server.told().iter().filter_map(number).count(), 0);
+    assert_eq!(server.recorded().iter().filter_map(number).count(), 0);
 }
 
 #[test]
@@ -215,7 +218,9 @@ fn expiry_ends_a_client_connection_but_not_a_member_connection() {
     reports(&client, "it is expired or not yet valid");
     connections[0].send(heartbeat(1)).unwrap();
     server.wait_received(&heartbeat(1));
-    assert_eq!(member.told(), [Signal::Up]);
+    assert_eq!(member.recorded(), [Signal::Up]);
     tls.replace(ca.issue("read/x").pem(&[&ca])).unwrap();
-    client.wait("the repair", |told| (told.len() == 3 && told[2] == Signal::Up).then_some(()));
+    client.wait("the repair", |recorded| {
+        (recorded.len() == 3 && recorded[2] == Signal::Up).then_some(())
+    });
 }
