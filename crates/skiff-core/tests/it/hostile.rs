@@ -130,7 +130,8 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         16 => (node(), 0_u64..2, message()).prop_map(|(from, up, m)| Step::Receive(from, up, m)),
-        4 => (node(), number(), message()).prop_map(|(from, term, m)| Step::ReceiveInTerm(from, term, m)),
+        4 => (node(), number(), message())
+            .prop_map(|(from, term, m)| Step::ReceiveInTerm(from, term, m)),
         6 => Just(Step::Due),
         2 => (0_u64..400).prop_map(Step::Pass),
         6 => Just(Step::Persist),

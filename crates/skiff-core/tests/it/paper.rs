@@ -500,11 +500,15 @@ fn section_6_4_reads_at_followers() {
 fn section_6_4_one_round_confirms_all_pending_reads() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
-    for (id, told) in [(A, vec![B, C]), (C, vec![A])] {
+    for (id, recipients) in [(A, vec![B, C]), (C, vec![A])] {
         (1..=3).for_each(|token| cluster.give(id, Input::Read { token: Token(token) }));
         cluster.drain(id);
         let flights = cluster.flights.iter();
-        assert_eq!(flights.map(|flight| flight.to).collect::<Vec<_>>(), told, "one message each");
+        assert_eq!(
+            flights.map(|flight| flight.to).collect::<Vec<_>>(),
+            recipients,
+            "one message each"
+        );
         assert!(cluster.flights.iter().all(|flight| match flight.message {
             Message::Append(_) => id == A,
             Message::ReadIndex { .. } => id == C,

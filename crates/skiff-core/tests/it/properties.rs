@@ -300,7 +300,7 @@ fn run(inputs: &[Input]) -> Vec<Output> {
     let hard_state = HardState { term: Term(1), vote: None };
     let recovered = Recovered { hard_state, membership, ..Recovered::default() };
     let mut raft = Raft::new(Instant(0), Config::new(NodeId(1)), recovered).unwrap();
-    let mut told = Vec::new();
+    let mut emitted = Vec::new();
     let mut now = Instant(0);
     for input in inputs {
         now = now.after(200 * MS);
@@ -317,10 +317,10 @@ fn run(inputs: &[Input]) -> Vec<Output> {
                 }
                 _ => {}
             }
-            told.push(output);
-            assert!(told.len() < 100_000, "outputs without end");
+            emitted.push(output);
+            assert!(emitted.len() < 100_000, "outputs without end");
         }
         raft.check_invariants().unwrap();
     }
-    told
+    emitted
 }

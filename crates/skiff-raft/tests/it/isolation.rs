@@ -231,8 +231,8 @@ fn a_stalled_leader_transfers_leadership_only_if_others_progress() {
     let cluster = Cluster::start(0, |builder| builder.stall_timeout(timeout));
     let stuck = &cluster.nodes[0];
     cluster.runtime.block_on(soon("a transfer", async {
-        let checkpoint = |machine: &Sleeper| machine.is_marked.store(true, Ordering::Relaxed);
-        stuck.read(Consistency::Local, checkpoint).await.unwrap();
+        let make_slow = |machine: &Sleeper| machine.is_marked.store(true, Ordering::Relaxed);
+        stuck.read(Consistency::Local, make_slow).await.unwrap();
         let mut events = stuck.events();
         let result = stuck.submit(Sleep::IfMarked(LONG * 4)).unwrap();
         while !matches!(events.next().await.unwrap(), Event::MachineStalled { .. }) {}

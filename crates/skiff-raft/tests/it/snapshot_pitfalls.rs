@@ -235,7 +235,7 @@ async fn stop_during_snapshot_transfer() {
     let directory = tempfile::tempdir().unwrap();
     let (a, b) = one_away(&network, &directory).await;
     for from in ["a", "b"] {
-        let is_later = |body: &Body| matches!(body, Body::Piece(piece) if piece.offset > 0);
+        let is_later = |body: &Body| matches!(body, Body::Piece(chunk) if chunk.offset > 0);
         network.lose(from, "c", move |envelope| is_later(&envelope.body));
     }
     let (c, mut events) = blocks(&network, &directory, "c").await;

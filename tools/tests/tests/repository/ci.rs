@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use skiff_test_support::{finish, said};
+use skiff_test_support::{finish, output_text};
 
 const CHECKS: &str = r#"#!/bin/sh
 case $1 in
@@ -28,7 +28,7 @@ fn run(args: &[&str], variables: &[(&str, &str)]) -> (i32, Vec<String>) {
     command.envs([("CHECKS", CHECKS), ("SLICES", "a b c"), ("GATE", "0"), ("COMMIT", "00000000")]);
     command.envs(variables.iter().copied());
     let output = finish(command);
-    let text = said(&output);
+    let text = output_text(&output);
     let rows = text.lines().skip_while(|line| *line != "##### summary").skip(1);
     let rows = rows.take_while(|line| !line.starts_with("total")).map(|line| {
         let name = line.split(' ').next().unwrap();

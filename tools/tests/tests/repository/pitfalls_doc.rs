@@ -84,11 +84,11 @@ fn guarantees_page_covers_every_api_method_and_has_no_empty_cells() {
         }
     }
     assert!(calls.len() > 30, "{calls:?}");
-    let is_told = |(of, call): &&(&str, String)| {
+    let is_documented = |(of, call): &&(&str, String)| {
         let handle = of.to_lowercase();
         page.contains(&format!("`{handle}.{call}(")) || page.contains(&format!("`{of}::{call}`"))
     };
-    let missing: Vec<_> = calls.iter().filter(|call| !is_told(call)).collect();
+    let missing: Vec<_> = calls.iter().filter(|call| !is_documented(call)).collect();
     assert!(missing.is_empty(), "not on the page: {missing:?}");
 }
 
@@ -146,14 +146,14 @@ fn complaints(page: &str, tests: &BTreeMap<String, BTreeSet<String>>) -> Vec<Str
     let mut wrong = Vec::new();
     for row in rows {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
-        let [entry, story, guard] = cells[..] else {
+        let [entry, description, guard] = cells[..] else {
             wrong.push(format!("not three cells: {row}"));
             continue;
         };
         if !seen.insert(entry) {
             wrong.push(format!("{entry}: twice"));
         }
-        if entry.is_empty() || story.is_empty() {
+        if entry.is_empty() || description.is_empty() {
             wrong.push(format!("{entry}: nothing is told"));
         }
         wrong.extend(complaints_of(entry, guard, tests));

@@ -178,8 +178,8 @@ fn replicate_until_removal_commits() {
     assert!(cluster.run_until(1_000, |c| c.answer(A, 1).is_some_and(|answer| answer.is_ok())));
     assert_eq!(cluster.raft(B).durable(), Index(2), "the joint membership needed it");
     cluster.settle();
-    let told = cluster.members[&B].events.iter();
-    assert!(told.into_iter().any(|event| matches!(event, skiff_core::Event::Removed { .. })));
+    let emitted = cluster.members[&B].events.iter();
+    assert!(emitted.into_iter().any(|event| matches!(event, skiff_core::Event::Removed { .. })));
 
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);

@@ -88,10 +88,10 @@ fn timeout_now_only_when_equal() {
             _ => cluster.settle_if(|flight| flight.to != to),
         }
         cluster.step(from, Input::TransferLeadership { token: Token(round), to: Some(to) });
-        let told = |flight: &Flight| matches!(flight.message, Message::TimeoutNow);
+        let is_timeout_now = |flight: &Flight| matches!(flight.message, Message::TimeoutNow);
         let until = cluster.now.after(300 * MS);
         while cluster.raft(from).is_leader() && cluster.now < until {
-            if cluster.flights.iter().any(told) {
+            if cluster.flights.iter().any(is_timeout_now) {
                 let last = cluster.raft(from).last();
                 let theirs = cluster.raft(to).last();
                 assert_eq!((theirs, cluster.raft(to).durable()), (last, last.index));

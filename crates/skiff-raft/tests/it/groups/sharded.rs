@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use skiff::{At, Client, Consistency, Outcome, Queries, StateMachine, disk::journal::Inspection};
 use skiff_sim::linearizability::{self, Observed, Register, RegisterOp, RegisterOutput, Verdict};
-use skiff_test_support::{Wait, example, free_address, rng, say};
+use skiff_test_support::{Wait, example, free_address, print_line, rng};
 use tokio::{
     io::{self, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines},
     net::{TcpListener, TcpStream},
@@ -295,7 +295,7 @@ async fn every_shard_stays_linearizable_under_faults_and_moves() {
     }
     assert_eq!(fourth.ask("get colour").await, r#"Some("blue")"#);
     let operations = history.operations.into_inner().unwrap();
-    say(&format!(
+    print_line(&format!(
         "{shards} shards: {} operations, {moved} moves, {affected} repairs",
         operations.len()
     ));
