@@ -1,13 +1,19 @@
 //! Full disks. The node acknowledges no writes, keeps running, and resumes once space is free.
 
-use std::{fs, time::Duration};
+use std::{
+    fs::{self, File},
+    path::Path,
+    time::Duration,
+};
 
 use rustix::process::{Pid, Signal, kill_process};
 use skiff::{Client, CommandError, Outcome};
 use skiff_kv::{Command, Kv};
 
 use crate::{
-    common::{PATIENCE, Server, eventually, eventually_async, free_address, path, said, skiff},
+    common::{
+        Server, TIMEOUT, eventually, eventually_async, free_address, output_text, path, skiff,
+    },
     history::History,
     mounted::{Ballast, Mounted, PAGE},
     nodes::Nodes,
@@ -25,35 +31,35 @@ struct Small {
     history: History,
     disk: Mounted,
     /// Outlives the mount inside it.
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Small {
     /// Starts `count` nodes. The first node's disk has space for `segments` segments.
     fn new(count: usize, segments: u64) -> Option<Self> {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = Mounted::tmpfs(&folder.path().join("disk"), segments * SEGMENT + (3 << 20))?;
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Mounted::tmpfs(&directory.path().join("disk"), segments * SEGMENT + (3 << 20))?;
         let mut nodes = Nodes::new(count);
         nodes.keep_in(0, disk.path().join("data"));
         (0..count).for_each(|node| nodes.start(node));
         nodes.leader();
-        Some(Self { nodes, history: History::of_values(VALUE), disk, _folder: folder })
+        Some(Self { nodes, history: History::of_values(VALUE), disk, _directory: directory })
     }
 
-    /// Leaves `room` bytes free, and writes until a write fails.
-    fn write_until_full(&mut self, room: u64) -> (Ballast, CommandError) {
-        let ballast = self.disk.fill_but(room);
+    /// Leaves `free_space` bytes free, and writes until a write fails.
+    fn write_until_full(&mut self, free_space: u64) -> (Ballast, CommandError) {
+        let ballast = self.disk.fill_but(free_space);
         let most = SEGMENT / u64::try_from(VALUE).unwrap() + 1;
         let put = |number| self.nodes.put(&self.history, &format!("key-{number}")).err();
         let refused = (0..most).find_map(put).expect("a segment must be full by now");
         (ballast, refused)
     }
 
-    fn says_what_to_do(&mut self) {
+    fn assert_logs_remedy(&mut self) {
         let dir = path(&self.nodes.dir(0)).to_owned();
         let server = self.nodes.server(0);
         // A measurement may precede the failed write, and then adds the sizes.
-        let line = server.hear(&format!("no space left for the log in {dir}"));
+        let line = server.wait_for_line(&format!("no space left for the log in {dir}"));
         assert!(line.contains("; free some disk space, and the node resumes"), "{line}");
         assert!(server.runs());
     }
@@ -62,14 +68,14 @@ impl Small {
 /// The next segment lacks space for all of its bytes, for some of them, or for its last page.
 #[test]
 fn node_rejects_writes_on_a_full_disk_and_resumes_when_space_is_freed() {
-    for room in [0, 5 << 20, SEGMENT - PAGE] {
+    for free_space in [0, 5 << 20, SEGMENT - PAGE] {
         let Some(mut small) = Small::new(1, 2) else { return };
-        let (ballast, _refused) = small.write_until_full(room);
-        small.says_what_to_do();
+        let (ballast, _refused) = small.write_until_full(free_space);
+        small.assert_logs_remedy();
         assert!(small.nodes.put(&small.history, "while-full").is_err());
         assert!(small.nodes.server(0).runs());
         ballast.remove();
-        small.nodes.server(0).hear("the log has free space again");
+        small.nodes.server(0).wait_for_line("the log has free space again");
         small.nodes.leader();
         small.nodes.put(&small.history, "after").unwrap();
         small.nodes.check(&small.history);
@@ -98,7 +104,7 @@ fn node_killed_and_restarted_on_a_full_disk_loses_nothing() {
     small.disk.fill_but(0);
     small.nodes.start(0);
     let server = small.nodes.server(0);
-    server.hear("no space left");
+    server.wait_for_line("no space left");
     assert_eq!(server.ended().code(), Some(1));
     ballast.remove();
     small.nodes.start(0);
@@ -120,11 +126,11 @@ fn full_disk_is_reported_to_the_client_and_nothing_is_written() {
 #[test]
 #[ignore = "needs btrfs and mkfs.btrfs"]
 fn a_full_copy_on_write_disk_refuses_writes_and_keeps_its_node() {
-    let folder = tempfile::tempdir().unwrap();
-    let image = folder.path().join("image");
+    let directory = tempfile::tempdir().unwrap();
+    let image = directory.path().join("image");
     fs::File::create(&image).unwrap().set_len(300 << 20).unwrap();
     assert!(works(std::process::Command::new("mkfs.btrfs").arg("-q").arg(&image)));
-    let Some(disk) = Mounted::image(&image, &folder.path().join("disk")) else { return };
+    let Some(disk) = Mounted::image(&image, &directory.path().join("disk")) else { return };
     let ballast = disk.path().join("ballast");
     fs::write(&ballast, vec![1; 100 << 20]).unwrap();
     // btrfs reports the space of unsynced data as free.
@@ -142,12 +148,12 @@ fn a_full_copy_on_write_disk_refuses_writes_and_keeps_its_node() {
     eventually("a measurement of the full disk", || {
         number += 1;
         let _stored_or_refused = nodes.put(&history, &format!("key-{number}"));
-        nodes.server(0).all_said().iter().any(|line| line.contains("no space left for the log"))
+        nodes.server(0).lines_so_far().iter().any(|line| line.contains("no space left for the log"))
     });
     assert!(nodes.server(0).runs());
     fs::remove_file(ballast).unwrap();
     disk.sync();
-    nodes.server(0).hear("the log has free space again");
+    nodes.server(0).wait_for_line("the log has free space again");
     nodes.put(&history, "after").unwrap();
     nodes.check(&history);
 }
@@ -173,13 +179,13 @@ fn cluster_keeps_serving_while_a_follower_has_no_free_space() {
     goes_on(small, 0);
 }
 
-fn goes_on(mut small: Small, room: u64) {
-    let ballast = small.disk.fill_but(room);
+fn goes_on(mut small: Small, free_space: u64) {
+    let ballast = small.disk.fill_but(free_space);
     // These writes fill more than two segments on the other nodes.
     for number in 0..40 {
         let _as_noted = small.nodes.put(&small.history, &format!("key-{number}"));
     }
-    small.says_what_to_do();
+    small.assert_logs_remedy();
     let acknowledged = small.history.now().acknowledged();
     assert!(acknowledged >= 35, "{acknowledged} of 40");
     ballast.remove();
@@ -190,59 +196,76 @@ fn goes_on(mut small: Small, room: u64) {
 /// An engine with its own file can run out of space while the log still has space.
 #[test]
 fn node_whose_engine_ran_out_of_space_continues_when_space_is_freed() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(disk) = Mounted::tmpfs(&folder.path().join("disk"), 160 << 20) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let Some(disk) = Mounted::tmpfs(&directory.path().join("disk"), 160 << 20) else { return };
     let data = disk.path().join("data");
     let address = free_address();
     let args = ["--engine", "redb", "--bootstrap", "--data-dir", path(&data), "--listen", &address];
     let mut server = Server::start(&[&args[..], &["--checkpoint-idle-ms", "5000"]].concat());
-    server.hear("leads in term 2");
+    server.wait_for_line("leads in term 2");
     let ask = |args: &[&str]| skiff(&[args, &["--nodes", &address, "--timeout", "15s"]].concat());
     let value = "v".repeat(100_000);
     for number in 0..8 {
         let put = ask(&["put", &format!("key-{number}"), &value]);
-        assert!(put.status.success(), "{}", said(&put));
+        assert!(put.status.success(), "{}", output_text(&put));
     }
     // The disk fills up before the engine's idle checkpoint makes the writes durable.
     let ballast = disk.fill_but(0);
-    server.hear("the disk is full, so the database waits");
+    server.wait_for_line("the disk is full, so the database waits");
     ballast.remove();
     eventually("a write", || ask(&["put", "key-8", "v"]).status.success());
     drop(server);
 
     // A database that is rebuilt needs space before the node runs.
     fs::remove_file(data.join("machine-kv.redb")).unwrap();
+    // The kill may have interrupted a snapshot. The next start deletes its file, which must not
+    // free any space.
+    let _pinned = open_all(&data);
     let ballast = disk.fill_but(0);
     let mut server = Server::start(&args);
-    server.hear("free some space and the node will restart automatically");
+    server.wait_for_line("free some space and the node will restart automatically");
     ballast.remove();
-    server.hear("leads in term 3");
+    server.wait_for_line("leads in term 3");
     for number in 0..8 {
-        assert_eq!(said(&ask(&["get", &format!("key-{number}")])), format!("{value}\n"));
+        assert_eq!(output_text(&ask(&["get", &format!("key-{number}")])), format!("{value}\n"));
     }
+}
+
+/// Opens every file below `dir`. An open file keeps its space even if it is deleted.
+fn open_all(dir: &Path) -> Vec<File> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            files.extend(open_all(&path));
+        } else {
+            files.push(File::open(path).unwrap());
+        }
+    }
+    files
 }
 
 /// The engine's final checkpoint does not fit. The program reports the error and exits, without
 /// waiting for free space.
 #[test]
 fn node_whose_engine_is_out_of_space_exits_on_a_signal() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(disk) = Mounted::tmpfs(&folder.path().join("disk"), 160 << 20) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let Some(disk) = Mounted::tmpfs(&directory.path().join("disk"), 160 << 20) else { return };
     let data = disk.path().join("data");
     let address = free_address();
     let args = ["--engine", "redb", "--bootstrap", "--data-dir", path(&data), "--listen", &address];
     let mut server = Server::start(&[&args[..], &["--checkpoint-idle-ms", "60000"]].concat());
-    server.hear("leads in term 2");
+    server.wait_for_line("leads in term 2");
     let value = "v".repeat(100_000);
     for number in 0..8 {
         let put = skiff(&["put", &format!("key-{number}"), &value, "--nodes", &address]);
-        assert!(put.status.success(), "{}", said(&put));
+        assert!(put.status.success(), "{}", output_text(&put));
     }
     let _ballast = disk.fill_but(0);
     let pid = Pid::from_raw(i32::try_from(server.pid()).unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
     assert_eq!(server.ended().code(), Some(1));
-    server.hear("the state machine cannot checkpoint its state");
+    server.wait_for_line("the state machine cannot checkpoint its state");
 }
 
 #[tokio::test]
@@ -268,7 +291,7 @@ async fn fill_with_data(engine: &str, bytes: u64) {
         "--engine",
         engine,
     ]);
-    let client = Client::<Kv>::new("skiff", [&address]).unwrap().with_timeout(PATIENCE);
+    let client = Client::<Kv>::new("skiff", [&address]).unwrap().with_timeout(TIMEOUT);
     let put = |key: u32| client.command_once(Command::put(key.to_string(), vec![b'v'; 1_000_000]));
     let mut count = 0;
     let refused = loop {
@@ -290,8 +313,8 @@ async fn fill_with_data(engine: &str, bytes: u64) {
     }
     let run = |args: &[&str]| {
         let output = skiff(&[args, &["--nodes", &address, "--timeout", "30s"]].concat());
-        assert!(output.status.success(), "{args:?}: {}", said(&output));
-        said(&output)
+        assert!(output.status.success(), "{args:?}: {}", output_text(&output));
+        output_text(&output)
     };
     assert!(run(&["status"]).contains("refuses writes: no space left"));
     assert_eq!(run(&["get", "0"]).len(), 1_000_001);
@@ -300,7 +323,7 @@ async fn fill_with_data(engine: &str, bytes: u64) {
     assert!(fs::metadata(backup).unwrap().len() > u64::from(count) * 1_000_000);
     (2..count).for_each(|key| drop(run(&["delete", &key.to_string()])));
     eventually_async("free space", async || put(0).await).await;
-    assert!(!server.all_said().concat().contains("leads in term 3"), "the node restarted");
+    assert!(!server.lines_so_far().concat().contains("leads in term 3"), "the node restarted");
 }
 
 /// Each of these writes takes a page, so together they exceed the volume.
@@ -309,7 +332,7 @@ async fn small_writes_do_not_fill_a_volume_with_padding() {
     let root = tempfile::tempdir().unwrap();
     let Some(disk) = Mounted::tmpfs(&root.path().join("disk"), 8 << 20) else { return };
     let store = skiff::disk::DiskPersistence::new(disk.path()).segment_size(1 << 20);
-    let node = skiff::Node::builder().persistence(store).command_timeout(PATIENCE).bootstrap();
+    let node = skiff::Node::builder().persistence(store).command_timeout(TIMEOUT).bootstrap();
     let node = node.start().await.unwrap();
     let mut written = 0;
     // Space that a compaction frees counts from the next measurement.
@@ -334,7 +357,7 @@ async fn sleeping_groups_report_a_full_disk_and_its_recovery() {
     let host = skiff::Host::builder().id("a").listen(free_address()).data_dir(disk.path());
     let host = host.start().await.unwrap();
     let node = host.group(7).state_machine(Kv::default()).bootstrap().start().await.unwrap();
-    let hosts = || said(&skiff(&["hosts", "--nodes", host.address()]));
+    let hosts = || output_text(&skiff(&["hosts", "--nodes", host.address()]));
     let sleeps = async || node.status().await.asleep;
     eventually_async("sleep", sleeps).await;
     let ballast = disk.fill_but(0);
