@@ -89,6 +89,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
     pub(crate) fn run_jobs(&mut self) -> Step {
         let (node, cx) = self.cluster.node(self.node);
         node.complete_notices(cx);
+        node.observe_rescue(cx);
         self.drain_jobs(|_| Ok(()))?;
         // Like the real driver, this one asks only once no job is left.
         let (node, cx) = self.cluster.node(self.node);

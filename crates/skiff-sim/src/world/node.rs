@@ -86,6 +86,8 @@ pub(crate) struct History {
     was_reported_full: bool,
     /// Whether its files were ever reported as deleted.
     pub(crate) was_detached: bool,
+    /// When it last had state that it had to save with a snapshot at once, by its own clock.
+    pub(crate) rescuing_at: Option<Instant>,
     /// The index of the last snapshot that it received.
     pub(crate) installed: Index,
     /// The unrepaired gaps of its log; `None` if recovery rejects the directory.

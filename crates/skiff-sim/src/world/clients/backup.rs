@@ -118,9 +118,10 @@ impl Backup {
         let is_pinned = node.history().installed <= copied
             && node.now(cx).since(self.served.requested_at) <= PINNED
             && cx.queue.incarnation(self.node) == self.served.incarnation;
-        // A node that cannot read its snapshot returns the same error. A node whose files are
-        // detached must save its state at once, even if that displaces the snapshot of a backup.
-        let is_excused = node.disk.is_faulty() || node.history().was_detached;
+        // A rescue must not wait, even if its snapshot displaces the one of a backup.
+        let has_rescued = node.history().rescuing_at >= Some(self.served.requested_at);
+        // A node that cannot read its snapshot returns the same error.
+        let is_excused = has_rescued || node.disk.is_faulty();
         cx.require(CHECKER, !is_pinned || is_excused || cx.checkers.is_relaxed, || {
             format!("n{} deleted a snapshot while a backup was reading it", self.node)
         })

@@ -51,9 +51,11 @@ impl Node {
 
     /// Gives the replica an input if a notice needs one. That input is a timeout, so it must follow
     /// all other events of the turn.
-    pub(crate) fn complete_notices(&mut self, cx: &Context<'_>) {
+    pub(crate) fn complete_notices(&mut self, cx: &mut Context<'_>) {
         let Some(process) = &mut self.process else { return };
         if std::mem::take(&mut process.needs_input) {
+            // The last event of the turn may have completed a batch.
+            self.report_applied(cx);
             self.step(cx, Input::Timeout);
         }
     }
@@ -75,6 +77,13 @@ impl Node {
         };
         self.notify(cx, notice);
         Ok(())
+    }
+
+    /// Notes whether the node has state to rescue. Call it after each turn.
+    pub(crate) fn observe_rescue(&mut self, cx: &Context<'_>) {
+        if self.replica().is_some_and(|replica| replica.rescue_status().unsaved.is_some()) {
+            self.history.rescuing_at = Some(self.now(cx));
+        }
     }
 
     pub(crate) fn trim_log(&mut self, cx: &mut Context<'_>) {
