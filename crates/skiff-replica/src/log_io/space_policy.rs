@@ -16,7 +16,8 @@
 //! ([`free_outside_log`]). That rest plus the log's own size is [`available_to_log`].
 //!
 //! A filling volume crosses the thresholds in the order below. The second to the fifth also depend
-//! on the sizes of the log and the snapshot, so their places can vary.
+//! on the sizes of the log and the snapshot, so their places can vary. The seventh ignores
+//! preallocated space, so it can precede the sixth on a small volume.
 //!
 //! 1. [`log_per_snapshot`]: large entries no longer postpone a snapshot.
 //! 2. [`padding_limit`]: less padding makes a snapshot due.
@@ -25,7 +26,8 @@
 //! 5. [`fits_snapshot`]: the next snapshot may not fit. Backups are streamed from the state machine
 //!    if the driver can do that, and a durable state machine writes its cache before a snapshot.
 //! 6. [`watermark`]: the disk counts as full. The node refuses ordinary commands, and takes
-//!    snapshots to reclaim space. Between measurements, a [`Budget`] enforces this threshold.
+//!    snapshots to reclaim space. Between measurements, a [`Budget`] enforces this threshold,
+//!    or at most half a segment if the log has preallocated space.
 //! 7. [`is_below_snapshot_floor`]: the driver writes the rest of a snapshot only if all of it fits.
 //! 8. [`Budget::fits_in_reserve`]: even commands that free space are refused. What remains is for
 //!    elections.
@@ -36,9 +38,9 @@
 //! # An example
 //!
 //! A volume of 10 GiB has a log of 120 MiB, all of which a feed hold keeps. Segments have 16 MiB
-//! and are not preallocated. The last snapshot had 60 MiB, and the next is expected to have 80 MiB.
-//! The settings are the defaults, and the state machine is not durable. With these sizes, the
-//! thresholds are:
+//! and are not preallocated. The last snapshot had 16 MiB, and the log has grown by 64 MiB since,
+//! so the next may have 80 MiB. The settings are the defaults, and the state machine is not durable.
+//! With these sizes, the thresholds are:
 //!
 //! | Threshold | Free MiB | Calculation |
 //! |---|---|---|
@@ -315,9 +317,9 @@ mod tests {
         let watermark = watermark(&room, RESERVE);
         let protected = protected_hold_bytes(Some(&room), RESERVE, 0, 0);
         [
-            log_per_snapshot(60 * MEBI, 100, 120 * MEBI, free) == 60 * MEBI,
-            padding_limit(false, 60 * MEBI, available) < 256 * MEBI,
-            retained_log_limit(None, 60 * MEBI, available) < 128 * MEBI,
+            log_per_snapshot(16 * MEBI, 100, 64 * MEBI, free) == 16 * MEBI,
+            padding_limit(false, 16 * MEBI, available) < 256 * MEBI,
+            retained_log_limit(None, 16 * MEBI, available) < 128 * MEBI,
             room.log >= hold_limit(available, 0) && room.log >= protected,
             !fits_snapshot(&room, 80 * MEBI),
             needed_if_low(&room, watermark, false).is_some(),
