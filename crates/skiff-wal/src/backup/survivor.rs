@@ -125,12 +125,12 @@ impl<D: Disk> Survivor<D> {
             corruption
                 .push(format!("the snapshot ends at {last}, but the log begins after {base}"));
         }
-        self.survey.parts(|part| match part {
+        self.survey.parts_described(problem, |part| match part {
             _ if ended || result.is_err() => {}
             // A gap that the snapshot covers costs nothing.
             Part::Missing { last: Some(missing), .. } if missing <= last.index => {}
-            Part::Missing { first, reason, .. } => {
-                corruption.push(self.problem_at(first).unwrap_or(reason));
+            Part::Missing { reason, .. } => {
+                corruption.push(reason);
                 ended = true;
             }
             Part::Entry { entry, .. } if entry.index < last.index => {}
@@ -170,15 +170,6 @@ impl<D: Disk> Survivor<D> {
             corruption.extend_from_slice(&self.corruption);
         }
         result.map(|()| corruption)
-    }
-
-    /// The [`problem`] that made the entry unreadable. `None` if the survey found no defect there,
-    /// and only the later read of the entry failed.
-    fn problem_at(&self, index: Index) -> Option<String> {
-        if index > self.survey.last().index {
-            return self.log_error.clone();
-        }
-        self.gap_at(index).map(|gap| problem(&gap.to_error()))
     }
 
     /// Whether the entry was salvaged from a corrupt part of the log.

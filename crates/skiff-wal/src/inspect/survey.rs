@@ -26,6 +26,9 @@ use crate::{
     write::tail::Tail,
 };
 
+/// Turns an error into the reason for a missing range.
+type Describe = fn(&StoreError) -> String;
+
 /// Chunk size for reads.
 const CHUNK: usize = 1 << 20;
 
@@ -39,7 +42,7 @@ pub struct Survey<D: Disk> {
     /// Entries salvaged from an incomplete batch at the end of the log.
     salvaged_tail: Salvaged,
     torn: Option<Torn>,
-    lost_end: Option<String>,
+    lost_end: Option<StoreError>,
 }
 
 /// An incomplete last write. The next start discards it, because there is no evidence that it was
@@ -127,7 +130,7 @@ impl<D: Disk> Survey<D> {
             salvaged_tail,
             // If the log cannot be opened, no start would discard the last batch as a torn write.
             torn: torn.filter(|_| failure.is_none()),
-            lost_end: failure.map(ToString::to_string),
+            lost_end: failure.cloned(),
         }
     }
 
@@ -157,24 +160,28 @@ impl<D: Disk> Survey<D> {
     }
 
     /// Calls `visit` once for each readable entry and each missing range, in index order.
-    pub fn parts(&self, mut visit: impl FnMut(Part)) {
+    pub fn parts(&self, visit: impl FnMut(Part)) {
+        self.parts_described(StoreError::to_string, visit);
+    }
+
+    /// Like [`parts`](Self::parts). `describe` turns an error into the reason for a missing range.
+    pub(crate) fn parts_described(&self, describe: Describe, mut visit: impl FnMut(Part)) {
         let mut visit = Merger { missing: None, visit: &mut visit };
         let mut next = self.recovered.base.index.next();
         for gap in &self.recovered.holes {
-            self.report_range(next, gap.first, &mut visit);
-            let reason = gap.to_error().to_string();
+            self.report_range(next, gap.first, describe, &mut visit);
+            let reason = describe(&gap.to_error());
             self.report_gap(&self.salvaged, gap.first, gap.last, &reason, &mut visit);
             next = gap.last.index.next();
         }
-        self.report_range(next, self.recovered.last.index.next(), &mut visit);
-        if let Some(reason) = &self.lost_end {
+        self.report_range(next, self.recovered.last.index.next(), describe, &mut visit);
+        if let Some(reason) = self.lost_end.as_ref().map(describe) {
             let mut first = self.recovered.last.index.next();
             if let Some(last) = self.salvaged_tail.last().filter(|last| last.index >= first) {
-                self.report_gap(&self.salvaged_tail, first, last, reason, &mut visit);
+                self.report_gap(&self.salvaged_tail, first, last, &reason, &mut visit);
                 first = last.index.next();
             }
             visit.flush();
-            let reason = reason.clone();
             visit.missing = Some(Part::Missing { first, last: None, last_term: None, reason });
         }
         visit.flush();
@@ -187,7 +194,7 @@ impl<D: Disk> Survey<D> {
     }
 
     /// Reports a range of entries that are all expected to be readable.
-    fn report_range(&self, from: Index, to: Index, visit: &mut Merger<'_>) {
+    fn report_range(&self, from: Index, to: Index, describe: Describe, visit: &mut Merger<'_>) {
         let mut next = from;
         while next < to {
             let mut read = self.reader.read(next, to, CHUNK);
@@ -205,7 +212,7 @@ impl<D: Disk> Survey<D> {
                     continue;
                 }
                 Ok(_) => "the entry disappeared while the log was being read".to_owned(),
-                Err(error) => error.to_string(),
+                Err(error) => describe(&error),
             };
             let last_term = self.recovered.term_at(next);
             visit.push(Part::Missing { first: next, last: Some(next), last_term, reason });
