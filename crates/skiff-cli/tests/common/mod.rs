@@ -56,6 +56,6 @@ pub fn wait_until_removed(dir: &Path) {
 
 pub const PATIENCE: Duration = TIMEOUT;
 
-pub fn printed(output: &Output) -> String {
+pub fn said(output: &Output) -> String {
     output_text(output)
 }

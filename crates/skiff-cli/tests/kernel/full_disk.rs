@@ -128,7 +128,7 @@ fn full_disk_is_reported_to_the_client_and_nothing_is_written() {
 fn a_full_copy_on_write_disk_refuses_writes_and_keeps_its_node() {
     let directory = tempfile::tempdir().unwrap();
     let image = directory.path().join("image");
-    fs::File::create(&image).unwrap().set_len(300 << 20).unwrap();
+    File::create(&image).unwrap().set_len(300 << 20).unwrap();
     assert!(works(std::process::Command::new("mkfs.btrfs").arg("-q").arg(&image)));
     let Some(disk) = Mounted::image(&image, &directory.path().join("disk")) else { return };
     let ballast = disk.path().join("ballast");

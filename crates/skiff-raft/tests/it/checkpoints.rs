@@ -16,7 +16,7 @@ use skiff::{
     core::Index,
     disk::{
         DiskPersistence,
-        disk::sim::{CommitStatus, SimDisk},
+        disk::sim::{CrashOutcome, SimDisk},
     },
     transport::MemoryNetwork,
 };
@@ -197,7 +197,7 @@ async fn power_loss_never_leaves_state_machine_ahead_of_log() {
             *soon("more", grows.wait_for(|results| *results >= wanted)).await.unwrap();
         let kept = medium.kept().clone();
         let cut = disk.fork();
-        cut.crash(|_| CommitStatus::Drop);
+        cut.crash(|_| CrashOutcome::Drop);
         let batches = match round % 3 {
             0 => kept.batches.len(),
             1 => 0,

@@ -15,7 +15,7 @@ use skiff::{
         DiskPersistence,
         disk::{
             Disk,
-            sim::{CommitStatus, SimDisk},
+            sim::{CrashOutcome, SimDisk},
         },
     },
     transport::MemoryNetwork,
@@ -136,9 +136,9 @@ async fn the_feed_matches_the_state_after_a_crash_at_any_disk_operation() {
             let _failed = node.stop().await;
             let [killed, cut, destroyed] = [(); 3].map(|()| disk.fork());
             killed.kill();
-            cut.crash(|_| CommitStatus::Drop);
+            cut.crash(|_| CrashOutcome::Drop);
             Engine::lose_batches(&cut);
-            destroyed.crash_destroying_pages(|_| CommitStatus::Keep, |_, _| Some(0xa5));
+            destroyed.crash_destroying_pages(|_| CrashOutcome::Keep, |_, _| Some(0xa5));
             for disk in [killed, cut, destroyed] {
                 let node = start::<M>(&disk).await;
                 let sum = node.read(Consistency::Linearizable, M::sum).await.unwrap();
