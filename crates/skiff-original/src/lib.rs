@@ -1,11 +1,11 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
 
-mod asked;
+mod incoming;
 mod input;
-mod line;
 mod message;
 mod node;
+mod outgoing;
 mod output;
 
 pub use input::{Input, Log, Saved, Settings};

@@ -19,10 +19,10 @@ use skiff_core::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    asked::{About, Asked, One, refuse},
+    incoming::{About, Asked, One, refuse},
     input::{Input, Log, Saved, Settings, core_entry},
-    line::{Line, entry},
     message::{AppendEntries, Question, RequestVote},
+    outgoing::{Line, entry},
     output::{Event, Output, Refused, Save, Unanswered},
 };
 

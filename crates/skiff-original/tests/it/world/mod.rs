@@ -2,7 +2,7 @@
 //! Saves are slow, fail, or are interrupted by a crash. The checkers run at every step.
 
 mod checkers;
-mod old;
+mod legacy;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,7 @@ use skiff_original::{
     Answer, Entry, Event, Input, Node, Output, Question, Save, Saved, Settings, Unanswered,
 };
 
-use self::{checkers::Checkers, old::Old};
+use self::{checkers::Checkers, legacy::Old};
 
 pub(crate) const MS: u64 = 1_000_000;
 
