@@ -12,24 +12,24 @@ use crate::{
 };
 
 /// The maximum number of pending calls. Beyond it, the oldest call fails.
-const ASKED_MAX: usize = 1024;
+const PENDING_MAX: usize = 1024;
 
 /// The pending calls, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Asked(Vec<One>);
+pub(crate) struct IncomingCalls(Vec<PendingCall>);
 
-/// A pending call, which fails if it has no reply by `until`.
+/// A pending call, which fails if it has no reply by `deadline`.
 #[derive(Clone, Debug)]
-pub(crate) struct One {
+pub(crate) struct PendingCall {
     pub(crate) call: u64,
     pub(crate) from: NodeId,
     pub(crate) term: Term,
-    pub(crate) about: About,
-    pub(crate) until: Instant,
+    pub(crate) kind: CallKind,
+    pub(crate) deadline: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum About {
+pub(crate) enum CallKind {
     Vote,
     /// Answered once the log is durable up to `end`.
     Append {
@@ -38,26 +38,32 @@ pub(crate) enum About {
     },
 }
 
-impl Asked {
+impl IncomingCalls {
     /// Records a call. If too many are pending, returns the error reply for the oldest.
-    pub(crate) fn put(&mut self, one: One) -> Option<Output> {
-        self.0.push(one);
-        (self.0.len() > ASKED_MAX).then(|| refuse(self.0.remove(0).call, Unanswered::Late))
+    pub(crate) fn insert(&mut self, pending: PendingCall) -> Option<Output> {
+        self.0.push(pending);
+        (self.0.len() > PENDING_MAX).then(|| error_reply(self.0.remove(0).call, Unanswered::Late))
     }
 
     /// Replies to a candidate's vote requests of this term with the core's decision.
-    pub(crate) fn judged(&mut self, from: NodeId, term: Term, granted: bool) -> Vec<Output> {
-        self.answer(term, |one| {
-            let is_it = one.from == from && one.term == term && one.about == About::Vote;
-            is_it.then_some(granted)
+    pub(crate) fn on_vote_reply(&mut self, from: NodeId, term: Term, granted: bool) -> Vec<Output> {
+        self.resolve(term, |pending| {
+            let is_match =
+                pending.from == from && pending.term == term && pending.kind == CallKind::Vote;
+            is_match.then_some(granted)
         })
     }
 
     /// Replies to the leader's calls that the core's Append reply decides.
-    pub(crate) fn compared(&mut self, to: NodeId, term: Term, reply: &AppendReply) -> Vec<Output> {
-        self.answer(term, |one| {
-            let About::Append { seq, end } = one.about else { return None };
-            if one.from != to || one.term != term {
+    pub(crate) fn on_append_reply(
+        &mut self,
+        to: NodeId,
+        term: Term,
+        reply: &AppendReply,
+    ) -> Vec<Output> {
+        self.resolve(term, |pending| {
+            let CallKind::Append { seq, end } = pending.kind else { return None };
+            if pending.from != to || pending.term != term {
                 return None;
             }
             // A match confirms every call that ends at or before it. A mismatch rejects only the
@@ -70,37 +76,41 @@ impl Asked {
     }
 
     /// Rejects the calls of earlier terms. The replies carry `term`, so it must be durable.
-    pub(crate) fn outdated(&mut self, term: Term) -> Vec<Output> {
-        self.answer(term, |one| (one.term < term).then_some(false))
+    pub(crate) fn reject_stale(&mut self, term: Term) -> Vec<Output> {
+        self.resolve(term, |pending| (pending.term < term).then_some(false))
     }
 
     /// Fails all pending calls after a failed save, on which their replies may depend.
-    pub(crate) fn not_saved(&mut self) -> Vec<Output> {
-        self.0.drain(..).map(|one| refuse(one.call, Unanswered::NotSaved)).collect()
+    pub(crate) fn on_save_failure(&mut self) -> Vec<Output> {
+        self.0.drain(..).map(|pending| error_reply(pending.call, Unanswered::NotSaved)).collect()
     }
 
     /// Fails the calls whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<Output> {
-        let late = self.0.extract_if(.., |one| one.until <= now);
-        late.map(|one| refuse(one.call, Unanswered::Late)).collect()
+        let expired = self.0.extract_if(.., |pending| pending.deadline <= now);
+        expired.map(|pending| error_reply(pending.call, Unanswered::Late)).collect()
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.0.iter().map(|one| one.until).min()
+        self.0.iter().map(|pending| pending.deadline).min()
     }
 
-    /// Removes the calls that `answer` decides, and returns their replies.
-    fn answer(&mut self, term: Term, answer: impl Fn(&One) -> Option<bool>) -> Vec<Output> {
-        let answered = self.0.extract_if(.., |one| answer(one).is_some());
-        let reply = |one: One| {
-            let agrees = answer(&one).unwrap_or_default();
+    /// Removes the calls that `decide` decides, and returns their replies.
+    fn resolve(
+        &mut self,
+        term: Term,
+        decide: impl Fn(&PendingCall) -> Option<bool>,
+    ) -> Vec<Output> {
+        let decided = self.0.extract_if(.., |pending| decide(pending).is_some());
+        let reply = |pending: PendingCall| {
+            let agrees = decide(&pending).unwrap_or_default();
             let answer = Ok(Answer { term: Some(term.0), agrees });
-            Output::Reply { call: one.call, answer }
+            Output::Reply { call: pending.call, answer }
         };
-        answered.map(reply).collect()
+        decided.map(reply).collect()
     }
 }
 
-pub(crate) const fn refuse(call: u64, why: Unanswered) -> Output {
-    Output::Reply { call, answer: Err(why) }
+pub(crate) const fn error_reply(call: u64, reason: Unanswered) -> Output {
+    Output::Reply { call, answer: Err(reason) }
 }

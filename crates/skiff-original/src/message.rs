@@ -71,7 +71,7 @@ pub struct Entry {
     #[serde(default, deserialize_with = "number_or_zero")]
     pub term: u64,
     /// The command as JSON text; empty if there is none.
-    #[serde(default, deserialize_with = "raw", serialize_with = "as_it_is")]
+    #[serde(default, deserialize_with = "raw", serialize_with = "serialize_raw")]
     #[serde(skip_serializing_if = "Bytes::is_empty")]
     pub command: Bytes,
 }
@@ -117,19 +117,19 @@ impl Question {
     ///
     /// Fails if the type is unknown or the arguments are invalid.
     pub fn read(kind: &str, arguments: &str) -> Result<Self, Unreadable> {
-        let read = match kind {
+        let parsed = match kind {
             "RequestVote" => serde_json::from_str(arguments).map(Self::RequestVote),
             "AppendEntries" => serde_json::from_str(arguments).map(Self::AppendEntries),
             _ => return Err(Unreadable::Kind(kind.to_owned())),
         };
-        read.map_err(|source| Unreadable::Arguments { kind: kind.to_owned(), source })
+        parsed.map_err(|source| Unreadable::Arguments { kind: kind.to_owned(), source })
     }
 }
 
 /// Reads a term or an index from a JavaScript number. The 2014 library uses negative numbers for
 /// "none".
-fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    match Option::<f64>::deserialize(from)? {
+fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    match Option::<f64>::deserialize(deserializer)? {
         None => Ok(None),
         Some(number) if number < 0.0 => Ok(None),
         #[expect(
@@ -142,21 +142,21 @@ fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     }
 }
 
-fn number_or_zero<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-    number(from).map(Option::unwrap_or_default)
+fn number_or_zero<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    number(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Reads a list of entries, with `null` as the empty list.
-fn list<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Entry>, D::Error> {
-    Option::deserialize(from).map(Option::unwrap_or_default)
+fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Entry>, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
-fn raw<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
-    <&RawValue>::deserialize(from).map(|text| Bytes::copy_from_slice(text.get().as_bytes()))
+fn raw<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
+    <&RawValue>::deserialize(deserializer).map(|text| Bytes::copy_from_slice(text.get().as_bytes()))
 }
 
 /// Writes a command's JSON text unchanged.
-fn as_it_is<S: Serializer>(command: &Bytes, to: S) -> Result<S::Ok, S::Error> {
+fn serialize_raw<S: Serializer>(command: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
     let raw: &RawValue = serde_json::from_slice(command).map_err(S::Error::custom)?;
-    raw.serialize(to)
+    raw.serialize(serializer)
 }

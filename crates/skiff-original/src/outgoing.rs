@@ -14,25 +14,25 @@ use skiff_core::{
 use crate::message::{Answer, AppendEntries, Entry, Question, RequestVote};
 
 /// The limit to which the timeout of a call backs off, in nanoseconds.
-const PATIENCE_MAX: u64 = 2_000_000_000;
+const CALL_TIMEOUT_MAX: u64 = 2_000_000_000;
 /// The maximum number of timed-out calls that are kept, because their replies may still arrive.
-const GIVEN_UP_MAX: usize = 16;
+const TIMED_OUT_MAX: usize = 16;
 
 /// The outgoing calls to one peer.
 #[derive(Clone, Debug)]
-pub(crate) struct Line {
+pub(crate) struct OutgoingCalls {
     pub(crate) id: NodeId,
     pub(crate) name: String,
     /// The calls without a reply, by call ID.
-    calls: BTreeMap<u64, Sent>,
+    calls: BTreeMap<u64, SentCall>,
     /// The messages that wait until another call may be sent.
-    waiting: VecDeque<Queued>,
+    queue: VecDeque<Queued>,
     /// The timeout of the next call. It doubles after a timeout, and halves after a fast reply.
-    patience: u64,
+    timeout: u64,
     /// The lower limit of that timeout.
-    shortest_patience: u64,
+    min_timeout: u64,
     /// The number of consecutive Appends that the peer has rejected.
-    refusals: u32,
+    rejections: u32,
 }
 
 /// A message of the core that has not been sent as a call yet.
@@ -46,35 +46,35 @@ struct Queued {
 
 /// A call without a reply.
 #[derive(Clone, Copy, Debug)]
-struct Sent {
+struct SentCall {
     term: Term,
-    about: About,
-    at: Instant,
-    until: Instant,
+    kind: CallKind,
+    sent_at: Instant,
+    deadline: Instant,
     /// Whether the call has timed out. It then no longer counts as in flight.
-    given_up: bool,
+    timed_out: bool,
 }
 
 /// The parts of a request that are needed to interpret its reply, or to repeat it.
 #[derive(Clone, Copy, Debug)]
-enum About {
+enum CallKind {
     Vote { last: Position },
     Append { seq: u64, round: Round, prev: Position, end: Index },
 }
 
-impl Line {
-    pub(crate) fn new(id: NodeId, name: String, patience: u64) -> Self {
+impl OutgoingCalls {
+    pub(crate) fn new(id: NodeId, name: String, timeout: u64) -> Self {
         let calls = BTreeMap::new();
-        let waiting = VecDeque::new();
-        let shortest_patience = patience.min(PATIENCE_MAX);
-        Self { id, name, calls, waiting, patience, shortest_patience, refusals: 0 }
+        let queue = VecDeque::new();
+        let min_timeout = timeout.min(CALL_TIMEOUT_MAX);
+        Self { id, name, calls, queue, timeout, min_timeout, rejections: 0 }
     }
 
     /// Queues a message. Heartbeats are merged or replaced, so that they do not accumulate behind a
     /// slow call.
-    pub(crate) fn say(&mut self, term: Term, message: Message) {
+    pub(crate) fn enqueue(&mut self, term: Term, message: Message) {
         if let (Some(Queued { message: Message::Append(last), .. }), Message::Append(next)) =
-            (self.waiting.back_mut(), &message)
+            (self.queue.back_mut(), &message)
             && next.entries.is_empty()
             && (!last.entries.is_empty() || last.prev.index > next.prev.index)
         {
@@ -84,80 +84,88 @@ impl Line {
             last.commit = next.commit;
             return;
         }
-        let is_empty = |one: &Message| matches!(one, Message::Append(a) if a.entries.is_empty());
-        if self.waiting.back().is_some_and(|last| is_empty(&last.message)) {
-            self.waiting.pop_back();
+        let is_heartbeat = |message: &Message| matches!(message, Message::Append(append) if append.entries.is_empty());
+        if self.queue.back().is_some_and(|last| is_heartbeat(&last.message)) {
+            self.queue.pop_back();
         }
-        self.waiting.push_back(Queued { term, message });
+        self.queue.push_back(Queued { term, message });
     }
 
     /// Drops the queued messages of another term, or of a role that the node no longer has.
-    pub(crate) fn forget(&mut self, term: Term, state: StateName) {
-        self.waiting.retain(|Queued { term: of, message }| {
-            let office = match message {
+    pub(crate) fn drop_stale(&mut self, term: Term, state: StateName) {
+        self.queue.retain(|Queued { term: queued_term, message }| {
+            let role = match message {
                 Message::Vote { .. } => StateName::Candidate,
                 _ => StateName::Leader,
             };
-            *of == term && office == state
+            *queued_term == term && role == state
         });
     }
 
-    /// Turns the next queued message into the call with ID `number`, unless `at_once` calls are in
-    /// flight. `me` is this node's name.
+    /// Turns the next queued message into the call with ID `call`, unless `in_flight_max` calls
+    /// are in flight. `own_name` is this node's name.
     pub(crate) fn next_call(
         &mut self,
-        number: u64,
+        call: u64,
         now: Instant,
-        at_once: usize,
-        me: &str,
+        in_flight_max: usize,
+        own_name: &str,
     ) -> Option<Question> {
-        let busy = self.calls.values().filter(|sent| !sent.given_up).count();
-        if busy >= at_once {
+        let in_flight = self.calls.values().filter(|sent| !sent.timed_out).count();
+        if in_flight >= in_flight_max {
             return None;
         }
-        let Queued { term, message } = self.waiting.pop_front()?;
-        let (about, question) = match message {
-            Message::Vote { last, .. } => (About::Vote { last }, request_vote(term, last, me)),
+        let Queued { term, message } = self.queue.pop_front()?;
+        let (kind, question) = match message {
+            Message::Vote { last, .. } => {
+                (CallKind::Vote { last }, request_vote(term, last, own_name))
+            }
             Message::Append(append) => {
                 let Append { seq, round, prev, entries, .. } = &append;
                 let end = entries.last().map_or(prev.index, |entry| entry.index);
-                let about = About::Append { seq: *seq, round: *round, prev: *prev, end };
-                (about, append_entries(term, append, me))
+                let kind = CallKind::Append { seq: *seq, round: *round, prev: *prev, end };
+                (kind, append_entries(term, append, own_name))
             }
             _ => return None,
         };
-        let sent = Sent { term, about, at: now, until: now.after(self.patience), given_up: false };
-        self.calls.insert(number, sent);
+        let sent = SentCall {
+            term,
+            kind,
+            sent_at: now,
+            deadline: now.after(self.timeout),
+            timed_out: false,
+        };
+        self.calls.insert(call, sent);
         Some(question)
     }
 
     /// Translates the reply to a call into a message for the core, with its term. Returns `None`
     /// for a duplicate reply, or if the call is no longer recorded.
-    pub(crate) fn answered(
+    pub(crate) fn on_reply(
         &mut self,
         call: u64,
         answer: Answer,
         now: Instant,
     ) -> Option<(Term, Message)> {
-        let Sent { term, about, at, .. } = self.calls.remove(&call)?;
-        if now.since(at) < self.patience / 4 {
-            self.patience = (self.patience / 2).max(self.shortest_patience);
+        let SentCall { term, kind, sent_at, .. } = self.calls.remove(&call)?;
+        if now.since(sent_at) < self.timeout / 4 {
+            self.timeout = (self.timeout / 2).max(self.min_timeout);
         }
         // A peer that agrees has accepted the call's term, even if its reply names an older term or
         // none. The core would drop a reply with an older term.
         let term = Term(answer.term.unwrap_or_default()).max(term);
-        let message = match about {
-            About::Vote { .. } => Message::VoteReply { granted: answer.agrees },
-            About::Append { seq, round, prev, end } => {
+        let message = match kind {
+            CallKind::Vote { .. } => Message::VoteReply { granted: answer.agrees },
+            CallKind::Append { seq, round, prev, end } => {
                 let (last, outcome) = if answer.agrees {
-                    self.refusals = 0;
+                    self.rejections = 0;
                     (end, AppendOutcome::Matched(end))
                 } else {
                     // A rejection has no hint of where the logs match, so the leader steps back
                     // twice as far after each one.
-                    let back = 1_u64.checked_shl(self.refusals).unwrap_or(u64::MAX);
-                    self.refusals = self.refusals.saturating_add(1);
-                    let index = Index(prev.index.0.saturating_sub(back));
+                    let distance = 1_u64.checked_shl(self.rejections).unwrap_or(u64::MAX);
+                    self.rejections = self.rejections.saturating_add(1);
+                    let index = Index(prev.index.0.saturating_sub(distance));
                     let hint = Position { term: prev.term, index };
                     (index, AppendOutcome::Mismatch { prev: prev.index, hint })
                 };
@@ -168,27 +176,27 @@ impl Line {
     }
 
     /// Removes a call that has failed. Returns whether it was still in flight.
-    pub(crate) fn failed(&mut self, call: u64) -> bool {
-        self.calls.remove(&call).is_some_and(|sent| !sent.given_up)
+    pub(crate) fn on_failure(&mut self, call: u64) -> bool {
+        self.calls.remove(&call).is_some_and(|sent| !sent.timed_out)
     }
 
     /// Times out the overdue calls, and queues their vote requests again. Returns whether any call
     /// timed out, in which case the connection must be replaced.
     pub(crate) fn expire(&mut self, now: Instant) -> bool {
         let mut expired = false;
-        for sent in self.calls.values_mut().filter(|sent| !sent.given_up && sent.until <= now) {
-            sent.given_up = true;
+        for sent in self.calls.values_mut().filter(|sent| !sent.timed_out && sent.deadline <= now) {
+            sent.timed_out = true;
             expired = true;
-            if let About::Vote { last } = sent.about {
+            if let CallKind::Vote { last } = sent.kind {
                 let message = Message::Vote { last, transfer: false };
-                self.waiting.push_back(Queued { term: sent.term, message });
+                self.queue.push_back(Queued { term: sent.term, message });
             }
         }
         if expired {
             // The connection will be closed, so its other calls cannot expect a reply either.
-            self.calls.values_mut().for_each(|sent| sent.given_up = true);
-            self.patience = self.patience.saturating_mul(2).min(PATIENCE_MAX);
-            while self.calls.len() > GIVEN_UP_MAX {
+            self.calls.values_mut().for_each(|sent| sent.timed_out = true);
+            self.timeout = self.timeout.saturating_mul(2).min(CALL_TIMEOUT_MAX);
+            while self.calls.len() > TIMED_OUT_MAX {
                 self.calls.pop_first();
             }
         }
@@ -196,26 +204,26 @@ impl Line {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.calls.values().filter(|sent| !sent.given_up).map(|sent| sent.until).min()
+        self.calls.values().filter(|sent| !sent.timed_out).map(|sent| sent.deadline).min()
     }
 }
 
-fn request_vote(term: Term, last: Position, me: &str) -> Question {
+fn request_vote(term: Term, last: Position, own_name: &str) -> Question {
     Question::RequestVote(RequestVote {
         term: Some(term.0),
-        candidate_id: Some(me.to_owned()),
+        candidate_id: Some(own_name.to_owned()),
         last_log_index: Some(last.index.0),
         last_log_term: term_of(last),
     })
 }
 
-fn append_entries(term: Term, append: Append, me: &str) -> Question {
+fn append_entries(term: Term, append: Append, own_name: &str) -> Question {
     Question::AppendEntries(AppendEntries {
         term: Some(term.0),
-        leader_id: Some(me.to_owned()),
+        leader_id: Some(own_name.to_owned()),
         prev_log_index: Some(append.prev.index.0),
         prev_log_term: term_of(append.prev),
-        entries: append.entries.into_iter().map(entry).collect(),
+        entries: append.entries.into_iter().map(wire_entry).collect(),
         leader_commit: Some(append.commit.0),
     })
 }
@@ -226,7 +234,7 @@ fn term_of(position: Position) -> Option<u64> {
 }
 
 /// Converts an entry of the core to that of the 2014 protocol.
-pub(crate) fn entry(entry: skiff_core::Entry) -> Entry {
+pub(crate) fn wire_entry(entry: skiff_core::Entry) -> Entry {
     let command = match entry.payload {
         Payload::Command(command) => command,
         // The log holds only commands: no-ops and membership entries are disabled.
