@@ -26,14 +26,14 @@ fn node(saved: Saved) -> Node {
 fn conflicting_append_from_stale_leader_is_rejected_with_the_current_term() {
     let mut node = node(Saved::default());
     let mut append = |term, command: &'static str| {
-        let asked = AppendEntries {
+        let request = AppendEntries {
             term: Some(term),
             leader_id: Some(format!("leader of {term}")),
             entries: vec![Entry { term, command: command.into() }],
             leader_commit: Some(1),
             ..AppendEntries::default()
         };
-        let question = Question::AppendEntries(asked);
+        let question = Question::AppendEntries(request);
         node.step(Instant(0), Input::Called { peer: 0, call: term, question });
         let mut answers = Vec::new();
         while let Some(output) = node.poll() {
@@ -42,7 +42,9 @@ fn conflicting_append_from_stale_leader_is_rejected_with_the_current_term() {
                     node.step(Instant(0), Input::Saved { save: save.save, done: true });
                 }
                 Output::Reply { answer, .. } => answers.push(answer),
-                Output::Event(Event::Conflict { .. }) => panic!("it cannot replace anything"),
+                Output::Event(Event::Conflict { .. }) => {
+                    panic!("a stale leader caused a conflict event")
+                }
                 _ => {}
             }
         }
@@ -53,7 +55,7 @@ fn conflicting_append_from_stale_leader_is_rejected_with_the_current_term() {
 }
 
 const ENTRIES: usize = 50_000;
-const MOST: usize = 10_000;
+const BATCH_LIMIT: usize = 10_000;
 
 /// Bounded batches keep any single step from taking long.
 #[test]
@@ -63,9 +65,9 @@ fn recovered_log_is_applied_and_replicated_in_bounded_batches() {
     let mut now = Instant(0);
     let mut node = node(Saved { term: 1, voted_for: None, log, applied: 0 });
     let mut applied = 0;
-    let mut theirs = 0;
-    let mut asked = false;
-    while applied <= ENTRIES || theirs <= ENTRIES {
+    let mut peer_log_len = 0;
+    let mut proposed = false;
+    while applied <= ENTRIES || peer_log_len <= ENTRIES {
         let Some(output) = node.poll() else {
             now = node.deadline().unwrap().max(now);
             node.step(now, Input::Timeout);
@@ -74,24 +76,32 @@ fn recovered_log_is_applied_and_replicated_in_bounded_batches() {
         let input = match output {
             Output::Save(save) => Input::Saved { save: save.save, done: true },
             Output::Apply { entries, .. } => {
-                assert!(entries.len() < MOST, "{} are applied at once", entries.len());
+                assert!(
+                    entries.len() < BATCH_LIMIT,
+                    "{} entries in one apply batch",
+                    entries.len()
+                );
                 applied += entries.len();
                 Input::Applied { index: applied as u64 }
             }
             Output::Call { peer, call, question: Question::RequestVote(_) } => {
                 Input::Answered { peer, call, answer: Some(Answer { term: None, agrees: true }) }
             }
-            Output::Call { peer, call, question: Question::AppendEntries(asked) } => {
-                assert!(asked.entries.len() < MOST, "{} are sent at once", asked.entries.len());
-                let prev = usize::try_from(asked.prev_log_index.unwrap()).unwrap();
-                let agrees = prev <= theirs;
+            Output::Call { peer, call, question: Question::AppendEntries(request) } => {
+                assert!(
+                    request.entries.len() < BATCH_LIMIT,
+                    "{} entries in one call",
+                    request.entries.len()
+                );
+                let prev = usize::try_from(request.prev_log_index.unwrap()).unwrap();
+                let agrees = prev <= peer_log_len;
                 if agrees {
-                    theirs = theirs.max(prev + asked.entries.len());
+                    peer_log_len = peer_log_len.max(prev + request.entries.len());
                 }
                 Input::Answered { peer, call, answer: Some(Answer { term: None, agrees }) }
             }
-            _ if node.raft().is_leader() && !asked => {
-                asked = true;
+            _ if node.raft().is_leader() && !proposed => {
+                proposed = true;
                 Input::Command { token: 1, command: "8".into() }
             }
             _ => continue,

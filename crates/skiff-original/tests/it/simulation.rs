@@ -13,26 +13,26 @@ fn run(seed: u64) -> World {
     let before = world.checkers.last_acknowledged();
     let served = |world: &World| {
         let last = world.checkers.last_acknowledged();
-        last > before && world.members.iter().all(|one| one.applied.len() as u64 >= last)
+        last > before && world.members.iter().all(|member| member.applied.len() as u64 >= last)
     };
     for _ in 0..400 {
         world.command();
-        if world.until(50, served) {
+        if world.run_until(50, served) {
             return world;
         }
     }
-    panic!("nothing is agreed on, or some lag behind, for 20 s after the faults: {world:?}");
+    panic!("no new command was applied on all nodes within 20 s after the faults: {world:?}");
 }
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 #[test]
 fn simulated_clusters_agree_under_random_faults() {
-    let seeds = match number("SKIFF_SEED") {
+    let seeds = match env_number("SKIFF_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("SKIFF_SEEDS").unwrap_or(1_000),
+        None => 0..env_number("SKIFF_SEEDS").unwrap_or(1_000),
     };
     let mut events = 0;
     let mut acknowledged = 0;
@@ -42,6 +42,6 @@ fn simulated_clusters_agree_under_random_faults() {
         events += world.events;
         acknowledged += world.checkers.last_acknowledged();
     }
-    println!("{events} events, {acknowledged} commands agreed on");
+    println!("{events} events, {acknowledged} commands acknowledged");
     assert!(acknowledged > 0);
 }

@@ -9,24 +9,27 @@ use super::{Disk, World};
 #[derive(Default)]
 pub(crate) struct Checkers {
     leaders: BTreeMap<u64, String>,
-    agreed: BTreeMap<u64, Entry>,
+    committed: BTreeMap<u64, Entry>,
     /// The highest index acknowledged to a client.
     last_acknowledged: u64,
 }
 
 impl Checkers {
     /// The sender has saved its term and vote, and a term has at most one leader.
-    pub(crate) fn check_request(&mut self, at: usize, disk: &Disk, question: &Question) {
+    pub(crate) fn check_request(&mut self, node_index: usize, disk: &Disk, question: &Question) {
         match question {
-            Question::RequestVote(asked) => {
-                assert_eq!(asked.term, Some(disk.term), "campaigns in a term that is not saved");
-                assert_eq!(asked.candidate_id, disk.voted_for, "its own vote is not saved");
-                assert_eq!(asked.candidate_id, Some(World::id(at)));
+            Question::RequestVote(request) => {
+                assert_eq!(request.term, Some(disk.term), "the candidate's term is not saved");
+                assert_eq!(
+                    request.candidate_id, disk.voted_for,
+                    "the candidate's vote is not saved"
+                );
+                assert_eq!(request.candidate_id, Some(World::id(node_index)));
             }
-            Question::AppendEntries(asked) => {
-                let term = asked.term.expect("a leader has a term");
-                assert_eq!(term, disk.term, "leads in a term that is not saved");
-                let leader = asked.leader_id.clone().expect("a leader has an id");
+            Question::AppendEntries(request) => {
+                let term = request.term.expect("a leader has a term");
+                assert_eq!(term, disk.term, "the leader's term is not saved");
+                let leader = request.leader_id.clone().expect("a leader has an id");
                 let known = self.leaders.entry(term).or_insert_with(|| leader.clone());
                 assert_eq!(*known, leader, "two leaders in term {term}");
             }
@@ -36,39 +39,49 @@ impl Checkers {
     /// A node has saved the vote or the entries that it acknowledges.
     pub(crate) fn check_response(
         &self,
-        at: usize,
+        node_index: usize,
         disk: &Disk,
         question: &Question,
         answer: Answer,
     ) {
-        assert!(answer.term <= Some(disk.term), "{at} names a term that is not saved");
+        assert!(answer.term <= Some(disk.term), "node {node_index} replied with an unsaved term");
         if !answer.agrees {
             return;
         }
         match question {
-            Question::RequestVote(asked) => {
-                assert_eq!(asked.candidate_id, disk.voted_for, "a vote that is not saved");
-                assert_eq!(asked.term, Some(disk.term));
+            Question::RequestVote(request) => {
+                assert_eq!(request.candidate_id, disk.voted_for, "the granted vote is not saved");
+                assert_eq!(request.term, Some(disk.term));
             }
-            Question::AppendEntries(asked) => {
-                let prev = usize::try_from(asked.prev_log_index.unwrap_or_default()).unwrap();
-                let saved = disk.log.get(prev..prev + asked.entries.len());
-                assert_eq!(saved, Some(&asked.entries[..]), "entries that are not saved");
+            Question::AppendEntries(request) => {
+                let prev = usize::try_from(request.prev_log_index.unwrap_or_default()).unwrap();
+                let saved = disk.log.get(prev..prev + request.entries.len());
+                assert_eq!(
+                    saved,
+                    Some(&request.entries[..]),
+                    "the acknowledged entries are not saved"
+                );
             }
         }
     }
 
     /// All nodes apply the same entries, and only saved ones.
-    pub(crate) fn check_apply(&mut self, at: usize, disk: &Disk, index: u64, entry: &Entry) {
-        let place = usize::try_from(index).unwrap() - 1;
-        assert_eq!(disk.log.get(place), Some(entry), "{at} applies what it has not saved");
-        let agreed = self.agreed.entry(index).or_insert_with(|| entry.clone());
-        assert_eq!(agreed, entry, "{at} applies something else at {index}");
+    pub(crate) fn check_apply(
+        &mut self,
+        node_index: usize,
+        disk: &Disk,
+        index: u64,
+        entry: &Entry,
+    ) {
+        let offset = usize::try_from(index).unwrap() - 1;
+        assert_eq!(disk.log.get(offset), Some(entry), "node {node_index} applied an unsaved entry");
+        let committed = self.committed.entry(index).or_insert_with(|| entry.clone());
+        assert_eq!(committed, entry, "node {node_index} diverged at index {index}");
     }
 
     /// The entry applied at `index`.
-    pub(crate) fn agreed(&self, index: u64) -> Option<&Entry> {
-        self.agreed.get(&index)
+    pub(crate) fn committed(&self, index: u64) -> Option<&Entry> {
+        self.committed.get(&index)
     }
 
     pub(crate) fn acknowledged(&mut self, index: u64) {

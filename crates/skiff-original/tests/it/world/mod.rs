@@ -16,7 +16,7 @@ use skiff_original::{
     Answer, Entry, Event, Input, Node, Output, Question, Save, Saved, Settings, Unanswered,
 };
 
-use self::{checkers::Checkers, legacy::Old};
+use self::{checkers::Checkers, legacy::LegacyPeer};
 
 pub(crate) const MS: u64 = 1_000_000;
 
@@ -26,13 +26,13 @@ pub(crate) struct Plan {
     pub(crate) nodes: usize,
     /// The number of additional peers that behave like the original's: they follow and vote, and
     /// omit optional fields.
-    pub(crate) old: usize,
+    pub(crate) legacy_peers: usize,
     /// Whether peers are identified by address instead of by ID.
     pub(crate) addresses: bool,
     pub(crate) calls_at_once: usize,
     pub(crate) lost: u64,
     pub(crate) failed: u64,
-    pub(crate) repeated: u64,
+    pub(crate) duplicated: u64,
     pub(crate) delay: u64,
     pub(crate) save: u64,
     pub(crate) save_fails: u64,
@@ -45,28 +45,28 @@ pub(crate) struct Plan {
 impl Plan {
     pub(crate) fn of_seed(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let mut upto = |most: u64| if rng.bool() { 0 } else { rng.u64(0..=most) };
-        let lost = upto(200);
-        let failed = upto(100);
-        let repeated = upto(100);
-        let delay = upto(30);
-        let save = upto(60);
-        let save_fails = upto(50);
-        let apply = upto(20);
-        let crashes = upto(8);
+        let mut zero_or_up_to = |max: u64| if rng.bool() { 0 } else { rng.u64(0..=max) };
+        let lost = zero_or_up_to(200);
+        let failed = zero_or_up_to(100);
+        let duplicated = zero_or_up_to(100);
+        let delay = zero_or_up_to(30);
+        let save = zero_or_up_to(60);
+        let save_fails = zero_or_up_to(50);
+        let apply = zero_or_up_to(20);
+        let crashes = zero_or_up_to(8);
         let nodes = rng.usize(1..=5);
-        let old = if nodes > 2 { rng.usize(0..=2) } else { 0 };
+        let legacy_peers = if nodes > 2 { rng.usize(0..=2) } else { 0 };
         let calls_at_once = if rng.u8(0..4) == 0 { rng.usize(2..=8) } else { 1 };
         let addresses = rng.bool();
         let faults = rng.u64(1_000..=6_000);
         Self {
             nodes,
-            old,
+            legacy_peers,
             addresses,
             calls_at_once,
             lost,
             failed,
-            repeated,
+            duplicated,
             delay,
             save,
             save_fails,
@@ -79,9 +79,9 @@ impl Plan {
 
 /// A future event.
 enum Scheduled {
-    Due,
-    Asked { from: usize, from_run: u32, question: Question, theirs: u64 },
-    Answered { peer: usize, call: u64, answer: Option<Answer> },
+    Timeout,
+    Request { from: usize, from_incarnation: u32, question: Question, caller_call: u64 },
+    Reply { peer: usize, call: u64, answer: Option<Answer> },
     Saved(Save),
     Applied(u64),
     Started,
@@ -104,12 +104,12 @@ pub(crate) struct Member {
     /// The save in progress, which may or may not survive a crash.
     pending: Option<Save>,
     pub(crate) applied: Vec<Entry>,
-    run: u32,
-    armed: Option<u64>,
+    incarnation: u32,
+    timer: Option<u64>,
     /// The unanswered calls on each current connection.
-    open: BTreeMap<usize, BTreeSet<u64>>,
+    in_flight: BTreeMap<usize, BTreeSet<u64>>,
     /// Unanswered calls from peers: the caller, its run, its ID for the call, and the request.
-    asked: BTreeMap<u64, (usize, u32, u64, Question)>,
+    incoming: BTreeMap<u64, (usize, u32, u64, Question)>,
 }
 
 pub(crate) struct World {
@@ -117,10 +117,10 @@ pub(crate) struct World {
     rng: Rng,
     pub(crate) now: u64,
     pub(crate) members: Vec<Member>,
-    old: Vec<Old>,
+    legacy_peers: Vec<LegacyPeer>,
     queue: BTreeMap<(u64, u64), (usize, u32, Scheduled)>,
-    number: u64,
-    calm: bool,
+    last_id: u64,
+    faults_ended: bool,
     pub(crate) checkers: Checkers,
     pub(crate) events: u64,
 }
@@ -128,243 +128,295 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64, plan: Plan) -> Self {
         let members = (0..plan.nodes).map(|_| Member::default()).collect();
-        let old = (0..plan.old).map(|_| Old::default()).collect();
+        let legacy_peers = (0..plan.legacy_peers).map(|_| LegacyPeer::default()).collect();
         let mut world = Self {
             plan,
             rng: Rng::with_seed(seed ^ 0xd1ce),
             now: 0,
             members,
-            old,
+            legacy_peers,
             queue: BTreeMap::new(),
-            number: 0,
-            calm: false,
+            last_id: 0,
+            faults_ended: false,
             checkers: Checkers::default(),
             events: 0,
         };
-        (0..world.plan.nodes).for_each(|at| world.start(at));
+        (0..world.plan.nodes).for_each(|node_index| world.start(node_index));
         world
     }
 
     fn cluster_size(&self) -> usize {
-        self.plan.nodes + self.plan.old
+        self.plan.nodes + self.plan.legacy_peers
     }
 
-    pub(crate) fn id(at: usize) -> String {
-        format!("id-{at}")
+    pub(crate) fn id(node_index: usize) -> String {
+        format!("id-{node_index}")
     }
 
     /// The name by which peers join this node.
-    fn name(&self, at: usize) -> String {
-        if self.plan.addresses { format!("tcp://10.0.0.{at}") } else { Self::id(at) }
+    fn name(&self, node_index: usize) -> String {
+        if self.plan.addresses {
+            format!("tcp://10.0.0.{node_index}")
+        } else {
+            Self::id(node_index)
+        }
     }
 
-    /// The peers of `at`, in the order in which `at` numbers them.
-    fn peers_of(&self, at: usize) -> Vec<usize> {
-        (0..self.cluster_size()).filter(|other| *other != at).collect()
+    /// The peers of a node, in the order of their peer numbers.
+    fn peers_of(&self, node_index: usize) -> Vec<usize> {
+        (0..self.cluster_size()).filter(|other| *other != node_index).collect()
     }
 
     fn chance(&mut self, thousandths: u64) -> bool {
-        !self.calm && self.rng.u64(0..1_000) < thousandths
+        !self.faults_ended && self.rng.u64(0..1_000) < thousandths
     }
 
-    fn span(&mut self, most: u64) -> u64 {
-        let most = if self.calm { most.min(5) } else { most };
-        self.rng.u64(0..=most * MS) + 50_000
+    fn random_delay(&mut self, max: u64) -> u64 {
+        let max = if self.faults_ended { max.min(5) } else { max };
+        self.rng.u64(0..=max * MS) + 50_000
     }
 
-    fn after(&mut self, span: u64, at: usize, what: Scheduled) {
-        self.number += 1;
-        let run = self.members.get(at).map_or(0, |member| member.run);
-        self.queue.insert((self.now + span, self.number), (at, run, what));
+    fn schedule(&mut self, delay: u64, node_index: usize, event: Scheduled) {
+        self.last_id += 1;
+        let incarnation = self.members.get(node_index).map_or(0, |member| member.incarnation);
+        self.queue.insert((self.now + delay, self.last_id), (node_index, incarnation, event));
     }
 
-    fn start(&mut self, at: usize) {
+    fn start(&mut self, node_index: usize) {
         let settings = Settings {
-            id: Self::id(at),
+            id: Self::id(node_index),
             heartbeat_interval: 50 * MS,
             min_election_timeout: 150 * MS,
             max_election_timeout: 300 * MS,
             calls_at_once: self.plan.calls_at_once,
             seed: self.rng.u64(..),
         };
-        let member = &mut self.members[at];
+        let member = &mut self.members[node_index];
         let Disk { term, voted_for, log, applied } = member.disk.clone();
         let saved = Saved { term, voted_for, log: log.into_iter().collect(), applied };
-        let node = Node::new(Instant(self.now), settings, saved).expect("it saved what can be");
+        let node =
+            Node::new(Instant(self.now), settings, saved).expect("the saved state is consistent");
         member.node = Some(node);
-        self.step(at, Input::Timeout);
-        for peer in self.peers_of(at) {
-            self.step(at, Input::Joined { name: self.name(peer) });
+        self.step(node_index, Input::Timeout);
+        for peer in self.peers_of(node_index) {
+            self.step(node_index, Input::Joined { name: self.name(peer) });
         }
     }
 
-    fn crash(&mut self, at: usize) {
-        let landed = self.rng.bool();
-        let member = &mut self.members[at];
+    fn crash(&mut self, node_index: usize) {
+        let save_survives = self.rng.bool();
+        let member = &mut self.members[node_index];
         if let Some(save) = member.pending.take()
-            && landed
+            && save_survives
         {
             write(&mut member.disk, &save);
         }
         *member = Member {
             disk: std::mem::take(&mut member.disk),
             applied: std::mem::take(&mut member.applied),
-            run: member.run + 1,
+            incarnation: member.incarnation + 1,
             ..Member::default()
         };
-        let pause = self.span(500);
-        self.after(pause, at, Scheduled::Started);
+        let pause = self.random_delay(500);
+        self.schedule(pause, node_index, Scheduled::Started);
     }
 
-    pub(crate) fn step(&mut self, at: usize, input: Input) {
-        let Some(node) = &mut self.members[at].node else { return };
+    pub(crate) fn step(&mut self, node_index: usize, input: Input) {
+        let Some(node) = &mut self.members[node_index].node else { return };
         node.step(Instant(self.now), input);
-        while let Some(output) = self.members[at].node.as_mut().and_then(Node::poll) {
-            self.perform(at, output);
+        while let Some(output) = self.members[node_index].node.as_mut().and_then(Node::poll) {
+            self.perform(node_index, output);
         }
-        let member = &mut self.members[at];
+        let member = &mut self.members[node_index];
         let deadline = member.node.as_ref().and_then(Node::deadline).map(|due| due.0);
-        if let Some(due) = deadline.filter(|due| member.armed.is_none_or(|armed| *due < armed)) {
-            member.armed = Some(due);
-            self.after(due.saturating_sub(self.now), at, Scheduled::Due);
+        if let Some(due) = deadline.filter(|due| member.timer.is_none_or(|timer| *due < timer)) {
+            member.timer = Some(due);
+            self.schedule(due.saturating_sub(self.now), node_index, Scheduled::Timeout);
         }
     }
 
-    fn perform(&mut self, at: usize, output: Output) {
+    fn perform(&mut self, node_index: usize, output: Output) {
         match output {
             Output::Save(save) => {
-                assert!(self.members[at].pending.is_none(), "two saves at once");
-                self.members[at].pending = Some(save.clone());
-                let span = self.span(self.plan.save);
-                self.after(span, at, Scheduled::Saved(save));
+                assert!(self.members[node_index].pending.is_none(), "two saves at once");
+                self.members[node_index].pending = Some(save.clone());
+                let delay = self.random_delay(self.plan.save);
+                self.schedule(delay, node_index, Scheduled::Saved(save));
             }
             Output::Apply { first, entries, tokens } => {
                 let last = first + entries.len() as u64 - 1;
                 for (index, entry) in (first..).zip(entries) {
-                    self.checkers.check_apply(at, &self.members[at].disk, index, &entry);
-                    let member = &mut self.members[at];
+                    self.checkers.check_apply(
+                        node_index,
+                        &self.members[node_index].disk,
+                        index,
+                        &entry,
+                    );
+                    let member = &mut self.members[node_index];
                     assert_eq!(index, member.applied.len() as u64 + 1, "applied out of order");
                     member.applied.push(entry);
                     member.disk.applied = index;
                 }
                 for (index, _) in tokens {
-                    let at = usize::try_from(index).unwrap() - 1;
+                    let offset = usize::try_from(index).unwrap() - 1;
                     let disks = self.members.iter().map(|member| &member.disk.log);
-                    let logs = disks.chain(self.old.iter().map(|old| &old.log));
-                    let holders = logs.filter(|log| log.get(at) == self.checkers.agreed(index));
+                    let logs = disks.chain(self.legacy_peers.iter().map(|peer| &peer.log));
+                    let holders =
+                        logs.filter(|log| log.get(offset) == self.checkers.committed(index));
                     let quorum = self.cluster_size() / 2 + 1;
-                    assert!(holders.count() >= quorum, "{index} is told before it is saved");
+                    assert!(
+                        holders.count() >= quorum,
+                        "entry {index} was acknowledged before a quorum saved it"
+                    );
                     self.checkers.acknowledged(index);
                 }
-                let span = self.span(self.plan.apply);
-                self.after(span, at, Scheduled::Applied(last));
+                let delay = self.random_delay(self.plan.apply);
+                self.schedule(delay, node_index, Scheduled::Applied(last));
             }
-            Output::Call { peer, call, question } => self.call(at, peer, call, question),
+            Output::Call { peer, call, question } => self.call(node_index, peer, call, question),
             Output::Reconnect { peer } => {
-                self.members[at].open.remove(&peer);
+                self.members[node_index].in_flight.remove(&peer);
             }
-            Output::Reply { call, answer } => self.reply(at, call, answer),
+            Output::Reply { call, answer } => self.reply(node_index, call, answer),
             Output::Event(Event::Conflict { leader, index }) => {
-                panic!("{leader} wants entry {index} of {at} replaced")
+                panic!(
+                    "leader {leader} conflicts with committed entry {index} on node {node_index}"
+                )
             }
-            Output::Stop(fatal) => panic!("node {at} stops: {fatal}"),
+            Output::Stop(fatal) => panic!("node {node_index} stopped: {fatal}"),
             Output::Refused { .. } | Output::Event(_) => {}
         }
     }
 
-    fn call(&mut self, at: usize, peer: usize, call: u64, question: Question) {
-        self.checkers.check_request(at, &self.members[at].disk, &question);
-        let open = self.members[at].open.entry(peer).or_default();
-        open.insert(call);
-        assert!(open.len() <= self.plan.calls_at_once, "too many calls without an answer");
+    fn call(&mut self, node_index: usize, peer: usize, call: u64, question: Question) {
+        self.checkers.check_request(node_index, &self.members[node_index].disk, &question);
+        let in_flight = self.members[node_index].in_flight.entry(peer).or_default();
+        in_flight.insert(call);
+        assert!(in_flight.len() <= self.plan.calls_at_once, "too many calls in flight");
         if self.chance(self.plan.lost) {
             return;
         }
         if self.chance(self.plan.failed) {
-            let span = self.span(self.plan.delay);
-            let failed = Scheduled::Answered { peer, call, answer: None };
-            return self.after(span, at, failed);
+            let delay = self.random_delay(self.plan.delay);
+            let failed = Scheduled::Reply { peer, call, answer: None };
+            return self.schedule(delay, node_index, failed);
         }
-        let to = self.peers_of(at)[peer];
-        let from_run = self.members[at].run;
-        for _ in 0..=usize::from(self.chance(self.plan.repeated)) {
-            let span = self.span(self.plan.delay);
+        let to = self.peers_of(node_index)[peer];
+        let from_incarnation = self.members[node_index].incarnation;
+        for _ in 0..=usize::from(self.chance(self.plan.duplicated)) {
+            let delay = self.random_delay(self.plan.delay);
             let question = question.clone();
-            let asked = Scheduled::Asked { from: at, from_run, question, theirs: call };
-            self.after(span, to, asked);
+            let request = Scheduled::Request {
+                from: node_index,
+                from_incarnation,
+                question,
+                caller_call: call,
+            };
+            self.schedule(delay, to, request);
         }
     }
 
-    fn reply(&mut self, at: usize, call: u64, answer: Result<Answer, Unanswered>) {
-        let asked = self.members[at].asked.remove(&call);
-        let (from, run, theirs, question) = asked.expect("each call is answered once");
+    fn reply(&mut self, node_index: usize, call: u64, answer: Result<Answer, Unanswered>) {
+        let incoming = self.members[node_index].incoming.remove(&call);
+        let (from, incarnation, caller_call, question) =
+            incoming.expect("each call is answered once");
         if let Ok(answer) = answer {
-            self.checkers.check_response(at, &self.members[at].disk, &question, answer);
+            self.checkers.check_response(
+                node_index,
+                &self.members[node_index].disk,
+                &question,
+                answer,
+            );
         }
-        self.send_back(at, from, run, theirs, answer.ok());
+        self.send_reply(node_index, from, incarnation, caller_call, answer.ok());
     }
 
-    fn send_back(&mut self, at: usize, to: usize, run: u32, call: u64, answer: Option<Answer>) {
-        if self.members[to].run != run || self.chance(self.plan.lost) {
+    fn send_reply(
+        &mut self,
+        node_index: usize,
+        to: usize,
+        incarnation: u32,
+        call: u64,
+        answer: Option<Answer>,
+    ) {
+        if self.members[to].incarnation != incarnation || self.chance(self.plan.lost) {
             return;
         }
-        let peer = self.peers_of(to).iter().position(|one| *one == at).expect("it called");
-        for _ in 0..=usize::from(self.chance(self.plan.repeated)) {
-            let span = self.span(self.plan.delay);
-            self.after(span, to, Scheduled::Answered { peer, call, answer });
+        let peer = self
+            .peers_of(to)
+            .iter()
+            .position(|other| *other == node_index)
+            .expect("the responder is a peer of the caller");
+        for _ in 0..=usize::from(self.chance(self.plan.duplicated)) {
+            let delay = self.random_delay(self.plan.delay);
+            self.schedule(delay, to, Scheduled::Reply { peer, call, answer });
         }
     }
 
     fn run_next_event(&mut self) {
-        let ((now, _), (at, run, what)) = self.queue.pop_first().expect("nodes are never idle");
+        let ((now, _), (node_index, incarnation, event)) =
+            self.queue.pop_first().expect("nodes are never idle");
         self.now = now;
         self.events += 1;
-        if let Scheduled::Asked { from, from_run, question, theirs } = what {
-            return self.ask(at, from, from_run, question, theirs);
+        if let Scheduled::Request { from, from_incarnation, question, caller_call } = event {
+            return self.deliver_request(node_index, from, from_incarnation, question, caller_call);
         }
-        if self.members[at].run != run {
+        if self.members[node_index].incarnation != incarnation {
             return;
         }
-        match what {
-            Scheduled::Due => {
-                self.members[at].armed = None;
-                self.step(at, Input::Timeout);
+        match event {
+            Scheduled::Timeout => {
+                self.members[node_index].timer = None;
+                self.step(node_index, Input::Timeout);
             }
-            Scheduled::Answered { peer, call, answer } => {
-                if let Some(open) = self.members[at].open.get_mut(&peer) {
-                    open.remove(&call);
+            Scheduled::Reply { peer, call, answer } => {
+                if let Some(in_flight) = self.members[node_index].in_flight.get_mut(&peer) {
+                    in_flight.remove(&call);
                 }
-                self.step(at, Input::Answered { peer, call, answer });
+                self.step(node_index, Input::Answered { peer, call, answer });
             }
             Scheduled::Saved(save) => {
                 let fails = self.chance(self.plan.save_fails);
-                let leaves_a_trace = self.rng.bool();
-                let member = &mut self.members[at];
+                let written_despite_failure = self.rng.bool();
+                let member = &mut self.members[node_index];
                 member.pending = None;
-                if !fails || leaves_a_trace {
+                if !fails || written_despite_failure {
                     write(&mut member.disk, &save);
                 }
-                self.step(at, Input::Saved { save: save.save, done: !fails });
+                self.step(node_index, Input::Saved { save: save.save, done: !fails });
             }
-            Scheduled::Applied(index) => self.step(at, Input::Applied { index }),
-            Scheduled::Started => self.start(at),
-            Scheduled::Asked { .. } => {}
+            Scheduled::Applied(index) => self.step(node_index, Input::Applied { index }),
+            Scheduled::Started => self.start(node_index),
+            Scheduled::Request { .. } => {}
         }
     }
 
-    fn ask(&mut self, at: usize, from: usize, run: u32, question: Question, theirs: u64) {
-        if let Some(old) = at.checked_sub(self.plan.nodes) {
-            let answer = self.old[old].answer(question, &mut self.rng);
-            return self.send_back(at, from, run, theirs, Some(answer));
+    fn deliver_request(
+        &mut self,
+        node_index: usize,
+        from: usize,
+        incarnation: u32,
+        question: Question,
+        caller_call: u64,
+    ) {
+        if let Some(legacy_index) = node_index.checked_sub(self.plan.nodes) {
+            let answer = self.legacy_peers[legacy_index].answer(question, &mut self.rng);
+            return self.send_reply(node_index, from, incarnation, caller_call, Some(answer));
         }
-        if self.members[at].node.is_none() {
+        if self.members[node_index].node.is_none() {
             return;
         }
-        self.number += 1;
-        let call = self.number;
-        self.members[at].asked.insert(call, (from, run, theirs, question.clone()));
-        let peer = self.peers_of(at).iter().position(|one| *one == from).expect("it is a peer");
-        self.step(at, Input::Called { peer, call, question });
+        self.last_id += 1;
+        let call = self.last_id;
+        self.members[node_index]
+            .incoming
+            .insert(call, (from, incarnation, caller_call, question.clone()));
+        let peer = self
+            .peers_of(node_index)
+            .iter()
+            .position(|other| *other == from)
+            .expect("the caller is a peer");
+        self.step(node_index, Input::Called { peer, call, question });
     }
 
     /// Runs the plan's fault phase, and submits occasional commands.
@@ -376,24 +428,24 @@ impl World {
                 self.command();
             }
             if self.chance(self.plan.crashes) && self.rng.u8(0..4) == 0 {
-                let at = self.rng.usize(0..self.plan.nodes);
-                if self.members[at].node.is_some() {
-                    self.crash(at);
+                let node_index = self.rng.usize(0..self.plan.nodes);
+                if self.members[node_index].node.is_some() {
+                    self.crash(node_index);
                 }
             }
         }
-        self.calm = true;
+        self.faults_ended = true;
     }
 
     pub(crate) fn command(&mut self) {
-        let at = self.rng.usize(0..self.plan.nodes);
-        self.number += 1;
-        let command = Bytes::from(format!("{{\"n\":{}}}", self.number));
-        self.step(at, Input::Command { token: self.number, command });
+        let node_index = self.rng.usize(0..self.plan.nodes);
+        self.last_id += 1;
+        let command = Bytes::from(format!("{{\"n\":{}}}", self.last_id));
+        self.step(node_index, Input::Command { token: self.last_id, command });
     }
 
     /// Runs for up to `ms` milliseconds, and returns whether `done` became true.
-    pub(crate) fn until(&mut self, ms: u64, done: impl Fn(&Self) -> bool) -> bool {
+    pub(crate) fn run_until(&mut self, ms: u64, done: impl Fn(&Self) -> bool) -> bool {
         let end = self.now + ms * MS;
         while self.now < end {
             if done(self) {
@@ -407,7 +459,7 @@ impl World {
 
 impl fmt::Debug for World {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "at {} ms, old: {:?}", self.now / MS, self.old)?;
+        writeln!(f, "at {} ms, legacy peers: {:?}", self.now / MS, self.legacy_peers)?;
         for node in self.members.iter().filter_map(|member| member.node.as_ref()) {
             let mut status = node.raft().status();
             status.membership = Default::default();
@@ -422,7 +474,7 @@ fn write(disk: &mut Disk, save: &Save) {
     disk.term = save.term;
     disk.voted_for.clone_from(&save.voted_for);
     let keep = usize::try_from(save.keep).expect("a small log");
-    assert!(keep <= disk.log.len(), "a gap in the log that is saved");
+    assert!(keep <= disk.log.len(), "the save leaves a gap in the log");
     disk.log.truncate(keep);
     disk.log.extend(save.entries.iter().cloned());
 }
