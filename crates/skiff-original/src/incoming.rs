@@ -11,7 +11,7 @@ use crate::{
     output::{Output, Unanswered},
 };
 
-/// The maximum number of pending calls. Beyond it, the oldest call fails.
+/// The maximum number of pending calls. One more call makes the oldest call fail.
 const PENDING_MAX: usize = 1024;
 
 /// The pending calls, oldest first.
@@ -28,10 +28,11 @@ pub(crate) struct PendingCall {
     pub(crate) deadline: Instant,
 }
 
+/// The type of a call, with the values needed to match the core's reply to that call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallKind {
     Vote,
-    /// Answered once the log is durable up to `end`.
+    /// An Append, which succeeds once the log is durable up to `end`.
     Append {
         seq: u64,
         end: Index,
@@ -66,8 +67,8 @@ impl IncomingCalls {
             if pending.from != to || pending.term != term {
                 return None;
             }
-            // A match confirms every call that ends at or before it. A mismatch rejects only the
-            // call with its sequence number.
+            // A match confirms every call that ends at or before the matched index. A mismatch
+            // rejects only the call with the same sequence number.
             match reply.outcome {
                 AppendOutcome::Matched(matched) => (end <= matched).then_some(true),
                 AppendOutcome::Mismatch { .. } => (seq == reply.seq).then_some(false),
@@ -75,12 +76,12 @@ impl IncomingCalls {
         })
     }
 
-    /// Rejects the calls of earlier terms. The replies carry `term`, so it must be durable.
+    /// Rejects the calls of earlier terms. The replies carry `term`, which must be durable.
     pub(crate) fn reject_stale(&mut self, term: Term) -> Vec<Output> {
         self.resolve(term, |pending| (pending.term < term).then_some(false))
     }
 
-    /// Fails all pending calls after a failed save, on which their replies may depend.
+    /// Fails all pending calls after a failed save, because their replies may depend on that save.
     pub(crate) fn on_save_failure(&mut self) -> Vec<Output> {
         self.0.drain(..).map(|pending| error_reply(pending.call, Unanswered::NotSaved)).collect()
     }
@@ -95,7 +96,8 @@ impl IncomingCalls {
         self.0.iter().map(|pending| pending.deadline).min()
     }
 
-    /// Removes the calls that `decide` decides, and returns their replies.
+    /// Removes the calls for which `decide` returns `Some`, and returns their replies. The `bool`
+    /// becomes the reply's `voteGranted` or `success`.
     fn resolve(
         &mut self,
         term: Term,

@@ -135,7 +135,7 @@ fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
-            reason = "it is whole and within the range"
+            reason = "the guards admit only integers from 0 to `NUMBER_MAX`"
         )]
         Some(number) if number.fract() == 0.0 && number <= NUMBER_MAX => Ok(Some(number as u64)),
         Some(number) => Err(D::Error::custom(format!("invalid term or index {number}"))),

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The maximum size of the entries in a message, a save or an apply batch, unless a single entry is
-/// larger. It keeps each of these steps short.
+/// larger. The limit keeps each of these steps short.
 const CHUNK_BYTES: usize = 256 << 10;
 /// The maximum size of a command, and of all uncommitted entries.
 const COMMAND_BYTES: usize = 256 << 20;
@@ -40,7 +40,7 @@ pub struct Node {
     settings: Settings,
     raft: Raft,
     now: Instant,
-    /// By peer number.
+    /// The outgoing calls, indexed by peer number.
     outgoing: Vec<OutgoingCalls>,
     incoming: IncomingCalls,
     /// The log as it was at startup. The core caches only the entries appended since.
@@ -256,7 +256,7 @@ impl Node {
 
     /// Records an incoming call until the core replies to it.
     fn record_call(&mut self, call: u64, from: NodeId, term: Term, kind: CallKind) {
-        // A caller with the same settings has timed out by then.
+        // By this deadline, a caller with the same settings has stopped waiting for the reply.
         let deadline = self.now.after(self.settings.max_election_timeout.max(2_000_000_000));
         self.outputs.extend(self.incoming.insert(PendingCall { call, from, term, kind, deadline }));
     }
@@ -308,8 +308,8 @@ impl Node {
         if !terms.is_sorted() {
             return self.outputs.push_back(error_reply(call, Unanswered::Disordered));
         }
-        // A deposed leader may rightly have conflicting entries. It gets the usual rejection with
-        // the new term, so that it steps down.
+        // A deposed leader may legitimately have conflicting entries. That leader gets the usual
+        // rejection, whose newer term makes it step down.
         if term >= self.raft.term()
             && let Some(index) = self.conflict(prev, &entries)
         {
@@ -333,7 +333,7 @@ impl Node {
     }
 
     /// The first index at which an Append conflicts with a committed entry. The core would stop
-    /// with a fatal error, but a peer that runs the 2014 library may simply have a wrong log.
+    /// with a fatal error, but the log of a peer that runs the 2014 library may have diverged.
     fn conflict(&self, prev: Position, entries: &[CoreEntry]) -> Option<Index> {
         let committed = self.raft.committed();
         let conflicts = |position: &Position| {
@@ -347,7 +347,7 @@ impl Node {
             .map(|position| position.index)
     }
 
-    /// Returns the next call to any peer, after dropping the queued messages that are outdated.
+    /// Returns the next call to any peer, after dropping stale queued messages.
     fn next_call(&mut self) -> Option<Output> {
         let now = self.now;
         let call = self.last_call + 1;
@@ -410,7 +410,7 @@ impl Node {
     }
 
     /// Reads up to `bytes` of the entries that were recovered at startup, but at least one entry.
-    /// The core does not request those that it has truncated since.
+    /// The core does not request entries that it has truncated since startup.
     fn load(&self, from: Index, to: Index, bytes: usize) -> Result<Vec<CoreEntry>, LoadError> {
         let offset = |index: Index| usize::try_from(index.prev().0).unwrap_or(usize::MAX);
         let range = offset(from)..offset(to).min(self.recovered.len());
@@ -462,7 +462,7 @@ impl Node {
         let term = self.raft.term().0;
         match event {
             // The core stays a candidate across elections, but the 2014 library enters that state
-            // again for each one.
+            // again for each election.
             skiff_core::Event::ElectionTimeout => {
                 let state = Event::State { state: StateName::Candidate, term };
                 self.outputs.extend([state, Event::ElectionTimeout].map(Output::Event));
@@ -497,7 +497,7 @@ fn config(own_id: NodeId, settings: &Settings) -> Config {
         append_bytes: CHUNK_BYTES,
         apply_bytes: CHUNK_BYTES,
         write_bytes: CHUNK_BYTES,
-        // `load` can read only recovered entries, so the core must never evict a later one.
+        // `load` can read only recovered entries, so the core must never evict a newer entry.
         cache_bytes: usize::MAX,
         command_bytes: COMMAND_BYTES,
         uncommitted_bytes: COMMAND_BYTES,

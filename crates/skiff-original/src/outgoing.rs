@@ -25,11 +25,11 @@ pub(crate) struct OutgoingCalls {
     pub(crate) name: String,
     /// The calls without a reply, by call ID.
     calls: BTreeMap<u64, SentCall>,
-    /// The messages that wait until another call may be sent.
+    /// The messages that wait for the number of calls in flight to fall below the limit.
     queue: VecDeque<Queued>,
     /// The timeout of the next call. It doubles after a timeout, and halves after a fast reply.
     timeout: u64,
-    /// The lower limit of that timeout.
+    /// The lower limit of `timeout`.
     min_timeout: u64,
     /// The number of consecutive Appends that the peer has rejected.
     rejections: u32,
@@ -51,7 +51,7 @@ struct SentCall {
     kind: CallKind,
     sent_at: Instant,
     deadline: Instant,
-    /// Whether the call has timed out. It then no longer counts as in flight.
+    /// Whether the call has timed out. A timed-out call does not count as in flight.
     timed_out: bool,
 }
 
@@ -151,8 +151,8 @@ impl OutgoingCalls {
         if now.since(sent_at) < self.timeout / 4 {
             self.timeout = (self.timeout / 2).max(self.min_timeout);
         }
-        // A peer that agrees has accepted the call's term, even if its reply names an older term or
-        // none. The core would drop a reply with an older term.
+        // A peer that grants a vote or accepts an Append has accepted the call's term, even if the
+        // reply carries an older term or no term. The core would drop a reply with an older term.
         let term = Term(answer.term.unwrap_or_default()).max(term);
         let message = match kind {
             CallKind::Vote { .. } => Message::VoteReply { granted: answer.agrees },
@@ -162,7 +162,7 @@ impl OutgoingCalls {
                     (end, AppendOutcome::Matched(end))
                 } else {
                     // A rejection has no hint of where the logs match, so the leader steps back
-                    // twice as far after each one.
+                    // twice as far after each consecutive rejection.
                     let distance = 1_u64.checked_shl(self.rejections).unwrap_or(u64::MAX);
                     self.rejections = self.rejections.saturating_add(1);
                     let index = Index(prev.index.0.saturating_sub(distance));
@@ -175,7 +175,7 @@ impl OutgoingCalls {
         Some((term, message))
     }
 
-    /// Removes a call that has failed. Returns whether it was still in flight.
+    /// Removes a call that has failed. Returns whether the call was still in flight.
     pub(crate) fn on_failure(&mut self, call: u64) -> bool {
         self.calls.remove(&call).is_some_and(|sent| !sent.timed_out)
     }
@@ -228,12 +228,12 @@ fn append_entries(term: Term, append: Append, own_name: &str) -> Question {
     })
 }
 
-/// The term to send for a position. The position before the first entry has none.
+/// The term to send for a position. The position before the first entry has no term.
 fn term_of(position: Position) -> Option<u64> {
     (position.index > Index::ZERO).then_some(position.term.0)
 }
 
-/// Converts an entry of the core to that of the 2014 protocol.
+/// Converts a core entry to an entry of the 2014 protocol.
 pub(crate) fn wire_entry(entry: skiff_core::Entry) -> Entry {
     let command = match entry.payload {
         Payload::Command(command) => command,

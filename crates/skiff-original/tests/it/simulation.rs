@@ -1,5 +1,5 @@
-//! Seeded simulations of clusters that run the original's protocol. `SKIFF_SEEDS=100000` runs more
-//! seeds, and `SKIFF_SEED=17` runs one.
+//! Seeded simulations of clusters that run the 2014 protocol. `SKIFF_SEEDS=100000` runs more seeds,
+//! and `SKIFF_SEED=17` runs a single seed.
 
 use crate::world::{Plan, World};
 

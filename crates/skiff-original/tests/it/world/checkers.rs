@@ -65,7 +65,7 @@ impl Checkers {
         }
     }
 
-    /// All nodes apply the same entries, and only saved ones.
+    /// All nodes apply the same entries, and a node applies only entries that it has saved.
     pub(crate) fn check_apply(
         &mut self,
         node_index: usize,

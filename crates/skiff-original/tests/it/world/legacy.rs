@@ -1,5 +1,5 @@
-//! A peer like those that the original's users script. It follows and votes, saves immediately, and
-//! omits optional fields from its responses.
+//! A simulated peer, like the scripted peers of programs that use the 2014 library. The peer
+//! follows and votes, saves immediately, and may omit the term from a reply.
 
 use fastrand::Rng;
 use skiff_original::{Answer, AppendEntries, Entry, Question, RequestVote};
@@ -28,7 +28,7 @@ impl LegacyPeer {
                 Question::AppendEntries(request) => self.on_append_entries(request),
             };
         // A rejection of a stale term must include the current term, or the sender would not learn
-        // it.
+        // that its own term is stale.
         let term = (request_term < self.term || rng.bool()).then_some(self.term);
         Answer { term, agrees }
     }

@@ -24,8 +24,7 @@ pub(crate) const MS: u64 = 1_000_000;
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) nodes: usize,
-    /// The number of additional peers that behave like the original's: they follow and vote, and
-    /// omit optional fields.
+    /// The number of additional `LegacyPeer`s, which follow and vote but never lead.
     pub(crate) legacy_peers: usize,
     /// Whether peers are identified by address instead of by ID.
     pub(crate) addresses: bool,
@@ -104,11 +103,13 @@ pub(crate) struct Member {
     /// The save in progress, which may or may not survive a crash.
     pending: Option<Save>,
     pub(crate) applied: Vec<Entry>,
+    /// The number of crashes so far. Timers and replies of an earlier incarnation are dropped.
     incarnation: u32,
+    /// When the scheduled `Timeout` is due.
     timer: Option<u64>,
     /// The unanswered calls on each current connection.
     in_flight: BTreeMap<usize, BTreeSet<u64>>,
-    /// Unanswered calls from peers: the caller, its run, its ID for the call, and the request.
+    /// Unanswered calls from peers: the caller, its incarnation, its call ID, and the request.
     incoming: BTreeMap<u64, (usize, u32, u64, Question)>,
 }
 
