@@ -84,7 +84,10 @@ impl OutgoingCalls {
             last.commit = next.commit;
             return;
         }
-        let is_heartbeat = |message: &Message| matches!(message, Message::Append(append) if append.entries.is_empty());
+        let is_heartbeat = |message: &Message| match message {
+            Message::Append(append) => append.entries.is_empty(),
+            _ => false,
+        };
         if self.queue.back().is_some_and(|last| is_heartbeat(&last.message)) {
             self.queue.pop_back();
         }
