@@ -1,4 +1,12 @@
 //! The entry points of the core, input dispatch and role transitions.
+//!
+//! The core does no I/O. Its *driver* owns the network, the disk and the state machine: it performs
+//! each `Output`, and reports the result as an `Input`. The driver labels each request with a
+//! *token*, which the response carries back. `Local` holds the state that all roles share, and
+//! `Role` the state that a change of role discards.
+//!
+//! A *membership* is what the dissertation calls a configuration. *Log time* is a clock that
+//! leaders record in entries.
 
 pub(crate) mod commit_status;
 pub(crate) mod compaction;
@@ -168,6 +176,8 @@ impl Raft {
         step(self);
         self.settle_transfer();
         self.check_removal();
+        // A node applies only entries that it has stored. Requests that wait for a stuck disk are
+        // rejected, so that their clients can retry on the leader.
         if self.local.is_disk_reported_stuck() && !self.is_leader() {
             self.local.release_unstored(self.leader());
         }
@@ -187,6 +197,8 @@ impl Raft {
             Input::Propose { token, payload, time } => {
                 self.as_leader(token, |leader, local| leader.propose(local, token, payload, time));
             }
+            // A follower can serve a linearizable read too, with the leader's read index
+            // (dissertation 6.4). A node that campaigns knows no leader to ask.
             Input::Read { token } => match &mut self.role {
                 Role::Leader(leader) => leader.read(&self.local, Reader::Local(token)),
                 Role::Follower(follower) => follower.read(&mut self.local, token),
@@ -195,6 +207,7 @@ impl Raft {
             Input::TransferLeadership { token, to } => {
                 self.as_leader(token, |leader, local| leader.begin_transfer(local, token, to));
             }
+            // A `Goal` is a public `Change`, or a demotion, which has its own entry point.
             Input::ChangeMembership { token, change } => {
                 self.as_leader(token, |leader, local| {
                     leader.change(local, token, Goal::Change(change))
@@ -205,6 +218,9 @@ impl Raft {
             Input::Persisted { write } => self.persisted(write),
             Input::Loaded { load, result } => self.loaded(load, result),
             Input::Applied { index } => self.applied(index),
+            // A state machine with its own storage has synced its data up to `index`: its
+            // *checkpoint*. Compaction never passes the checkpoint, because a restart replays the
+            // log from there, so a new one may let compaction continue.
             Input::Marked { index } => {
                 self.local.apply.set_checkpoint(index);
                 self.compact();
@@ -215,6 +231,8 @@ impl Raft {
                 self.snapshot_received(SnapshotPoint { position, membership, terms }, time);
             }
             Input::SnapshotRestored { position } => self.snapshot_restored(position),
+            // The driver transfers snapshots by itself. By the time it reports, this node may have
+            // stepped down or the peer may be removed, and the result is then of no use.
             Input::SnapshotSent { node, position, arrived } => {
                 if let Role::Leader(leader) = &mut self.role
                     && let Some(progress) = leader.peers.get_mut(&node)
@@ -222,6 +240,8 @@ impl Raft {
                     progress.snapshot_sent(&self.local, position, arrived);
                 }
             }
+            // A closed connection tells a leader that its Appends may be lost, and a follower that
+            // its leader may be down. A campaign is repeated after its timeout in any case.
             Input::Unreachable { node } => match &mut self.role {
                 Role::Leader(leader) => leader.unreachable(&self.local, node),
                 Role::Follower(follower) => follower.unreachable(&mut self.local, node),
@@ -261,6 +281,8 @@ impl Raft {
             return Some(Output::Persist(write));
         }
         if let Some((to, message)) = self.next_send() {
+            // A lease lets the leader serve reads alone while no other can be elected. `TimeoutNow`
+            // starts an election regardless, so the lease must end first.
             if let (Message::TimeoutNow, Role::Leader(leader)) = (&message, &mut self.role) {
                 leader.lease.forfeit();
             }
@@ -399,6 +421,7 @@ impl Raft {
 
     fn applied(&mut self, index: Index) {
         self.local.apply.applied_to(index);
+        // Applied entries can leave the cache, except those that a leader has yet to replicate.
         let replicated = match &self.role {
             Role::Leader(leader) => leader.peers.values().map(|peer| peer.matched).min(),
             _ => None,
@@ -418,6 +441,7 @@ impl Raft {
         let Some((to, message)) = self.local.next_message() else {
             return self.role.next_send(&mut self.local);
         };
+        // The vote had to be durable first, and a slow disk must not use up the election's time.
         if carries_vote(&message) && !self.is_leader() {
             self.local.restart_election_timer();
         }

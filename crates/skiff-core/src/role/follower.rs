@@ -1,4 +1,15 @@
 //! The follower role: the receiver's side of AppendEntries (dissertation 3.5).
+//!
+//! Appends are pipelined, and a heartbeat can overtake entries. The follower does not answer each
+//! Append: it records what it has received, and `next_send` builds one cumulative reply.
+//!
+//! An Append carries two numbers that the reply echoes. Its *seq* numbers the leader's Appends to
+//! this follower, so that the leader can recognize an outdated reply. Its *round* numbers the
+//! leader's heartbeats: an echo proves that the follower still accepted the leader after that round
+//! began, which linearizable reads rely on (6.4).
+//!
+//! With leases, each Append also renews the follower's *promise* to help elect no other leader for
+//! `min_election_timeout`.
 
 pub(crate) mod read_index;
 
@@ -33,6 +44,7 @@ pub(crate) struct Follower {
     pub(crate) reply_due: bool,
     /// An unsent rejection.
     pub(crate) mismatch: Option<AppendReply>,
+    /// Linearizable reads that wait for a read index from the leader.
     pub(crate) reads: ForwardedReads,
 }
 
@@ -70,7 +82,8 @@ impl Follower {
             let released = local.now.after(local.promise_left());
             let interval = local.config.heartbeat_interval;
             let soon = released.after(match local.failover_rank {
-                // The first waits briefly, so that the others have noticed too.
+                // Followers of different ranks campaign in turn, to avoid a split vote. Rank 0
+                // waits briefly too, so that the others have noticed the closed connection.
                 Some(rank) => interval.saturating_mul(rank).saturating_add(interval / 16),
                 None => local.rng.between(0, interval),
             });
@@ -97,8 +110,9 @@ impl Follower {
 
     /// Handles AppendEntries (dissertation figure 3.1).
     ///
-    /// The reply is left to `next_send`, because it may acknowledge only durable entries. Fails if
-    /// the leader contradicts a committed entry.
+    /// The caller has checked that the Append is of the current term. The reply is left to
+    /// `next_send`, because it may acknowledge only durable entries. Fails, which stops the node,
+    /// if the leader contradicts a committed entry.
     fn append_entries(
         &mut self,
         local: &mut Local,
@@ -106,15 +120,22 @@ impl Follower {
         append: Append,
     ) -> Result<(), Fatal> {
         let Append { seq, round, prev, entries, commit } = append;
+        // A `Run` is a shared slice of entries. It is *uniform* if its entries are consecutive, of
+        // one term, and only commands or session operations.
         let entries = Run::from(entries);
+        // No correct leader sends an Append that fails these checks, so it gets no reply.
         if !self.accept_leader(local, from) || !is_well_formed(prev, &entries, local) {
             return Ok(());
         }
         self.seq = self.seq.max(seq);
         if round > self.round {
             self.round = round;
+            // A request for a read index may be lost. The leader's rounds drive the retries, so
+            // they need no timer.
             self.reads.retry_expired(local.now, local.config.heartbeat_interval);
         }
+        // Every leader has all committed entries, so such a conflict means that safety is already
+        // lost. It is checked first, because `contains` accepts any committed index.
         if local.log.conflicts_with_committed(prev) {
             return Err(local.committed_conflict(from, prev.index));
         }
@@ -133,14 +154,18 @@ impl Follower {
             return Ok(());
         }
         let end = entries.last().map_or(prev.index, |entry| entry.index);
-        // Entries that are already durable cause no write, so no completion would trigger a reply.
+        // A reply is normally sent when a write raises the acknowledged index. Entries that are
+        // already verified and durable do not raise it, but the leader that resent them needs a
+        // reply.
         self.reply_due |= !entries.is_empty() && local.log.durable.min(self.verified) >= end;
-        // Entries that continue the log's end cannot conflict with it, so a uniform run is appended
-        // whole.
+        // Entries that continue the log's end cannot conflict with it. A uniform run also holds no
+        // membership that would have to take effect, so it is appended whole.
         if entries.is_uniform() && prev == local.log.last {
             local.log.append_run(entries);
         } else {
             for entry in entries.iter().cloned() {
+                // `known` is false only if the log has another term at this index. A conflict with
+                // a committed entry is left to `append_or_truncate`, which fails.
                 let known = local.log.term_at(entry.index).is_none_or(|term| term == entry.term);
                 if !known && entry.index <= self.verified && entry.index > local.log.committed {
                     return Ok(()); // A correct leader never contradicts its earlier Appends.
@@ -219,6 +244,7 @@ impl Follower {
 
 /// Whether the entries follow `prev` without a gap, in non-decreasing terms up to the current one.
 fn is_well_formed(prev: Position, entries: &Run, local: &Local) -> bool {
+    // In a uniform run, the other entries follow the first in the same term.
     let count = if entries.is_uniform() { 1 } else { entries.len() };
     let positions = entries.iter().take(count).map(Entry::position);
     let before = [prev].into_iter().chain(positions.clone());
@@ -242,6 +268,7 @@ fn append_or_truncate(local: &mut Local, leader: NodeId, entry: Entry) -> Result
     let index = entry.index;
     match local.log.term_at(index) {
         Some(term) if term == entry.term => return Ok(()),
+        // The entry is already compacted.
         None if index <= local.log.committed => return Ok(()),
         Some(_) if index <= local.log.committed => {
             return Err(local.committed_conflict(leader, index));

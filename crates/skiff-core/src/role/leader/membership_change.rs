@@ -2,6 +2,14 @@
 //!
 //! The log determines the next step, so any leader can continue a change. The leader re-evaluates
 //! it after every reply, write and tick.
+//!
+//! A *membership* is the dissertation's configuration. Every change of voters goes through joint
+//! consensus. A new voter first joins as a learner, and the membership records its pending
+//! promotion in `wishes`. Adding a voter thus takes three entries: the learner with its pending
+//! promotion, C(old,new) once the learner has caught up, and C(new).
+//!
+//! A request names a `Goal`. It is *waiting* until the leader can begin it, and then *started*
+//! until a committed membership meets that goal.
 
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
@@ -59,7 +67,8 @@ pub(crate) struct Started {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leaving {
     pub(crate) since: Instant,
-    /// A peer that acknowledges this round knows that the leader's whole log is committed.
+    /// A peer that acknowledges this heartbeat round knows that the leader's whole log is
+    /// committed.
     pub(crate) round: Option<Round>,
     pub(crate) timeout_now_sent: bool,
 }
@@ -86,7 +95,8 @@ impl Changes {
 }
 
 impl Leader {
-    /// Accepts a change request. It waits for any change that no local caller requested.
+    /// Accepts a change request, unless another caller's change is waiting or active. Behind a
+    /// change without a caller here, such as a predecessor's or a promotion, the request waits.
     pub(crate) fn change(&mut self, local: &mut Local, token: Token, change: Goal) {
         let is_other = |active: &Goal| *active != change;
         let has_caller = |request: &Waiting| request.token != Token::ZERO;
@@ -115,7 +125,8 @@ impl Leader {
     /// The step follows from the latest membership in the log, so a new leader continues its
     /// predecessor's change. Each call appends at most one entry.
     pub(crate) fn advance_changes(&mut self, local: &mut Local) {
-        // Nothing is appended during a transfer. The next leader continues the change.
+        // A fixed membership is set from outside, and not through the log. During a leadership
+        // transfer nothing is appended, and the next leader continues the change.
         if local.config.options.fixed_membership || self.transfer.is_some() {
             return;
         }
@@ -124,12 +135,14 @@ impl Leader {
         let membership = Arc::clone(membership);
         let is_committed = index <= local.log.committed;
         let settled = is_committed && !membership.is_joint() && membership.wishes.is_empty();
-        // A leader that is no longer a voter still has to step down, even if no change is left.
+        // Usually there is nothing to do. A leader that is no longer a voter goes on even if no
+        // change is left, because it still has to step down.
         if settled && self.changes.is_idle() && membership.is_voter(local.id()) {
             return;
         }
         if !self.has_committed_in_term(local) {
-            // With no-ops disabled and no proposals, the term would never get its first commit.
+            // A leader normally starts its term with a no-op. If that option is off and nothing is
+            // proposed, the term would never get its first commit.
             if local.log.last.term < local.hard.term {
                 local.append_own(Payload::Noop, local.log_time);
             }
@@ -148,11 +161,15 @@ impl Leader {
         if !is_committed {
             return;
         }
+        // The membership is committed and not joint, so another change may begin. A request whose
+        // learner still awaits promotion stays in `started`, and blocks no other.
         self.changes.active = None;
         self.complete_changes(local, &membership);
+        // A removed or demoted leader leaves further changes to its successor.
         if !membership.is_voter(local.id()) {
             return self.leave(local, &membership);
         }
+        // A requested change comes before a pending promotion.
         let next = self.begin_waiting(local, &membership);
         if let Some(next) = next.or_else(|| self.promotion(local, &membership)) {
             self.append_membership(local, next);
@@ -205,6 +222,8 @@ impl Leader {
             }
             return None;
         }
+        // A joint membership commits nothing without a majority of the new voters, so the change
+        // waits until such a majority is ready.
         if next.is_joint() && self.first_unready(local, &next.voters).is_some() {
             self.changes.waiting = Some(Waiting { token, goal: change, since });
             return None;
@@ -232,7 +251,8 @@ impl Leader {
         local.respond(token, Err(reason));
     }
 
-    /// Returns the joint membership that promotes the first eligible learner.
+    /// Returns the joint membership that promotes the first eligible learner. The core sees only
+    /// logs, so its driver can hold learners back for other reasons, through `promotable`.
     fn promotion(&self, local: &Local, membership: &Membership) -> Option<Membership> {
         membership.wishes.iter().find_map(|(id, replaces)| {
             let next = membership.promote(*id);
@@ -301,6 +321,8 @@ impl Leader {
             let progress = self.peers.get(*id);
             progress.is_some_and(|one| one.round_acked >= round && one.matched == last)
         };
+        // The driver may nominate the successor. If that one is not ready in time, any voter will
+        // do.
         let awaits_nominee = local.awaits_nominee
             && local.now.since(leaving.since) < local.config.max_election_timeout;
         let is_wanted = |id: &&NodeId| !awaits_nominee || self.nominee == Some(**id);
