@@ -1,4 +1,9 @@
 //! Accepts connections, and serves gRPC and JSON on one port.
+//!
+//! A `Server` owns the listeners and the TLS credentials, and can outlive a node. For each node
+//! that it serves, it creates a `Service`, which implements etcd's API, and runs one task for each
+//! connection. It ends with a *drain*: the connections take no new calls, and get a limited time to
+//! finish those in flight.
 
 mod accept;
 mod batched;
@@ -53,7 +58,8 @@ pub struct Server {
     address: SocketAddr,
     /// One for each listener.
     addresses: Vec<SocketAddr>,
-    /// The service of the node that is being served, for `probe`.
+    /// The service of the node that is being served, for `probe`. It is weak, so that it does not
+    /// keep a stopped node alive.
     service: Mutex<Weak<Service>>,
     security: Arc<Security>,
     config: Config,
@@ -143,7 +149,9 @@ impl Server {
         let mut scheme = self.security.scheme();
         let (urls, client_urls) = watch::channel(self.client_urls(&node, scheme)?);
         let (restriction, is_restricted) = watch::channel(self.security.is_restricted());
-        // A migration to TLS changes the scheme, and with it the URLs in the member list.
+        // The TLS files are reloaded while the server runs, so a migration to TLS can change the
+        // scheme. The service then needs the new URLs for the member list, and whether clients
+        // without a certificate are now restricted. This future ends only with an error.
         let follow_scheme = async {
             loop {
                 self.security.scheme_changed(scheme).await;
@@ -166,6 +174,7 @@ impl Server {
             token_ttl: self.config.token_ttl,
             snapshot_format: self.config.snapshot_format,
         };
+        // A client certificate that names a cluster must name this one.
         let cluster = node.cluster().to_owned();
         let service = Service::new(node.clone(), settings);
         let (close, closing) = watch::channel(false);
@@ -181,7 +190,9 @@ impl Server {
         );
         *lock(&self.service) = Arc::downgrade(&service);
         let limit = accept::connections_max(node.options());
+        // Dropping the set aborts its tasks, so every return closes the remaining connections.
         let mut connections = JoinSet::new();
+        // The service's background work, which completes when the node stops.
         let mut running = pin!(service.run());
         // Whether the node still runs after the server has stopped accepting connections.
         let is_running = tokio::select! {
@@ -196,7 +207,8 @@ impl Server {
         close.send_replace(true);
         service.begin_drain();
         let mut drained = pin!(async { while connections.join_next().await.is_some() {} });
-        // The background work continues, because calls in flight, such as renewals, depend on it.
+        // The background work continues, because calls in flight, such as lease renewals, depend on
+        // it. The listeners stay bound, so new connections are closed instead of left waiting.
         if is_running {
             tokio::select! {
                 _ = timeout(DRAIN_TIMEOUT, &mut drained) => return Ok(()),
@@ -204,6 +216,8 @@ impl Server {
                 never = accept::refuse(&self.listeners) => match never {},
             }
         }
+        // The node has stopped, so the connections have only their last responses to send. A client
+        // that does not read them must not hold up the return.
         let _aborted = timeout(FLUSH_TIMEOUT, drained).await;
         Ok(())
     }
@@ -219,6 +233,7 @@ impl Server {
         let all = self.config.addresses().zip(&self.addresses);
         let first = all.min_by_key(|(_, bound)| bound.ip().is_loopback());
         let (given, bound) = first.unwrap_or((&self.config.listen, &self.address));
+        // No client can dial a wildcard, so the host of the node's peer address replaces it.
         let named = if bound.ip().is_unspecified() { own.as_ref() } else { Some(given) };
         Ok(vec![format!(
             "{scheme}://{}:{}",

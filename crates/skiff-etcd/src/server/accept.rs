@@ -1,4 +1,7 @@
 //! Accepts connections, within the process's limit on open files.
+//!
+//! The Raft node in the same process needs files for its log and its peers, so etcd clients must
+//! not be able to use them all.
 
 use std::{
     collections::VecDeque,
@@ -27,8 +30,9 @@ const CONNECTIONS_MAX: usize = 10_000;
 /// The pause after a failure to accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The limit on connections: the open files that the node does not need. Its transport takes three
-/// for each of its connections, up to three quarters of all files, and its log gets an eighth.
+/// The limit on connections: the open files that the node does not need. The node's transport takes
+/// three sockets for each of its own connections, up to three quarters of all files, and the node's
+/// log gets an eighth.
 pub(super) fn connections_max(node: &Options) -> usize {
     #[cfg(unix)]
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -65,7 +69,11 @@ pub(super) async fn run(
     connections: &mut JoinSet<()>,
 ) -> Infallible {
     let mut arrivals = arrivals(listeners);
+    // Only the first of consecutive failures is logged, so that a flood of clients cannot fill the
+    // log.
     let mut has_warned = false;
+    // The connections that may not have sent a request yet, oldest first. Each task sets its flag
+    // at its first request.
     let mut unused: VecDeque<(AbortHandle, Arc<AtomicBool>)> = VecDeque::new();
     loop {
         // Finished tasks are removed first, because they would count towards the limit.
@@ -79,7 +87,8 @@ pub(super) async fn run(
             && let Some((oldest, _)) = unused.pop_front()
         {
             oldest.abort();
-            // An aborted task counts until it has been joined.
+            // An aborted task counts until it has been joined. If another task ends first, that
+            // frees a place just as well.
             connections.join_next().await;
         }
         let problem = match accepted {
@@ -90,6 +99,7 @@ pub(super) async fn run(
                 has_warned = false;
                 continue;
             }
+            // The socket is dropped unserved, which closes it.
             Ok(_) => format!(
                 "the limit of {limit} connections is reached; a higher limit on open files raises \
                  it, up to {CONNECTIONS_MAX}"

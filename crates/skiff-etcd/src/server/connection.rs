@@ -1,4 +1,8 @@
 //! One client connection, from its handshake to its end.
+//!
+//! This module decides who the client is and when its connection must close; `route` serves the
+//! requests in between. A node is *serving* once it has caught up with its cluster, and until it
+//! leaves that cluster or its server shuts down.
 
 use std::{
     net::SocketAddr,
@@ -46,6 +50,7 @@ pub(super) struct Shared {
     pub(super) metrics: Option<fn() -> String>,
     security: Arc<Security>,
     cluster: String,
+    /// Becomes `true` when the server shuts down.
     closing: watch::Receiver<bool>,
     last_refusal: Mutex<Option<Instant>>,
 }
@@ -83,7 +88,8 @@ impl Shared {
         })
     }
 
-    /// Sets `is_used` at the first request.
+    /// Serves a connection, and logs the reason if it is refused. Sets `is_used` at the first
+    /// request; until then, the listener may abort the task to make space for another connection.
     pub(super) async fn serve(
         self: Arc<Self>,
         socket: TcpStream,
@@ -114,10 +120,14 @@ impl Shared {
             biased;
             admitted = self.admit(socket) => match admitted? {
                 Some(opened) => opened,
+                // The client was silent or too slow, or the node is not serving. Neither is worth a
+                // warning.
                 None => return Ok(()),
             },
             _ = closing.wait_for(|is_closing| *is_closing) => return Ok(()),
         };
+        // The role (read, write or admin) limits the methods that the client may call. The
+        // certificate's common name may also identify an etcd user, which each call checks.
         let (role, identity) = self.security.authorize(&credential, &self.cluster)?;
         let label = format!("{identity} at {from}");
         let caller = Arc::new(Caller {
@@ -128,6 +138,7 @@ impl Shared {
         });
         let is_trusted = AtomicBool::new(true);
         let drain = Notify::new();
+        // The closure runs for each request, and refuses it by returning `None`.
         let mut connection = pin!(route::serve(self, stream, &drain, || {
             is_used.store(true, Ordering::Relaxed);
             is_trusted.load(Ordering::Relaxed).then(|| Arc::clone(&caller))
@@ -136,11 +147,16 @@ impl Shared {
         let refusal = tokio::select! {
             biased;
             ended = &mut connection => return ended,
+            // Unread responses take memory from a budget that all clients share. A drain would wait
+            // for this client to read them, so the connection is dropped at once.
             () = caller.evict.notified() => {
                 return Err(Refusal("it does not read its responses, and others need the memory".into()));
             }
+            // The certificate has expired, or reloaded TLS files no longer accept the client.
             refusal = self.security.revoked(&credential, &self.cluster) => Some(refusal),
             _ = closing.wait_for(|is_closing| *is_closing) => None,
+            // The node has stopped serving. A gRPC client moves to another node only if its
+            // connection ends. HTTP/1 connections stay, because probes must still be answered.
             () = self.service.withdrawn(), if is_http2 => None,
         };
         drain.notify_one();
@@ -152,14 +168,19 @@ impl Shared {
                 refusal = self.security.revoked(&credential, &self.cluster) => refusal,
             },
         };
-        // After a CA rotation, the client repeats refused calls with its new certificate.
+        // Requests that still arrive are refused without effect, so after a CA rotation the client
+        // can repeat them with its new certificate. Calls that outlast the grace period are
+        // dropped.
         is_trusted.store(false, Ordering::Relaxed);
         let _closed = timeout(REVOCATION_GRACE, connection).await;
         Err(refusal)
     }
 
-    /// A gRPC client sends requests to every node that completes the HTTP/2 handshake, so only a
-    /// serving node does. Probes use HTTP/1.
+    /// Opens the connection; `None` if it is to be closed without a warning.
+    ///
+    /// A gRPC client sends requests to every node that completes the HTTP/2 handshake, so an HTTP/2
+    /// connection waits here for a starting node, and is closed if the node does not serve. HTTP/1
+    /// is always admitted, because probes use it.
     async fn admit(&self, socket: TcpStream) -> Result<Option<Opened>, Refusal> {
         let Ok(Some(opened)) = timeout(HANDSHAKE_TIMEOUT, self.open(socket)).await else {
             return Ok(None);
@@ -170,6 +191,7 @@ impl Shared {
 
     /// Completes the TLS handshake, if the client begins one. `None` if it sends nothing.
     async fn open(&self, socket: TcpStream) -> Option<Result<Opened, Refusal>> {
+        // The first byte of a TLS connection. Plaintext HTTP/2 begins with `PRI`.
         const TLS_HANDSHAKE: u8 = 0x16;
         socket.set_nodelay(true).ok()?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL);

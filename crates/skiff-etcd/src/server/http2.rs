@@ -1,4 +1,11 @@
 //! Drives an HTTP/2 connection: its limits, keepalive and flow control.
+//!
+//! A *call* is the work for one request. Calls can run on the connection's own task, which saves a
+//! task for each request, so that task alternates between the socket and its `Calls`.
+//!
+//! h2 buffers request data that no call has read yet, up to the window of each stream. `Unread`
+//! charges that data to a pool that all connections share. If the pool runs out, a connection is
+//! closed: either an older holder, which is *evicted*, or the one that needs the memory.
 
 use std::{
     future::poll_fn,
@@ -28,9 +35,9 @@ const STREAMS_MAX: u32 = 16_384;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// The bytes that a stream may have queued before its next response is built.
 const SEND_BUFFER_BYTES: usize = 16 << 10;
-/// h2 closes a connection once its unread frames, at about 256 bytes each, exceed half the
-/// connection's window. A burst of renewals has a frame for every 7 to 16 bytes, so the window of a
-/// stream must hold it back long before that.
+/// h2 closes a connection once its unread frames, counted as about 256 bytes each, exceed half the
+/// connection's window. A burst of lease renewals has a frame for every 7 to 16 bytes, so a
+/// stream's window must be small enough to stop the client long before that.
 const STREAM_WINDOW: u32 = 64 << 10;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
@@ -45,6 +52,9 @@ pub(super) struct Chunks {
 
 /// Serves a connection until it ends. After `drain`, it ends with the calls in flight. `begin`
 /// returns the work for a request, if that is to run on this task.
+///
+/// An error is a reason to log why the server closed the connection. A client that disconnects,
+/// stops responding or breaks the protocol is not worth a warning, and gives `Ok`.
 pub(super) async fn serve(
     socket: impl AsyncRead + AsyncWrite + Unpin,
     keepalive: Duration,
@@ -62,6 +72,7 @@ pub(super) async fn serve(
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .handshake(socket);
     let Ok(mut connection) = handshake.await else { return Ok(()) };
+    // h2 hands this out once, so the first call always gets it.
     let Some(pings) = connection.ping_pong() else { return Ok(()) };
     let last_received = Arc::new(Mutex::new(Instant::now()));
     let mut vanished = pin!(vanished(pings, keepalive, &last_received));
@@ -75,9 +86,13 @@ pub(super) async fn serve(
             let _may_be_blocked = connection.poll_closed(cx);
             return Poll::Ready(Ok(()));
         }
+        // `drain` is fused, so this happens once. After the GOAWAY frame, `accept` returns `None`
+        // as soon as the open streams have ended.
         if drain.poll_unpin(cx).is_ready() {
             connection.graceful_shutdown();
         }
+        // `accept` also does all reading and writing on the socket, for the streams that are
+        // already open too.
         while let Poll::Ready(accepted) = pin!(connection.accept()).poll(cx) {
             let Some(Ok((request, responder))) = accepted else { return Poll::Ready(Ok(())) };
             *lock(&last_received) = Instant::now();
@@ -92,16 +107,20 @@ pub(super) async fn serve(
             if let Some(call) = begin(request, responder) {
                 calls.push(call);
             }
-            // h2 does not count a cancelled call, which stays here until its next poll.
+            // A cancelled call no longer counts towards h2's limit on streams, but stays in `calls`
+            // until its next poll. A client that keeps opening and cancelling streams could pile
+            // those up, so the calls get a turn before more are accepted.
             if calls.len() > STREAMS_MAX as usize {
                 cx.waker().wake_by_ref();
                 break;
             }
         }
-        // The calls read first, so that only the data that they leave needs a reservation.
+        // The calls read first, so that only the data that they leave unread is charged to the
+        // pool.
         calls.turn(cx);
         if evicted.poll_unpin(cx).is_ready() || !unread.reserve() {
             connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
+            // As above, one attempt to send the GOAWAY frame.
             let _may_be_blocked = connection.poll_closed(cx);
             let reason = "it sends more than its calls read, and the memory for that is used up";
             return Poll::Ready(Err(Refusal(reason.into())));

@@ -1,4 +1,12 @@
-//! `/version`, `/health`, `/livez` and `/readyz`.
+//! etcd's HTTP probes: `/version`, `/health`, `/livez` and `/readyz`.
+//!
+//! The paths and the formats are etcd's, so that existing health checks keep working. A
+//! *linearizable* probe needs a quorum. A *serializable* one reads only this node's store, and
+//! suits a liveness check, whose failure restarts the process.
+//!
+//! An *alarm* is etcd's cluster-wide flag for a full store (`NOSPACE`) or for diverged members
+//! (`CORRUPT`). A *condition* is a problem that the Skiff node reports about itself. A probe's
+//! result is either the conditions that did not fail it, or the reason for its failure.
 
 use http_body_util::{BodyExt, Full};
 use hyper::{
@@ -37,14 +45,18 @@ pub(super) async fn handle(
         pairs.any(|pair| pair.split_once('=') == Some((name, value)))
     };
     Some(match path {
+        // Clients choose features by the version, so it is that of the etcd release whose API is
+        // implemented. etcd reports a cluster's version without the patch level.
         "/version" => {
             Probe::json(true, format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.5.0"}}"#))
         }
         "/health" => {
+            // Any alarm fails this probe, unless the query names it, as in `exclude=NOSPACE`.
             let is_excluded = |alarm: AlarmType| has("exclude", alarm.as_str_name());
             let health = probe(service, has("serializable", "true"), is_excluded).await;
             let is_ok = health.is_ok();
             let reason = health.as_ref().err().cloned();
+            // As in etcd, `health` is a string and not a boolean. `conditions` is Skiff's addition.
             let mut body =
                 json!({ "health": is_ok.to_string(), "reason": reason.unwrap_or_default() });
             if let Some(conditions) = health.ok().filter(|all| !all.is_empty()) {
@@ -52,19 +64,25 @@ pub(super) async fn handle(
             }
             Probe::json(is_ok, body.to_string())
         }
+        // A node that is still loading its data is alive: a restart would only begin that again.
         "/livez" | "/livez/serializable_read" => Probe::text(match service {
             Some(service) if service.is_stopped() => Err("the node has stopped".to_owned()),
             _ => Ok(Vec::new()),
         }),
+        // A linearizable probe that ignores `NOSPACE`: a full store still serves reads, and needs a
+        // client to compact it.
         "/readyz" => Probe::text(match service {
             Some(service) => service.readiness().await,
             None => not_serving(),
         }),
+        // etcd's single checks. This one needs a quorum, and ignores all alarms.
         "/readyz/linearizable_read" => Probe::text(probe(service, false, |_| true).await),
+        // The node has caught up once, and is neither removed nor stopping.
         "/readyz/serializable_read" => Probe::text(match service {
             Some(service) if service.is_serving() => Ok(Vec::new()),
             _ => not_serving(),
         }),
+        // A serializable probe for which only the `CORRUPT` alarm counts.
         "/readyz/data_corruption" => {
             Probe::text(probe(service, true, |alarm| alarm != AlarmType::Corrupt).await)
         }
@@ -72,6 +90,9 @@ pub(super) async fn handle(
     })
 }
 
+/// Probes the node with a read. `ignores` returns whether an alarm may be raised without failing
+/// the probe. A node that is still loading passes the serializable form, so that a liveness check
+/// does not restart it.
 async fn probe(
     service: Option<&Service>,
     is_serializable: bool,

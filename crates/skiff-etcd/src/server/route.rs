@@ -1,4 +1,8 @@
 //! Passes the requests of a connection to gRPC or to the gateway.
+//!
+//! The *gateway* serves everything that is not gRPC: etcd's API as JSON, the probes and the
+//! metrics. An HTTP/1 connection, which hyper drives, reaches only the gateway. An HTTP/2
+//! connection, which `http2` drives, can carry both kinds of request.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -31,16 +35,21 @@ use crate::{error::Error, service::Caller};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Serves a connection until it ends. After `drain`, it ends with the requests in flight. `admit`
-/// is called for each request, and returns `None` to refuse it.
+/// is called for each request, and returns the client's identity, or `None` to refuse the request.
+///
+/// An error is a reason to log why the server closed the connection. A client's own failures, such
+/// as a disconnect or a malformed request, are not reported.
 pub(super) async fn serve(
     shared: &Arc<Shared>,
     stream: Box<dyn Stream>,
     drain: &Notify,
     admit: impl Fn() -> Option<Arc<Caller>>,
 ) -> Result<(), Refusal> {
+    // `Batched` joins small writes, counts the traffic, and can look ahead without consuming.
     let mut socket = Batched::new(stream, shared.service.metrics.traffic.clone());
     let mut drain = pin!(drain.notified());
-    // A TLS client may use HTTP/2 without having negotiated it.
+    // The first bytes decide the protocol, because a TLS client may use HTTP/2 without having
+    // negotiated it. No request is in flight yet, so a drain ends the connection at once.
     let is_http2 = tokio::select! {
         biased;
         is_http2 = socket.starts_with(http2::PREFACE) => is_http2,
@@ -48,11 +57,15 @@ pub(super) async fn serve(
     };
     if is_http2 {
         let begin = |request, responder| begin(Arc::clone(shared), admit(), request, responder);
+        // Bounds the request data that h2 buffers before a call reads it. The count of arrived
+        // bytes tells `Unread` when to measure that data again.
         let unread = Unread::new(Arc::clone(&shared.uploads.unread), Arc::clone(&socket.arrived));
         return http2::serve(socket, KEEPALIVE_INTERVAL, unread, drain, begin).await;
     }
     let handler = service_fn(|request: Request<Incoming>| {
         let caller = admit();
+        // The gateway discards the unread rest of a body before it ends a response. It must not
+        // wait for a stream of requests without a length, which the client may keep open.
         let has_length = request.body().size_hint().exact().is_some();
         let request = request.map(|body| {
             let chunks =
@@ -61,13 +74,16 @@ pub(super) async fn serve(
         });
         // The future is large, and would otherwise be copied several times.
         Box::pin(async move {
+            // HTTP/1 cannot refuse a single request. On any error, hyper closes the connection
+            // without a response.
             let caller = caller.ok_or(Reason::REFUSED_STREAM)?;
             Ok::<_, h2::Error>(gateway::handle(shared, caller, request).await)
         })
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        // Otherwise hyper copies a response, and its memory is no longer accounted for.
+        // A response counts towards the memory limit until its buffer is dropped. Without this
+        // option, hyper would copy the buffer and drop it before the client has read it.
         .writev(true)
         .header_read_timeout(IDLE_TIMEOUT)
         .max_buf_size(64 << 10)
@@ -98,7 +114,8 @@ fn begin(
         return Some(grpc::handle(shared, caller, request, responder));
     }
     let has_length = request.headers().contains_key(CONTENT_LENGTH);
-    // The client of a tunnel never ends its request before the response.
+    // The client of a `CONNECT` never ends its request before the response. Its body counts as
+    // empty, or the gateway would wait for that end.
     let is_tunnel = request.method() == Method::CONNECT;
     let request = request.map(|chunks| {
         let chunks = if is_tunnel { stream::empty().boxed() } else { chunks.boxed() };
