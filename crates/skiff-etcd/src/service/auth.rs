@@ -1,4 +1,13 @@
 //! The Auth service, and the identification of each call's user.
+//!
+//! Users and roles are replicated in the store, as its `Auth`, which counts its `changes` and has
+//! *secrets* while authentication is enabled. A client logs in for a *token*, signed with those
+//! secrets so that every node accepts it. The token names the user, the *generation* of the
+//! password, so that a new password invalidates the token, and the count of changes at the login.
+//!
+//! An identified user becomes a `Principal`, which travels with the call and its commands. It
+//! includes a key from the secrets, as proof that a node has made the identification.
+//! `Auth::grants` validates a principal, and permits everything while authentication is disabled.
 
 mod passwords;
 mod tokens;
@@ -29,9 +38,9 @@ use crate::{
 impl Service {
     /// Identifies the user of a call, and checks the access that its method needs.
     ///
-    /// The local store can admit a call, which saves a linearizable read. Only a current store can
-    /// refuse one. Permissions for keys are checked later, against the state that the call reads or
-    /// changes.
+    /// This node's store may be stale. It is enough to admit a call, which saves a linearizable
+    /// read, but a refusal needs that read: the user or the permission may be new. Permissions for
+    /// keys are checked later, against the state that the call reads or changes.
     pub(super) async fn admit(
         self: &Arc<Self>,
         access: Access,
@@ -41,17 +50,23 @@ impl Service {
         if access == Access::Anyone {
             return Ok(None);
         }
+        // `None` without a token, and `Some(None)` for a malformed one.
         let token = token.map(|text| Token::parse(text.as_bytes()));
         let identify = |auth: &Auth| match (&token, auth.secrets()) {
-            // A token counts if authentication was ever set up, because this node may lag.
+            // Authentication is disabled, so there is no user. A token is ignored only if users and
+            // roles have never changed. Otherwise this node may lag behind an `AuthEnable`, and the
+            // token goes to the last arm.
             (_, None) if token.is_none() || auth.changes() == 0 => None,
+            // Without a token the certificate may name the user, and no password is involved.
             (None, _) => auth.principal(self.certificate_user(caller, auth)?, None),
             (Some(Some(token)), Some(secrets))
                 if self.tokens.accept(secrets, token, tokens::now()) =>
             {
                 auth.principal(&token.claims.name, Some(token.claims.generation))
             }
-            // It lacks the nodes' key, so every check reports an invalid token.
+            // The token cannot be verified. An empty principal lacks the nodes' key, so any check
+            // with authentication enabled reports an invalid token. Clients log in again after that
+            // error, but not after the one for a missing user.
             (Some(_), _) => Some(Principal::default()),
         };
         let check = |auth: &Auth, user: &User| match access {
@@ -66,10 +81,12 @@ impl Service {
         if !is_behind && check(&auth, &user).is_ok() {
             return Ok(user);
         }
-        // This node may lack a change that another has acknowledged.
+        // This node may lack a change that another has acknowledged, so a linearizable read
+        // decides. It is boxed, because few calls get here.
         let store = Box::pin(self.view(false)).await?;
         let user = identify(store.auth());
-        // A Watch stream is admitted in any case, and refuses each of its watches instead.
+        // A Watch stream is admitted in any case, and refuses each of its watches instead, as
+        // etcd's clients expect.
         if access != Access::EachWatch {
             check(store.auth(), &user)?;
         }
@@ -78,7 +95,8 @@ impl Service {
 
     /// The user that the caller's certificate names, if common names count as users.
     fn certificate_user<'a>(&self, caller: &'a Caller, auth: &Auth) -> Option<&'a str> {
-        // The CA of an etcd cluster may issue any name, if that cluster relied on passwords.
+        // Without the option, common names count except in a store imported from etcd. If that
+        // cluster relied on passwords, its CA may have issued any name, even `root`.
         let is_enabled = self.settings.client_cert_auth.unwrap_or_else(|| !auth.is_imported());
         caller.common_name.as_deref().filter(|_| is_enabled)
     }

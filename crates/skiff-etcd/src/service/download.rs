@@ -1,4 +1,8 @@
 //! Streams that send a fixed view of the store: RangeStream and Snapshot.
+//!
+//! Such a *download* reads a clone of the store, which later writes do not change. The clone keeps
+//! data alive that the store has since compacted, so a client that stops reading is cut off. A task
+//! builds one chunk at a time, and reserves its memory from the budget for unread responses.
 
 use std::{
     io::{self, BufWriter, Write},
@@ -114,7 +118,10 @@ impl Service {
     }
 
     /// Sends the keys of a range in chunks of about `CHUNK_BYTES`, as fast as the client reads.
-    /// Only the last chunk has the header, `count` and `more`.
+    /// Only the last chunk has the header, `count` and `more`, and it is sent even without keys.
+    ///
+    /// The caller has checked the permissions, that the revision is readable, and that the request
+    /// needs no sorting or filtering.
     async fn send_range(
         &self,
         store: &Arc<Store>,
@@ -122,29 +129,37 @@ impl Service {
         chunks: &Chunks,
     ) -> Result<(), Error> {
         let encode = |records, rest| encode_range(&chunks.output, records, range.keys_only, rest);
+        // A request without a revision reads the latest. A scan takes a *position*, which counts
+        // single changes, whereas one revision covers all changes of a transaction.
         let revision = if range.revision > 0 { range.revision } else { store.revision() };
         let position = store.keys().history().position_at(revision);
         let records = store.keys().scan(KeyRange::new(&range.key, &range.range_end), position);
+        // As in every etcd response, the header has the store's revision and not the requested one.
         let header = self.backend.header(store.revision());
         let mut last = RangeResponse { header, ..RangeResponse::default() };
+        // The place in the queue is taken before a chunk is collected, so that no finished chunk
+        // waits for a slow client outside the queue.
         let mut place = chunks.ready().await?;
         let mut chunk = Vec::new();
         let mut bytes = 0;
         for (examined, record) in (1..).zip(records) {
-            // Keys that do not exist at this revision fill no chunk, so the loop could otherwise
-            // occupy the runtime for long.
+            // The scan yields `None` for a key that does not exist at this revision. Such keys fill
+            // no chunk, so without a yield the loop could occupy the runtime for long.
             if examined % INLINE_KEYS_MAX == 0 {
                 yield_now().await;
             }
             let Some(record) = record else { continue };
-            // The count covers the whole range, including the keys beyond the limit.
+            // This key exists but is not to be sent. `count` must cover the whole range even so,
+            // and the rest of the scan is replaced by a count on a blocking thread.
             if range.count_only || (range.limit > 0 && last.count == range.limit) {
                 last.count = self.count(store, &range).await?;
                 last.more = !range.count_only;
                 break;
             }
             let value = if range.keys_only { 0 } else { record.value().len() };
+            // The message itself counts too, which bounds the number of tiny keys in a chunk.
             let size = size_of::<KeyValue>() + record.key().len() + value;
+            // A key is never split, so one that exceeds the size gets a chunk of its own.
             if bytes > 0 && bytes + size > CHUNK_BYTES {
                 place.send(encode(mem::take(&mut chunk), RangeResponse::default()).await?);
                 place = chunks.ready().await?;

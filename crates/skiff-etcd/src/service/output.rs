@@ -3,8 +3,13 @@
 //! tonic's encoder is not used: it allocates before memory can be reserved, and keeps its largest
 //! buffer for as long as a stream is open.
 //!
-//! A message lists its keys, at some hundred bytes each. If its response has to wait for memory,
-//! that list is dropped and built again afterwards, so a waiting response holds almost nothing.
+//! The responses that clients have not read yet share one budget, `Memory`. A response reserves its
+//! part before it is encoded, and waits if the budget is used up. During such a wait, `Memory`
+//! *evicts* the clients that are too slow to read their responses, by closing their connections.
+//!
+//! Before it is encoded, a message holds a list of its keys, at some hundred bytes each, which no
+//! reservation covers yet. If its response has to wait for memory, that list is dropped and built
+//! again afterwards, so a waiting response holds almost nothing.
 
 use std::{io::Write, sync::Arc, thread::available_parallelism};
 
@@ -29,7 +34,9 @@ pub(crate) const FRAME_HEADER: usize = 5;
 const INLINE_BYTES_MAX: usize = 256 << 10;
 /// Large responses that are built at the same time.
 const LARGE_JOBS: usize = 2;
-/// Covers the lists of a message that was built on the runtime, while it waits for a thread.
+/// Covers the lists of a message that was built on the runtime, while it waits for a thread. Such a
+/// message has at most a few thousand keys. Longer lists come from `Output::large`, and only
+/// `LARGE_JOBS` bounds their memory.
 const LIST_BYTES: usize = 1 << 20;
 /// The field names in the JSON of a small response take about this much.
 const JSON_MARGIN: usize = 512;
@@ -93,12 +100,13 @@ impl Resources {
         .await
     }
 
-    /// Counts a body that is complete already among the unread responses.
+    /// Charges a body that is already encoded to the budget, until the result is dropped.
     pub(crate) async fn hold(&self, body: Vec<u8>, evict: &Arc<Notify>) -> Result<Bytes, Error> {
         Ok(self.memory.reserve(body.capacity()).await?.attach(body, evict))
     }
 
-    /// Runs a job on a blocking thread. The next one may start when the second result is dropped.
+    /// Runs a job on a blocking thread, and returns its result with a guard. The job counts towards
+    /// `LARGE_JOBS` until that guard is dropped.
     pub(crate) async fn large_job<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> Result<T, Error> + Send + 'static,
@@ -112,7 +120,7 @@ impl Resources {
 pub(crate) struct Output {
     pub(crate) resources: Arc<Resources>,
     pub(crate) format: Format,
-    /// Closes the call's connection.
+    /// Closes the call's connection. `Memory` notifies it to evict the client.
     pub(crate) evict: Arc<Notify>,
 }
 
@@ -158,9 +166,12 @@ impl Output {
         self.send(messages, None::<NoRebuild<_>>).await
     }
 
-    /// Reserves memory for `messages`, and encodes them into one buffer. The reservation lasts
-    /// until the buffer is dropped. With `rebuild`, the messages are dropped during a wait for
-    /// memory.
+    /// Reserves memory for `messages`, and encodes them into one buffer. The buffer's part of the
+    /// reservation lasts until the buffer is dropped. With `rebuild`, the messages are dropped
+    /// during a wait for memory.
+    ///
+    /// The wait fails if too many responses are waiting already. No response is too large for the
+    /// budget, because `Memory` charges each at most half of it.
     async fn send<M: Encode, L: AsRef<[M]> + Send + 'static>(
         &self,
         mut messages: L,
@@ -169,12 +180,13 @@ impl Output {
         let memory = &self.resources.memory;
         let size: usize = messages.as_ref().iter().map(|one| FRAME_HEADER + one.size()).sum();
         let is_inline = size <= INLINE_BYTES_MAX;
-        // `capacity` is the size of the buffer, and `scratch` the memory that only the encoding
-        // needs.
+        // `capacity` is the size of the buffer. `scratch` is the memory that only the encoding
+        // needs, and `attach` releases it.
         let mut capacity = size;
         let mut scratch = if is_inline { 0 } else { LIST_BYTES };
         if !matches!(self.format, Format::Grpc) {
-            // JSON is converted from protobuf. If its size exceeds this guess, the loop repeats.
+            // JSON is converted from the protobuf encoding, which needs scratch memory too. Base64
+            // and field names make JSON larger. If it exceeds this guess, the loop repeats.
             capacity = 2 * size + JSON_MARGIN;
             scratch += size;
         }
@@ -192,13 +204,17 @@ impl Output {
             let attempt = if is_inline {
                 self.encode(messages, capacity, reservation)?
             } else {
-                // The reservation must outlive the thread's work, even if the call is cancelled.
+                // The thread owns the reservation, because its work goes on if the call is
+                // cancelled. The future is boxed, so that it does not enlarge that of every small
+                // response.
                 let output = self.clone();
                 let encode = move || output.encode(messages, capacity, reservation);
                 Box::pin(self.resources.convert(encode)).await?
             };
             match attempt {
                 Attempt::Done(bytes) => return Ok(bytes),
+                // `needed` is exact, so the second attempt fits. The first has released its
+                // reservation, so a call never waits for memory while it holds some.
                 Attempt::TooSmall { messages: same, needed } => {
                     messages = same;
                     capacity = needed;

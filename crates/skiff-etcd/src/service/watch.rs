@@ -1,5 +1,10 @@
 //! The Watch service.
 //!
+//! A client opens a stream, and creates any number of watches on it, each for a range of keys. The
+//! store's *history* lists every put and delete that compaction has kept. A *position* counts those
+//! changes, whereas a *revision* covers all changes of one transaction. A `View` is a fixed copy of
+//! the history and of the permissions.
+//!
 //! A watch is a cursor into the history, for past and new events alike. Its stream reads the
 //! history only when the client reads the stream, so nothing queues up for a slow client.
 //!
@@ -8,6 +13,9 @@
 //! until the cursor reaches the end. For example, a watch from an old revision starts behind, and
 //! catches up in bounded steps that alternate with those of the stream's other watches. It then
 //! loses its cursor, and costs nothing until the hub reports a change in its range.
+//!
+//! A *progress response* has no events. It tells the client that it has all events up to a
+//! revision, so that it can resume from there.
 
 mod cursor;
 mod events;
@@ -61,7 +69,7 @@ struct Watch {
     is_compacted: bool,
 }
 
-/// Responses that are due. Events are described by their place, so they take no memory yet.
+/// Responses that are due. Events are described by their positions, so they take no memory yet.
 enum Due {
     Events { filter: Arc<Filter>, positions: Range<u64> },
     Notice(WatchResponse),
@@ -118,7 +126,8 @@ pub(super) fn serve(
     })
 }
 
-/// Each filter is kept once. A request can repeat them to take eight times its own size.
+/// Decodes a request, and keeps each filter once. A request that repeats its filters could
+/// otherwise hold eight times its encoded size.
 fn decode_request(request: Bytes) -> Result<WatchRequest, Error> {
     let mut request: WatchRequest = decode(request)?;
     if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union {
@@ -218,8 +227,9 @@ impl WatchStream {
         auth.grants(&self.user)?.range(Action::Read, filter.range())
     }
 
-    /// Ends the stream if a watch is no longer permitted. Some clients ignore a cancellation, but
-    /// after this code they log in again, resume their watches, and report the one that is refused.
+    /// Ends the stream if a watch is no longer permitted. Some clients would ignore the
+    /// cancellation of that one watch. After `Unavailable` they log in again, resume their watches,
+    /// and report the one that is refused.
     fn check_all(&mut self, auth: &Auth) -> Result<(), Error> {
         let has_changed = std::mem::replace(&mut self.checked, auth.changes()) != auth.changes();
         if has_changed && self.watches.values().any(|one| self.check(auth, &one.filter).is_err()) {
@@ -229,13 +239,19 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Returns the `created` response, or the reason for a refusal.
+    /// Adds a watch. Returns the `created` response, or the reason for a refusal, which leaves the
+    /// stream open. The reasons that do not begin with `skiff:` are etcd's texts.
+    ///
+    /// The caller has advanced the hub, so a watch without a start revision begins after every
+    /// write that this node has acknowledged.
     fn create(
         &mut self,
         request: &WatchCreateRequest,
         auth: &Auth,
     ) -> Result<WatchResponse, String> {
         let mut filter = Filter::new(request);
+        // 0 means "from now on". A positive revision that is compacted is accepted here, and
+        // `deliver` then cancels the watch.
         if request.start_revision < 0 {
             return Err(COMPACTED.into());
         }
@@ -252,7 +268,8 @@ impl WatchStream {
             id = (self.next_id..).find(|id| !self.watches.contains_key(id)).unwrap_or_default();
             self.next_id = id + 1;
         }
-        // The hub reports all changes after this view, and the cursor covers those before it.
+        // The hub reports all changes after this view. A watch that starts in the past gets a
+        // cursor for those before it, so that none is missed.
         let view = self.subscription.add(id, filter.range());
         let view = view.map_err(|_| "skiff: the node has too many watches; cancel some")?;
         let cursor = filter.start(id, request.start_revision, &view);
@@ -264,6 +281,7 @@ impl WatchStream {
             is_quiet: true,
             is_compacted: false,
         };
+        // The timer is not polled until the first watch wants progress, so it may be overdue.
         if request.progress_notify && !std::mem::replace(&mut self.wants_progress, true) {
             self.progress_timer.reset();
         }
@@ -273,8 +291,13 @@ impl WatchStream {
         Ok(WatchResponse { header, watch_id: id, created: true, ..WatchResponse::default() })
     }
 
-    /// Encodes the events of the watches that are behind, up to a budget, and then any progress
-    /// responses. Those therefore never overtake an event.
+    /// Encodes the events of the watches that are behind, and then any progress responses, which
+    /// therefore never overtake an event. `None` if there is nothing to send, although watches may
+    /// still be behind.
+    ///
+    /// The watches take steps in turn. A step consists of whole revisions, because a client resumes
+    /// after the revision of its last event. A `Budget` limits the changes and bytes of one call,
+    /// so that a backlog neither occupies the runtime nor makes a huge response.
     async fn deliver(&mut self) -> Result<Option<Bytes>, Error> {
         let view = self.take_changes();
         let header = self.service.backend.header(view.revision).unwrap_or_default();
@@ -287,6 +310,7 @@ impl WatchStream {
             && let Some(id) = self.behind.pop_front()
         {
             let Some(watch) = self.watches.get_mut(&id) else { continue };
+            // The watch gets its cursor back below, unless it has caught up or is compacted.
             let Some(position) = watch.cursor.take() else { continue };
             let filter = &watch.filter;
             let until = match filter.step(&view, position, &mut budget) {
@@ -300,7 +324,9 @@ impl WatchStream {
                     }
                     positions.end
                 }
-                // A large revision is built alone, on a blocking thread.
+                // This revision has too many changes to examine on the runtime, and cannot be
+                // split. It is built alone, on a blocking thread. The result is empty if none of
+                // its changes concerns the watch.
                 Step::LargeRevision(positions) if due.is_empty() => {
                     watch.cursor = Some(positions.end);
                     watch.is_quiet = false;
@@ -316,10 +342,13 @@ impl WatchStream {
                     self.behind.push_front(id);
                     break;
                 }
+                // Changes that the watch needs are gone, so it is cancelled. `compact_revision`
+                // tells the client the oldest revision from which it can watch.
                 Step::Compacted => {
                     watch.is_compacted = true;
                     due.push(Due::Notice(WatchResponse {
-                        // As in etcd. A client must not resume after this header's revision.
+                        // Revision 0, as in etcd. A client that resumed after the current revision
+                        // would skip the missed events without noticing.
                         header: self.service.backend.header(0),
                         watch_id: id,
                         canceled: true,
@@ -340,6 +369,8 @@ impl WatchStream {
         if due.is_empty() {
             return Ok(None);
         }
+        // `built` takes a closure, so that it can drop the responses while it waits for memory, and
+        // build them again.
         self.output.built(|| responses(&due, &view, header)).await.map(Some)
     }
 

@@ -1,5 +1,9 @@
 //! One Lock or Campaign call, from its put until it wins or withdraws.
 //!
+//! The contenders for a lock or an election form a queue. Each puts the key `NAME/LEASE`, which is
+//! deleted if its lease expires, and the key with the lowest creation revision wins. A contender
+//! *withdraws* by deleting its key.
+//!
 //! A client may repeat a call on another node, and the first node may learn of the cancellation
 //! much later. Both calls then share a key, and the withdrawal must not delete it from under the
 //! other. So each call puts the key, wins only if its put is the latest, and withdraws only in that
@@ -30,6 +34,7 @@ use crate::{
 };
 
 const WITHDRAWAL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a node that has stopped serving tries to withdraw before it responds.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Contender {
@@ -40,13 +45,17 @@ struct Contender {
     value: Bytes,
     /// The revision of this call's first put.
     entered: i64,
-    /// `false` while the key may be held through an earlier call.
+    /// `false` while an earlier call may have won with this key. Deleting the key would then
+    /// release a lock that the client holds.
     may_withdraw: bool,
 }
 
 /// Puts the contender's key, waits until it is the first, and sends the result to `reply`. If the
-/// call fails or its client has gone, withdraws the key. `is_resumable` is whether the client knows
-/// the lease, so that a repeated call would find the same key.
+/// call fails or its client has gone, withdraws the key. It runs as a task of its own, so that it
+/// outlives a cancelled call.
+///
+/// `is_resumable` is whether the client knows the lease, so that a repeated call would find the
+/// same key. Otherwise the server has granted a lease for this call alone.
 pub(super) async fn run(
     service: Arc<Service>,
     user: User,
@@ -59,31 +68,39 @@ pub(super) async fn run(
     let mut contender =
         match Contender::enter(Arc::clone(&service), user, others, lease, value).await {
             Ok(contender) => contender,
+            // A withdrawal needs the result of `enter`. If the put took effect, the key lasts as
+            // long as its lease, and a repeated call takes it over.
             Err(error) => return drop(reply.send(Err(error))),
         };
     let result = tokio::select! {
         result = contender.win() => result,
+        // The node has left its cluster or is shutting down. With `false`, the mere lack of a
+        // leader does not end the wait. `Timeout` tells the client that the outcome is unknown.
         _ = service.health.ended(false) => Err(Error::Timeout),
         () = reply.closed() => Err(Error::Timeout),
     };
     // The node has stopped serving while the client still waits.
     if result.is_err() && !service.is_serving() && !reply.is_closed() {
         if is_resumable {
-            // The key keeps the client's place in the queue.
+            // This error makes a gRPC client repeat the call on another node. The key stays, and
+            // keeps the client's place in the queue.
             return drop(reply.send(Err(Error::Resumable)));
         }
-        // Before the response, because the node stops once its calls have ended.
+        // The withdrawal precedes the response, because a node that shuts down stops once its calls
+        // have ended. If it fails, the key expires with its lease, which no client renews.
         let _expires_with_its_lease = timeout(WITHDRAWAL_TIMEOUT, contender.withdraw()).await;
     }
     let has_won = result.is_ok();
     let result = result.map(|revision| Won { held: contender.own.clone(), revision });
     let result = result.map_err(|error| match error {
-        // These claim that the call had no effect, but the key was put.
+        // These errors tell the client that the call had no effect, but the key was put.
         Error::NoLeader | Error::Stopped => Error::Timeout,
         error => error,
     });
     // A contender that has won also withdraws if its client can no longer receive the result.
     if reply.send(result).is_err() || !has_won {
+        // `withdraw` retries until it succeeds, which it may never do once the node has stopped
+        // serving.
         tokio::select! {
             () = contender.withdraw() => {}
             _ = service.health.ended(false) => {}
