@@ -1,4 +1,7 @@
-//! The errors of requests. Clients compare the texts, so those that etcd has are exactly its own.
+//! The errors of requests, and their gRPC codes and texts.
+//!
+//! etcd's clients recognize an error by its text, so each error that etcd also has must keep etcd's
+//! exact wording and code. The others begin with `skiff:`.
 
 use skiff::{CommandError, Outcome, ReadError};
 use tonic::{Code, Status};
@@ -13,7 +16,8 @@ pub(crate) enum Error {
     NoLeader,
     /// The request may have taken effect.
     Timeout,
-    /// The node stops serving. The request had an effect, but a repetition continues from there.
+    /// The node stops serving while a Lock or Campaign call waits. The call has put its key, and a
+    /// repetition on another node continues with that key.
     Resumable,
     Stopped,
     TooManyRequests,
@@ -41,7 +45,8 @@ impl From<std::io::Error> for Error {
     }
 }
 
-/// The code with which a superseded node refuses requests.
+/// The code with which a node refuses requests once it is *superseded*: a restore or a recovery has
+/// replaced its cluster with a new one.
 const SUPERSEDED: &str = "EOTHERINSTANCE";
 
 impl From<CommandError> for Error {
@@ -105,6 +110,8 @@ impl From<Error> for Status {
 const fn describe(rejection: Rejection) -> (Code, &'static str) {
     use Code::{FailedPrecondition, InvalidArgument, OutOfRange, ResourceExhausted};
     match rejection {
+        // `Rejection` is a protobuf enum in a command's outcome, and its zero value means success.
+        // Only a bug turns that value into an error.
         Rejection::Accepted => (Code::Internal, "skiff: the request was rejected without a reason"),
         Rejection::EmptyKey => (InvalidArgument, "etcdserver: key is not provided"),
         Rejection::KeyNotFound => (InvalidArgument, "etcdserver: key not found"),
@@ -153,6 +160,8 @@ const fn describe(rejection: Rejection) -> (Code, &'static str) {
             (FailedPrecondition, "etcdserver: permission is not granted to the role")
         }
         Rejection::InvalidAuthChange => (InvalidArgument, "etcdserver: invalid auth management"),
+        // The remaining limits are Skiff's own. The texts repeat the values from `store/auth.rs`,
+        // `Store::work_limit` and `store/alarms.rs`.
         Rejection::AuthTooLarge => (
             ResourceExhausted,
             "skiff: a name is limited to 1 KiB, and all users and roles to 16 MiB",
@@ -168,4 +177,5 @@ const fn describe(rejection: Rejection) -> (Code, &'static str) {
     }
 }
 
+/// Also the reason with which a watch from a negative revision is refused.
 pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";

@@ -1,4 +1,9 @@
 //! Reads an etcd snapshot into a store.
+//!
+//! The snapshot is a bbolt database, followed by its SHA-256 hash. The database has named *buckets*
+//! of sorted rows. The bucket `key` is etcd's history: one row for each put or delete that
+//! compaction has kept, sorted by *revision*, the store-wide number of the write. Replaying those
+//! rows into a `Loader` rebuilds both the keys and their history.
 
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 
@@ -57,22 +62,28 @@ impl Import {
     /// If the file is unreadable, truncated, corrupt or of a newer etcd.
     pub fn read(mut file: impl Read + Seek, requires_hash: bool) -> Result<Self, ImportError> {
         let mut length = file.seek(SeekFrom::End(0))?;
-        // A database consists of whole pages, so only a hash can leave this remainder.
+        // A database consists of whole pages, and every page size is a multiple of `BLOCK`, so only
+        // a hash can leave this remainder.
         let has_hash = length % BLOCK == HASH_BYTES;
         if has_hash {
             length -= HASH_BYTES;
             check_hash(&mut file, length)?;
         }
         let mut database = Reader::open(file, length)?;
+        // A truncated or foreign file lacks the hash too. Opening it first gives the more exact
+        // error.
         if requires_hash && !has_hash {
             return Err(ImportError::NoHash);
         }
         let compacted = read_meta(&mut database)?;
+        // An alarm is encoded in its row's key. `CORRUPT` means that etcd's members diverged, so
+        // this data may be wrong. `NOSPACE` concerns etcd's quota, and is dropped.
         database.rows("alarm", |key, _| match decode::<AlarmMember>(key)?.alarm() {
             AlarmType::Corrupt => Err(ImportError::CorruptAlarm),
             _ => Ok(()),
         })?;
         let mut loader = Loader::new(compacted, read_auth(&mut database)?);
+        // A lease is stored under its ID. The ID 0 means "no lease" in a key, so no lease has it.
         database.rows("lease", |key, value| match decode(value)? {
             StoredLease { id, ttl, .. } if id != 0 && *key == id.to_be_bytes() => {
                 loader.lease(id, ttl);
@@ -83,8 +94,11 @@ impl Import {
         database.rows("key", |key, value| {
             let ((revision, is_delete), kv): (_, KeyValue) =
                 (parse_revision(&key)?, decode(value)?);
+            // The row's key alone marks a deletion. A put repeats its revision in the value, with a
+            // `version` that counts the puts since the key was created.
             let is_put = kv.mod_revision == revision && (1..COUNTER_MAX).contains(&kv.version);
-            // An empty row changes no key. It marks a revision that a restore has raised.
+            // An empty row changes no key. A restore that raises the revision, so that clients
+            // never see it go back, records the new revision in such a row.
             match kv.key.is_empty() {
                 true if kv == KeyValue::default() => loader.reach(revision),
                 false if is_delete => loader.delete(kv.key, revision),
@@ -106,6 +120,7 @@ impl Import {
     /// If `to` fails.
     pub fn write_backup(&self, mut to: impl Write) -> io::Result<()> {
         let content = |to: &mut dyn Write| {
+            // A snapshot begins with Skiff's client sessions, of which an import has none.
             let sessions = Sessions::default().head();
             to.write_all(&sessions)?;
             io::Result::Ok(sessions.len() as u64 + self.store.write_to(to)?)
@@ -117,7 +132,8 @@ impl Import {
         let checksum = measured.crc32c();
         let meta = SnapshotMeta {
             instance: InstanceId(u128::from_le_bytes(random()?)),
-            // Index 1 is a cluster's initial state, which is not sent in chunks.
+            // A snapshot at index 1 would count as a cluster's initial state, which is not sent to
+            // new members in chunks.
             position: Position { term: Term(1), index: Index(2) },
             machine_version: self.store.snapshot_version(),
             codec: Store::CODEC.to_owned(),
@@ -155,12 +171,16 @@ fn read_meta(database: &mut Reader<impl Read + Seek>) -> Result<i64, ImportError
 }
 
 fn read_auth(database: &mut Reader<impl Read + Seek>) -> Result<StoredAuth, ImportError> {
+    // A store whose count of `changes` is 0 leaves its users and roles out of its snapshots.
     let mut auth = StoredAuth { changes: 1, is_imported: true, ..StoredAuth::default() };
     database.rows("auth", |key, mut value| {
         match (&key[..], &value[..]) {
             (AUTH_ENABLED, [0]) => {}
+            // Authentication is enabled while there are secrets, which sign Skiff's tokens. These
+            // name no cluster (0), so the restored cluster replaces them.
             (AUTH_ENABLED, [1]) => auth.secrets = Some(Secrets::generate(0)?),
             (AUTH_REVISION, bytes) if bytes.len() == 8 => {
+                // The store keeps etcd's number less one.
                 auth.revisions = value.get_u64().saturating_sub(1);
             }
             _ => return Err(corrupt("the bucket `auth` has an unknown row")),
@@ -182,7 +202,8 @@ fn read_auth(database: &mut Reader<impl Read + Seek>) -> Result<StoredAuth, Impo
     Ok(auth)
 }
 
-/// The revision in a row's key, and whether the row is a deletion.
+/// The revision in a row's key, and whether the row is a deletion. The key has 8 bytes of revision,
+/// `_`, 8 bytes that number the change within the revision, and a `t` for a deletion.
 fn parse_revision(key: &[u8]) -> Result<(i64, bool), ImportError> {
     match key.split_first_chunk().map(|(main, rest)| (i64::from_be_bytes(*main), rest.get(9..))) {
         Some((revision @ 0..COUNTER_MAX, Some(suffix @ (b"" | b"t")))) => {
