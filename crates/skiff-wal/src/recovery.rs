@@ -1,10 +1,14 @@
 //! Recovers the log's state from its files and detects data loss.
 //!
+//! The log is a chain of files, the *segments*. They hold numbered *batches*, each written with one
+//! sync. The files IDENTITY and SYNCED record the *watermark*: the number of a batch that is known
+//! to be synced. It reveals the loss of the newest batches, which the log itself cannot show.
+//!
 //! The hard part is classifying an invalid batch. If a power failure interrupted its write, it was
 //! never acknowledged and is dropped. If it was synced, it may have been acknowledged, and dropping
 //! it would lose data. A batch is written only after the previous one is synced. An invalid batch
-//! is therefore a torn tail only if no newer batch follows it and neither IDENTITY nor SYNCED
-//! records it as synced. The validity of other parts of the same batch proves nothing.
+//! is therefore a torn tail only if no newer batch follows it and the watermark does not reach it.
+//! The validity of other parts of the same batch proves nothing.
 //!
 //! After corruption that is not a torn tail, recovery resumes at the next valid batch. Entries that
 //! cannot be recovered form a gap.
@@ -66,16 +70,18 @@ pub(crate) struct Recovery {
     pub(crate) is_segment_empty: bool,
     /// The highest batch number seen.
     pub(crate) highest: u64,
-    /// Maps each segment of the log to the size available for batches, in bytes.
+    /// Maps each segment and repair file of the log to the size available for batches, in bytes.
     pub(crate) segments: BTreeMap<u64, u64>,
     /// The segments at which the log could begin.
     pub(crate) starts: SegmentStarts,
     /// Segments that are no longer, or not yet, part of the log. They may not be fully durable, so
     /// they are never recycled.
     pub(crate) obsolete: Vec<String>,
-    /// Whether the last entry's time is unknown because later entries were truncated.
+    /// Whether the last entry's timestamp is unknown because later entries were truncated. Opening
+    /// then reads that entry.
     pub(crate) needs_time: bool,
-    /// The end offset of any fragments of a dropped batch after the end of the log.
+    /// The end offset of any fragments of a dropped batch after the end of the log. Opening
+    /// overwrites them with zeros, so that they are reported only once.
     pub(crate) fragments_end: Option<u64>,
     /// Segment numbers from this one on have never been used.
     pub(crate) next_segment: u64,
@@ -104,8 +110,8 @@ pub(crate) fn recover<D: Disk>(
     recover_to(disk, stored, Some(watermark), files)
 }
 
-/// Like `recover`. Without a watermark, also accepts a log that has lost its end. Such a log must
-/// only be read.
+/// Like `recover`. Without a watermark, also accepts a log that has lost its end, so that an
+/// offline inspection can save what remains. Such a log must only be read.
 pub(crate) fn recover_to<D: Disk>(
     disk: &D,
     stored: &IdentityFile,
@@ -130,8 +136,11 @@ pub(crate) fn recover_to<D: Disk>(
         let past_end = walk::scan_past_end(disk, &files.segments, stored.log, &end, last.number);
         let mut past_end = past_end.map_err(|error| log_files.unreadable(error))?;
         // A batch is written only after the previous one is synced, so a later batch proves that
-        // this is corruption and not a torn tail.
+        // this is corruption and not a torn tail. A valid header is proof enough. If its batch is
+        // torn, the next pass ends at that header, which does not count as later than itself.
         if let Some(later) = past_end.later {
+            // If the batch at the end names another predecessor, the last replayed batch may be
+            // stale, so the replay also discards that batch's entries.
             replay.skip(Corruption::at(disk, &end, &later), end.reason == Reason::Unlinked);
             walk.resume(later.place);
             // Reading restarts there, so a read error that still matters is recorded again.
@@ -153,7 +162,10 @@ pub(crate) fn recover_to<D: Disk>(
             return Err(log_files.corrupt(&end, Index::ZERO, proof));
         }
         let Some(watermark) = watermark else { break (end, last, past_end) };
-        // The header of a torn batch newer than the watermark describes the log before it.
+        // The batch at the watermark may be corrupt and yet be followed by a torn batch. The torn
+        // header then tells where the synced log ended, and `end_before` below makes the missing
+        // entries a gap. The watermark is lowered in that case, so that `check_end` does not report
+        // a lost tail.
         let is_newer = end.header.is_some_and(|torn| torn.number > watermark.batch);
         let synced =
             if is_newer { Watermark { batch: last.number, ..watermark } } else { watermark };
@@ -162,21 +174,26 @@ pub(crate) fn recover_to<D: Disk>(
         break (end, last, past_end);
     };
     // A torn batch is dropped, but its header tells where the synced log ended. Without it,
-    // corruption just before the torn batch would be dropped silently too.
+    // corruption just before the torn batch would be dropped silently too. The filter is only a
+    // safeguard: the walk returns no header for a batch that is not newer than `last`.
     let torn = end.header.filter(|torn| torn.number > last.number);
     if let Some(torn) = torn
         && replay.end_before(&torn).is_none()
     {
         return Err(log_files.corrupt(&end, torn.synced.index, "and the log ends before its base"));
     }
+    // A truncation has removed the end of a gap, and nothing follows it. The log's last position is
+    // then unknown, so the missing entries cannot be requested.
     if let Some(Corruption { path, offset, reason }) = replay.take_tail_corruption() {
         let index = Some(replay.recovered.last.index.next());
         return Err(StoreError::Corrupt { path, offset, index, reason });
     }
+    // Earlier segments are gone, but no batch confirms that their entries were compacted.
     if replay.has_missing_prefix() {
         return Err(log_files.corrupt(&end, Index::ZERO, "and the first entries are missing"));
     }
-    // In a recycled segment, the remains of a torn batch cannot be told from stale bytes.
+    // A recycled segment reuses an old file without zeroing it, so the remains of a torn batch
+    // cannot be told from stale bytes.
     let fragments_end = past_end.data_end.filter(|_| !log_files.is_recycled(end.place.segment));
     let mut remarks = Vec::new();
     if let Some(header) = end.header {
@@ -184,6 +201,8 @@ pub(crate) fn recover_to<D: Disk>(
     } else if fragments_end.is_some() {
         remarks.push(remark::fragments(end.place));
     }
+    // SYNCED was missing or corrupt. The watermark from IDENTITY may be far behind, so a lost tail
+    // may have gone unnoticed.
     if watermark.is_some_and(|it| it.is_degraded) {
         remarks.push(remark::lost_watermark(replay.recovered.last.index));
     }
@@ -266,7 +285,8 @@ impl<D: Disk> LogFiles<'_, D> {
         Ok(None)
     }
 
-    /// Validates an end that no newer batch follows. Fails unless it is clean or a torn tail.
+    /// Validates an end that no newer batch follows. Fails unless it is clean or a torn tail, and
+    /// `last` reaches the watermark `synced`. `index` is the last valid entry, for the error.
     fn check_end(
         &self,
         end: &End,
@@ -306,6 +326,9 @@ impl<D: Disk> LogFiles<'_, D> {
 
     /// Whether the sector at `end` is readable and no batch was ever written to it. Batches are
     /// contiguous, so any data after it, even if unreadable, is not part of the log.
+    ///
+    /// A recycled segment is not zeroed, so there any readable sector without a valid header counts
+    /// as unwritten. Only the watermark then tells it from a destroyed header.
     fn is_unwritten(&self, end: &End) -> bool {
         let Some(found) = self.segments.get(&end.place.segment) else { return false };
         let mut buffer = ReadBuffer::for_reading(self.disk.clone(), 0);
@@ -334,8 +357,8 @@ impl<D: Disk> LogFiles<'_, D> {
     }
 
     /// Builds the result from a complete replay, and sorts the files into those that the log needs
-    /// and those that may be removed. `last` is the last valid batch, and `highest` is the highest
-    /// batch number found after it.
+    /// and those that may be removed. `last` is the last valid batch, `end` is where the next one
+    /// belongs, and `highest` is the highest batch number found from there on.
     fn finish(
         &self,
         replay: Replay<'_>,
@@ -349,6 +372,8 @@ impl<D: Disk> LogFiles<'_, D> {
             recovered.remarks.push(remark::corruption(path, *offset, reason));
         }
         recovered.remarks.extend(remarks);
+        // A large write spans several batches, and only the last carries its term. A crash between
+        // them can leave an entry whose term is above the stored one.
         recovered.hard_state = replay::raise_term(recovered.hard_state, &recovered);
         let mut segments = BTreeMap::new();
         let mut obsolete = Vec::new();
@@ -363,6 +388,8 @@ impl<D: Disk> LogFiles<'_, D> {
             } else if is_corrupt && (last.first_segment..end.segment).contains(number) {
                 // Keep it: it may be a completely corrupt segment of the log.
             } else if header.is_none_or(|header| header.log == self.log) {
+                // It was compacted, or created in advance and never linked to. Its header may be
+                // incomplete in the second case.
                 obsolete.push(found.name.clone());
             } else {
                 recovered
@@ -378,6 +405,7 @@ impl<D: Disk> LogFiles<'_, D> {
                 obsolete.push(found.name.clone());
             }
         }
+        // Obsolete and ignored files count too, so that a new file never takes their number.
         let newest = self.segments.keys().next_back();
         let newest_repair = self.repairs.keys().next_back();
         // An empty log has no last entry to read, and a log with gaps is reloaded after its repair.
@@ -391,6 +419,8 @@ impl<D: Disk> LogFiles<'_, D> {
             last,
             link: Link::after(&last),
             end,
+            // A segment of format 1 never counts as empty. Its first batch belongs in its second
+            // sector, and new batches begin only on a page boundary.
             is_segment_empty: end.offset == segment::FIRST_BATCH
                 && end == files::first_batch(self.segments, end.segment),
             highest: highest.max(last.number),
@@ -398,6 +428,8 @@ impl<D: Disk> LogFiles<'_, D> {
             obsolete,
             fragments_end: None,
             next_segment: newest.map_or(1, |number| number.saturating_add(1)),
+            // Repair files share `segments` with the segments, so a high bit sets their numbers
+            // apart.
             next_repair: newest_repair
                 .map_or(segment::REPAIR_BIT, |number| number.saturating_add(1)),
         }

@@ -1,9 +1,19 @@
 //! Opens a log: creates a new one, or recovers an existing one, syncs its tail and writes a marker.
 //!
+//! Three files accompany the log's segments. IDENTITY names the node that owns the directory, and
+//! has its *boot counter*, the number of its starts. SYNCED and IDENTITY both record a *watermark*,
+//! a batch that is known to be synced. TAIL holds a copy of the last batch while a start rewrites
+//! that batch. The *open marker* is a batch without entries, which shows that the batch before it
+//! was synced.
+//!
+//! A node that *rejoins* its cluster takes a new node ID and an empty log. Its old files are
+//! *quarantined*: renamed with a numbered prefix, and not deleted.
+//!
 //! Opening can itself be interrupted, so IDENTITY records which procedure the next start must
 //! follow:
 //!
-//! - With a quarantine number, the other files belong to a previous node and must be renamed.
+//! - With a quarantine number (`aside`), the other files belong to a previous node and must be
+//!   renamed.
 //! - With a boot counter of zero, the log was never complete and is created again.
 //! - Otherwise the log must exist, and its absence is data loss.
 //!
@@ -77,17 +87,17 @@ impl<D: Disk> Log<D> {
             Setup { directory: Arc::new(Directory::lock(disk.clone())?), options, allocator };
         let found = identity::read_with_format(&disk);
         // Any other error from IDENTITY waits until the formats of the other files have been
-        // checked.
+        // checked. A caller may answer corruption with a quarantine, which must not hit a newer
+        // version's files.
         if let Err(error @ StoreError::NewerFormat { .. }) = found {
             return Err(error);
         }
         let log = found.as_ref().ok().and_then(Option::as_ref).map(|(stored, _)| stored.log);
-        // A crash may have interrupted an earlier start while it rewrote the last batch. Recovery
-        // then reads those pages from their copy.
+        // A crash may have interrupted an earlier start while it rewrote the last batch. `view`
+        // then shows those pages from their copy in TAIL, unless the copy has another log's ID.
         let copy = tail_copy::read(&disk)?.filter(|copy| Some(copy.log) == log);
         let view = ReadOnlyDisk::new(disk.clone()).with_copy(copy);
         let files = Files::find(&view)?;
-        // Checked even if IDENTITY is corrupt: a newer version's files must not be quarantined.
         files.check_format(&view)?;
         let (stored, format) =
             found?.map_or((None, FORMAT), |(stored, format)| (Some(stored), format));
@@ -99,6 +109,7 @@ impl<D: Disk> Log<D> {
                 pending.aside,
             );
         }
+        // A node that was removed, or whose state has diverged, can return only as a new node.
         let is_out = |stored: &&IdentityFile| stored.identity.standing.is_out();
         if let Some(removed) = stored.as_ref().filter(is_out).filter(|_| opening.rejoin) {
             // The node keeps its name, but the other members see a new node.
@@ -116,10 +127,12 @@ impl<D: Disk> Log<D> {
                 Err(StoreError::Lost { path: disk.path(""), reason })
             }
             // A rejoining node was interrupted while it created its log. It keeps its new node ID,
-            // which other members may know, and the instance that it must rejoin.
+            // which other members may know, and the instance (the lifetime of the cluster) that it
+            // must rejoin.
             Some(stored) if stored.identity.instance.is_some() => {
                 create(setup, resumed_identity(opening, &stored)?, &files)
             }
+            // The directory is new, or its creation was interrupted.
             _ => create(setup, opening.fresh(), &files),
         }?;
         for name in &files.foreign {
@@ -167,7 +180,8 @@ fn quarantine_and_create<D: Disk>(
     Ok(opened)
 }
 
-/// Creates a log. Until it is complete, a zero boot counter in IDENTITY marks it as disposable.
+/// Creates a log for `identity`. Until it is complete, a zero boot counter in IDENTITY marks it as
+/// disposable. The caller has established that `files` holds no log that was ever complete.
 fn create<D: Disk>(
     setup: Setup<D>,
     identity: Identity,
@@ -183,6 +197,7 @@ fn create<D: Disk>(
         let removed = disk.remove(&found.name);
         removed.map_err(|error| StoreError::io("remove", disk.path(&found.name), error))?;
     }
+    // Segment numbers are never reused, not even those of the files that were just removed.
     let next_segment = files.segments.keys().next_back().map_or(1, |number| number + 1);
     let request = SegmentRequest {
         log,
@@ -193,6 +208,7 @@ fn create<D: Disk>(
     };
     let current = segment::allocate(&disk, &request)?;
     let synced_file = SyncedFile::create(&disk, log, 0)?;
+    // An empty log is described as a result of recovery, so that `start` serves both cases.
     let recovery = Recovery {
         last: BatchHeader { first_segment: current.number, ..BatchHeader::default() },
         is_segment_empty: true,
@@ -202,6 +218,7 @@ fn create<D: Disk>(
         next_repair: segment::REPAIR_BIT,
         ..Recovery::default()
     };
+    // `start` only caches this identity. The file keeps its zero boot counter for now.
     let stored = IdentityFile { identity: identity.clone(), log, synced: 0, aside: 0 };
     let (mut log, recovered) = start(setup, stored, synced_file, recovery)?;
     log.write_open_marker()?;
@@ -227,16 +244,22 @@ fn reopen<D: Disk>(
     let disk = setup.directory.disk().clone();
     let identity = opening.reopen(&stored.identity)?;
     if identity.standing == Standing::Lost {
+        // An earlier run has learned that this directory lacks what the node once acknowledged, as
+        // after the restore of a disk image. The log itself may pass every check. An unfinished
+        // disaster recovery sets the same status.
         let reason =
             "it is a stale copy, older than the state that other members have seen".to_owned();
         return Err(StoreError::Lost { path: disk.path(""), reason });
     }
     let watermark = Watermark::read(view, stored, format)?;
     let recovery = recovery::recover(view, stored, watermark, files)?;
+    // A gap is a range of corrupt entries. Under the other policies the log opens with its gaps,
+    // and the node fetches those entries from its peers.
     if opening.on_lost_data == OnLostData::Refuse {
         recovery.check_no_gaps()?;
     }
     recovery::check_snapshot(&disk, stored, &recovery, files)?;
+    // These temporary files are never read, so a failed removal can wait for the next start.
     for name in &files.unfinished {
         drop(disk.remove(name));
     }
@@ -247,6 +270,8 @@ fn reopen<D: Disk>(
     // The node will act on everything that was recovered, and IDENTITY and the open marker will
     // declare it synced. A power cut must not be able to take the last batch back after that.
     make_durable(&disk, view.copy(), &recovery.last, watermark.batch, &mut synced_file)?;
+    // `link` is ahead of `last` if a torn batch names a corrupt predecessor, which was synced too.
+    // The watermark never decreases.
     let synced = recovery.link.number.max(recovery.last.number).max(watermark.batch);
     // The new boot counter is durable before a batch or a peer sees it, so that no two runs share
     // one, even if this run crashes at once.
@@ -256,10 +281,12 @@ fn reopen<D: Disk>(
     let fragments_end = recovery.fragments_end;
     let (mut log, recovered) = start(setup, stored, synced_file, recovery)?;
     log.write_open_marker()?;
-    // The open marker holds no data, so the synced position does not advance to it. An operator can
-    // then restore an intact copy of the segment from before this start.
+    // Writing the marker has advanced the watermark in memory, and this takes it back. The marker
+    // holds no data, and an operator can then still restore an intact copy of the segment from
+    // before this start.
     log.directory.set_synced(synced);
-    // The offset is meaningless if the marker has moved the log to another segment.
+    // The marker has overwritten only the start of a torn batch. `fragments_end` is an offset in
+    // that segment, and is meaningless if the marker has moved the log to another one.
     if let Some(to) = fragments_end.filter(|_| log.current.number == end.segment) {
         wipe(&log, to)?;
     }
@@ -318,7 +345,7 @@ fn wipe<D: Disk>(log: &Log<D>, to: u64) -> Result<(), StoreError> {
 }
 
 /// Builds a writable log from the result of recovery, and has the obsolete files removed. The
-/// caller must write the open marker next.
+/// caller must write the open marker next, which overwrites any torn batch at the end.
 fn start<D: Disk>(
     setup: Setup<D>,
     stored: IdentityFile,
@@ -331,6 +358,7 @@ fn start<D: Disk>(
     // A log of format 1 can end inside a page. A torn write to that page could destroy the synced
     // batches in it, so the next batch begins on a new page.
     let offset = Alignment::Page.round_up(end.offset);
+    // Readers scan an extent, a run of adjacent batches, and could not step over that padding.
     extents.split();
     let name = segment::name(end.segment);
     let Some(size) = recovery.segments.get(&end.segment).copied() else {
@@ -343,6 +371,7 @@ fn start<D: Disk>(
     let span = tail.span();
     let step = options.segment_size();
     let free_bytes = size.saturating_sub(offset);
+    // This is the part of the state that concurrent readers share with the writer.
     let visible = Visible { span, extents, segments, version: 0, free_bytes, step };
     let shared = Arc::new(Shared::new(visible));
     let next_repair = recovery.next_repair;
@@ -373,6 +402,8 @@ fn start<D: Disk>(
         tail,
     };
     directory.cache_identity(stored);
+    // The watch detects that these files are deleted or replaced while they are open. Writes would
+    // still succeed then, but a restart would not find them.
     directory.watch().watch_log(&log.shared, &synced_file.file);
     directory.watch().watch_segment(&log.current);
     directory.set_synced_file(synced_file);
@@ -457,8 +488,9 @@ impl<D: Disk> Log<D> {
         Ok(recovered)
     }
 
-    /// Reads the last entry to set `last_time`. Replay keeps only the time of the entry that it saw
-    /// last, which a truncation may have removed.
+    /// Reads the last entry to set `last_time`, the timestamp below which a leader stamps no new
+    /// entry. Replay keeps only the time of the entry that it saw last, which a truncation may have
+    /// removed.
     fn find_time(&self, recovered: &mut Recovered) -> Result<(), StoreError> {
         let index = self.tail.last.index;
         let last = self.reader().read(index, index.next(), 0)?.pop();

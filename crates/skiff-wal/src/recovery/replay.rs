@@ -1,8 +1,13 @@
 //! Replays a log's batches from the start to reconstruct its state.
 //!
+//! A *batch* is the unit of writing and syncing. Its records append an entry, truncate the log,
+//! compact it, or *reset* it to begin after a snapshot. Its header has the log's *base* (the
+//! position before the first entry) and last position (`synced`) from before the batch.
+//!
 //! After corrupt batches, the header of the next valid batch gives the last entry before it. If the
-//! log already holds that entry, nothing was lost. Otherwise repair files supply entries backwards
-//! from it, and the range that they do not cover is a gap.
+//! log already holds that entry, nothing was lost. Otherwise *repair files*, which hold entries
+//! fetched from other members, supply entries backwards from it. The range that they do not cover
+//! is a *gap*.
 //!
 //! For example, the log is valid up to entry 10, a corrupt batch follows, and the next header says
 //! that the log ended with entry 14 of term 3. Entries 11 to 14 are then a gap. Any member that has
@@ -51,7 +56,9 @@ pub(crate) struct Corruption {
 pub(crate) struct Replay<'a> {
     repairs: &'a RepairFiles,
     pub(crate) recovered: Recovered,
+    /// Where the entries are in the files. Its ranges must match those of `recovered`.
     pub(crate) extents: Extents,
+    /// The segments at which a future replay could begin, so that a compaction can free older ones.
     pub(crate) starts: SegmentStarts,
     /// The last index when the oldest remaining segment was started. Replay must later show that
     /// the log was compacted up to it.
@@ -62,7 +69,8 @@ pub(crate) struct Replay<'a> {
     pub(crate) last: Option<BatchHeader>,
     /// The segments that hold batches.
     pub(crate) visited: BTreeSet<u64>,
-    /// Whether the last entry's time is unknown because later entries were truncated.
+    /// Whether the last entry's timestamp is unknown, after a truncation or a gap. Opening then
+    /// reads that entry, because a leader must not stamp new entries with an earlier time.
     pub(crate) needs_time: bool,
     /// All corruption found so far.
     pub(crate) corruptions: Vec<Corruption>,
@@ -122,12 +130,15 @@ impl<'a> Replay<'a> {
             let offset = header.place.offset + HEADER as u64 + u64::from(at);
             Err(Inconsistency { place: Place { offset, ..header.place }, index, reason })
         };
+        // If corruption has left the log's end unknown, this header settles it before any record is
+        // applied.
         if self.advance_to(&header).is_none() {
             return inconsistent(0, header.synced.index, "a batch ends the log before its base");
         }
         let is_reset = matches!(batch.records.first(), Some((_, Record::BeginAfter(_))));
         // If the first batch of the replay has a predecessor, compaction must have removed the
-        // earlier segments.
+        // earlier segments. A reset needs no earlier segments, and after corruption `advance_to`
+        // has already accounted for the missing entries.
         if self.last.is_none() && self.corruptions.is_empty() && header.previous != 0 && !is_reset {
             // Without a reset, a segment becomes the log's first only after its first batch. That
             // batch must therefore name an older segment.
@@ -136,16 +147,19 @@ impl<'a> Replay<'a> {
             }
             self.start_at(&header);
         }
+        // The header also proves a compaction whose record the replay has not seen.
         self.compacted = self.compacted.max(header.base.index);
         if batch.is_first {
             self.starts.first_batch(&header);
         }
-        // The upgrade from format 1 leaves unused bytes before an open marker, and readers cannot
-        // step over them within an extent.
+        // Each start writes an open marker. The upgrade from format 1 leaves unused bytes before
+        // that marker, and readers cannot step over them within an extent (a run of adjacent
+        // batches).
         if matches!(batch.records.first(), Some((_, Record::Opened { .. }))) {
             self.extents.split();
         }
         for (at, record) in &batch.records {
+            // Markers and links to the next segment do not change the log.
             let Some(change) = Change::of(*at, record) else { continue };
             let index = self.recovered.last.index.next();
             // After a truncation in or before a gap, the term of the last entry may be unknown, so
@@ -166,6 +180,7 @@ impl<'a> Replay<'a> {
                 return inconsistent(*at, index, "an entry's payload is malformed for its kind");
             }
         }
+        // Every header has the current term and vote, so they need no record.
         self.recovered.hard_state = header.hard_state;
         self.visited.insert(header.place.segment);
         self.last = Some(header);
@@ -322,14 +337,17 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Applies one valid record of the batch at `place`. `change` is that record's effect. Fails if
-    /// an entry's payload is malformed.
+    /// Applies one record of the batch at `place`. The caller has validated `change`, the record's
+    /// effect, which also has an entry's offset but not its payload. Fails if that payload is
+    /// malformed.
     fn apply(
         &mut self,
         place: Place,
         change: Change,
         record: &Record<'_>,
     ) -> Result<(), Malformed> {
+        // A future replay cannot begin in a segment if this record truncates entries from before
+        // that segment. It would meet the record as written, so `starts` gets no adjusted index.
         self.starts.apply(change);
         match record {
             Record::Entry(raw) => {
@@ -338,8 +356,9 @@ impl<'a> Replay<'a> {
                 self.extents.apply(place, change);
             }
             Record::TruncateFrom(from) => {
-                // This truncation removes the only known position in a gap, or the whole gap. The
-                // log's end then stays open until the next entry or batch header reveals it.
+                // Only the last position of a gap is known. If this truncation removes it, the
+                // log's end stays open until the next entry or batch header reveals it. An end that
+                // is already open stays so.
                 let is_truncated = |gap: &&Gap| *from <= gap.last.index;
                 let corruption = self.recovered.holes.iter().find(is_truncated).map(Corruption::of);
                 self.truncated_gap = corruption.or_else(|| self.truncated_gap.take());
@@ -352,6 +371,7 @@ impl<'a> Replay<'a> {
             }
             Record::CompactTo(base) => {
                 self.compacted = self.compacted.max(base.index);
+                // A replay that started in a later segment may already be past this base.
                 if base.index > self.recovered.base.index {
                     self.compact_to(place, *base);
                 }
@@ -365,6 +385,7 @@ impl<'a> Replay<'a> {
                 self.recovered.begin_after(*base);
                 self.extents.apply(place, change);
             }
+            // These records have no `Change`, so the caller never passes them.
             Record::NextSegment(_) | Record::Opened { .. } | Record::Closed => {}
         }
         Ok(())

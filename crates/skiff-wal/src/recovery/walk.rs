@@ -1,5 +1,10 @@
 //! Iterates over a log's batches in write order, and scans the data after their end. Read-only.
 //!
+//! A *batch* is the unit of writing and syncing, and a *segment* is a file of batches. Each batch
+//! *links* to its predecessor by that batch's number and by a checksum that runs through all
+//! records. The last batch of a segment names the next segment. Format 1 pads a batch to a sector,
+//! and format 2 to a page.
+//!
 //! A walk follows the links from batch to batch and from segment to segment, and stops at the first
 //! location without a valid batch. It cannot tell the end of the log from corruption. For that, the
 //! caller scans every later page for a newer batch header. For example, if the walk stops after
@@ -182,6 +187,9 @@ impl<'a, D: Disk> Walk<'a, D> {
     }
 
     /// Returns the next batch, or the end of the batches. Does not advance past the end.
+    ///
+    /// An unreadable sector reads as zeros, so it shows as an invalid batch and not as an error.
+    /// The caller must consult `take_error` before it trusts an end.
     pub(crate) fn step(&mut self) -> io::Result<Step<'_>> {
         self.skip_upgrade_gap()?;
         let place = self.place;
@@ -189,6 +197,9 @@ impl<'a, D: Disk> Walk<'a, D> {
         let Some(found) = self.segments.get(&place.segment) else {
             return end(Reason::NoSegment, None);
         };
+        // A bad segment header ends the walk once, so that the caller records the corruption. The
+        // batches behind it can be verified without it, so the caller may then resume in that
+        // segment.
         if let Some(reason) = bad_segment(found, self.log, place.segment)
             && self.resumed_segment != Some(place.segment)
         {
@@ -196,6 +207,8 @@ impl<'a, D: Disk> Walk<'a, D> {
         }
         let size = found.end();
         let bytes = self.buffer.get(place, size, HEADER)?;
+        // A header must name this log and this location, so the old batches in a reused file fail
+        // here.
         let header = match BatchHeader::decode(bytes, self.log, place) {
             Ok(header) => header,
             Err(reason) => return end(Reason::NoBatch(reason), None),
@@ -210,8 +223,11 @@ impl<'a, D: Disk> Walk<'a, D> {
             Some(link) if Link::before(&header) != link => {
                 return end(Reason::Unlinked, Some(header));
             }
+            // The link matches, or the walk has just started or resumed and has none to compare.
             _ => {}
         }
+        // From here on an end carries the header. Even if the records are torn, it tells the caller
+        // where the log ended before them.
         let length = header.length as usize;
         let bytes = self.buffer.get(place, size, HEADER + length)?;
         let payload = bytes.get(HEADER..).unwrap_or_default();
