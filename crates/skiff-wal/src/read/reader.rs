@@ -1,5 +1,9 @@
 //! Reads entries concurrently with writes to the log.
 //!
+//! The log's files, the *segments*, hold *batches* of records with checksums. The index in memory
+//! is sparse: it only locates *extents*, which are runs of consecutive entries in adjacent batches.
+//! A read therefore scans forwards from the start of an extent.
+//!
 //! A reader must not make the writer wait for its I/O. It therefore copies the locations of the
 //! entries under a lock, and reads the files without the lock. That is safe because a synced batch
 //! never changes, and because a recycled segment cannot pass for the old one: each batch header
@@ -40,7 +44,7 @@ pub(crate) struct Visible {
     pub(crate) extents: Extents,
     /// Maps each segment number to the size available for batches, in bytes.
     pub(crate) segments: BTreeMap<u64, u64>,
-    /// Incremented on truncation or segment removal, so that in-flight reads restart.
+    /// Incremented by a truncation, compaction, reset or reload, so that in-flight reads restart.
     pub(crate) version: u64,
     /// Free bytes in the current segment.
     pub(crate) free_bytes: u64,
@@ -222,11 +226,13 @@ impl<D: Disk> Reader<D> {
             places: Vec::new(),
         };
         let mut buffer = ReadBuffer::for_reading(self.disk.clone(), bytes_max);
+        // Each pass looks up a limited number of extents under the lock, and reads them without it.
         loop {
             // The read-ahead may cover pages that the writer has filled since they were read.
             buffer.clear();
             let (extents, end, sizes) = {
                 let visible = self.shared.read();
+                // Fails if `from` is compacted or beyond the end of the log.
                 visible.span.check(from)?;
                 if visible.version != version {
                     return Ok(None);
@@ -238,8 +244,11 @@ impl<D: Disk> Reader<D> {
                 (extents, end, sizes)
             };
             for (at, (extent, size)) in extents.iter().zip(sizes).enumerate() {
+                // An extent ends where the next begins, even if replaced entries follow it on the
+                // disk.
                 let extent_end = extents.get(at + 1).map_or(end, |next| next.first);
-                // The extent of a gap names a segment that does not exist.
+                // The extent of a gap (entries lost to corruption) names a segment that does not
+                // exist.
                 let Some(size) = size else {
                     return Err(self.missing(extent, request.next));
                 };
@@ -248,6 +257,7 @@ impl<D: Disk> Reader<D> {
                     return Ok(Some(request));
                 }
             }
+            // A lookup below its limit has reached `to` or the end of the log.
             if request.next >= to || extents.len() < EXTENTS {
                 return Ok(Some(request));
             }
@@ -256,7 +266,7 @@ impl<D: Disk> Reader<D> {
 
     /// Adds the requested entries of `extent` to `request`. `end` is the first index after the
     /// extent, and `size` is the size of its segment. Each batch is verified as a whole before it
-    /// is used.
+    /// is used. Returns `Full` once the request has reached its last index or its byte budget.
     fn read_extent(
         &self,
         buffer: &mut ReadBuffer<D>,
@@ -277,7 +287,8 @@ impl<D: Disk> Reader<D> {
                 let offset = place.offset + HEADER as u64 + u64::from(defect.at);
                 self.corrupt(Place { offset, ..place }, next, defect.reason)
             })?;
-            // An extent can begin inside a batch, for example after a truncation record.
+            // An extent can begin inside its first batch, for example after a truncation record.
+            // `skip` is its byte offset there.
             for (at, record) in records.iter().filter(|(at, _)| *at >= skip) {
                 let Record::Entry(raw) = record else { continue };
                 // Any further entries of this batch are not requested, or were replaced later.
@@ -295,11 +306,15 @@ impl<D: Disk> Reader<D> {
                 let entry = raw.to_entry().map_err(|_| {
                     self.corrupt(place, raw.position.index, "an entry is malformed")
                 })?;
+                // The journal of a multi-group host keeps these locations, to read single entries
+                // later.
                 request.places.push(header.place_of(*at));
                 if request.push(entry) == Progress::Full {
                     return Ok(Progress::Full);
                 }
             }
+            // Each batch records its own padding, which differs between disk formats. An extent
+            // never leaves its segment.
             place = header.end(batch::alignment(bytes));
             skip = 0;
         }

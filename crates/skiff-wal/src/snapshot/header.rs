@@ -1,4 +1,8 @@
 //! The header of a snapshot file: its metadata and the checksum of its content.
+//!
+//! A *backup* is a snapshot file that also names its cluster. A *stub* is a snapshot without
+//! content, which records that a durable state machine has the state in its own files. All share
+//! one layout: the fixed fields, the metadata, and then the content.
 
 use std::path::Path;
 
@@ -17,6 +21,7 @@ const MAGIC: &[u8; 8] = b"SKIFFSNA";
 /// The size of the fixed fields: magic, header checksum, format, content checksum, content length,
 /// and length of the rest of the header.
 pub(crate) const FIXED: usize = 32;
+/// The header's checksum covers everything after the magic and its own field.
 const CHECKED_FROM: usize = 12;
 
 /// A decoded header.
@@ -63,7 +68,11 @@ impl Header {
         Self::read_with(read, path)
     }
 
-    /// Reads and verifies a header through consecutive calls of `read(offset, length)`.
+    /// Reads and verifies a header through calls of `read(offset, length)`. The ranges are
+    /// consecutive, so the input may be a pipe. The content is neither read nor verified.
+    ///
+    /// `read` returns fewer bytes at the end of the input. It must limit its allocation, because
+    /// the second `length` comes from the header before the checksum can be verified.
     pub(crate) fn read_with(
         mut read: impl FnMut(usize, usize) -> Result<Vec<u8>, HeaderError>,
         path: &Path,
@@ -75,6 +84,7 @@ impl Header {
         if let Some(reason) = foreign_format(&fixed) {
             return corrupt(0, reason);
         }
+        // The `get_` calls below would panic on a shorter input.
         let Some(mut parts) = fixed.get(MAGIC.len()..FIXED) else {
             return corrupt(fixed.len(), "its header is truncated");
         };
@@ -96,7 +106,9 @@ impl Header {
         if crc32c(&head[CHECKED_FROM..]) != checksum {
             return corrupt(0, "the checksum of its header is wrong");
         }
-        // Checked after the checksum, because the version field may itself be corrupt.
+        // Checked after the checksum, because the version field may itself be corrupt, and before
+        // the metadata, whose layout may have changed. The version has no further use: the codec in
+        // the metadata identifies a stub.
         if format > STUB_FORMAT {
             let path = path.to_owned();
             let newer = StoreError::NewerFormat { path, found: format, known: STUB_FORMAT };

@@ -2,14 +2,17 @@
 //!
 //! A node may acknowledge an entry only once it is durable, and a sync is slow. The log therefore
 //! encodes many writes into one batch, and syncs once. It never changes a synced batch: a
-//! truncation, a compaction and a reset are records in a later batch. It writes a batch only after
-//! the previous one is synced, so a crash can tear only the last batch. Recovery relies on both
-//! rules.
+//! truncation, a compaction and a reset (which empties the log to begin after a snapshot) are
+//! records in a later batch. It writes a batch only after the previous one is synced, so a crash
+//! can tear only the last batch. Recovery relies on both rules.
 //!
 //! For example, a follower holds entries 1 to 7, and a new leader replaces entries 6 and 7. The
 //! follower writes one batch with the records "truncate from 6", "entry 6" and "entry 7". If a
 //! crash tears that batch, recovery drops all of it and finds the old entries, which is safe
 //! because the follower has not acknowledged the new ones.
+//!
+//! Batches fill files of a fixed size, the *segments*. A *gap* is a range of entries that recovery
+//! found corrupt, and that peers have yet to supply again.
 
 use std::{fmt, mem, sync::Arc};
 
@@ -106,6 +109,8 @@ pub struct Log<D: Disk> {
     pub(crate) last_missing: Index,
     /// Files that can be recycled as segments.
     pub(crate) spare: Vec<String>,
+    /// The group commit in progress: the batch under construction, and how many writes it
+    /// completes.
     pub(crate) group: Group,
     /// If present, collects the location of each appended entry. A host's journal uses them to read
     /// single entries later.
@@ -250,13 +255,15 @@ impl<D: Disk> Log<D> {
         self.flush_pending()
     }
 
-    /// Adds a write to the batch, flushing and starting a new batch whenever it grows too large.
+    /// Adds a validated write to the batch, flushing and starting a new batch whenever it grows too
+    /// large. The steps follow the order that `LogStore::write` defines. The caller flushes the
+    /// last batch.
     fn add_write(&mut self, write: &Write) -> Result<(), StoreError> {
         if let Some(base) = write.begin_after {
             // Recovery can start from a reset only if it is the first record of its batch.
             self.flush_pending()?;
-            // A log that never held an entry has no old segments to free, so it stays in its
-            // segment.
+            // `is_reset` makes the flush start a new segment, which frees all older ones. A log
+            // that never held an entry has none to free, so it stays in its segment.
             self.group.is_reset = self.tail.last.index > Index::ZERO || self.has_gaps;
             self.has_gaps = false;
             self.group.push(&Record::BeginAfter(base));
@@ -272,6 +279,8 @@ impl<D: Disk> Log<D> {
                 .entries
                 .first()
                 .map_or(0, |entry| record::entry_len(entry.payload.body().len()));
+            // The body of a truncation record is an index of 8 bytes. After a reset, the batch
+            // holds only this write, so a flush would split the write and is omitted.
             let length = self.group.batch.len() + record::HEAD + 8 + first;
             if length > self.options.batch_size() && write.begin_after.is_none() {
                 self.flush_pending()?;
@@ -281,7 +290,7 @@ impl<D: Disk> Log<D> {
         }
         // A flush before this write's reset, truncation or first entry leaves it safe to retry: at
         // most its compaction is durable, and that can be repeated. A later flush splits the write,
-        // which can then no longer fail without effect.
+        // which can then no longer fail without effect; see `classify_failure`.
         let mut has_begun = write.begin_after.is_some() || write.truncate_from.is_some();
         let mut is_split = false;
         for entry in &write.entries {
@@ -294,10 +303,12 @@ impl<D: Disk> Log<D> {
                 }
             };
             let length = self.group.batch.len() + record::entry_len(payload.len());
+            // An empty batch takes even an entry above the size limit: a record is never divided.
             let may_split = !mem::take(&mut follows_truncation) && !self.group.batch.is_empty();
             if length > self.options.batch_size() && may_split {
                 self.flush()?;
                 is_split |= has_begun;
+                // Every flush clears the group's flag, so the local one remembers the split.
                 self.group.is_split = is_split;
             }
             self.group.push(&record::of_entry(entry, payload));
