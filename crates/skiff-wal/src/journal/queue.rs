@@ -1,7 +1,15 @@
 //! The changes that wait for the journal's thread, and that thread's loop.
 //!
-//! The thread takes the changes for one flush, makes them durable, and calls the groups back.
-//! Between two flushes it does one bounded step of upkeep, so that upkeep delays no write for long.
+//! The *journal* is the one log that all Raft groups of a host share. Its thread takes the changes
+//! for one *flush*, makes them durable with one sync, and calls the groups back. Between two
+//! flushes it does one bounded step of upkeep, so that upkeep delays no write for long. There are
+//! three kinds:
+//!
+//! - *Sealing* follows the last flush of an idle journal with a summary of the groups' states, so
+//!   that corruption of that flush can be traced to the groups that it affects.
+//! - The *watermark* records outside the journal how far it is synced, so that a lost tail is
+//!   detected.
+//! - *Reclaiming* frees the oldest file, after copying what is still needed from it to the end.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -28,15 +36,18 @@ const FLUSH_BYTES: usize = 768 << 10;
 /// sync.
 const BUSY_GROUPS: usize = 4;
 const BUSY_FLUSH_MIN: Duration = Duration::from_millis(2);
-/// The least that one step of reclaiming copies. It keeps pace with larger flushes.
+/// The least that one step of reclaiming copies. A step after a larger flush copies more.
 const RECLAIM_BYTES: usize = 256 << 10;
-/// The most, so that a step takes little of the reserve and delays writes only briefly.
+/// The most, so that a step takes little of the space that is reserved for a full volume, and
+/// delays writes only briefly.
 const RECLAIM_BYTES_MAX: usize = 2 << 20;
+/// The pause after a failed step of reclaiming.
 const RECLAIM_RETRY: Duration = Duration::from_secs(5);
 /// An idle journal looks this often whether another program has taken the free space.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The journal is sealed after this long without a change.
 const SEAL_DELAY: Duration = Duration::from_millis(50);
+/// Each update of the watermark costs a sync, so it does not follow every flush.
 const WATERMARK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A change of one group, and the callback for its result.
@@ -58,7 +69,8 @@ pub(super) type Queue = WriterQueue<PendingChanges>;
 #[derive(Default)]
 pub(super) struct PendingChanges {
     changes: VecDeque<Queued>,
-    /// How often the changes of all groups were revoked, and how often those of a single group.
+    /// How often the changes of all groups were revoked (failed without being written), and how
+    /// often those of a single group.
     revocations: u64,
     group_revocations: BTreeMap<u64, u64>,
     /// When the thread began its present work; `None` while it waits for a change.
@@ -119,6 +131,9 @@ impl Queue {
         self.supervise(|| self.serve(&mut writer, on_recovery), panicked);
     }
 
+    /// Alternates between flushes and upkeep until the queue is closed and empty, and then seals
+    /// the journal. Fails once the directory is poisoned, which is the result of any fatal disk
+    /// error.
     fn serve(
         &self,
         writer: &mut Writer<FileDisk>,
@@ -134,6 +149,8 @@ impl Queue {
             // Twice the flush, so that reclaiming gains on the writes even if half of what it frees
             // must be copied.
             let reclaim_bytes = (2 * flush.bytes).clamp(RECLAIM_BYTES, RECLAIM_BYTES_MAX);
+            // The writer refuses large changes while the journal is short of space, so it measures
+            // before each flush. `on_recovery` refreshes the figures that the groups see.
             writer.update_space();
             if was_short && !writer.space().is_short() {
                 on_recovery();
@@ -144,6 +161,8 @@ impl Queue {
             if !flush.changes.is_empty() {
                 self.write_paced(writer, flush);
             } else if !delay.is_zero() {
+                // The wait has timed out, so the journal is idle. With a zero delay the thread has
+                // not waited, and an empty flush proves nothing.
                 let _retried = writer.seal();
             }
 
@@ -156,6 +175,7 @@ impl Queue {
             delay = if writer.is_sealed() { IDLE_INTERVAL } else { SEAL_DELAY };
             if now >= reclaim_at {
                 match reclaimer.step(writer, reclaim_bytes) {
+                    // There may be more to reclaim, so the next iteration does not wait.
                     Ok(true) => delay = Duration::ZERO,
                     Ok(false) => {}
                     Err(error) => {

@@ -1,8 +1,13 @@
 //! Reads the logs of groups, concurrently with writes and relocations.
 //!
+//! The Raft groups of a host share one log, the *journal*, and each of its *records* holds one
+//! write of one group. The *table* in memory has each group's state and *extents*: runs of entries
+//! of one term in one record. Entries whose record is corrupt form a *gap* in that group's log.
+//!
 //! A reader looks an extent up in the table, unlocks the table, and then reads the disk. Meanwhile
-//! reclaiming may move the extent and reuse its segment. A failed read therefore counts only if the
-//! table still has the extent at that place; otherwise the reader looks it up again.
+//! the journal may reclaim space: it moves the extent and reuses its file. A failed read therefore
+//! counts only if the table still has the extent at that place; otherwise the reader looks it up
+//! again.
 
 use std::sync::Mutex;
 
@@ -28,7 +33,8 @@ pub(super) struct Logs<D: Disk> {
 }
 
 impl<D: Disk> Logs<D> {
-    /// The summary of a group's log.
+    /// What a group needs to start: its term and vote, and its log's range, terms, memberships and
+    /// gaps.
     pub(super) fn load(&self, group: u64) -> Result<Recovered, StoreError> {
         loop {
             if let Some(log) = self.try_load(group)? {
@@ -37,10 +43,13 @@ impl<D: Disk> Logs<D> {
         }
     }
 
-    /// `None` if an extent has moved or proved corrupt meanwhile.
+    /// One attempt of `load`. Returns `None` if an extent has moved or proved corrupt meanwhile.
+    /// The next attempt then finds the new location, or a gap.
     fn try_load(&self, group: u64) -> Result<Option<Recovered>, StoreError> {
         let table = lock(&self.table);
         let state = table.state(group);
+        // `chain` copies the extents that form the log, in index order, with a gap wherever entries
+        // are missing. An unknown group has none, and so an empty log.
         let parts = table.groups.get(&group).map(|it| it.extents.chain(state.base, state.last));
         drop(table);
         let mut file = None;
@@ -50,12 +59,15 @@ impl<D: Disk> Logs<D> {
             let first = log.last.index.next();
             let extent = match part {
                 Part::Extent(extent) => extent,
+                // The table has no location for missing entries, so the gap names the journal's
+                // directory.
                 Part::Gap(last) => {
                     let path = self.journal.path();
                     log.open_hole(Gap { first, last, path, offset: 0, reason: LOST.to_owned() });
                     continue;
                 }
             };
+            // Only the memberships and the last entry's timestamp must come from the disk.
             if extent.has_membership || extent.last == state.last {
                 let Some(entries) = self.read_extent(group, extent, &mut file)? else {
                     return Ok(None);
@@ -64,8 +76,8 @@ impl<D: Disk> Logs<D> {
                     log.append(entry);
                 }
             } else {
-                // The summary needs only the extent's term and range, so a placeholder saves the
-                // read.
+                // The table has this extent's term and range. A placeholder for its first entry
+                // records the term, and saves the read.
                 let term = extent.last.term;
                 log.append(&Entry {
                     term,
@@ -76,6 +88,8 @@ impl<D: Disk> Logs<D> {
                 log.last = extent.last;
             }
         }
+        // A repair can move the log's end to an entry of a later term without storing that term,
+        // and a store must never return a term below that of its last entry.
         log.hard_state = crate::recovery::replay::raise_term(state.hard_state, &log);
         Ok(Some(log))
     }

@@ -1,5 +1,10 @@
 //! Appends records to the journal. It blocks only on disk I/O, and reads no clock.
 //!
+//! The journal is one ordinary log that the Raft groups of a host share. Each of its entries is a
+//! *record*, with one change of one group and that group's *state* after it: identity, term, vote
+//! and log range. The *table* in memory has the newest states, and the location of each group's
+//! entries.
+//!
 //! A *flush* appends several records together, normally as one batch with one sync.
 //!
 //! Each flush starts with a summary of the states that earlier flushes changed. So if a batch is
@@ -8,6 +13,9 @@
 //!
 //! No later flush covers the last one. So an idle journal is *sealed* by a flush that holds only a
 //! summary, and whose loss is therefore harmless.
+//!
+//! The *watermark* is a batch number that is stored outside the journal. A journal that ends before
+//! that batch has lost synced data, and does not open.
 
 use std::sync::{Arc, Mutex};
 
@@ -31,7 +39,8 @@ use crate::{
 
 /// The journal is never truncated, so one term suffices.
 const TERM: Term = Term(1);
-/// Every 8^n-th summary covers 2 × 8^n flushes, against the loss of several batches in a row.
+/// The number of summary levels. Every 8^n-th summary has level n and covers 2 × 8^n flushes,
+/// against the loss of several batches in a row.
 const LEVELS: usize = 6;
 
 /// A change of one group.
@@ -181,14 +190,17 @@ impl<D: Disk> Writer<D> {
         }
     }
 
-    /// Makes records durable, normally with one sync, and then compacts the journal. The records
-    /// must be based on the current table. The result counts the durable ones.
+    /// Makes records durable, normally with one sync, and then compacts the journal through
+    /// `compact_to`. The records must be based on the current table. The result counts the durable
+    /// ones, which are a prefix, and a durable compaction as one more.
     pub(super) fn flush(
         &mut self,
         mut records: Vec<Record>,
         compact_to: Option<Index>,
     ) -> Appended {
-        // Every 8th flush has level 1, every 64th level 2, and so on.
+        // Every 8th flush has level 1, every 64th level 2, and so on: three zero bits for each
+        // level. The first flush after opening has the highest level, and its summary covers all
+        // groups.
         let level = (LEVELS - 1).min(self.flushes.trailing_zeros() as usize / 3);
         records.insert(0, self.summary(level, records.is_empty()));
 
@@ -206,12 +218,17 @@ impl<D: Disk> Writer<D> {
 
         let previous_batch = self.log.link.number;
         let Appended { durable, error } = self.log.append(&writes);
+        // A large flush takes several batches, so some records may be durable despite an error.
         self.update_table(&records, &writes);
+        // The measured free space was misleading, as under a quota, so the journal turns to its
+        // reserve.
         if let Some(StoreError::Full { .. }) = error {
             self.space.write_refused(&mut self.log);
         }
         // The flush may have used the log's next segment, or freed one.
         self.update_space();
+        // The summary is the first write. If it is durable, it also serves as one of each lower
+        // level. Otherwise the next flush repeats this level.
         if durable > 0 {
             for summaries in &mut self.summaries[..=level] {
                 *summaries = Summaries { last: first, before_last: summaries.last };
@@ -219,6 +236,9 @@ impl<D: Disk> Writer<D> {
             self.flushes += 1;
             self.is_sealed = false;
         }
+        // The watermark advances to the batch before this flush, even if the flush failed. The
+        // exception is a journal that is still sealed: its last flush stays excluded, so that its
+        // loss stays harmless.
         if !self.is_sealed {
             self.watermark = previous_batch;
         }
@@ -264,8 +284,9 @@ impl<D: Disk> Writer<D> {
         summarised
     }
 
-    /// The watermark excludes the last flush. Otherwise one corrupt page there would cost every
-    /// group its data. Returns whether one of its copies was outdated.
+    /// Stores the watermark, which excludes the last flush. Otherwise one corrupt page there would
+    /// count as a lost end, and cost every group its data. Returns whether one of its two copies
+    /// was outdated.
     pub(super) fn record_watermark(&self) -> Result<bool, StoreError> {
         self.log.directory.set_synced(self.watermark);
         self.log.record_synced()
