@@ -1,11 +1,19 @@
 //! Turns a survivor's directory into that of the only member of a new instance.
 //!
+//! This is the way back after a cluster has lost its quorum for good. The *survivor* is a remaining
+//! node, and an *instance* is one lifetime of a cluster, whose ID keeps the nodes of other
+//! instances out.
+//!
 //! 1. The new files are written under staged names. A crash leaves the directory as it was.
 //! 2. `IDENTITY` is backed up and replaced by the new identity, marked as lost. From here on no
 //!    node serves from the directory, and a second run continues the recovery.
 //! 3. The original files are quarantined, except the state machine's if the new snapshot is a stub.
 //!    Moving the report to join them records that.
 //! 4. The staged files get their real names, `IDENTITY` last.
+//!
+//! A *staged* name has a prefix that nodes ignore. To *quarantine* a file is to rename it instead
+//! of deleting it. A *stub* is a snapshot without content, whose state is in the state machine's
+//! own files.
 
 use std::{fmt, io, mem, sync::Arc};
 
@@ -201,6 +209,10 @@ fn has_stub<D: Disk>(staging: &Staging<D>, names: &[String]) -> Result<bool, Sto
 }
 
 /// Writes the new directory under staged names. Returns its identity.
+///
+/// The new log has the survivor's entries from its snapshot to `last`, committed or not: the old
+/// leader may have acknowledged any of them. `skip` lists the commands that the operator wants
+/// dropped, such as one that crashes the state machine.
 fn stage<D: Disk>(
     staging: &Staging<D>,
     survivor: &Survivor<D>,
@@ -209,8 +221,10 @@ fn stage<D: Disk>(
     member: &Restore,
 ) -> Result<Identity, StoreError> {
     let changed = || StoreError::Other("the directory changed during the recovery".to_owned());
-    // The membership entries become no-ops below, so a first pass finds the feature level that they
-    // reached. The copied entries may depend on that level.
+    // A membership records the feature level: the set of protocol features that the cluster uses.
+    // The membership entries become no-ops below, so a first pass finds the level that they
+    // reached. `create_member` takes the higher of this level and the snapshot's, but keeps it only
+    // from `INHERITED_LEVEL` on, where earlier releases could not read the data.
     let mut level = 0;
     survivor.entries(|entry| {
         if let Payload::Membership(members) = entry.payload {
@@ -218,15 +232,20 @@ fn stage<D: Disk>(
         }
         Ok::<(), StoreError>(())
     })?;
+    // `None` means that the staged directory has another owner, although the caller has cleared it.
     let mut opened =
         create_member(staging.clone(), survivor.snapshot(), level, member)?.ok_or_else(changed)?;
+    // The survivor's own term and vote concern only the old instance. The new term just must not be
+    // below that of the last entry.
     let hard_state = HardState { term: last.term, vote: None };
     let mut copied = survivor.snapshot().info().meta.position;
     append(&mut opened.log, Write { hard_state, begin_after: Some(copied), ..Write::default() })?;
     let mut entries = Vec::new();
     let mut bytes = 0;
     survivor.entries(|mut entry| {
-        // A digest needs a feature level, which the new membership has yet to raise.
+        // An old membership would bring back the lost members. A digest entry only makes the
+        // members compare their states, and needs a feature level that the new membership may not
+        // have inherited.
         let is_obsolete = matches!(entry.payload, Payload::Membership(_) | Payload::Digest);
         // A no-op keeps the indexes of all later entries unchanged.
         if is_obsolete || skip.contains(&entry.index) {
@@ -244,10 +263,12 @@ fn stage<D: Disk>(
             Write { hard_state, entries: mem::take(&mut entries), ..Write::default() },
         )
     })?;
-    // The log no longer ends at `last`, so the copy is not what the caller has examined.
+    // The caller has found `last` in an earlier pass. If the log now ends elsewhere, the copy is
+    // not what the caller has examined, and its last entries may be unwritten.
     if copied != last {
         return Err(changed());
     }
+    // Every append was synced. Closing only adds a marker, whose loss costs no data.
     opened.log.close();
     Ok(opened.identity)
 }

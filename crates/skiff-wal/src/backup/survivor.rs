@@ -1,4 +1,11 @@
 //! Reads the usable data of a directory, corrupt or not, without changing it.
+//!
+//! After a cluster has lost its quorum for good, a recovery starts from one remaining node, the
+//! *survivor*. Its usable data is its newest intact snapshot and the entries that continue it.
+//!
+//! The entries come from a *survey*, which reads on where opening the log would fail. It reports
+//! entries and missing ranges in index order. That includes entries *salvaged* from a corrupt batch
+//! (the unit of writing): their own checksums are valid, but the rest of that batch is unknown.
 
 use std::fmt;
 
@@ -133,9 +140,13 @@ impl<D: Disk> Survivor<D> {
                 corruption.push(reason);
                 ended = true;
             }
+            // The snapshot covers these entries. One with the snapshot's index but another term
+            // falls through to the last arm.
             Part::Entry { entry, .. } if entry.index < last.index => {}
             Part::Entry { entry, .. } if entry.position() == last => {}
-            // The corrupt batch may have replaced the entries before this one.
+            // A salvaged entry of another term may have followed a truncation in the corrupt batch,
+            // so it may not continue the entries so far. That is no risk within one term, or
+            // directly after the snapshot, whose entries are committed.
             Part::Entry { entry, .. }
                 if entry.term != last.term
                     && last != start
@@ -152,7 +163,9 @@ impl<D: Disk> Survivor<D> {
                 last = entry.position();
                 result = visit(entry);
             }
-            // A snapshot or a later leader replaced the log from here on.
+            // This entry conflicts with the data so far, so a snapshot or a later leader replaced
+            // the log from here on. That costs nothing if the entry is certain, which means that no
+            // write after it is missing.
             Part::Entry { entry, is_certain } => {
                 if !is_certain {
                     corruption.push(format!("entry {} does not follow {last}", entry.position()));
@@ -165,7 +178,7 @@ impl<D: Disk> Survivor<D> {
         if corruption.is_empty() {
             corruption.extend(self.log_error.clone());
         }
-        // A corrupt snapshot costs nothing if the log covers it.
+        // A newer snapshot that had to be skipped costs nothing if the entries reach its index.
         if last.index < self.newest {
             corruption.extend_from_slice(&self.corruption);
         }
