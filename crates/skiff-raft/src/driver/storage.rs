@@ -10,6 +10,11 @@
 //! - Reads and checks run on blocking threads, in no particular order.
 //!
 //! Lane jobs and checks run inline if `Blocking` says that they cannot block.
+//!
+//! Results go through the driver's mailbox to the *replica*, the node's protocol logic. The
+//! *identity* is the stored record of the node's name, ID and cluster. A *feed* is a consumer's
+//! stream of applied commands. A *group* is a node that shares the threads and the disk of a *host*
+//! with many others.
 
 mod backup_streams;
 pub(super) mod checks;
@@ -70,7 +75,7 @@ const FEED_BYTES: usize = 256 << 10;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Blocking {
     None,
-    /// All but the checks of free space, which a host makes for its groups.
+    /// All but those of `check_space`. This is for a group, whose host measures the free space.
     Jobs,
     All,
 }
@@ -327,7 +332,8 @@ impl Storage {
         });
     }
 
-    /// Deletes a large initial snapshot that is no longer needed. Tries once in each run.
+    /// Deletes the snapshot that the cluster was created with, if it is large and no longer needed.
+    /// Tries only once after each start of the node.
     pub(super) fn remove_initial_if_obsolete(&mut self, replica: &Replica) {
         if self.is_initial_removed || !replica.is_initial_snapshot_obsolete() {
             return;
@@ -348,13 +354,16 @@ impl Storage {
     }
 
     /// Checks the free space, and that the store's files are still in place and not known to be
-    /// corrupt. The findings go to the mailbox, and `Input::Room` ends the check.
+    /// corrupt. The findings go to the mailbox. The last is always `Input::Room`, with the free
+    /// space, on which the driver calls `space_checked`. No other check starts until then.
     ///
-    /// A node keeps working on open files that were deleted, and would lose its data at the next
-    /// start. These checks let the replica save its state while it still can.
+    /// A node keeps working on open files that were deleted or moved, and would lose its data at
+    /// the next start. Such a store is *detached*. These checks let the replica save its state in a
+    /// snapshot while it still can.
     pub(super) fn check_space(&mut self, now: Instant) {
-        // A group checks its files on the thread that it shares with others. A read that hangs there
-        // would keep them all from transferring their leadership.
+        // Only a host reports a hung disk. Its groups run this check inline, on a shared thread,
+        // where a read that hangs would keep them all from transferring their leadership. The
+        // driver calls this again when the disk recovers.
         if self.is_disk_hung {
             return;
         }
@@ -366,6 +375,7 @@ impl Storage {
         let reader = self.reader();
         let mailbox = self.mailbox.clone();
         let may_block = self.blocking == Blocking::All;
+        // Measuring the data's size lists a directory, which an inline check must not wait for.
         let data_size = may_block.then(|| self.data_size.clone());
         // Weak, so that a check that hangs does not keep the data directory locked.
         let snapshots = Arc::downgrade(&self.snapshots);
@@ -374,8 +384,10 @@ impl Storage {
             // A panic in the store must not prevent `Input::Room`, or no further check would start.
             let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
             let detached = present.ok().and_then(Result::err).map(|error| error.to_string());
-            // A detached store already causes a snapshot.
+            // The replica answers a missing snapshot by taking a new one. It does the same for a
+            // detached store, so the snapshot need not be checked then.
             let newest = newest.filter(|_| detached.is_none());
+            // `None` is sent too: it tells the replica that missing files are back.
             mailbox.notify(Notice::Detached(detached));
             if let Some(fault) = checks::log(&*reader) {
                 mailbox.notify(Notice::DataFault(fault));

@@ -1,4 +1,12 @@
 //! The driver's periodic work, and the status that it publishes then and with each event.
+//!
+//! The *driver* is the task that does the I/O for the *replica*, the node's protocol logic. A tick
+//! does the driver's housekeeping. Raft's timers do not depend on it: the replica has its own
+//! deadline.
+//!
+//! A standalone node ticks all the time. A *group* is one of up to thousands of nodes on a shared
+//! *host*, and has a `share` of the host's budgets. An idle group must cost nothing, so its replica
+//! falls *asleep*, which stops its Raft timers, and the group then stops ticking; see `Activity`.
 
 use std::time::Duration;
 
@@ -51,8 +59,9 @@ impl Driver {
 
     /// Does the periodic work if it is due, and returns when the driver must call this again.
     ///
-    /// The loop calls this after every batch. A group that falls dormant ticks once more, whatever
-    /// the interval, and then *rests*: it has no ticks until its rest is ended.
+    /// The driver's loop calls this after every batch of inputs. A group that falls dormant ticks
+    /// once more, whatever the interval, and then *rests*: it has no ticks until it has work again,
+    /// or the loop calls `end_rest` after an input that may have changed its status.
     pub(super) fn tick(&mut self) -> Instant {
         let is_dormant = self.is_dormant();
         let falls_dormant = is_dormant && self.activity == Activity::Active;
@@ -60,44 +69,55 @@ impl Driver {
             return NEVER;
         }
         self.activity = if is_dormant { Activity::Dormant } else { Activity::Active };
-        // The last tick cannot wait for the interval. It returns the group's share of the memory to
-        // the host, and leads to the status that stays visible during the rest.
+        // A group that falls dormant ticks at once. That tick returns its share of the memory to
+        // the host, and publishes the status that stays visible during the rest.
         if falls_dormant || self.now.since(self.ticked_at) >= self.interval {
             self.ticked_at = self.now;
             if is_dormant {
                 self.activity = Activity::Resting;
             }
+            // A transport without a clock of its own uses this for its timeouts and reconnections.
             self.network.transport().tick(self.now);
             self.report_wall_clock();
+            // `given` is the last index that was passed to the state machine.
             if let Some(given) = self.machine.check_slow(self.now, self.slow_apply) {
                 let applied = self.replica.status().core.map_or(Index::ZERO, |core| core.applied);
                 self.emit(Event::SlowMachine { applied, given });
             }
+            // Drop the backups that are streamed from the state machine, if their clients have
+            // stopped reading.
             self.storage.streams().expire();
-            // The application's runtime may be blocked, with wake-ups still queued for it.
+            // Callers may be woken through a task on the application's runtime. That runtime may be
+            // blocked, so the driver performs the wake-ups that are still queued.
             self.callers.wake_overdue();
-            // The host's memory is divided among the groups that write, and their number changes.
+            // The host's memory is divided among the groups that write, and their number changes. A
+            // group counts as writing if its last index has changed since its previous tick.
             if let Some(share) = &mut self.share {
                 let last = self.replica.raft().map(|raft| raft.last().index).unwrap_or_default();
                 let bytes = share.memory(last, is_dormant);
                 self.replica.notify(self.now, Notice::MemoryLimit(bytes));
                 self.mailbox.set_limit(bytes);
             }
+            // No event announces that the cluster's first snapshot is no longer needed, so poll.
             self.storage.remove_initial_if_obsolete(&self.replica);
         }
         let is_resting = self.activity == Activity::Resting;
-        // Events publish the status too, so it has a schedule of its own.
+        // Events publish the status too, so the interval counts from the last publication. A group
+        // that begins its rest publishes in any case, because no tick follows.
         if is_resting || self.now.since(self.published_at) >= self.interval {
             self.publish_status();
         }
-        // A dormant group skips this check, because the result would end its rest.
+        // A dormant group skips this check, because the result would end its rest. Its host
+        // requests the checks instead.
         if !is_dormant {
             self.storage.check_space_if_due(self.now);
         }
+        // The network's flow control has no timer of its own, so its deadline is included here.
         if is_resting { NEVER } else { self.ticked_at.after(self.interval).min(self.network.due()) }
     }
 
-    /// Gives the replica a pair of readings from the node's clock and the wall clock.
+    /// Gives the replica a pair of readings from the node's monotonic clock and the wall clock,
+    /// from which it derives the date for state machines that read it.
     fn report_wall_clock(&mut self) {
         // `self.now` is too old after a slow step, and the difference would count as drift.
         let now = self.clock.now();

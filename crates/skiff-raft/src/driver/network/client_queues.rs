@@ -5,6 +5,11 @@
 //! client has too much unsent, or while all clients together have. Slow readers get the smallest
 //! share, which leaves space for the others. If the estimates prove wrong and the budget is
 //! exceeded, the client with the oldest unsent answers is disconnected.
+//!
+//! The network passes each request to `received`, and each answer's size to `answered`. The
+//! transport does not report when it has sent an answer, so `measure` polls the unsent bytes, and
+//! `admit` then releases the waiting requests that fit. A *link* is one connection. A reservation
+//! *lapses*, or is released without an answer, if its request seems to wait for something else.
 
 use std::{
     cmp::Reverse,
@@ -31,11 +36,13 @@ const REQUEST_OVERHEAD: usize = 256;
 const WAITING_MAX: usize = 4096;
 /// A client is slow once answers have been unsent for this long.
 const SLOW_AFTER: u64 = 1_000 * MILLISECOND;
-/// Reservations lapse after this long without an answer, so that requests that wait for a leader
-/// do not block others. They last while the state machine applies the entries committed by then,
-/// or its backlog would admit ever more requests.
+/// A client's reservations lapse after this long without an admission or an answer, so that
+/// requests that wait for a leader do not block others. They are extended while the state machine
+/// applies the entries that were committed by then. Otherwise a slow state machine would let ever
+/// more requests in, whose answers would all arrive later.
 const RESERVATION_LIFETIME: u64 = 250 * MILLISECOND;
-/// They also lapse if the state machine makes no progress for this long.
+/// A reservation past its lifetime lapses despite a backlog if the state machine has made no
+/// progress for this long.
 const STALL_TIMEOUT: u64 = 2_000 * MILLISECOND;
 /// Interval between measurements while no request waits.
 const IDLE_INTERVAL: u64 = 50 * MILLISECOND;
@@ -45,7 +52,8 @@ pub(crate) enum Decision {
     Refuse { id: u64, reason: Refused },
 }
 
-/// How a client reads its answers, in order of priority.
+/// How a client reads its answers. Waiting requests are admitted in this order, so the lowest value
+/// is the best pace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Pace {
     /// The client has been behind, and caught up within `SLOW_AFTER`.
@@ -176,6 +184,8 @@ impl ClientQueues {
         now: Instant,
     ) -> Option<Decision> {
         let request = match &envelope.body {
+            // A request that no node has forwarded is a client's. So is any request from node ID
+            // zero, whatever hop count it claims.
             Body::Request(request) if request.hops == 0 || envelope.from.0 == 0 => request,
             _ => return Some(Decision::Admit(envelope)),
         };
@@ -246,6 +256,9 @@ impl ClientQueues {
     /// Updates each client's unsent bytes and pace, and ends the reservations that have lapsed.
     /// Returns the clients to disconnect, which are already forgotten here.
     ///
+    /// A client that is behind is disconnected if the budget is exceeded. A slow one is also
+    /// disconnected if it has too many waiting requests, or if unsent answers block another client.
+    ///
     /// `apply_backlog` runs from the applied index to the commit index. `unsent` returns the bytes
     /// that are queued for a connection.
     pub(crate) fn measure(
@@ -256,8 +269,7 @@ impl ClientQueues {
     ) -> Vec<LinkId> {
         self.measured_at = now;
         self.may_admit = true;
-        // A state machine without a backlog is idle and not stalled, so that restarts the clock
-        // too.
+        // A state machine without a backlog is idle and not stalled, so that counts as progress.
         if self.applied != apply_backlog.start || apply_backlog.is_empty() {
             self.applied = apply_backlog.start;
             self.progressed_at = now;
@@ -265,14 +277,16 @@ impl ClientQueues {
         let is_applying =
             !apply_backlog.is_empty() && now.since(self.progressed_at) < STALL_TIMEOUT;
         let mut behind = Vec::new();
-        // The best pace among the clients that keep up with their answers and still have to wait.
+        // The best pace among the *starved* clients: those that are neither behind nor slow, and
+        // still have waiting requests.
         let mut starved = None;
         for (link, client) in &mut self.clients {
             self.usage.update(client, |client| {
                 client.unsent = unsent(*link);
                 let is_idle = now.since(client.active_at) >= RESERVATION_LIFETIME;
-                // Fix the commit index once, when the lifetime ends. The client's commands may be
-                // anywhere in the backlog up to there, so their answers may still come.
+                // The client's commands may be anywhere in the backlog, so their answers may still
+                // come until the present commit index is applied. That index is recorded only once:
+                // under load, the newest commit index would stay ahead for ever.
                 client.lapse_index =
                     is_idle.then(|| client.lapse_index.unwrap_or(apply_backlog.end));
                 if client
@@ -289,6 +303,8 @@ impl ClientQueues {
                 behind.push((*client.behind_since.get_or_insert(now), *link));
                 continue;
             }
+            // The client is not behind now. Only catching up in time earns `Fast`, so a slow client
+            // stays `Slow` until it has fallen behind again and done that.
             if client.behind_since.is_some() && !client.is_slow(now) {
                 client.pace = Pace::Fast;
             }
@@ -303,6 +319,8 @@ impl ClientQueues {
         let mut evicted = Vec::new();
         for (_, link) in behind {
             let Some(client) = self.clients.get(&link) else { continue };
+            // Unsent answers alone exceed the starved client's share, so waiting for reservations
+            // to lapse would not admit it.
             let starves_others =
                 starved.is_some_and(|pace| self.usage.unsent > self.usage.share(pace));
             let floods = client.waiting.len() > WAITING_MAX;

@@ -1,5 +1,8 @@
 //! Writes snapshots on blocking threads: the chunks of an incoming snapshot in order, and views of
 //! the local state machine concurrently.
+//!
+//! A *view* is a function that writes the state as it was at one log index, while the state machine
+//! continues. Results go through the driver's mailbox to the replica, the node's protocol logic.
 
 use std::sync::{
     Arc,
@@ -20,11 +23,16 @@ use crate::driver::{mailbox::Mailbox, workers::Workers};
 
 /// A job for the snapshot task.
 pub(crate) enum SnapshotWork {
+    /// Stores the next chunk of a snapshot that a peer sends.
     StoreChunk(Chunk),
+    /// Deletes the chunks of a transfer that was abandoned.
     DiscardChunks,
+    /// Stores a snapshot of the local state machine.
     Write {
         meta: Box<SnapshotMeta>,
         view: SnapshotWriter,
+        /// Whether to delete the *stubs* afterwards: snapshots without content, which stand for the
+        /// state machine's own files. Earlier releases refuse a directory that has one.
         removes_stubs: bool,
     },
     /// Ends the task. Closing the queue would not, because the state machine task holds a sender.
@@ -40,8 +48,9 @@ pub(crate) struct SnapshotTask {
 }
 
 impl SnapshotTask {
-    /// Spawns the task, which runs until it is stopped or all senders are dropped. Each view needs
-    /// one of the `permits`, if there are any.
+    /// Spawns the task, which runs until it is stopped or all senders are dropped. A *group*, one
+    /// of many nodes on a shared *host*, passes the host's `permits`, and needs one to write a
+    /// view.
     pub(crate) fn spawn(
         store: Arc<dyn SnapshotStore>,
         mailbox: Mailbox,
@@ -75,7 +84,8 @@ async fn run(
     aborted: Arc<AtomicBool>,
     permits: Option<Arc<Semaphore>>,
 ) {
-    // Dropped when the loop ends, which releases the views that still wait for a permit.
+    // This tracks no work, and serves only as a signal: dropping it when the loop ends completes
+    // `stopped` below, which releases the views that still wait for a permit.
     let running = Workers::default();
     let mut incoming = Incoming::default();
     let mut writing = JoinSet::new();
@@ -83,11 +93,15 @@ async fn run(
         match work {
             SnapshotWork::StoreChunk(chunk) => {
                 let store = Arc::clone(&store);
+                // `incoming` holds the partly written snapshot, so it moves to the thread and back.
+                // `reception` tells the replica which transfer the result belongs to, and `upto` is
+                // the byte offset that was reached.
                 let kept = spawn_blocking(move || {
                     let (upto, result) = incoming.store(&*store, &chunk);
                     (incoming, Input::PieceKept { reception: chunk.reception, upto, result })
                 });
-                // If the store panicked, the node finds out with its next write.
+                // The store panicked, or the runtime is shutting down. The task ends without a
+                // result for this chunk, and later jobs are dropped.
                 let Ok((again, result)) = kept.await else { return };
                 incoming = again;
                 mailbox.input(result);
@@ -101,7 +115,9 @@ async fn run(
                 let mailbox = mailbox.clone();
                 let aborted = Arc::clone(&aborted);
                 let write = move || {
-                    // Also abort if the runtime is shutting down, because it waits for this thread.
+                    // The mailbox also closes when the driver is dropped with its runtime. The
+                    // write must then abort too, because the runtime's shutdown waits for this
+                    // thread.
                     let is_wanted = || !aborted.load(Ordering::Relaxed) && !mailbox.is_closed();
                     let result = write_snapshot(&*store, &meta, view, &is_wanted);
                     if removes_stubs && result.is_ok() {
@@ -113,9 +129,9 @@ async fn run(
                     writing.spawn_blocking(write);
                     continue;
                 };
-                // A host limits the snapshots that its groups write at once. A group that stops
-                // must not wait for the others, so its write then starts without a permit, and
-                // aborts.
+                // A host limits the snapshots that its groups write at once. The wait for a permit
+                // has its own task, so that it delays no chunk. A group that stops must not wait
+                // for the others, so its write then starts without a permit, and aborts.
                 let stopped = running.watch().all_ended();
                 writing.spawn(async move {
                     let _permit = tokio::select! {

@@ -1,4 +1,17 @@
 //! Applies a batch, answers its callers, and tells the driver what the batch has changed.
+//!
+//! This runs on the state machine's task. The *driver* is the task that owns the *replica*, the
+//! node's protocol logic. The replica knows each request by a *token*. A local caller gets its
+//! response straight from this task. The response to a remote request is encoded, and returns
+//! through the driver. A *session entry* belongs to a client's session, which lets it retry a
+//! command without executing it twice.
+//!
+//! Besides the applied index, a batch can change:
+//!
+//! - The *history* of the *feed*, the stream of applied commands that a consumer can follow. It
+//!   records which entries executed no command, and the *items* that commands emitted for the feed.
+//! - The *feed holds*, which keep the log from being compacted before a consumer has read it.
+//! - The *timer*: a command that the state machine wants the leader to append at a given time.
 
 use std::{
     mem,
@@ -27,12 +40,17 @@ const EMITTED_REPORT_BYTES: u64 = 256 << 10;
 impl MachineTask {
     /// Applies a batch of committed entries, reports the result, and answers the batch's requests.
     ///
-    /// `callers` has the local ones. If the state machine fails, those without a response get an
-    /// unknown outcome, and the replica is told to stop the node.
+    /// `callers` has the reply channels of the local requests. If the state machine fails, the
+    /// callers without a response get an unknown outcome, because their entries are committed and
+    /// other nodes may apply them. The replica is then told to stop the node.
+    ///
+    /// `self.results` and `self.wakeups` only collect. The task's loop flushes them after this job.
     pub(super) async fn apply(&mut self, apply: Committed, callers: Option<&BatchWaiters>) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let began = Instant::now();
-        // An offloaded batch takes the lock to a blocking thread, and returns it with the result.
+        // A batch with a slow command is offloaded, so that it does not block a thread that the
+        // driver may share. It takes the lock to a blocking thread, and returns it with the result.
+        // On either path, `interrupt` lets the state machine notice that the node is stopping.
         let (applied, machine, apply) = if self.offloads(&apply) {
             let interrupt = self.interrupt.clone();
             let work = move || (interrupt.during(|| machine.apply(&apply)), machine, apply);
@@ -66,17 +84,20 @@ impl MachineTask {
         drop(machine);
         self.report_timer(timer);
         self.latency.record(Since(began));
-        // Before any response, so that its caller finds the command applied in the node's status.
+        // Report the applied index before any response is sent, so that a caller who then asks for
+        // the node's status finds its command applied.
         if let Ok(index) = result {
             self.emit_applied(&apply);
             self.mailbox.applied(index);
             self.applied.notify();
         }
-        // Take the callers only after the batch, because the driver may time them out until here.
+        // The driver shares this list, and removes a caller that times out. Taking the list only
+        // now keeps those timeouts working while a slow batch is applied.
         let callers = callers.map(|all| all.lock().unwrap_or_else(PoisonError::into_inner));
         let callers = callers.map(|mut all| mem::take(&mut *all)).unwrap_or_default();
         self.done.increment(if result.is_ok() { callers.len() as u64 } else { 0 });
         let mut waiting = Waiting { tokens: &apply.tokens, callers: callers.into_iter() };
+        // An answer without a token belongs to a session entry that no request on this node awaits.
         let mut answers = answers.into_iter().filter(|one| one.token.is_some()).peekable();
         // The tokens, the responses to plain commands and the answers to session entries are all in
         // log order, so one pass matches them. `send_local` serves the common case in bulk. It
@@ -128,8 +149,9 @@ impl MachineTask {
         if self.runs_timers { machine.timer() } else { Ok(None) }
     }
 
-    /// Adds a remedy to the error if the failed entry is the command of the state machine's timer,
-    /// as that was before the batch. Skipping the entry would not help: the timer would fire again.
+    /// Adds a remedy to the error if the failed entry is the timer's command. `self.timer` must
+    /// still be the timer from before the batch. The usual remedy, a recovery that skips the entry,
+    /// would not be enough: the timer would fire again.
     fn blame_timer(&self, mut error: ApplyError, apply: &Committed) -> ApplyError {
         if let Ok(Some((due, command))) = &self.timer
             && let Some(entry) = apply.entries.iter().find(|entry| entry.index == error.index)
@@ -145,7 +167,8 @@ impl MachineTask {
         error
     }
 
-    /// Passes a changed timer on. The driver must have it before the result of the job.
+    /// Sends the timer to the driver if it has changed. It must arrive before the job's result, or
+    /// the replica would act on the new applied index with the old timer.
     fn report_timer(&mut self, timer: Timer) {
         if timer != self.timer {
             self.timer = timer.clone();
@@ -153,8 +176,9 @@ impl MachineTask {
         }
     }
 
-    /// Reports the size of the emitted items. They take disk space until a checkpoint and a
-    /// compaction, so the replica counts them towards both.
+    /// Reports the size of the emitted items. They take disk space until the state machine's next
+    /// checkpoint (a sync of its own files) and the log's next compaction, so the replica counts
+    /// them towards the thresholds of both.
     fn report_emitted(&mut self, emitted: &[(Index, Emitted)]) {
         let bytes: usize = emitted.iter().map(|(_, items)| items.0.len()).sum();
         self.unreported_items += bytes as u64;
@@ -166,12 +190,14 @@ impl MachineTask {
         }
     }
 
-    /// Passes changed holds on. The result of the job may start a compaction, so they precede it.
+    /// Sends the feed holds to the driver if they have changed. They must arrive before the job's
+    /// result, which may start a compaction.
     fn report_holds(&mut self, holds: &[FeedHold]) {
         if self.holds.as_deref() != Some(holds) {
             self.holds = Some(holds.to_vec());
             if !holds.is_empty() {
-                // The consumer may resume on this node.
+                // The hold's consumer may resume its feed on this node, which needs a saved
+                // history.
                 self.applied.history.require();
             }
             self.mailbox.notify(Notice::FeedHolds(holds.to_vec()));
@@ -201,6 +227,8 @@ impl MachineTask {
         }
         let is_command = |payload: &Payload| match payload {
             Payload::Command(_) => true,
+            // An environment entry, which carries the leader's wall clock, shares this payload type
+            // but is internal.
             Payload::Session(bytes) => Environment::decode(bytes).is_none(),
             _ => false,
         };
