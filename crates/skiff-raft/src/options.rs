@@ -6,9 +6,11 @@ use skiff_replica::{Admission, storage::OnLostData};
 use skiff_tcp::{Address, AddressError};
 use thiserror::Error;
 
-/// The bytes of an envelope that are reserved for everything except the command.
+/// The bytes of an envelope, one message between nodes, that are reserved for everything except the
+/// command.
 const ENVELOPE_OVERHEAD: usize = 2 << 20;
-/// The largest envelope of any transport, in bytes.
+/// The envelope size that bounds `max_command_bytes` on every transport, and TCP's default frame
+/// limit.
 const ENVELOPE_MAX: usize = 32 << 20;
 
 /// Generates a name for a node that has none.
@@ -154,6 +156,8 @@ pub struct Options {
 }
 
 impl Default for Options {
+    // The docs of the fields above, or of the `Builder` methods that they link to, explain these
+    // values and must state the same ones. `Host::group` overrides some for the nodes of a host.
     fn default() -> Self {
         Self {
             id: None,
@@ -193,11 +197,16 @@ impl Default for Options {
             checkpoint_after_bytes: 16 << 20,
             checkpoint_when_idle: Duration::from_secs(1),
             forbid_bootstrap: false,
+            // The policy for new nodes that the cluster was created with.
             admission: None,
+            // The log that is kept for a slow member is then limited to 128 MiB or twice the newest
+            // snapshot, whichever is more.
             max_retained_log_bytes: None,
             max_feed_hold_bytes: 1 << 30,
             quota_bytes: None,
             max_client_queue_bytes: 96 << 20,
+            // A node on a real network then gets threads of its own, and an in-process one does
+            // not.
             isolated: None,
             stall_timeout: Some(Duration::from_secs(5)),
             lease_reads: None,
@@ -205,6 +214,7 @@ impl Default for Options {
             last_resort: false,
             timers: true,
             max_deferred_queries: 4,
+            // The TCP transport's own limit applies.
             max_connections: None,
             #[cfg(feature = "tls")]
             tls: None,
@@ -325,6 +335,10 @@ impl Options {
     ///
     /// The first problem found.
     pub fn validate(&self) -> Result<(), OptionsError> {
+        // This checks only what the options alone decide. `Builder::build` adds the checks that
+        // need the state machine's type or a custom transport or store. The start adds those that
+        // need the opened store or transport, such as `check_new_names` and a nonzero
+        // `max_connections`.
         if self.id.as_deref() == Some("") {
             return Err(OptionsError::EmptyId);
         }
@@ -332,18 +346,27 @@ impl Options {
             return Err(OptionsError::EmptyCluster);
         }
         self.validate_peers()?;
+        // Only the errors are wanted here; `Builder::build` normalises the real options. Peers that
+        // differ only in whitespace have passed the check above, and are merged then.
         self.clone().normalize_addresses()?;
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
+            // The certificate must be a node's, and name this cluster and this node. `insecure`
+            // conflicts only with a mode that requires TLS. A node without a name takes the
+            // certificate's.
             let name = self.id.as_ref().unwrap_or_else(|| &tls.identity().name);
             tls.check_node(&self.cluster, name, self.insecure)?;
         }
         if self.bootstrap && self.forbid_bootstrap {
             return Err(OptionsError::Both("bootstrap", "forbid_bootstrap"));
         }
+        // The negated range test also rejects NaN.
         if let Some(drift) = self.lease_reads.filter(|drift| !(0.0..=1.0).contains(drift)) {
             return Err(OptionsError::ClockDrift(drift.to_string()));
         }
+        // Zero never means "unlimited"; an option that can be off uses `None`. `log_keep_*` and
+        // `max_feed_hold_bytes` are not listed, because zero there just keeps no extra log. The
+        // checks below imply nonzero election timeouts.
         let zero = [
             ("the heartbeat interval", self.heartbeat_interval.is_zero()),
             ("the command timeout", self.command_timeout.is_zero()),
@@ -370,6 +393,8 @@ impl Options {
         if let Some((what, _)) = zero.iter().find(|(_, zero)| *zero) {
             return Err(OptionsError::Zero(what));
         }
+        // A command that fits no message would block the replication of all later entries. The
+        // start repeats this check with the real transport's limit, which may be lower.
         self.check_envelope_size(ENVELOPE_MAX)?;
         let min = self.min_election_timeout;
         let max = self.max_election_timeout;

@@ -9,6 +9,11 @@
 //! 5. The transport listens there, under the node's identity, and the replica is created.
 //!
 //! `Parts::spawn` then builds the driver's components and starts its task.
+//!
+//! The *replica* is the node's protocol logic, without I/O, and the *driver* is the task that does
+//! its I/O. A *group* is a node that shares the port, the threads and the log (the *journal*) of a
+//! *host* with many others. The *identity* is the stored record of the node's name, node ID,
+//! cluster and *standing*, such as member or lost.
 
 use std::{
     any::TypeId,
@@ -64,7 +69,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// A busy leader sends its commit index without entries at most this often, in nanoseconds.
 const COMMIT_INTERVAL: u64 = 2_000_000;
 
-/// The most entries that a group sends or writes at once, so that its neighbours get their turns.
+/// The most bytes of entries that a group sends or writes at once, so that the other groups on its
+/// host get their turns.
 const GROUP_TURN_BYTES: usize = 128 << 10;
 
 /// The state that all handles of a node share. Dropping it stops the node.
@@ -167,11 +173,11 @@ impl Startup {
         // Declared before the store and the state machine, so that a start that fails closes those
         // before it frees the group's number.
         let placement;
-        // The settings depend on whether there is a transport and a store. So they come after the
-        // host has supplied its own, and before the defaults are filled in.
+        // The settings record whether the node was given a transport and a store. So they are built
+        // after a group's host has supplied those, and before the defaults are filled in below.
         let mut settings = self.settings()?;
-        // Real time passes while the store opens, which shows whether the runtime's clock is
-        // paused.
+        // A test may have paused tokio's clock. Real time passes while the store opens, so the
+        // probe can tell afterwards whether that clock has stood still.
         let probe = PauseProbe::start();
         let provider = self.persistence.take().unwrap_or_else(|| match &self.options.data_dir {
             Some(dir) => Provider::new(DiskPersistence::new(dir)),
@@ -181,10 +187,13 @@ impl Startup {
         let options = self.options;
         let machine_type = self.machine.machine_type;
         // Open the state machine after the store. Until the directory is locked, its files may
-        // belong to another node or be due for quarantine.
+        // belong to another node. If the node has lost data, it must rejoin under a new node ID,
+        // which first quarantines (renames) its files. The state machine is then opened only after
+        // that.
         let machine = if start.identity.standing == Standing::Lost {
-            // The node has lost its data and must rejoin, which needs peers. A group's snapshot may
-            // name none of the current members, but those connect by themselves.
+            // The replica refuses to start a lost node that knows no peer to rejoin through. A
+            // group that is restarted with `forbid_bootstrap` lists no peers, and its snapshot may
+            // name none of the current members. Those connect by themselves, so it may wait.
             settings.has_peers |= reservation.is_some() && options.forbid_bootstrap;
             Initial::Deferred(self.machine)
         } else {
@@ -199,7 +208,9 @@ impl Startup {
         let payload_max = options.check_envelope_size(transport.envelope_max())?;
         configure(&mut settings, &mut self.policy, &options, payload_max);
 
-        // With a paused clock, the callers' timeouts would not wait for a node in real time.
+        // An *isolated* node has threads of its own, so that a busy application cannot delay its
+        // heartbeats. That is the default only in real time: a paused clock would skip to the
+        // callers' timeouts while the node works on other threads.
         let is_real_time = !transport.is_in_process() && !probe.is_paused();
         let is_isolated = options.isolated.unwrap_or(is_real_time);
         placement = Placement::new(application, reservation, is_isolated)?;
@@ -213,6 +224,7 @@ impl Startup {
             settings.address = address.unwrap_or_default();
         }
         let clock = placement.start_clock(is_real_time);
+        // The replica can still refuse the stored data. The transport must then stop listening.
         let mut replica = Replica::with_policy(clock.now(), settings, self.policy, start)
             .inspect_err(|_| transport.shutdown())?;
         for input in initial_inputs(&options, self.joined) {
@@ -325,10 +337,14 @@ impl Parts {
         let Self { replica, store, blocking, machine, hooks, transport, clock, mailbox, inbox } =
             self;
         let name = store.identity.name.clone();
+        // Timers are commands that the state machine schedules. Turning them off is meant as a
+        // temporary remedy for one that stops every node, so each start warns of it.
         if !options.timers {
             tracing::warn!(node = name, "timers are off: none fires while this node leads");
         }
         let metrics = NodeMetrics::scoped(&name, placement.metrics_scope());
+        // Only a group has budgets. It shares its host's permits for writing snapshots, the memory
+        // for queues, and the `intake` limit on clients' unprocessed messages.
         let budgets = placement.budgets();
         let snapshots = budgets.map(|it| Arc::clone(&it.snapshots));
         let share = budgets.map(|it| Share::new(Arc::clone(it), options.max_queue_bytes));
@@ -345,11 +361,18 @@ impl Parts {
             &metrics,
         );
         let storage = Storage::new(store, blocking, snapshots, clock, mailbox.clone(), &metrics);
+        // The workers are the background jobs that hold the node's files or run the application's
+        // code. A stop waits for them, so that the directory can be reopened at once.
         let workers = storage.workers().watch();
+        // The executor is where the state machine runs. If that is a thread of its own, responses
+        // wake their callers through a relay task on the application's runtime.
         let executor = placement.executor(machine_type.own_thread);
         let callers = Callers::new(calls.clone(), Wakeups::new(executor.relay()));
         let setup = MachineSetup { initial: machine, hooks, options: &options, executor };
         let machine = MachineLane::new(setup, clock, &storage, &mailbox, events.clone(), &metrics);
+        // The components move into the driver below, so take what the node's handles use without
+        // asking the driver: the state machine, its applied index, the permits for lease reads and
+        // reads with bounded staleness, and the leadership.
         let slot = machine.slot();
         let telemetry = Telemetry::new(metrics, events.clone(), status);
         let applied = machine.applied_log();
@@ -358,6 +381,7 @@ impl Parts {
         let leadership = publisher.leadership();
         let components =
             Components { network, storage, machine, callers, telemetry, publisher, share };
+        // A batch that takes longer than `max_election_timeout` to apply is reported as slow.
         let driver =
             Driver::new(replica, components, mailbox.clone(), clock, options.max_election_timeout);
         let (end, ended) = watch::channel(None);
@@ -374,6 +398,7 @@ impl Parts {
             applied,
             permits,
             leadership,
+            // Weak, so that subscriptions end with the node's tasks, even if a handle remains.
             events: Arc::downgrade(events),
             status: watched,
             stopper,
@@ -381,26 +406,42 @@ impl Parts {
     }
 }
 
-/// Copies the options into the replica's settings. `payload_max` is the largest payload of an
-/// envelope.
+/// Copies the options into the replica's configuration. `payload_max` is the largest payload of one
+/// message on the transport. For a group, `reserve_group` must have set `policy.group`.
+///
+/// `Settings` and `Policy` are two parts of one configuration. `Settings` is a public struct that
+/// cannot gain fields without breaking its users, so further options are in `Policy`. The flags
+/// that are always set here are off by default, for other drivers of the replica.
 fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, payload_max: usize) {
+    // This driver can stream from the state machine: a backup that needs no snapshot file, and a
+    // *genesis*, the cluster's initial snapshot, that is too large for one message.
     policy.stream_backups = true;
     policy.stream_genesis = true;
     policy.snapshots_on_demand = options.snapshots_on_demand;
     policy.stall_timeout = options.stall_timeout.map(nanos);
+    // Under load, the next entries carry the commit index, which saves a message. The cap keeps
+    // that delay well below a heartbeat interval, however short that is.
     policy.commit_interval = COMMIT_INTERVAL.min(settings.core.heartbeat_interval / 4);
     policy.admission = options.admission;
     policy.lease_drift_ppm = options.lease_drift_ppm();
     policy.priority = options.priority;
     policy.last_resort = options.last_resort;
+    // The node regularly confirms that its state is current, so that reads with a bound on
+    // staleness work for a while without a quorum. A group ignores this, so that it can sleep.
     policy.track_staleness = true;
     policy.forbid_bootstrap = options.forbid_bootstrap;
+    // A node with an empty directory normally asks to replace the member that has its name. If lost
+    // data is to be refused, that needs the operator's explicit `rejoin`.
     policy.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;
     policy.quota_bytes = options.quota_bytes;
+    // A *feed hold* keeps the log for a consumer of the applied commands. This driver can copy held
+    // entries that the node lacks from another member.
     policy.feed_hold_bytes = options.max_feed_hold_bytes;
     policy.copy_held_feed = true;
     policy.retained_log_bytes = options.max_retained_log_bytes;
     settings.learner = options.learner;
+    // A node with a generated name gets another when its directory is wiped, so the cluster then
+    // finds the member that it replaces by its address.
     settings.named = options.id.is_some();
     settings.forward = options.forward_commands;
     settings.adopt_state = options.adopt_state;
@@ -408,6 +449,9 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     settings.genesis_bytes = settings.genesis_bytes.min(payload_max);
     settings.core.append_bytes = settings.core.append_bytes.min(payload_max);
     settings.snapshots.piece_bytes = settings.snapshots.piece_bytes.min(payload_max);
+    // A group's sizes are smaller, since thousands may share the host's memory and connections. A
+    // window limits the unacknowledged bytes in flight to one member. These sizes need no cap: a
+    // host always uses TCP with the default frame limit, which is far above them.
     if policy.group.is_some() {
         let core = &mut settings.core;
         core.append_bytes = GROUP_TURN_BYTES;
@@ -422,7 +466,9 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     settings.snapshots.entries = options.snapshot_after_entries;
     settings.snapshots.bytes = options.snapshot_after_bytes;
     settings.snapshots.rate = options.snapshot_rate;
+    // Members compare hashes of their states, to detect divergence.
     settings.compare_every = options.compare_after_entries;
+    // `marks` are checkpoints, at which a durable state machine syncs its own data.
     settings.marks.entries = options.checkpoint_after_entries;
     settings.marks.bytes = options.checkpoint_after_bytes;
     settings.marks.idle = nanos(options.checkpoint_when_idle);

@@ -1,4 +1,7 @@
 //! Configures and starts a host.
+//!
+//! A *host* supplies one port, a few threads and one log, the *journal*, to many Raft nodes in one
+//! process. Each of those is a member of a different cluster, called a *group*.
 
 use std::{
     num::NonZero,
@@ -139,9 +142,12 @@ impl HostBuilder {
     ///
     /// If an option is invalid, the directory cannot be opened, or the address cannot be bound.
     pub async fn start(self) -> Result<Host, StartError> {
+        // The caller's runtime stays the current one for the code of the groups' state machines.
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let count = self.threads.unwrap_or_else(|| (cores / 2).clamp(1, 4));
+        // Building a node validates the shared options, and takes missing names from the
+        // certificate. That node is never started.
         let options = self.node.build()?.options().clone();
         let own = self.own;
         check_range("threads", count, THREADS_MAX)?;
@@ -149,27 +155,36 @@ impl HostBuilder {
         options.listen.as_ref().ok_or(OptionsError::HostWithoutListen)?;
         options.check_new_names()?;
         let name = options.id.clone().unwrap_or_else(|| options.id_generator.make());
+        // Without a data directory there is no journal, and the groups keep their logs in memory.
         let journal = open_journal(&options, &name).await?;
         // A stored name takes precedence over a generated one.
         let name = journal.as_ref().map_or(name, |journal| journal.name().to_owned());
 
+        // The threads also end when this sender is dropped, so a failure below leaves none running.
         let has_stopped = watch::Sender::new(false);
         let runtimes = spawn_runtimes(count, &has_stopped)?;
         let first = runtimes[0].clone();
-        // The sockets and the monitor run on the host's first thread, so that a busy application
-        // cannot delay them.
+        // All that is spawned from here on, such as the sockets and the periodic tasks, runs on the
+        // host's first thread, so that a busy application cannot delay it.
         let _entered = first.enter();
         let local = Local {
             cluster: options.cluster.clone(),
             name: name.clone(),
+            // A host has no node ID. Each of its groups has its own.
             node: NodeId::default(),
             listen: options.listen.clone(),
         };
+        // `Turns` runs the Raft tasks of one thread's groups in batches. State machines may block,
+        // so they run on the separate threads of the `Pool`.
         let threads: Vec<_> = runtimes.iter().map(Turns::spawn).collect();
         let pool = Pool::new(application, first.clone(), cores);
         let host = Arc::new(Hosting {
+            // The mux carries all groups' traffic on one transport. That transport lets clients
+            // send commands (`true`), because each group decides this for itself.
             mux: Mux::new(default_transport(&options, true)?),
+            // The limits that all groups share, such as the memory for their queues.
             budgets: Budgets::new(pool, threads[0].clone(), options.max_queue_bytes),
+            // The groups that run here; none yet.
             register: Mutex::new(Register { journal, ..Register::default() }),
             name,
             options,
@@ -178,7 +193,11 @@ impl HostBuilder {
             working: watch::Sender::default(),
             has_stopped,
         });
+        // The handler answers the messages that name no group.
         host.mux.listen(local, handler::of(&host))?;
+        // The periodic tasks, which end with the host. `monitor` publishes its metrics. The others
+        // stand in for idle groups, which have no timers: `space` checks the journal and the free
+        // space, `sweep` has the groups check their files, and `watchdog` notices a hung disk.
         monitor::spawn(&host);
         space::spawn(&host);
         sweep::spawn(&host);

@@ -1,4 +1,9 @@
 //! Answers the clients and nodes that connect to a host without naming a group.
+//!
+//! A *host* runs the nodes of many clusters, its *groups*, behind one port. The mux, which shares
+//! the host's connections among them, delivers a group's messages on a *channel*. All other
+//! messages arrive here. The host itself serves only its status, and tells any other sender what it
+//! has reached.
 
 use std::sync::Arc;
 
@@ -16,32 +21,42 @@ use super::{
 /// The most status requests that are served at once. Each visits every group.
 const STATUSES_MAX: usize = 8;
 
+/// Builds the function that the mux calls with each such message and a `reply` to its sender. The
+/// function runs where the connection receives, on a thread that groups share, so it must not
+/// block.
 pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
-    // Weak, because the host owns its connections and so this function.
+    // The host owns its connections, which own this function, so a strong reference would form a
+    // cycle.
     let host = Arc::downgrade(host);
     let statuses = Arc::new(Semaphore::new(STATUSES_MAX));
     Arc::new(move |body, reply| {
         let Some(host) = host.upgrade() else { return };
         let address = host.mux.address().to_owned();
         match body {
+            // A client's handshake gets the host's own in return, with the level of protocol
+            // features that this release supports.
             Body::Hello(hello) if hello.standing == Standing::Client => {
                 reply(Body::Hello(Box::new(Hello {
                     cluster: host.options.cluster.clone(),
                     name: host.name.clone(),
                     address,
                     feature_level: FEATURE_LEVEL,
-                    // The host runs no state machine, so it must not look too old for a command.
+                    // A client does not send a command to a node whose state machine is too old for
+                    // it. The host has none, and claims the highest version so that the client
+                    // sends the command and gets the accurate error below.
                     machine_version: u32::MAX,
                     ..Hello::default()
                 })));
             }
-            // A standalone node reports this, and disconnects.
+            // Any other handshake is from a standalone node that was given a host's address. From
+            // this reply, that node learns that its peer is a host, reports it, and disconnects.
             Body::Hello(_) => reply(Body::Channel(Channel::Absent)),
             Body::Request(request) if request.ask == Ask::HostStatus => {
                 let Ok(permit) = Arc::clone(&statuses).try_acquire_owned() else {
                     let message = "too many status requests; retry".to_owned();
                     return reply(refusal(request.id, "EBUSY", message));
                 };
+                // A host may have thousands of groups, so the status is built on another thread.
                 spawn_blocking(move || {
                     let json = serde_json::to_vec(&host.status()).unwrap_or_default();
                     reply(answer(request.id, json.into()));
@@ -54,6 +69,7 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
                 );
                 reply(refusal(request.id, "EGROUP", message));
             }
+            // Any other message, such as one of Raft, has no meaning without a group.
             _ => {}
         }
     })
