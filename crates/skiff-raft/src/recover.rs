@@ -17,6 +17,17 @@
 //! afterwards; the node rebuilds it. With snapshots on demand, the state machine's files must be in
 //! the directory; otherwise use [`Plan::execute_with`].
 
+// Terms in this file:
+//
+// - An *instance* is one lifetime of a cluster. Its ID is stored with the data, and nodes of
+//   different instances reject each other, which is what fences the old members out.
+// - The *identity* is the file with the node's name, node ID, cluster and *standing*: whether the
+//   node is a member, or has been removed, has diverged or has lost data.
+// - A *stub* is a snapshot without content, written with snapshots on demand. The state is then in
+//   the state machine's own files, whose *checkpoint* records the node, instance and log position
+//   that they belong to.
+// - A *session* entry belongs to a client's session, and may carry a command.
+
 mod export;
 mod stub;
 
@@ -170,7 +181,8 @@ impl Recovery {
         let mut not_found = self.skip.clone();
         // One pass finds the last entry before any gap, the newest membership, and the entries to
         // skip. The commit index is not stored, so all entries count: the old leader may have
-        // committed and acknowledged any of them.
+        // committed and acknowledged any of them. The pass returns a description of each corruption
+        // that may have cost data, and these are the first warnings.
         let Ok(mut warnings) = survivor.entries(|entry| {
             last = entry.position();
             match entry.payload {
@@ -182,6 +194,8 @@ impl Recovery {
             }
             Ok::<(), Infallible>(())
         });
+        // An index that is left is in the snapshot, beyond the readable log, or not a command.
+        // Ignoring it would let the operator believe that the command is gone.
         if let Some(&index) = not_found.first() {
             return Err(RecoverError::NotSkippable {
                 index,
@@ -189,8 +203,9 @@ impl Recovery {
                 last: last.index,
             });
         }
-        // Tell the operator what corruption costs: the readable entries after a gap, or else
-        // whatever followed the last readable entry.
+        // Tell the operator what corruption costs. If the log is known to have reached further, the
+        // lost range can be named. Otherwise the corruption may hide any number of later entries.
+        // Each warning is printed after "may be lost:", so some are not whole sentences.
         let end = survivor.log_end().index;
         if end > last.index {
             warnings.push(format!("entries {} to {end} are dropped", last.index.next()));
@@ -203,6 +218,8 @@ impl Recovery {
         warnings.extend(
             identity.and_then(|identity| standing_warning(identity.standing)).map(String::from),
         );
+        // The node may have recorded that an earlier recovery or restore has replaced its instance.
+        // That successor has the newer data.
         warnings.extend(Inspection::of(existing(&self.dir)?)?.superseded_by().map(|successor| {
             format!("all writes to instance {successor}, which has superseded this directory")
         }));
@@ -215,7 +232,9 @@ impl Recovery {
             }
         };
         let id = name(&self.id, identity.map(|identity| &identity.name), "node")?;
-        // If the identity file is lost, the name finds the node in the membership.
+        // The old node ID serves only to find this node's address, and to leave the node out of the
+        // other members. If the identity file is lost, the name finds the node in the membership.
+        // If that fails too, the default ID matches no member, and the address stays empty.
         let named = || membership.nodes.iter().find(|(_, node)| node.name == id).map(|(id, _)| *id);
         let node = identity.map(|identity| identity.node).or_else(named).unwrap_or_default();
         let old_cluster = identity.map(|identity| &identity.cluster);

@@ -1,9 +1,14 @@
 //! What a feed needs besides the log: which entries executed no command, and the emitted items.
 //!
-//! Only `apply` knows these facts, and a restart does not apply the entries before its checkpoint
-//! or snapshot again. So the node stores them beside the log. The history is divided into
-//! *segments* of consecutive entries, each named by its first index. A save appends the new part of
-//! a segment to the store as one *frame*.
+//! A *feed* delivers the applied commands to a consumer, with the *items* that each command
+//! emitted. It skips entries that executed no command, such as a retry that a client's *session*
+//! recognised.
+//!
+//! Only `apply` knows these facts, and a restart does not apply the entries before its snapshot or
+//! its *checkpoint* (the point up to which the state machine has synced its own data) again. So the
+//! node stores them beside the log. The history is divided into *segments* of consecutive entries,
+//! each named by its first index. A save appends the new part of a segment to the store as one
+//! *frame*.
 //!
 //! The newest segment is in memory. It is [saved](History::save) when it is full, and before a
 //! checkpoint or a snapshot lets a restart skip its entries. A restart records the later entries
@@ -51,6 +56,8 @@ pub(crate) struct History {
 /// The part of the log that a feed can deliver.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Bounds {
+    /// The lifetime of the cluster that the indexes refer to. A restore or a recovery starts a new
+    /// one.
     pub(crate) instance: InstanceId,
     /// The first index in the log; zero while the node is not a running member.
     pub(crate) first: Index,
@@ -87,7 +94,8 @@ struct State {
 /// How far the oldest segment in memory has been saved.
 #[derive(Debug, Default)]
 struct Writer {
-    /// The stored size of the oldest segment in memory.
+    /// The stored size of the oldest segment in memory, and so the offset of its next frame. Zero
+    /// makes the next write create the stored segment, or replace it.
     offset: u64,
     /// The start of the log when the store was last trimmed.
     trimmed_for: Index,
@@ -259,12 +267,14 @@ impl History {
     /// Writes the segments that are in memory, oldest first, and drops each one that is complete.
     ///
     /// Further batches may be recorded meanwhile, so `state` is locked only between the calls of
-    /// the store. They add to the back, and only the holder of `writer` removes from the front, so
-    /// `segments[0]` stays the same segment across those calls. After an error, `writer` says where
-    /// the next attempt continues.
+    /// the store. Batches add to the back, and only the holder of `writer` removes from the front,
+    /// so `segments[0]` stays the same segment across those calls. After an error, `writer` says
+    /// where the next attempt continues.
     fn write(&self, store: &dyn FeedStore, writer: &mut Writer) -> Result<(), StoreError> {
         let mut state = self.state();
         let count = state.segments.len();
+        // Each frame names its node and instance, so that a reader ignores frames that another one
+        // left in the directory.
         let owner = state.owner();
         // Nothing is stored for a node without feeds, sessions or items. It keeps only the newest
         // segment, for a feed that may still be opened.
@@ -281,12 +291,15 @@ impl History {
                 self.prepare(store, first)?;
                 writer.saved = first.prev();
             }
+            // Copy all that follows the last saved entry, so that the lock is free during the
+            // write.
             let unsaved = self.state().segments[0].slice(writer.saved.next(), Index(u64::MAX));
             if unsaved.last > writer.saved {
                 match store.append(first, writer.offset, &unsaved.encode(owner)) {
                     Ok(size) => (writer.offset, writer.saved) = (size, unsaved.last),
                     Err(error) => {
-                        // A segment that was deleted must be written again from its start.
+                        // The next attempt normally repeats this frame at the same offset. If the
+                        // stored segment has disappeared, it must write the segment from its start.
                         if !store.list()?.contains(&first) {
                             writer.offset = 0;
                         }
@@ -301,7 +314,9 @@ impl History {
                 segments.pop_front();
                 writer.offset = 0;
             } else {
-                // Padding counts too, or a segment of small frames would never be trimmed.
+                // The stored size includes each frame's header and padding. Count those, or a
+                // segment of many small frames would grow on disk without becoming full, and `trim`
+                // never removes the newest segment.
                 segments[0].bytes = segments[0].bytes.max(writer.offset);
             }
         }
@@ -311,9 +326,12 @@ impl History {
     /// Prepares the first write of the segment that starts at `first`.
     ///
     /// Removes the stored segments that start later. They date from before a restart, and would
-    /// hide the new segment's entries. If a run of entries without a command crosses the boundary,
-    /// records the run's real start, which must still be known after the previous segment is
-    /// trimmed.
+    /// hide the new segment's entries.
+    ///
+    /// Consecutive entries that executed no command are recorded as one *run*. If the segment
+    /// begins in the middle of a run, this copies the run's start from the previous segment, which
+    /// may be trimmed later. A feed needs that start to tell that a consumer whose position was
+    /// compacted has missed no command.
     fn prepare(&self, store: &dyn FeedStore, first: Index) -> Result<(), StoreError> {
         let mut superseded = store.list()?.into_iter().filter(|segment| *segment > first);
         superseded.try_for_each(|segment| store.remove(segment))?;

@@ -1,4 +1,9 @@
 //! A backup made from a data directory, without a running node.
+//!
+//! A backup is a single snapshot. The directory has an older snapshot and the log after it, so the
+//! state machine must replay that log before its state can be written. An `Applier` does that. It
+//! wraps the state machine, and keeps the *sessions*, the replicated table that lets clients retry
+//! a command without executing it twice. A backup includes that table.
 
 use std::{mem, path::Path};
 
@@ -34,15 +39,22 @@ pub fn backup<M: Snapshots>(
     replaces: bool,
 ) -> Result<BackedUp, RecoverError> {
     check_target(to, replaces)?;
+    // The *survivor* is the directory's newest intact snapshot and the readable log after it.
     let survivor = read(dir)?;
+    // With snapshots on demand, the snapshot may have no content to start the replay from.
     require_full_snapshot(&survivor, dir)?;
+    // The plan is never executed. It supplies the cluster's name and the last readable entry. As in
+    // a recovery, entries count even if they may be uncommitted: the commit index is not stored.
     let plan = Recovery::new(dir).plan_for(&survivor)?;
     if survivor.identity().is_some_and(|identity| identity.standing == Standing::Differs) {
         return Err(replay("its state diverged from the majority; back up another node"));
     }
+    // `meta` follows the replay, and ends as the description of the backup.
     let mut meta = survivor.snapshot().info().meta.clone();
     check_machine_format(&MachineFormat::of::<M>(), &meta).map_err(replay)?;
     let mut applier = Applier::new(machine);
+    // A restore tells the state machine which log position its new state has, and which version
+    // wrote the content. No node will run on this scratch state, so the node ID is a placeholder.
     let mark =
         Checkpoint::new(meta.instance, NodeId::default(), meta.position, meta.membership.clone());
     let mut content = SnapshotStream::new(survivor.snapshot());
@@ -68,14 +80,18 @@ pub fn backup<M: Snapshots>(
         return Err(RecoverError::Corrupt(corruption.join("; ")));
     }
     let index = meta.position.index;
-    // The first state of a cluster has no session table.
+    // A cluster's initial snapshot, at index 1, has no session table in its format, and a restore
+    // expects none there. At any later index, the view writes the sessions and then the state.
     let view = if index.0 > 1 { applier.view(index) } else { applier.machine().snapshot() };
+    // Record the lowest state machine version that can restore this state, which may differ from
+    // that of the directory's snapshot.
     let machine_version = applier.machine().snapshot_version().min(M::VERSION);
     let meta = SnapshotMeta { machine_version, ..meta };
     write(to, &plan.cluster, meta, view.map_err(replay)?)
 }
 
-/// Writes a state to a backup file.
+/// Writes a state to a backup file. `view` is the function that writes the state's bytes. The file
+/// gets its name only once it is complete.
 pub(super) fn write(
     to: &Path,
     cluster: &str,

@@ -1,5 +1,9 @@
 //! Turns a promotion by name into `AddVoter` with the learner's address, which a leader of any
 //! release serves. Shared by [`Node`](crate::Node) and [`Client`](crate::Client).
+//!
+//! The protocol has no message for a promotion. `AddVoter` names only an address: the leader
+//! promotes the member there, but invites a new node if one answers instead. So the change is sent
+//! only while the named member is connected, according to the status of some member.
 
 use std::time::Duration;
 
@@ -22,6 +26,7 @@ impl Status {
     ) -> Result<Option<(MemberChange, Duration)>, ChangeError> {
         let started = Instant::now();
         let left = || timeout.saturating_sub(started.elapsed());
+        // Whether a replacement was seen in progress. It may still complete after a timeout.
         let mut begun = false;
         loop {
             let status = fetch(left()).await?;
@@ -43,12 +48,17 @@ impl Status {
         }
     }
 
-    /// The change that promotes `name` according to this status, or `None` if none is needed. Fails
-    /// with `Timeout` while a replacement of the member is in progress.
+    /// The change that promotes `name` according to this status, or `None` if none is needed.
+    ///
+    /// A *replacement* swaps a member for a new node, which may have the same name, and promotes
+    /// that node by itself. While two members have the name, this fails with `Timeout`, which makes
+    /// `prepare_promotion` poll again.
     fn promotion(&self, name: &str) -> Result<Option<MemberChange>, ChangeError> {
         let refuse = |why, message| Err(ChangeError::Refused { why, message });
         let quoted = |name: &str| format!("`{}`", name.escape_debug());
-        // During a replacement two members share a name, and the new one is meant.
+        // During a replacement two members share a name, and the new one is meant. The old one is a
+        // voter at first and then leaving, so prefer a learner to a voter, and a voter to a leaving
+        // member.
         let named = self.members.iter().filter(|member| member.name == name);
         let is_replacing = named.clone().count() > 1;
         let member = named.min_by_key(|member| {
@@ -61,6 +71,7 @@ impl Status {
             let message = format!("no member is named {name}; the members are {names}");
             return refuse(ChangeRejection::UnknownMember, message);
         };
+        // `self.id` is the name of the node that reported this status, which is not its own peer.
         let is_connected = self.id == name
             || self.peers.iter().any(|peer| peer.connected && peer.id.as_deref() == Some(name));
         let name = quoted(name);
@@ -69,8 +80,11 @@ impl Status {
                 refuse(ChangeRejection::InProgress, format!("{name} is being removed"))
             }
             _ if is_replacing => Err(ChangeError::Timeout { begun: true }),
-            // Another node may be waiting at the address of a member that is down.
+            // A voter needs no promotion. `AddVoter` could only confirm that, and is unsafe here: a
+            // new node may be waiting at the address of a member that is down, and would be
+            // invited.
             MemberRole::Voter if address.is_empty() || !is_connected => Ok(None),
+            // The next two arms see only learners, including those whose promotion is pending.
             _ if address.is_empty() => refuse(
                 ChangeRejection::NobodyThere,
                 format!("learner {name} has no address: restart it with a listen address"),
@@ -84,12 +98,14 @@ impl Status {
                     quoted(&self.id)
                 ),
             ),
-            // For a voter, the leader only confirms that the promotion is committed.
+            // A connected voter gets the change too, because this status may show a promotion that
+            // is not committed yet. The leader then only confirms that it is.
             _ => Ok(Some(MemberChange::AddVoter { address: address.clone() })),
         }
     }
 
-    /// Whether waiting cannot help: only the leader's membership is certain to be current.
+    /// Whether waiting cannot help. Only the leader's membership is certain to be current, and even
+    /// then a learner that is not connected (`Unready`) may be about to connect.
     fn is_final(&self, error: &ChangeError) -> bool {
         self.role() == Role::Leader
             && !matches!(error, ChangeError::Refused { why: ChangeRejection::Unready, .. })
