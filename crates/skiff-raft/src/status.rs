@@ -303,17 +303,27 @@ impl FeedHoldStatus {
 }
 
 impl Status {
+    /// Builds the status from the two reports of the replica, the node's protocol logic. `status()`
+    /// has the Raft state, the members and the peers. `health()` has the conditions that restrict
+    /// what the node serves, and some details of members and connections, which are merged in here.
+    ///
+    /// The fields that the replica cannot know, such as the uptime and the write times, keep their
+    /// defaults. The driver, which does the node's I/O, fills them in.
     pub(crate) fn of(replica: &replica::Replica) -> Self {
         let mut status = Self::from(replica.status());
         let health = replica.health();
         for member in &mut status.members {
+            // `members` has formatted this ID as hexadecimal, so parsing it cannot fail.
             let node = replica::core::NodeId(u128::from_str_radix(&member.node, 16).unwrap_or(0));
+            // A connected member's handshake is more recent than the version in the membership.
             member.machine_version = health.machine_versions.get(&node).copied().unwrap_or(0);
             let is_member = |peer: &&mut PeerStatus| {
                 peer.id.as_ref() == Some(&member.name) && peer.address == member.address
             };
             for peer in status.peers.iter_mut().filter(is_member) {
-                // During a replacement, two members can share a name and an address.
+                // The address counts as reachable only if this very member answers there. While a
+                // new node replaces a member, both can have the same name and address. `max` then
+                // keeps `true` if either answers.
                 let is_reached = health.reached.get(&peer.address) == Some(&node);
                 peer.address_reachable = peer.address_reachable.max(Some(is_reached));
             }
@@ -321,6 +331,9 @@ impl Status {
         for peer in &mut status.peers {
             peer.rejection = health.rejections.get(&peer.address).cloned();
         }
+        // A conflict is a contact with another *instance* of the cluster: one of the same name that
+        // was bootstrapped, restored or recovered separately. All conflicts are listed, but the
+        // node is unready only if clients may mean the other instance.
         let conflict = health.conflicts.iter().find(|conflict| conflict.fails_readiness);
         Self {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
@@ -337,6 +350,8 @@ impl Status {
             replaying: health.replaying,
             stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
             writes_refused: health.writes_refused,
+            // The first reason that applies. `detached` means that the store's files were deleted
+            // or replaced while the node ran.
             unready: health
                 .detached
                 .or_else(|| conflict.map(|one| one.description.clone()))

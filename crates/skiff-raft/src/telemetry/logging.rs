@@ -1,4 +1,7 @@
 //! A node's events as log lines.
+//!
+//! The caller enters `node_span` first, so a line need not name its node. A *group* is one of up to
+//! thousands of nodes that share a process, their *host*, and so logs less.
 
 use skiff_replica::{Event, Refusal, Replica};
 use tracing::{Span, debug, error, info, warn};
@@ -20,7 +23,9 @@ pub(crate) fn node_span(replica: &Replica) -> Span {
     )
 }
 
-/// Logs the routine events of a group at debug level, because one failed host causes thousands.
+/// Logs an event of a group. Routine events get the debug level, because one failed host causes
+/// thousands. So do the others once `may_warn` says that the host's limit on lines is used up. A
+/// fatal error is always logged in full.
 pub(crate) fn log_for_group(event: &Event, may_warn: impl Fn() -> bool) {
     use Event::*;
     let is_routine = matches!(
@@ -46,7 +51,12 @@ pub(crate) fn log_for_group(event: &Event, may_warn: impl Fn() -> bool) {
     }
 }
 
-/// Logs an event at the level that matches its severity.
+/// Logs an event at the level that matches its severity:
+///
+/// - error: the node stops, or its data or its cluster is in a state that needs an operator;
+/// - warn: a fault that the node works around or retries, and the end of a disk fault;
+/// - info: a normal change of role, membership, connections or snapshots;
+/// - debug: all other events.
 pub(crate) fn log(event: &Event) {
     match event {
         Event::Error(error) => error!(target: TARGET, %error, "stopping after a fatal error"),
@@ -63,6 +73,7 @@ pub(crate) fn log(event: &Event) {
             info!(target: TARGET, %instance, members = members.join(", "),
                 "bootstrapped the cluster");
         }
+        // The event lists what the node waits for. An empty list only says that the wait is over.
         Event::Waiting(waiting) if waiting.is_empty() => {}
         Event::Waiting(waiting) => {
             let words: Vec<String> = waiting.iter().map(ToString::to_string).collect();
@@ -96,15 +107,20 @@ pub(crate) fn log(event: &Event) {
         Event::MemberLeft { name, .. } => {
             info!(target: TARGET, member = name, "member left the cluster")
         }
+        // An instance is one lifetime of a cluster. A second bootstrap, a restore or a recovery
+        // creates another under the same name, with separate data.
         Event::InstanceConflict { description, .. } => {
             error!(target: TARGET, description, "two instances of the cluster are running");
         }
+        // The store's files were deleted or replaced while the node ran.
         Event::Detached { reason, .. } => error!(target: TARGET, "refusing writes: {reason}"),
+        // A feed hold keeps the log for a consumer of the applied commands, up to a limit.
         Event::FeedHoldExceeded { name, index, limit, .. } => warn!(
             target: TARGET,
             "compacted the log past the feed hold `{name}` at index {index}, which needed more than \
              {limit} bytes: release the hold, or raise max_feed_hold_bytes and the free disk space"
         ),
+        // A notice that is already worded for the operator, for example about a torn write.
         Event::Remark(remark) => warn!(target: TARGET, "{remark}"),
         Event::Hole(hole) => warn!(
             target: TARGET,
@@ -128,6 +144,7 @@ pub(crate) fn log(event: &Event) {
             warn!(target: TARGET, %id,
                 "rejoining as a new node: the other members hold all committed entries");
         }
+        // The free disk space has fallen below the reserve. `RoomAgain` follows when it is back.
         Event::Full { reason } => {
             warn!(target: TARGET, "this node rejects commands if it leads: {reason}")
         }
@@ -165,6 +182,8 @@ pub(crate) fn log(event: &Event) {
         Event::TransferAborted { to, why } => {
             warn!(target: TARGET, %to, %why, "leadership transfer failed");
         }
+        // The members have compared hashes of their states. `equal` names the majority that agrees.
+        // Without one, the correct state is unknown, so no node stops.
         Event::ReplicasDiffer(found) if found.equal.is_empty() => error!(
             target: TARGET,
             "the state machines of {} diverged at index {}; no majority agrees, so all nodes \
@@ -180,6 +199,7 @@ pub(crate) fn log(event: &Event) {
             found.index,
             found.different.join(", ")
         ),
+        // `given` is the last index that was passed to the state machine.
         Event::SlowMachine { applied, given } => warn!(
             target: TARGET,
             "the state machine is slow: it has applied the entries up to index {applied} of {given}"
@@ -190,10 +210,14 @@ pub(crate) fn log(event: &Event) {
              transfers leadership to a voter that is further ahead"
         ),
         Event::MachineResumed => info!(target: TARGET, "the state machine makes progress again"),
+        // The timer is a command that the state machine has scheduled for a later time.
         Event::TimerFailed { reason, .. } => {
             warn!(target: TARGET, reason, "the state machine's timer failed")
         }
         Event::Mended => warn!(target: TARGET, "repaired the log"),
+        // These faults have no wording of their own. `Reverted` is a member that lost acknowledged
+        // entries, `MendRefused` a log repair that lacks disk space, and `MachineReplaced` an
+        // initial state that gave way to that of the node that bootstrapped the cluster.
         Event::Reverted { .. }
         | Event::NeedsSnapshot { .. }
         | Event::SlowDisk { .. }

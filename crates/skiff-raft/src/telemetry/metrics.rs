@@ -1,4 +1,10 @@
 //! A node's metrics, reported to the application's recorder through the `metrics` facade.
+//!
+//! Handles are registered once and kept. Counters and histograms are updated where something
+//! happens. Most gauges are set by `measure`, each time the node publishes its status.
+//!
+//! A *host* runs up to thousands of nodes, its *groups*, in one process. `Scope` keeps the number
+//! of series from growing with them.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -135,7 +141,9 @@ pub(crate) enum Scope {
     Node,
     /// A group with its own label.
     Group(u64),
-    /// A group that adds to its host's counters and histograms, and has no gauges.
+    /// A group that adds to its host's counters and histograms: it has the host's name and no
+    /// `group` label, so it registers the same series. It has no gauges, which the groups would
+    /// overwrite.
     Summed,
     /// A host, with the gauges for its disk and certificates.
     Host,
@@ -312,13 +320,19 @@ impl NodeMetrics {
         Self::scoped(name, Scope::Node)
     }
 
+    /// Registers the series of the node or host with this name, so that they are exported before
+    /// their first change. The series of peers, transport counters and most conditions have labels
+    /// that are not known yet, and are registered at their first measurement.
     pub(crate) fn scoped(name: &str, scope: Scope) -> Self {
+        // Descriptions belong to a metric's name, so a group relies on those of its host.
         if matches!(scope, Scope::Node | Scope::Host) {
             METRICS.iter().for_each(describe);
         }
         let node = &Owner { name: label_of(name), scope };
         let counter = |name| node.counter(name, &[]);
         let histogram = |name: &'static str| metrics::histogram!(name, &node.labels(&[]));
+        // The gauges without further labels are kept by name. `gauge` leaves out those that this
+        // scope does not have.
         let plain = METRICS.iter().filter(|m| m.kind == G && m.labels.is_empty());
         let gauges = plain.filter_map(|m| Some((m.name, node.gauge(m.name, &[])?))).collect();
         let states = [State::Idle, State::Follower, State::Candidate, State::Leader].map(|state| {
@@ -334,7 +348,9 @@ impl NodeMetrics {
             gauges,
             states,
             peers: BTreeMap::new(),
-            // One series exists from the start, so that the metric does.
+            // A condition is a reason why the node refuses requests or soon will. Its series
+            // appears when it first occurs. This one is registered at once, so that a healthy node
+            // exports the metric too.
             conditions: condition_gauge(node, "disk-full", Impact::Degraded).into_iter().collect(),
             transport: BTreeMap::new(),
             leader_changes: counter("skiff_leader_changes_total"),
@@ -421,18 +437,25 @@ impl NodeMetrics {
         self.mean_commit.and_then(|mean| mean.as_micros().try_into().ok())
     }
 
-    /// Updates the gauges from the status and the driver's queue sizes.
+    /// Updates the gauges from the status. `queue_bytes` is the size of the queued local commands,
+    /// and `batches` the number of batches that the state machine has yet to finish.
     pub(crate) fn measure(&mut self, status: &Status, queue_bytes: usize, batches: usize) {
+        // A learner counts as a follower here.
         for StateMetrics { state, is_current, .. } in &self.states {
             is_current.set(u32::from(*state == status.role().into()));
         }
+        // The status has a total. Add only its increase, because several groups may share the
+        // counter. For the same reason, this precedes the return for a group without gauges.
         self.refused.increment(status.refused.saturating_sub(self.refused_counted));
         self.refused_counted = status.refused;
         if self.node.scope == Scope::Summed {
             return;
         }
         self.measure_conditions(&status.conditions);
+        // A series cannot be withdrawn, and zero would look like a measurement, so unknown is NaN.
         let known = |value: Option<u64>| value.map_or(f64::NAN, number);
+        // The earliest expiry is the one to alert on, both in the node's own chain and among the
+        // CAs.
         let tls = status.tls.as_ref();
         let own = tls.map(|tls| tls.first_to_expire());
         let ca = tls.and_then(|tls| tls.authorities.iter().min_by_key(|ca| ca.not_after));
@@ -468,10 +491,12 @@ impl NodeMetrics {
                     flag(tls.is_some_and(|tls| tls.reload_error.is_some()))
                 }
                 "skiff_tls_required" => flag(tls.is_some_and(|tls| tls.is_required())),
+                // The state machine's task sets the remaining gauges, through `session_gauges`.
                 _ => continue,
             });
         }
-        // Only members get series: other peers choose their own names, and a series is never freed.
+        // Only members get series. Any other peer can connect under a name of its choice, and a
+        // series is never freed, so such peers could exhaust the memory.
         let is_member = |peer: &&PeerStatus| {
             status.members.iter().any(|member| peer.id.as_ref() == Some(&member.name))
         };
