@@ -1,5 +1,14 @@
 //! Applies commands to the store.
 //!
+//! The store has etcd's data model. Each write that changes keys raises the *revision* by one, and
+//! adds its puts and deletes, called *changes*, to the *history*. A *position* counts the changes
+//! since the store was created. A *compaction* makes older revisions unreadable, and is unrelated
+//! to that of the Raft log. A *lease* deletes its keys unless it is renewed within its time to live
+//! (TTL). A raised *alarm*, `NOSPACE` or `CORRUPT`, refuses requests until a client clears it.
+//!
+//! All nodes must reach the same state, so time and random numbers come only from `At`, which is
+//! derived from the log entry. Its *log time* is a clock that leaders record in the entries.
+//!
 //! Work that no client requests is done by a *tick*, a command that the store's timer puts into the
 //! log. It ends expired leases, and runs the *sweep*, which frees compacted history.
 
@@ -63,7 +72,8 @@ impl StateMachine for Store {
     }
 
     fn timer(&self) -> Option<(LogTime, Command)> {
-        // The lease clock ignores long gaps, so it needs a command every second.
+        // The lease clock ignores long gaps between commands, so that an outage does not end all
+        // leases. To keep up with the log time, it needs a command every second.
         let expiry = self.leases.next_expiry().map(|(left, _)| left.min(SECOND));
         let expiry = expiry.map(|left| self.time.saturating_add(left));
         let sweep = self.sweep.map(|sweep| sweep.due.max(self.time));
@@ -80,6 +90,7 @@ impl StateMachine for Store {
         }
     }
 
+    // Nodes compare this hash at the same log index, to detect that their states have diverged.
     fn digest(&self) -> Option<u64> {
         let history = self.keys.history();
         let mut header = self.snapshot_header();
@@ -119,7 +130,11 @@ impl Store {
     }
 
     /// Checks and executes a command, and records its results in `outcome`. A rejected command
-    /// changes no key and no lease.
+    /// changes no key and no lease: nothing can be rolled back, so each arm checks before it
+    /// writes.
+    ///
+    /// `user` is the client as identified by the node that proposed the command. `outcome` gets no
+    /// keys or values, because that node reads them from its own history.
     fn execute(
         &mut self,
         command: Kind,
@@ -133,6 +148,8 @@ impl Store {
         if !matches!(command, Kind::Tick(_)) {
             self.auth.grants(user)?.command(&self.leases, &command)?;
         }
+        // The `CORRUPT` alarm refuses clients' writes, compactions, grants and revocations. The
+        // other commands still run: one of them clears the alarm.
         if !matches!(
             command,
             Kind::Auth(_) | Kind::Renew(_) | Kind::Tick(_) | Kind::Alarm(_) | Kind::Publish(_)
@@ -146,11 +163,14 @@ impl Store {
             Kind::Put(put) => {
                 self.check_lease(put.lease)?;
                 self.check_key(&put)?;
+                // The put may keep the current value, so its cost is known only once it is
+                // resolved.
                 let kv = self.resolve(&put);
                 self.reserve(Record::cost_of(kv.key.len() + kv.value.len()))?;
                 self.put(kv, revision);
             }
             Kind::Delete(delete) => outcome.deleted.push(self.delete(&delete, revision)),
+            // A `LargeTxn` differs only in that it may exceed the default limit on operations.
             Kind::Txn(txn) | Kind::LargeTxn(txn) => self.transact(&txn, revision, outcome)?,
             Kind::Compact(request) => self.compact(request.revision)?,
             Kind::Grant(request) => {
@@ -160,6 +180,8 @@ impl Store {
             }
             Kind::Revoke(lease) => drop(self.revoke(lease.id).ok_or(Rejection::LeaseNotFound)?),
             Kind::Renew(renewals) => {
+                // One command carries many renewals, so an unknown lease does not reject it. That
+                // lease gets the TTL 0.
                 let renew = |id| self.leases.renew(id).unwrap_or(0);
                 outcome.ttls = renewals.leases.into_iter().map(renew).collect();
             }
@@ -221,7 +243,8 @@ impl Store {
         }
     }
 
-    /// Checks that the store may grow by `bytes`, and records whether the quota refused that.
+    /// Checks that the store may grow by `bytes`, and records whether the *quota*, the limit on the
+    /// store's size, refused that.
     fn reserve(&mut self, bytes: u64) -> Result<(), Rejection> {
         self.alarms.is_full = self.used_bytes() + bytes > self.quota().unwrap_or(DEFAULT_QUOTA);
         let is_refused = self.alarms.is_full || self.alarms.is_raised(AlarmType::Nospace);
@@ -319,7 +342,8 @@ impl Store {
     fn grant(&mut self, request: LeaseGrantRequest, random: u64) -> Result<(i64, i64), Rejection> {
         let mut id = request.id;
         if id == 0 {
-            // Leave room to count past the IDs that are taken.
+            // The ID 0 asks the store to choose. The shift keeps the ID positive, and lets the loop
+            // count past IDs that are taken without an overflow.
             id = (random >> 2).cast_signed() + 1;
             while self.leases.contains(id) {
                 id += 1;

@@ -1,4 +1,11 @@
 //! Users and roles, and the commands that change them.
+//!
+//! As in etcd, a user has roles, and a role has permissions for ranges of keys. A user logs in with
+//! a password, and gets a *token* for its further requests. The cluster's `Secrets` hold the key
+//! that signs the tokens, and one by which a command proves that it comes from a node.
+//!
+//! Every node applies the same changes, so nothing here is random. The node that proposes a change
+//! has already generated its secrets or hashed its password.
 
 mod grants;
 mod role;
@@ -31,6 +38,7 @@ pub(crate) struct Auth {
     secrets: Option<Secrets>,
     /// etcd's `authRevision`, less one. It does not count every change.
     revisions: u64,
+    /// The number of accepted changes, including those that had no effect.
     changes: u64,
     users: OrdMap<String, User>,
     roles: OrdMap<String, Arc<IndexedRole>>,
@@ -47,7 +55,8 @@ impl Auth {
         auth
     }
 
-    /// `None` if nothing has ever changed, so that the digest is that of earlier releases.
+    /// `None` if nothing has ever changed. The store's *digest*, the hash by which nodes compare
+    /// their states, then equals that of a release without authentication.
     pub(super) fn to_stored(&self) -> Option<StoredAuth> {
         (self.changes > 0).then(|| StoredAuth {
             secrets: self.secrets.clone(),
@@ -64,8 +73,9 @@ impl Auth {
         self.secrets.as_ref()
     }
 
-    /// Whether the store was imported from etcd, and so follows etcd's rule for common names.
-    /// Older releases drop this record, so neither a command nor the digest may depend on it.
+    /// Whether the store was imported from etcd. By default it then follows etcd's rule for whether
+    /// a certificate's common name identifies a user. Older releases drop this record, so neither a
+    /// command nor the digest may depend on it.
     pub(crate) const fn is_imported(&self) -> bool {
         self.is_imported
     }
@@ -115,12 +125,14 @@ impl Auth {
         self.users().map(User::encoded_len).chain(self.roles().map(Role::encoded_len)).sum()
     }
 
-    /// Makes one change, and may leave it half done on an error. Returns whether etcd counts the
-    /// change as a revision.
+    /// Makes one change. An error may leave it half done, so `apply` calls this on a copy. Returns
+    /// whether etcd counts the change in its `authRevision`. The store has already checked that the
+    /// sender may make the change.
     fn change(&mut self, change: Change) -> Result<bool, Rejection> {
         let is_enabled = self.secrets.is_some();
-        // A token names the generation of its user's password. This number never repeats, so a new
-        // password, or a new user with the same name, invalidates all earlier tokens.
+        // A token names the *generation* of its user's password, and is valid only while the user
+        // has that generation. `apply` has just raised `changes`, so the number never repeats: a
+        // new password, or a new user with the same name, invalidates all earlier tokens.
         let generation = self.changes;
         // While authentication is enabled, the user `root` must keep its role, or the cluster could
         // be left without an administrator.
@@ -134,10 +146,13 @@ impl Auth {
                 self.secrets.get_or_insert(secrets);
                 return Ok(false);
             }
+            // A restored or imported cluster sends this to invalidate the tokens of its
+            // predecessor. It must not enable authentication if that was disabled meanwhile.
             Change::ReplaceSecrets(secrets) => {
                 self.secrets = is_enabled.then_some(secrets);
                 return Ok(false);
             }
+            // This counts as a revision only if authentication was enabled.
             Change::Disable(_) => return Ok(self.secrets.take().is_some()),
             Change::AddUser(user) => {
                 require(!user.name.is_empty(), Rejection::UserEmpty)?;
@@ -148,6 +163,7 @@ impl Auth {
             }
             Change::SetPassword(new) => {
                 let user = self.user_mut(&new.name)?;
+                // A user that was created with `no_password` never gets a password.
                 user.password_hash =
                     if user.has_password() { new.password_hash } else { Bytes::new() };
                 user.generation = generation;
@@ -157,9 +173,11 @@ impl Auth {
                 self.users.remove(&user.name).ok_or(Rejection::UserNotFound)?;
             }
             Change::GrantRole(grant) => {
+                // The role `root` works by its name alone, so it need not have been added.
                 let exists = grant.role == ROOT || self.roles.contains_key(&grant.role);
                 let roles = &mut self.user_mut(&grant.user)?.roles;
                 require(exists, Rejection::RoleNotFound)?;
+                // A user's roles are sorted. Granting one again succeeds, but is no revision.
                 let Err(place) = roles.binary_search(&grant.role) else { return Ok(false) };
                 roles.insert(place, grant.role);
             }
@@ -178,6 +196,8 @@ impl Auth {
             Change::DeleteRole(deleted) => {
                 protect(deleted.role == ROOT)?;
                 self.roles.remove(&deleted.role).ok_or(Rejection::RoleNotFound)?;
+                // Revoke the role, or its users would get any later role with the same name. The
+                // loop changes the map, so it reads a clone, which is cheap.
                 for user in self.users.clone().values().filter(|one| one.has_role(&deleted.role)) {
                     self.user_mut(&user.name)?.roles.retain(|role| *role != deleted.role);
                 }

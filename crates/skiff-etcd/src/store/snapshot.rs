@@ -1,4 +1,12 @@
 //! Streams the store to and from a snapshot. `proto/stored.proto` describes the format.
+//!
+//! Besides the current keys, the store has a *history* of puts and deletes, called *changes*, for
+//! watches and for reads of past revisions. A *position* counts the changes since the store was
+//! created, and a *record* is one version of a key. The oldest changes are freed after an etcd
+//! compaction, so the history need not start at position 0.
+//!
+//! A snapshot therefore has a header, the leases, the keys as they were at the history's first
+//! position, and then the history. The current keys are not stored: a restore replays the history.
 
 use std::{
     collections::VecDeque,
@@ -25,6 +33,7 @@ const DECODERS: usize = 4;
 
 impl Snapshots for Store {
     const CODEC: &'static str = "etcd-v3";
+    // The store is in memory, so it neither blocks on a disk nor has files to checkpoint.
     const OWN_THREAD: bool = false;
     const KEEPS_MARKS: bool = false;
 
@@ -34,6 +43,7 @@ impl Snapshots for Store {
     }
 
     fn snapshot_version(&self) -> u32 {
+        // Users and roles need version 1. Until they are used, older members can restore the state.
         u32::from(self.auth.changes() > 0)
     }
 
@@ -93,9 +103,12 @@ impl Store {
         let mut buffer = Vec::new();
         let header: SnapshotHeader = read(from, &mut buffer)?;
         let mut store = Self {
+            // The history continues the positions and the hash chain of the freed changes, so that
+            // this node's state hashes to the same value as that of the others.
             keys: Keyspace::with_history(History::after(header.first_change, header.base_hash)),
             leases: Leases::at(header.lease_clock),
             alarms: Alarms::restore(&header.alarms, header.is_full),
+            // The field is absent if users and roles were never changed.
             auth: Auth::restore(header.auth.unwrap_or_default()).into(),
             revision: header.revision,
             sweep: header.sweep,
@@ -108,7 +121,9 @@ impl Store {
         for _ in 0..header.leases {
             store.leases.restore(read(from, &mut buffer)?);
         }
-        // These records precede the history, so they are visible at every position.
+        // A record notes the first position at which it is visible. These precede the history, so
+        // they get 0, and `insert` adds them without a change. A stored lease does not list its
+        // keys, so each key is attached to its lease here.
         let base = |bytes, _| Ok(Record::new(&KeyValue::decode(bytes)?, 0));
         read_all(from, header.keys, base, |record| {
             store.leases.attach(&record);
@@ -117,16 +132,21 @@ impl Store {
         let first = header.first_change;
         let change = move |bytes, number| {
             let event = Event::decode(bytes)?;
-            // Records are built on other threads, so the position comes from the message's number.
+            // A record is visible from the position after its change. Records are built on other
+            // threads, so that position comes from the message's number, and not from the store.
+            // The addition saturates because `first` is unchecked input.
             let since = first.saturating_add(number + 1);
             Ok((event.r#type(), Record::new(&event.kv.unwrap_or_default(), since)))
         };
+        // These are the functions with which commands write. For a delete, the record only carries
+        // the key and the revision.
         read_all(from, header.changes, change, |(kind, record)| match kind {
             EventType::Put => store.write_record(&record),
             EventType::Delete => store.erase(record.key(), record.mod_revision()),
         })?;
-        // This looks up a position, so it needs the complete history.
+        // This looks up the position of the compacted revision, so it needs the complete history.
         store.set_compacted(header.compacted);
+        // Further data means that the header's counts do not describe this snapshot.
         match from.read(&mut [0])? {
             0 => Ok(store),
             _ => Err(io::Error::other("the snapshot has data after its last record")),

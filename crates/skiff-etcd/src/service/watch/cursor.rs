@@ -1,4 +1,14 @@
 //! Reads the events of one watch from the history.
+//!
+//! The *history* is the store's list of puts and deletes, called *changes*. The changes of one
+//! write share a *revision*, and a *position* counts the changes since the store was created. A
+//! watch's *cursor* is the position of the next change to examine. An etcd *compaction* makes the
+//! revisions before a given one unreadable, and the store *releases* (frees) their changes some
+//! time later.
+//!
+//! A client's stream carries many watches, and reads them from a `View`, an unchanging copy of the
+//! history. For each watch, `Filter::step` chooses a bounded range of positions, and
+//! `Filter::responses` then builds the messages for that range.
 
 use std::ops::Range;
 
@@ -100,7 +110,9 @@ impl Filter {
     /// `budget`. It takes at least one revision if there is any, so that the watch always advances.
     pub(super) fn step(&self, view: &View, position: u64, budget: &mut Budget) -> Step {
         let history = &view.history;
-        // Released changes precede the compacted revision, so a watch from there misses none.
+        // The watch fails if changes that it needs were released, or if its start was already
+        // compacted when it was created. Released changes precede the compacted revision, so a
+        // watch that starts at or after that revision misses none.
         let has_missed = position < history.first() && self.start_revision < view.compacted;
         if has_missed || self.start_revision < self.compacted {
             return Step::Compacted;
@@ -130,14 +142,19 @@ impl Filter {
         Step::Changes { positions: start..end, has_events }
     }
 
-    /// The events between two positions: in no response, one, or several fragments.
+    /// Builds the responses for the changes at `positions`, which `step` has chosen in this view.
+    /// There is none if the watch selects no change.
+    ///
+    /// If the client allows it, large responses are split into *fragments*. All but the last have
+    /// the `fragment` flag, and the client joins them again, so a split may fall inside a revision.
     pub(super) fn responses(
         &self,
         view: &View,
         positions: Range<u64>,
         mut header: ResponseHeader,
     ) -> Vec<Response> {
-        // Some clients resume after the header's revision, so it must not skip unsent events.
+        // The header arrives with the view's newest revision. Some clients resume after the
+        // header's revision, so it is lowered if later changes have yet to be sent.
         if let Some(next) = view.history.get(positions.end) {
             header.revision = next.revision - 1;
         }
@@ -147,7 +164,9 @@ impl Filter {
             ..WatchResponse::default()
         };
         let select = |change| (self.selects(change), self.previous(change));
-        // The newest events may have one encoding for all the watches that send them.
+        // If several watches need the view's newest changes, each event is encoded once for all of
+        // them. `between` returns `None` unless the shared events cover all of `positions`. Their
+        // total size is limited to less than a fragment, so they need no splitting.
         if let Some(shared) = &view.events
             && let Some(events) = shared.between(&view.history, positions.clone(), select)
         {
@@ -158,17 +177,20 @@ impl Filter {
             };
         }
         let mut responses = Vec::<Response>::new();
+        // The size of the events in the last response.
         let mut bytes = 0;
         for change in view.history.between(positions).filter(|change| self.selects(change)) {
             let event = event(change, self.previous(change));
-            // A tag and a length precede each event. For a watch that allows no fragments, events
-            // count as empty, so that all go into one response.
+            // The 8 bytes allow for the protobuf tag and length before each event. For a watch that
+            // allows no fragments, events count as empty, so that all go into one response.
             let size = if self.may_fragment { event.encoded_len() + 8 } else { 0 };
             bytes += size;
             match responses.last_mut().map(|last| &mut last.message) {
                 Some(last) if bytes < DEFAULT_REQUEST_BYTES - FRAGMENT_MARGIN => {
                     last.events.push(event)
                 }
+                // This is the first event, or the last response is full. A new response takes the
+                // event whatever its size, because an event cannot be split.
                 last => {
                     if let Some(last) = last {
                         last.fragment = true;
@@ -186,7 +208,9 @@ impl Filter {
         !is_skipped && change.revision >= self.start_revision && self.range().contains(change.key())
     }
 
-    /// The state before the compacted revision cannot be read, so its events have no `prev_kv`.
+    /// The key's record before the change, if the event is to carry it as `prev_kv`. The state
+    /// before the compacted revision cannot be read, so the events of that revision have none. A
+    /// *stub*, a record that has lost its value to a later compaction, is left out too.
     fn previous<'a>(&self, change: &'a Change) -> Option<&'a Record> {
         let is_wanted = self.wants_previous && change.revision > self.compacted;
         change.previous().filter(|previous| is_wanted && !previous.is_stub())

@@ -4,6 +4,10 @@
 //! The hub instead looks up each new change once, in an index of the watched ranges. It queues no
 //! events: it records only the position of each watch's first new change, and wakes that stream.
 //! The stream then reads the events from a `View` of the history.
+//!
+//! The *history* is the store's list of puts and deletes, called *changes*. The changes of one
+//! write share a *revision*, and a *position* counts the changes since the store was created. After
+//! an etcd compaction, the store frees the oldest changes, so the history's first position rises.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -34,14 +38,15 @@ const WATCH_BYTES: usize = 1024;
 /// Beyond this many new changes, every watch is woken and examines them itself.
 const MATCHED_CHANGES_MAX: u64 = 65_536;
 
-/// The part of the store that watches read.
+/// The part of the store that watches read. It shares the store's memory, and never changes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
     pub(super) history: History,
     pub(super) revision: i64,
     pub(super) compacted: i64,
     pub(super) auth: Arc<Auth>,
-    /// For the changes since the previous view, if they concern several watches.
+    /// The events since the previous view, each encoded only once. Present if they concern several
+    /// watches.
     pub(super) events: Option<Arc<SharedEvents>>,
 }
 
@@ -92,12 +97,16 @@ impl Hub {
         }
     }
 
-    /// Takes over a newer store, and wakes the watches that its changes concern.
+    /// Replaces the view with one of `store`, if that is newer, and wakes the watches that the new
+    /// changes concern. Both happen under one lock, so a stream never gets a position without a
+    /// view that contains it.
     pub(super) fn advance(&self, store: &Store) {
         let State { view, index, subscribers, .. } = &mut *lock(&self.0);
         let history = store.keys().history();
         let from = view.history.end();
         // Several tasks call this, each with its own clone, so `store` can be older than the view.
+        // None of these four numbers ever falls. The revision alone would miss a compaction, the
+        // freeing of history, and a change to the users or roles.
         let newer = (store.revision(), store.compacted(), history.first(), store.auth().changes());
         if newer <= (view.revision, view.compacted, view.history.first(), view.auth.changes()) {
             return;
@@ -107,8 +116,9 @@ impl Hub {
         if auth.changes() != view.auth.changes() {
             subscribers.values().for_each(|subscriber| subscriber.wake.notify_one());
         }
-        // A snapshot may have replaced the changes, or they may be too many to match on the
-        // runtime.
+        // In a *jump*, the new changes are not looked up: either some are gone, as after the
+        // restore of a snapshot, or they are so many that the lookup would stall the runtime. Every
+        // watch then resumes at `from`, and its stream finds out whether it has missed any.
         let is_jump = from < history.first() || history.end() - from > MATCHED_CHANGES_MAX;
         let mut matches = 0_usize;
         if is_jump {
@@ -117,7 +127,8 @@ impl Hub {
                 ids.into_iter().for_each(|id| subscriber.notify(id, from));
             }
         } else if !index.is_empty() {
-            // A cursor must be at the start of a revision.
+            // A stream sends whole revisions, so each key is paired with the position at which its
+            // revision starts. `find` reports a watch once, with the position of its first match.
             let mut start = from;
             let mut revision = 0;
             let keys = (from..).zip(history.between(from..history.end())).map(|(at, change)| {
@@ -133,13 +144,15 @@ impl Hub {
                 }
             });
         }
+        // A single watch would gain nothing from a shared encoding.
         let events = (matches > 1).then(|| Arc::new(SharedEvents::new(history, from)));
         let history = history.clone();
         let revision = newer.0;
         let compacted = newer.1;
         let previous = mem::replace(view, View { history, revision, compacted, auth, events });
         if is_jump {
-            // After a snapshot, this is the last reference to the old history.
+            // After a snapshot, this is the last reference to the old history. Freeing all of that
+            // here would stall the runtime, with the hub locked.
             tokio::task::spawn_blocking(|| drop(previous));
         }
     }
