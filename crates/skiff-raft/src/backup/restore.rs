@@ -1,4 +1,9 @@
 //! Creates a data directory from a backup.
+//!
+//! A backup is a snapshot together with the cluster's name. A restore does not return to the
+//! cluster that was backed up, whose nodes may still run with newer data. It starts a new
+//! *instance*: a lifetime of the cluster with an ID of its own, whose nodes reject those of any
+//! other.
 
 use std::{
     fs::{self, File},
@@ -170,7 +175,7 @@ pub fn restore_from<M: Snapshots>(
 }
 
 /// Writes the backup into `data_dir`, as the only member of a new instance. `restore` must be
-/// validated already.
+/// validated already. `label` names the backup in errors.
 fn run(
     format: &MachineFormat,
     backup: &mut dyn Read,
@@ -186,7 +191,9 @@ fn run(
     let cluster = restore.cluster.as_deref().or_else(|| backup.cluster());
     let cluster = cluster.ok_or(RestoreError::NoCluster)?.to_owned();
     // The member and the instance get new IDs, so that nodes of the old instance cannot take the
-    // restored node for one of their own.
+    // restored node for one of their own. An instance ID also encodes a `Lineage`. `restored` keeps
+    // its policy for admitting new nodes, and records that the new instance descends from the old
+    // one, so that nodes can tell which has replaced the other.
     let instance = Lineage::of(info.meta.instance).restored(random_u128()?);
     let member = skiff_wal::backup::Restore {
         cluster: cluster.clone(),
@@ -194,18 +201,24 @@ fn run(
         address: restore.address,
         node: NodeId(random_u128()?),
         instance,
+        // The log's random ID keeps the data of another log from being taken for its own.
         options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random_u128()?) },
     };
     // Note which directories the restore will create, innermost first, to remove them on failure.
     let new_dirs: Vec<&Path> = data_dir.ancestors().take_while(|dir| !dir.exists()).collect();
     let disk = FileDisk::new(data_dir);
     let mut progress = |done| progress(done, info.size);
+    // This checks that the directory is empty, and verifies the content's checksum before the
+    // snapshot becomes visible. If it fails, it removes its files, but no directory.
     skiff_wal::backup::restore_from(disk, &mut backup, &member, &mut progress).map_err(
         |error| {
+            // `remove_dir` removes only empty directories, so this cannot delete data. The cleanup
+            // ends at its first failure, and the restore's error is the one to report.
             let _not_empty = new_dirs.into_iter().try_for_each(fs::remove_dir);
             match error {
                 NotRestored::NotEmpty { path, found } => RestoreError::NotEmpty { path, found },
                 NotRestored::Store(error) => error.into(),
+                // The enum is non-exhaustive. It has no other variant at present.
                 error => StoreError::Other(error.to_string()).into(),
             }
         },
@@ -240,7 +253,8 @@ fn stored_address(address: &str) -> Result<String, RestoreError> {
     }
 }
 
-/// Fails unless a state machine of the `known` format can read this snapshot.
+/// Fails unless a state machine of the `known` format can read this snapshot. None can read a
+/// *stub*, which only records that a durable state machine has the state in its own files.
 pub(crate) fn check_machine_format(
     known: &MachineFormat,
     meta: &SnapshotMeta,

@@ -1,4 +1,10 @@
 //! Downloads a backup from a cluster.
+//!
+//! The client asks one node to take a snapshot, and then fetches that snapshot in chunks. A
+//! download cannot continue on another node, so each node that is tried starts from the beginning.
+//!
+//! An *instance* is one lifetime of a cluster: a restore or a recovery creates a new one, with
+//! separate data. A *group* is one of many clusters whose nodes share processes, called *hosts*.
 
 use std::{path::Path, time::Duration};
 
@@ -109,11 +115,15 @@ impl<M> Client<M> {
         target: &mut Target<'_>,
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<BackedUp, BackupError> {
+        // This deadline covers only the next two steps. Each download has timeouts of its own.
         let deadline = Instant::now() + self.timeout;
         let cluster = self.target(deadline).await;
+        // If the addresses lead to two instances, the backup could come from the wrong one.
         cluster.check_instances(deadline).await.map_err(SnapshotError::from)?;
+        // The error to return. This value stays only if no node can be reached.
         let mut failed = BackupError::Snapshot(SnapshotError::Disconnected);
         for _ in 0..ROUNDS_MAX {
+            // The loop appends the leaders that nodes name, so it cannot use an iterator.
             let mut addresses = self.cluster.addresses.clone();
             let mut tried = 0;
             while let Some(address) = addresses.get(tried).cloned() {
@@ -132,7 +142,8 @@ impl<M> Client<M> {
                     }
                     // Keep an earlier node's error, which is more informative.
                     Err(BackupError::Snapshot(SnapshotError::Disconnected)) => {}
-                    // The same holds for a host that does not run the group.
+                    // The same holds for `EGROUP`, as from a host that does not run the group. That
+                    // error is recorded only if there is no other.
                     Err(BackupError::Snapshot(error))
                         if error.code() == "EGROUP"
                             && !matches!(
@@ -153,6 +164,8 @@ impl<M> Client<M> {
                     }
                 }
             }
+            // `Gone` means that the node has dropped the snapshot, for example for one from the
+            // leader. A new download gets a newer snapshot, so it may well succeed.
             let should_retry = matches!(
                 failed,
                 BackupError::Snapshot(SnapshotError::Refused { why: NoSnapshot::Gone, .. })

@@ -4,6 +4,11 @@
 //! its requests for the leader try first, and corrects it when a request is rejected: it follows
 //! the node's hint about the leader, or else *rotates* to the next of the given addresses.
 //!
+//! A *link* is the connection to one address. It is *up* once the node has sent its *hello*, the
+//! handshake with the address that the node *advertises* to the cluster. Hints name that address.
+//! The client may know the node by another one, such as that of a load balancer, where a *redial*
+//! (a new connection) can reach a different node.
+//!
 //! The addresses could also lead to two *instances* of the cluster, with separate data, for example
 //! after a recovery. The client keeps to the first instance that it meets, and fails its requests
 //! while one of the given addresses leads to another.
@@ -73,7 +78,8 @@ impl Cluster {
         Ok(Self::with_keys(transport, name, addresses, Instances::default(), keys))
     }
 
-    /// Another group at the same addresses.
+    /// Another *group* at the same addresses: one of many clusters whose nodes share processes,
+    /// called *hosts*.
     pub(super) fn sibling(&self, group: u64, transport: Arc<dyn Transport>) -> Self {
         Self::with_keys(
             transport,
@@ -106,7 +112,8 @@ impl Cluster {
         }
     }
 
-    /// Returns a new key for a single-command session.
+    /// Returns a new key for a single-command session, by which the cluster recognises a retry of
+    /// that command.
     pub(super) fn next_key(&self) -> u64 {
         self.keys.fetch_add(1, Ordering::Relaxed).max(1)
     }
@@ -187,27 +194,32 @@ impl Cluster {
         }
     }
 
-    /// Chooses the next node after a rejection that had no effect, and waits if that helps. Returns
-    /// `false` if the rejection is final or the deadline has passed.
+    /// Updates the preferred address after the node at `address` has rejected a request, and waits
+    /// if that helps. Returns whether to send the request again, which requires that the rejection
+    /// had no effect, that it is transient, and that the deadline has not passed.
     pub(super) async fn redirect(
         &self,
         address: &str,
         refused: &Refused,
         deadline: Instant,
     ) -> bool {
+        // All waits below end at this one instant, so they do not add up.
         let pause = deadline.min(Instant::now() + RETRY_DELAY);
         match refused {
+            // Follow a hint that leads elsewhere. If that link is up, the retry needs no pause.
             Refused::NotLeader { leader: Some(leader) }
                 if !leader.address.is_empty() && leader.address != address =>
             {
                 let known = self.connected_at(&leader.address);
                 self.prefer(known.clone());
-                // Wait only briefly: the hint may name a leader that is gone.
+                // Wait only briefly: the hint may name a leader that is gone. `pick` passes over a
+                // preferred address that is not up, so the retry then goes to another node.
                 let is_up = match self.link(&known) {
                     Ok(link) => link.wait_up(pause).await,
                     Err(_) => false,
                 };
                 if !is_up {
+                    // An unusable link fails at once. Without this, the retries would spin.
                     tokio::time::sleep_until(pause).await;
                     // The leader may be reachable only through a load balancer at `address`, so
                     // dial that again. Keep the link if another request has reached the leader
@@ -217,17 +229,21 @@ impl Cluster {
                     }
                 }
             }
+            // The node has no useful hint, or is shutting down. The pause keeps the client from
+            // spinning through the addresses during an election.
             Refused::NotLeader { .. } | Refused::Stopped { outcome: Outcome::NotApplied, .. } => {
                 self.rotate(address);
                 tokio::time::sleep_until(pause).await;
             }
             // The node is overloaded, but it is still the right one.
             Refused::Busy { .. } => tokio::time::sleep_until(pause).await,
-            // The node is superseded. The next request tries another.
+            // The node belongs to another instance, or its instance has been replaced. This request
+            // fails, and the next one tries another node.
             Refused::Other(refusal) if refusal.code == OTHER_INSTANCE => {
                 self.rotate(address);
                 return false;
             }
+            // The request may have had an effect, or the caller must handle the rejection.
             _ => return false,
         }
         Instant::now() < deadline

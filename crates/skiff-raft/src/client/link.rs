@@ -4,6 +4,10 @@
 //! a *hello*. The node's hello names its cluster and instance, and no command is sent before it has
 //! arrived. Requests carry an ID, so any number can be in flight.
 //!
+//! An *instance* is one lifetime of a cluster: a restore or a recovery creates a new one, with
+//! separate data. The client keeps to the first instance that it meets. A *group* is one of many
+//! clusters whose nodes share processes, called *hosts*.
+//!
 //! A node that shuts down gracefully says so in a further hello. The link then starts no new
 //! request except for the status, and sends a *farewell* once the last response has arrived. The
 //! node waits for that, so that its shutdown cuts off no request in flight.
@@ -90,14 +94,17 @@ struct State {
     instances: Arc<Instances>,
     /// The node's state machine version.
     version: AtomicU32,
+    /// The node's *feature level*, which numbers the protocol features that its release supports.
     feature_level: AtomicU32,
+    /// Whether the transport is connected. The node's hello may still be missing.
     connected: AtomicBool,
     /// Whether the node's latest hello named an instance.
     has_instance: AtomicBool,
     /// When the current series of TLS or absent-group failures was first noticed.
     fails_since: Mutex<Option<Instant>>,
     node: watch::Sender<Node>,
-    /// Notified when the node's hello arrives.
+    /// Notified when the node's hello arrives. All links of a client share it, so that a request
+    /// can wait for any node.
     on_hello: watch::Sender<()>,
     waiting: Mutex<InFlight>,
 }
@@ -379,7 +386,7 @@ impl State {
         let _down = connection.send(envelope(Body::Hello(Box::new(hello))));
     }
 
-    /// Notifies a node that is shutting down once no request to it is in flight.
+    /// Sends the farewell, if the node is shutting down and no request to it is in flight.
     fn send_farewell(&self, connection: &dyn Connection) {
         // Hold the lock, so that a concurrent request either sees `Leaving` or is counted here.
         let waiting = self.waiting();
@@ -392,17 +399,22 @@ impl State {
     /// Handles an event of the connection. It runs on the transport's task, and must not block.
     fn on_signal(&self, connection: &dyn Connection, signal: Signal) {
         match signal {
+            // The link accepts no command yet: `node` changes only with the node's hello.
             Signal::Up => {
                 *self.fails_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
                 self.connected.store(true, Ordering::Relaxed);
                 self.send_hello(connection, false);
             }
             Signal::Received(Envelope { body: Body::Hello(hello), .. }) => {
+                // These are stored before `node` changes, which releases the requests that check
+                // them.
                 self.version.store(hello.machine_version, Ordering::Relaxed);
                 self.feature_level.store(hello.feature_level, Ordering::Relaxed);
                 let has_instance = instance_of(&hello).is_some();
                 let node = self.classify(*hello);
-                // In one step, or a node of another instance could briefly pass for one of ours.
+                // `presence` reads both values under the lock of `node`. If they changed
+                // separately, a node that has just joined another instance could briefly pass for
+                // one of ours.
                 self.node.send_modify(|known| {
                     *known = node;
                     self.has_instance.store(has_instance, Ordering::Relaxed);
@@ -416,18 +428,23 @@ impl State {
                 // A response that arrives after its request has timed out finds no entry.
                 let reply = waiting.requests.remove(&answer.id);
                 let was_last = waiting.requests.is_empty();
+                // `send_farewell` takes this lock again.
                 drop(waiting);
                 if let Some(reply) = reply {
+                    // This fails only if the caller has stopped waiting.
                     let _gone = reply.send(answer.result.map_err(Into::into));
                 }
                 if was_last {
                     self.send_farewell(connection);
                 }
             }
+            // A client has no use for any other message.
             Signal::Received(_) => {}
             Signal::Down(_) => {
                 self.connected.store(false, Ordering::Relaxed);
-                // A node of another cluster closes the connection. Remember its cluster.
+                // The next connection may reach another node, so forget this one. `OtherCluster`
+                // stays: such a node closes the connection itself, and requests must still fail
+                // with that reason instead of a timeout.
                 self.node.send_if_modified(|node| {
                     let was_up =
                         matches!(node, Node::Up(_) | Node::OtherInstance(_) | Node::Leaving);
@@ -436,7 +453,7 @@ impl State {
                     }
                     was_up
                 });
-                // Dropping the reply channels fails the requests in flight.
+                // Dropping the reply channels ends the requests in flight with `Attempt::Lost`.
                 self.waiting().requests.clear();
             }
         }

@@ -8,6 +8,11 @@
 //! For example, a plain command is rejected by a follower, and is sent again to the leader that the
 //! follower names. If that connection breaks, the command fails with an unknown outcome. A command
 //! in a session is sent once more, because the cluster recognises the duplicate.
+//!
+//! A *session* is replicated state in which the cluster remembers a client's commands and their
+//! responses. The *presumed leader* is the address that the client tries first. `redirect` and
+//! `rotate` change it between attempts: the first follows a node's hint if there is one, and the
+//! second takes the next address.
 
 use std::time::Duration;
 
@@ -43,7 +48,8 @@ impl Route<'_> {
 pub(super) enum Policy<'a> {
     /// Retries only after an attempt that provably had no effect.
     IfNotApplied,
-    /// Also retries after a lost connection or a node's shutdown, and then sets `maybe_applied`.
+    /// Also retries after a lost connection or a node's shutdown. Sets `maybe_applied` if such an
+    /// attempt may have had an effect, which the result of the last attempt would not show.
     Idempotent { maybe_applied: &'a mut bool },
     /// Repeats an idempotent request while the function returns `true`, and ignores leader hints.
     /// The function also checks the deadline.
@@ -55,7 +61,8 @@ pub(super) enum Policy<'a> {
 
 impl Cluster {
     /// Sends a request until the policy ends the loop. Returns the address and the result of the
-    /// last attempt.
+    /// last attempt. What earlier attempts may have done is recorded in the policy's
+    /// `maybe_applied` or `doubt`, and the caller must combine that with the result.
     pub(super) async fn retry(
         &self,
         ask: &Ask,
@@ -66,9 +73,12 @@ impl Cluster {
         loop {
             let (address, attempt) = self.attempt(ask.clone(), route, deadline).await;
             let again = match (&mut policy, &attempt) {
+                // This arm is first, because the function may also find a successful response
+                // insufficient, such as a status that names no leader.
                 (Policy::IdempotentWhile(again), _) => {
                     let again = again(&attempt);
                     if again {
+                        // The other routes of this policy are bound to one node.
                         if matches!(route, Route::Leader { .. }) {
                             self.rotate(&address);
                         }
@@ -80,18 +90,22 @@ impl Cluster {
                 // The session makes every retry safe. `doubt` remembers an attempt that may have
                 // been applied, so that a later rejection is not reported as having had no effect.
                 (Policy::InSession { doubt }, _) => {
+                    // This runs even after the last attempt, for the benefit of the next request.
                     self.fail_over(&address, &attempt, deadline).await;
                     let error = attempt.clone().into_command_result().err();
                     let error =
                         error.filter(|error| is_transient(error) && Instant::now() < deadline);
+                    // Only an error that passed the filter is retried. `merge_outcome` is called to
+                    // update `doubt`, and its result is not needed.
                     let again = error.map(|error| merge_outcome(doubt, error)).is_some();
                     if again {
                         sleep_until(deadline.min(Instant::now() + RETRY_DELAY)).await;
                     }
                     again
                 }
-                // The node is shutting down, so the next address is tried. This arm precedes the
-                // next, because a request that the node did not apply must not set the flag.
+                // The node is shutting down. Given `NO_LEADER`, `redirect` moves to the next
+                // address, pauses, and checks the deadline. This arm precedes the next, because a
+                // request that the node did not apply must not set `maybe_applied`.
                 (
                     Policy::Idempotent { .. },
                     Attempt::Answered(Err(Refused::Stopped {
@@ -132,9 +146,9 @@ impl Cluster {
             Ok(match route {
                 Route::Leader { version } => {
                     let (address, link) = self.pick(deadline).await?;
-                    // A node that has not joined yet could run the request in another instance of
-                    // the cluster, with separate data. Report it as not sent, so that the caller
-                    // moves on.
+                    // A node that has not joined yet could run the request in another *instance* of
+                    // the cluster: a newly created one, with separate data. Report the request as
+                    // not sent, so that the caller moves on.
                     if link.may_join_another_instance() {
                         return Ok((address, Attempt::NotSent));
                     }
