@@ -1,4 +1,16 @@
 //! Conditions: the problems that affect requests, in the form that probes, alerts and JSON use.
+//!
+//! `Problem::all` decides which problems a node's status shows. This module turns most of them into
+//! a condition, with a stable code, an impact and a remedy. The messages use these terms:
+//!
+//! - An *instance* is one lifetime of a cluster. A restore or a recovery creates a new one, with
+//!   separate data, which *supersedes* the old one.
+//! - The *quota* limits the size of the state. At the limit, a leader accepts only commands that
+//!   free space.
+//! - The *feed* delivers the applied commands to a consumer. A *hold* makes every member keep the
+//!   log after that consumer's position, up to a limit in bytes. A member whose log starts later
+//!   copies the missing commands from its peers.
+//! - A *group* is one of many clusters whose nodes share processes and disks.
 
 use std::{
     fmt,
@@ -108,10 +120,14 @@ impl Problem<'_> {
             "delete data, or raise the quota and the memory limit of every node";
         Some(match self {
             Self::Unready { cause, reason } => of_unready(cause, reason),
+            // The full disk may be another member's. If the cause is lost files instead, the node
+            // is unready, and `derive` has removed this problem.
             Self::WritesRefused { reason } => {
                 let remedy = "enlarge the volume, remove other files from it, or delete data";
                 Condition::new("disk-full", Degraded, reason, remedy)
             }
+            // Only a warning, because this node keeps serving. A conflict that stops it from
+            // serving arrives as `Unready`, and may have the same code.
             Self::OtherInstance { conflict } => {
                 let remedy = "find out which instance the clients should use, and stop the other";
                 Condition::new("two-instances", Warning, conflict, remedy)
@@ -127,6 +143,7 @@ impl Problem<'_> {
                 );
                 Condition::new("quota-reached", Degraded, problem, RAISE_QUOTA)
             }
+            // The problems of a hold are only warnings, because reads and writes continue.
             Self::HoldCopying(FeedHoldStatus { name, index, .. }) => {
                 let problem = format!(
                     "this node is copying the feed after the hold `{name}` at index {index}"
@@ -142,6 +159,7 @@ impl Problem<'_> {
                               release the hold";
                 Condition::new("feed-hold-lost", Warning, problem, remedy)
             }
+            // The hold has used over half of its limit, beyond which it is lost.
             Self::HoldLagging(FeedHoldStatus { name, bytes, limit_bytes, .. }) => {
                 let problem = format!(
                     "the feed hold `{name}` keeps {bytes} of at most {limit_bytes} bytes of log"
@@ -157,12 +175,13 @@ impl Problem<'_> {
                     format!("the CA `{subject}` is revoked, so its certificates are refused");
                 Condition::new("ca-revoked", Warning, problem, "remove it from ca.crt")
             }
+            // The node still uses the previous files, but a restart would have only the new ones.
             Self::TlsReloadFailed { reason } => {
                 let problem = format!("the changed TLS files were rejected: {reason}");
                 let remedy = "correct them before a restart";
                 Condition::new("tls-reload-failed", Warning, problem, remedy)
             }
-            // A full disk is a condition through the writes that it makes the node refuse.
+            // The writes that a full disk refuses are already reported, as `WritesRefused`.
             Self::DiskFull { .. } => return None,
             // These problems have fields and metrics of their own.
             Self::Waiting { .. }
@@ -175,7 +194,8 @@ impl Problem<'_> {
     }
 }
 
-/// The condition of a node that has found its stored data corrupt or displaced.
+/// The condition of a node that has found its stored data corrupt or *displaced*: deleted or
+/// replaced while open. Such a node *rescues* its state by saving it in a full snapshot.
 pub(crate) fn of_rescue(status: RescueStatus<'_>) -> Vec<Condition> {
     if let Some(cause) = status.unsaved {
         let problem = format!("a restart could lose data, because {cause}");
@@ -228,6 +248,8 @@ fn of_expiry(
         }
         Own => Condition::new("certificate-expiring", Impact::Warning, problem, RENEW),
         Issuer if has_expired => Condition::new("ca-expired", Impact::Unready, problem, REPLACE),
+        // The node does not depend on a CA that it only trusts, so even an expired one is a
+        // warning.
         Issuer | Trusted => Condition::new("ca-expiring", Impact::Warning, problem, REPLACE),
     }
 }

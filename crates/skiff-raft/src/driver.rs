@@ -8,6 +8,10 @@
 //! driver also sends the heartbeats, so it must never wait for a slow disk, state machine or
 //! client.
 //!
+//! A `Notice` gives the replica a fact about its surroundings, such as the time of day. A node runs
+//! either alone or as a *group*: one of many Raft clusters in a *host*, which shares its port,
+//! threads and disk among them.
+//!
 //! # The loop
 //!
 //! One task owns the replica, and repeats these steps in `Driver::run`:
@@ -207,6 +211,7 @@ impl Driver {
 
     /// Runs the node until it stops, and returns the reason.
     pub(crate) async fn run(mut self: Box<Self>, mut inbox: Receiver) -> Result<(), NodeError> {
+        // Whether the runtime has several worker threads.
         let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
         let timer = tokio::time::sleep_until(self.clock.runtime_instant(self.now));
         tokio::pin!(timer);
@@ -219,10 +224,13 @@ impl Driver {
             self.network.flush(self.now, &self.replica);
             self.callers.wake();
             if let Some(ended) = self.ended.take() {
+                // Boxed, so that the future of a running node reserves no space for the shutdown.
                 return Box::pin(self.shut_down(ended, inbox)).await;
             }
+            // `tick` does the periodic work if it is due, and returns the time of its next call.
             let tick = self.tick();
             let deadline = self.replica.deadline().map_or(tick, |at| at.min(tick));
+            // Thousands of idle groups must not each keep the buffers of their last burst.
             if self.activity == Activity::Resting {
                 inbox.shrink();
             }
@@ -237,18 +245,27 @@ impl Driver {
             }
             tokio::select! {
                 biased;
+                // The disk lane comes first, so that a full mailbox cannot delay the writes that
+                // queue behind its job. The result may stop the node or move a deadline, so the
+                // loop starts again.
                 result = self.storage.completed(), if self.storage.is_busy() => {
                     self.disk_job_completed(result);
                     continue;
                 }
+                // An applied batch ends this wait only if the replica has work that depends on it.
+                // Otherwise its report stays in the mailbox until the next wake-up.
                 () = inbox.wait(self.replica.awaits_apply()) => {}
                 () = &mut timer => {}
             }
+            // A group may have to let the other groups of its host run first.
             if self.share.is_some() {
                 self.await_turn(&mut inbox, deadline < tick).await;
             }
-            // A multi-thread runtime runs a woken task next, so the first caller would start a
-            // batch of one. Let the other runnable callers submit too, unless the caller is alone.
+            // A multi-thread runtime runs a woken task next, so the first caller to submit would
+            // start a batch of one. `requeue` lets the other runnable callers submit too, and
+            // `take` collects their requests. A lone caller is spared that delay: others are
+            // expected only if the last batch had several requests, or some caller is still
+            // waiting.
             if has_workers
                 && inbox.requests() > 0
                 && (self.last_batch > 1 || self.callers.any_waiting())
@@ -259,7 +276,8 @@ impl Driver {
             self.now = self.clock.now();
             // Handle messages before timeouts: a heartbeat that has arrived prevents an election.
             self.handle_batch(&mut inbox, BATCH_MAX);
-            // A deadline that these messages made due is handled in the next iteration.
+            // The messages may have postponed the replica's deadline, so it is read again. A
+            // deadline that they have only just made due is handled in the next iteration.
             if deadline <= self.now && self.replica.deadline().is_some_and(|at| at <= self.now) {
                 self.step(Input::Timeout);
             }
@@ -348,15 +366,21 @@ impl Driver {
 
     /// Passes an input to the replica, after updating the components that depend on it.
     fn step(&mut self, input: Input) {
+        // The status reports how long log writes take.
         if let Input::Persisted { write } | Input::WriteFailed { write, .. } = &input {
             self.storage.write_ended(*write, self.now);
         }
         match &input {
+            // The *quota* limits the size of the state. The replica counts unapplied entries
+            // towards it, so it needs the new usage before it learns that these entries are
+            // applied.
             Input::Applied { index } => {
                 self.machine.applied(*index, self.now);
                 self.replica.notify(self.now, Notice::QuotaUsage(self.publisher.quota_usage()));
             }
-            // The replica retries a recoverable failure, and reports it only once.
+            // A recoverable failure, such as a full disk, is not logged here: the replica retries
+            // the write, and reports the failure only once. It needs a new measurement of the free
+            // space.
             Input::WriteFailed { recoverable: true, .. } => {
                 self.was_refused = true;
                 self.storage.check_space(self.now);
@@ -364,25 +388,33 @@ impl Driver {
             Input::WriteFailed { reason, .. } => {
                 tracing::error!(parent: &node_span(&self.replica), reason, "log write failed");
             }
-            // The measurement in flight may predate this write. Unless the replica deducts the
-            // write from the result, a leader could accept more than its volume holds.
+            // The measurement of free space that is in flight may predate this write. The notice
+            // makes the replica deduct the write from the result, or a leader could accept more
+            // than its volume holds.
             Input::Persisted { .. } if self.storage.is_checking_space() => {
                 self.replica.notify(self.now, Notice::MeasuringSpace);
             }
-            // Until the next measurement, the node would count as full although it stores entries.
+            // A write has succeeded after a refused one. Measure now, or the node would count as
+            // full until the next periodic check, although it stores entries.
             Input::Persisted { .. } if self.was_refused => {
                 self.was_refused = false;
                 self.storage.check_space(self.now);
             }
+            // A measurement of the free space has ended.
             Input::Room { .. } => {
                 self.storage.space_checked();
-                // The other periodic checks of the disk follow the rhythm of this one.
+                // The other periodic checks of the disk have no timer of their own, and run now.
+                // This one finds out whether the state machine's files were deleted or replaced.
                 self.machine.check_files();
-                // An engine's usage can fall without a command, which the quota might refuse.
+                // A storage engine can shrink without a command. At the quota, commands may all be
+                // refused, so no `Input::Applied` would report the lower usage.
                 self.replica.notify(self.now, Notice::QuotaUsage(self.publisher.quota_usage()));
                 self.save_history_if_due();
             }
+            // The caller has dropped its request, and needs no response.
             Input::Cancel { token } => drop(self.callers.remove(*token)),
+            // A link keeps its ID when it reconnects. The requests and responses that are queued
+            // for it belong to the previous connection.
             Input::Signal { link, signal: Signal::Up | Signal::Down(_) } => {
                 self.network.forget_queues(*link);
             }
@@ -402,7 +434,9 @@ impl Driver {
         result
     }
 
-    /// Saves the feed's history in the background, if a save is due or has failed.
+    /// Saves the feed's history in the background, if a save is due or has failed. The *feed*
+    /// delivers the applied commands to consumers, and its *history* has what the log does not
+    /// show, such as the items that each command emitted.
     ///
     /// The state machine's task normally does that after a batch, but a node with a full disk
     /// applies no batch. It would neither remove the history of compacted entries, nor write the

@@ -1,12 +1,21 @@
 //! Does the I/O for the copy of a held feed, which a member needs for the entries before its log.
 //!
-//! A feed *hold* makes every member keep the feed after a cursor. For example, with a hold at index
-//! 100, a member that joins from a snapshot at index 500 lacks the entries 101 to 500. It copies
-//! their commands from its peers.
+//! The *feed* delivers the applied commands to consumers, with the *items* that they emitted. A
+//! node builds it from its log and its *history*, which records the items and the entries that
+//! executed no command.
 //!
-//! The replica decides what to copy, and from which peer. That peer reads the range like any
-//! consumer, so a [`Chunk`] has the executed commands with their items, and needs neither the log
-//! nor the history. Each chunk is one segment in the store of [copies](FeedStore::copies).
+//! A feed *hold* makes every member keep the feed after a consumer's position. For example, with a
+//! hold at index 100, a member that joins from a snapshot at index 500 lacks the entries 101 to
+//! 500. It copies their commands from its peers.
+//!
+//! The *replica*, the node's logic without I/O, decides what to copy, and from which peer. That
+//! peer reads the range like any consumer, so a [`Chunk`] has the executed commands with their
+//! items, and needs neither the log nor the history. Each chunk is one segment in the store of
+//! [copies](FeedStore::copies), named by its first index. It also records its *instance*, the
+//! lifetime of the cluster that it belongs to, because a restore or a recovery starts a new one.
+//!
+//! A *host* runs the nodes of many clusters, called *groups*, in one process. It allows only a few
+//! reads for peers at once, and each of those permits is a *turn*.
 
 mod chunk;
 
@@ -39,10 +48,14 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 const SEND_TIME: Duration = Duration::from_millis(100);
 
 impl Driver {
-    /// Starts a task of the replica in the background. Its result arrives as a notice.
+    /// Starts a task of the replica in the background. Its result arrives as a notice, even after a
+    /// failure, because the replica counts the task as in flight until then. All tasks run as
+    /// `workers`, for which `Node::stop` waits, so none uses the files after that.
     pub(super) fn run_feed_task(&self, task: FeedTask) {
         match task {
             FeedTask::List { instance } => self.on_copies(move |store| {
+                // `Listed(None)` says that this store can never keep copies. After `ListFailed`,
+                // the replica tries again.
                 let Some(store) = store else { return FeedResult::Listed(None) };
                 match or_warn("list", list(store, instance)) {
                     Some(chunks) => FeedResult::Listed(Some(chunks)),
@@ -54,10 +67,14 @@ impl Driver {
             }),
             FeedTask::Remove { firsts } => self.on_copies(move |store| {
                 for first in firsts {
+                    // A failure is only logged. The chunk is no longer needed, and the listing
+                    // after the next start finds it again.
                     store.and_then(|store| or_warn("delete", store.remove(first)));
                 }
                 FeedResult::Removed
             }),
+            // On a full disk, the size of the history decides whether dropping a hold would free
+            // space. The history is in the feed's own store, and not among the copies.
             FeedTask::MeasureHistory => {
                 let mailbox = self.mailbox.clone();
                 let store = self.storage.feed();
@@ -66,11 +83,14 @@ impl Driver {
                     mailbox.notify(Notice::FeedTaskDone(result));
                 });
             }
+            // The other side of a copy: a peer has asked this node for a chunk.
             FeedTask::Read { peer, fetch } => {
                 let mailbox = self.mailbox.clone();
                 let log = self.machine.applied_log();
-                // The reader sends requests to this driver, so it needs a task of its own.
+                // The reader gets its entries through requests to this driver, so it needs a task
+                // of its own: the driver would wait for itself.
                 let reader = FeedReader::for_peer(log, mailbox.clone(), fetch.first);
+                // Only a group has a `share` of a host, and so needs a turn.
                 let turns = self.share.as_ref().map(|share| Arc::clone(&share.budgets.feed_reads));
                 self.storage.workers().spawn(async move {
                     let read = read_for_peer(reader, fetch);

@@ -1,4 +1,19 @@
 //! Hands each of the replica's jobs to a component.
+//!
+//! The *replica* is the node's logic without I/O. It queues a `Job` for each action, and gets the
+//! result back as an `Input`. A `Task` is a job with flags that say how to run it. The driver also
+//! sends the heartbeats, so it waits for no job. It passes each to one of these:
+//!
+//! - `network` has the connections, called *links*.
+//! - `storage` has the log and the snapshots. Its *disk lane* runs blocking jobs in order
+//!   (`on_disk`).
+//! - `machine` queues `Work` for the state machine's task, which runs it in order (`submit`). A
+//!   snapshot, a checkpoint or a digest thus sees exactly the entries that were submitted before
+//!   it.
+//! - `callers` has the reply channels of local requests, each under a number, its *token*.
+//!
+//! The *feed* delivers the applied commands to consumers, and a *feed hold* keeps the log for one
+//! of them. A *host* runs the nodes of many clusters, called *groups*, in one process.
 
 use std::{mem, time::Duration};
 
@@ -22,8 +37,9 @@ impl Driver {
         let mut entries = Run::default();
         loop {
             let task = self.replica.next_shared_task(&mut entries);
-            // Publish before the job runs. For example, the lease must be withdrawn before the
-            // message that ends it is sent.
+            // Handles read the leadership and the read lease without asking the driver, so publish
+            // them before the job runs. For example, the lease must be withdrawn before the message
+            // that ends it is sent.
             self.publisher.publish(&self.replica);
             let Some(task) = task else { break };
             self.run_task(task, &mut entries);
@@ -37,6 +53,7 @@ impl Driver {
             let others = share.other_holds(self.replica.freeable_hold_bytes());
             self.replica.notify(self.now, Notice::OtherHolds(others));
         }
+        // The periodic check of the files looks for this snapshot.
         self.storage.watch_snapshot(self.replica.raft().map(|raft| raft.snapshot()));
         let committed = self.replica.raft().map(|raft| raft.committed());
         self.telemetry.metrics().committed(committed.unwrap_or_default());
@@ -70,16 +87,19 @@ impl Driver {
                 let result = self.storage.save_snapshot(meta, content);
                 self.step_if(result);
             }
+            // The identity records which node this is, and its relation to the cluster.
             Job::Identify(identity) => self.on_disk(move |log| {
                 let result = log.identify(&identity).map_err(|error| error.to_string());
                 Some(Input::Identified { result })
             }),
-            // The node rejoins: the store quarantines its files. The state machine's files may be
+            // The node has lost data, and rejoins with a new node ID. The store *quarantines* its
+            // files: it renames them instead of deleting them. The state machine's files may be
             // among them, so the state machine is opened only afterwards, through `opener`.
             Job::BeginAnew(identity) => {
                 let opener = self.machine.take_opener();
                 self.on_disk(move |log| match log.begin_anew(&identity) {
-                    // The state machine reports success once it is open.
+                    // The task that opens the state machine sends `Input::BegunAnew`, with the
+                    // store's warnings (`remarks`). That task is gone only if the node has ended.
                     Ok(recovered) => {
                         let _ended = opener?.send(recovered.remarks);
                         None
@@ -87,6 +107,8 @@ impl Driver {
                     Err(error) => Some(Input::BegunAnew { result: Err(error.into()) }),
                 });
             }
+            // The next three jobs repair a corrupt log. They fill a gap with entries from a peer,
+            // give the log a new last entry, and scan the repaired log.
             Job::Mend { prev, entries } => self.on_disk(move |log| {
                 let result = log.mend(prev, &entries).map_err(Into::into);
                 Some(Input::Mended { prev: Some(prev), result })
@@ -100,6 +122,7 @@ impl Driver {
             Job::Load { load, from, to, bytes_max } => {
                 self.storage.load(load, from, to, bytes_max, node_span(&self.replica))
             }
+            // The next three jobs handle the chunks of a snapshot that is received or sent.
             Job::KeepPiece(chunk) => self.storage.store_chunk(chunk),
             Job::ForgetPieces => self.storage.discard_chunks(),
             Job::ReadPiece { transfer, position, offset, bytes_max } => {
@@ -116,16 +139,23 @@ impl Driver {
                     self.now,
                 );
             }
+            // Serializes a new node's state, which may become the cluster's initial state. Here and
+            // in snapshots, `log` serves to check the free disk space.
             Job::Capture => self.submit(Work::Capture { log: self.storage.reader() }),
             Job::Restore { content, mark } => self.submit(Work::Restore { content, mark }),
             Job::RestoreSnapshot { position, node } => {
                 self.submit(Work::RestoreSnapshot { position, node });
             }
+            // A durable state machine syncs its data, together with the log position in `mark`. On
+            // a full disk, its task may postpone that for a feed hold, unless the replica honours
+            // none of the holds.
             Job::Checkpoint { mark } => {
                 let ignores_holds = self.replica.ignores_feed_holds();
                 self.submit(Work::Checkpoint { mark, is_final: task.is_final, ignores_holds });
             }
+            // Hashes the state, so that the nodes can detect divergence.
             Job::Digest { index } => self.submit(Work::Digest { index }),
+            // The state is known to be wrong, so all further reads must fail.
             Job::CloseMachine { index, reason } => {
                 self.submit(Work::Close { index, reason });
             }
@@ -137,11 +167,15 @@ impl Driver {
             }
             Job::TakeSnapshot { meta } => {
                 let log = self.storage.reader();
+                // A *stub* is a snapshot without content, which relies on the state machine's own
+                // files. A node that no longer uses stubs deletes them once this snapshot is
+                // stored.
                 let removes_stubs = task.removes_stubs;
                 self.submit(Work::TakeSnapshot { meta, log, removes_stubs });
             }
             Job::Query { token, query, until } => {
-                // The state machine's task does not have the node's clock.
+                // The state machine's task does not have the node's clock, so the deadline is
+                // converted to the standard one.
                 let until = std::time::Instant::now() + Duration::from_nanos(until.since(self.now));
                 self.submit(Work::Query(Query { token, bytes: query, until }));
             }
@@ -149,13 +183,15 @@ impl Driver {
             Job::ReadReady { token, .. } => self.callers.allow_read(token),
             Job::Respond { token, response } => self.callers.respond(token, response),
             Job::Refuse { token, reason } => {
-                // A caller that has left the queue may be in a batch that is being applied.
+                // `refuse` returns the reason if `callers` does not have the token. The reply
+                // channel may then have left with a batch that is still being applied.
                 if let Some(reason) = self.callers.refuse(token, reason) {
                     self.machine.refuse(token, reason);
                 }
             }
 
-            // A remote client asks for the status.
+            // A remote client or another node asks for the status. `true` adds the costly fields
+            // that concern the whole process.
             Job::Describe { token } => {
                 let status = self.status(true);
                 let result = serde_json::to_vec(&status).map(Bytes::from).map_err(|error| {
@@ -163,8 +199,8 @@ impl Driver {
                 });
                 self.step(Input::Responded { token, result });
             }
-            // Another instance of the cluster has replaced this one. Record that on disk, or the
-            // node would serve again after a restart.
+            // A restore or a recovery has created a new *instance* of the cluster, which replaces
+            // this node's. Record that on disk, or the node would serve again after a restart.
             Job::Event(event @ Event::Superseded { instance, .. }) => {
                 self.on_disk(move |log| {
                     if let Err(error) = log.set_successor(Successor::new(instance)) {
@@ -176,6 +212,7 @@ impl Driver {
                 self.emit(event);
             }
             Job::Event(event) => self.emit(event),
+            // The driver's loop finds `ended`, and shuts the components down.
             Job::Stop(result) => {
                 if let Err(error) = &result {
                     self.emit(Event::Error(error.clone()));

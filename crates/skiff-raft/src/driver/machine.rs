@@ -9,8 +9,19 @@
 //! The record stays until `Input::Applied` passes that index. Meanwhile, the driver uses it to
 //! report a slow batch, and to time out a caller in the batch.
 //!
-//! A `Hold` in this module has nothing to do with feeds. It keeps the paused clock of a test from
-//! advancing while a job runs on another thread.
+//! The module uses these terms:
+//!
+//! - A *durable* state machine keeps its state in its own files, and syncs them at each
+//!   *checkpoint*.
+//! - The *feed* delivers the applied commands to consumers, with any *items* that they emitted in
+//!   `apply`. Its *history* stores what the log does not show, such as those items. A *feed hold*
+//!   keeps the log for a consumer.
+//! - A `Hold` has nothing to do with feeds. Tokio advances the paused clock of a test whenever the
+//!   runtime is idle, and a `Hold` prevents that while a job runs on another thread.
+//! - A *host* runs the nodes of many clusters in one process, with one pool of threads for their
+//!   state machines.
+//! - `workers` counts the background work for which `Node::stop` waits, so that the node's files
+//!   are free afterwards.
 
 mod erased;
 mod file_check;
@@ -87,7 +98,9 @@ pub(crate) enum Executor {
 }
 
 impl Executor {
-    /// The relay that takes the node's wake-ups to its callers, if it has one.
+    /// The *relay*, if the node has one: a task on the callers' runtime that wakes a batch of
+    /// callers for the cost of one wake-up across threads. Without it, each caller is woken
+    /// directly.
     pub(crate) fn relay(&self) -> Option<Relay> {
         match self {
             Self::Thread { relay, .. } => Some(relay.clone()),
@@ -95,7 +108,8 @@ impl Executor {
         }
     }
 
-    /// The setting of a state machine that leaves the driver's runtime, and the means to await its end.
+    /// The setting of a state machine that leaves the driver's runtime, and the means to await its
+    /// end.
     fn into_own_thread(self) -> Option<(OwnThread, ExitWait)> {
         let (runtime, pool) = match self {
             Self::Task => return None,
@@ -110,6 +124,7 @@ impl Executor {
 /// A state machine, and how to run it.
 pub(crate) struct MachineSetup<'a> {
     pub(crate) initial: Initial,
+    /// The builder's functions that answer remote queries and recognise slow commands.
     pub(crate) hooks: Hooks,
     pub(crate) options: &'a Options,
     pub(crate) executor: Executor,
@@ -118,7 +133,8 @@ pub(crate) struct MachineSetup<'a> {
 /// The state machine that a node starts with.
 pub(crate) enum Initial {
     Open(SharedMachine, MachineType),
-    /// The node has lost data. The state machine is opened after its old files are quarantined.
+    /// The node has lost data, and rejoins as a new node. The state machine is opened after its old
+    /// files are *quarantined*: renamed, so that they are kept but no longer used.
     Deferred(MachineSource),
 }
 
@@ -212,18 +228,21 @@ impl MachineLane {
         let machine_type = initial.machine_type();
         let (work, queue) = mpsc::unbounded_channel();
         let relay = executor.relay();
+        // The task gets `own_thread`, and the lane keeps `thread` to await the task's end. Both are
+        // `None` if the task runs on the driver's runtime.
         let (own_thread, thread) = executor.into_own_thread().unzip();
         let emits = machine_type.emits;
         let is_abandoned = Arc::default();
         let applied = Arc::new(AppliedLog::new(emits));
-        // Emitted items are not in the log, so their history is saved even before a feed is opened.
+        // A node without feeds or sessions normally saves no history. Emitted items cannot be
+        // recovered from the log, so `require` has them saved even before a feed is opened.
         if emits {
             applied.history.require();
         }
         let files = Arc::<FileCheck>::default();
         let interrupt = Interrupt::default();
         // A deferred state machine is opened later, so the task's parts are gathered in a closure
-        // that lacks only the state machine.
+        // that lacks only the state machine. Until the closure runs, jobs wait in `queue`.
         let spawn = {
             let interrupt = interrupt.clone();
             let files = Arc::clone(&files);
@@ -238,16 +257,21 @@ impl MachineLane {
             let workers = storage.workers().clone();
             let runs_timers = options.timers;
             let queries = DeferredQueries::new(options.max_deferred_queries, workers.clone());
+            // Weak, like `store`, so that a stuck state machine does not keep the data directory
+            // locked. `Teardown` has the strong reference.
             let feed = Arc::downgrade(&storage.feed());
             move |machine| {
-                // The thread's first reports wake the driver. While a wake-up from another thread is
-                // in progress, the driver's timer cannot schedule it, so a paused clock would skip
-                // to the application's timeouts.
+                // No job holds a paused clock yet, but the new thread's first reports wake the
+                // driver. If the thread is preempted in the middle of that wake-up, tokio regards
+                // the driver as woken without having queued it, so even its timer cannot make it
+                // run. The runtime would look idle, and skip to the application's timeouts.
                 let start_hold = own_thread.as_ref().and_then(|_| clock.hold(clock.now()));
                 let task = MachineTask {
                     is_abandoned,
                     interrupt,
                     applied,
+                    // The driver knows of no timer and no feed holds yet. The task reports those of
+                    // the opened state before its first job.
                     timer: Ok(None),
                     holds: None,
                     is_checkpoint_postponed: false,
@@ -274,12 +298,13 @@ impl MachineLane {
                 task.spawn(queue, own_thread)
             }
         };
-        // A reader keeps a durable state machine's files open, so `Node::stop` must wait for it
-        // too.
+        // Local reads get the state machine from the slot. A reader keeps a durable state machine's
+        // files open, so it counts as a worker, and `Node::stop` waits for it too.
         let slot = MachineSlot::new(machine_type.is_durable.then(|| storage.workers().clone()));
         let (task, opener) = match initial {
             Initial::Open(machine, _) => (spawn(slot.put(machine)), None),
             Initial::Deferred(source) => {
+                // The driver takes `opener`, and uses it once the store has quarantined the files.
                 let (opener, quarantined) = oneshot::channel();
                 let deferred = DeferredOpen {
                     quarantined,
@@ -309,6 +334,7 @@ impl MachineLane {
             files,
             batches,
             busy_since: None,
+            // A placeholder: `apply` sets this with the first batch, before it is read.
             progressed_at: Instant(0),
         }
     }

@@ -3,6 +3,19 @@
 //!
 //! This file has the task's loop and its queries. Its other jobs are in [`apply`], [`storing`] and
 //! [`digest`].
+//!
+//! The *driver* is the node's main task, and runs the *replica*, its logic without I/O. It queues
+//! `Work` for this task, and gets the results through its `mailbox`. Further terms:
+//!
+//! - A *checkpoint* makes a durable state machine sync its own files.
+//! - A *digest* is a hash of the state, by which the nodes detect divergence.
+//! - The state machine's *timer* is a command that it wants the leader to append at a given time.
+//! - The *feed* delivers the applied commands to consumers, with any *items* that they emitted. Its
+//!   *history* stores what the log does not show, and a *feed hold* keeps the log for a consumer.
+//! - A `Hold` has nothing to do with feeds. It keeps the paused clock of a test from advancing
+//!   while another thread works.
+//! - A *host* runs the nodes of many clusters in one process, with one pool of threads for their
+//!   state machines.
 
 mod apply;
 mod digest;
@@ -96,10 +109,12 @@ pub(crate) type Queue = mpsc::UnboundedReceiver<QueuedWork>;
 pub(crate) struct OwnThread {
     /// The application's runtime, which is the current one for the state machine's code.
     pub(super) runtime: Handle,
+    /// The `tracing` subscriber for a new thread.
     pub(super) subscriber: Option<Dispatch>,
     /// A host's threads, which take the place of the state machine's own.
     pub(super) pool: Option<Arc<Pool>>,
-    /// Dropped when the thread ends.
+    /// Dropped when the task ends. A node that is dropped waits briefly for that, so that no
+    /// `apply` follows.
     pub(super) running: std::sync::mpsc::Sender<()>,
 }
 
@@ -138,6 +153,7 @@ pub(crate) struct MachineTask {
     pub(super) store: Weak<dyn SnapshotStore>,
     pub(super) feed: Weak<dyn FeedStore>,
     pub(super) snapshots: mpsc::UnboundedSender<SnapshotWork>,
+    /// Counts the background work for which `Node::stop` waits.
     pub(super) workers: Workers,
     /// Holds a paused clock until the state machine's thread has made its first reports.
     pub(super) start_hold: Option<Hold>,
@@ -153,6 +169,8 @@ impl MachineTask {
     /// or on a new thread. In each case, the returned handle belongs to a supervising task, which
     /// reports a panic to the replica.
     pub(crate) fn spawn(self, work: Queue, thread: Option<OwnThread>) -> MachineHandle {
+        // A panic inside the state machine's methods is caught there, and reported as an error.
+        // This message is for one that escapes.
         const PANICKED: &str = "the state machine task panicked while delivering responses";
         let machine = Arc::clone(&self.machine);
         let mailbox = self.mailbox.clone();
@@ -163,23 +181,29 @@ impl MachineTask {
             Err(reason)
         };
         let Some(OwnThread { runtime, subscriber, pool, running }) = thread else {
+            // Only the supervisor counts as a worker. That is enough, because it awaits the task.
             let task = tokio::spawn(self.run(work));
             return workers.spawn(async move {
                 match task.await {
                     Ok(last) => last,
                     Err(error) if error.is_panic() => fail(PANICKED.to_owned()).await,
+                    // Nothing aborts the task, so the runtime is shutting down, and the driver with
+                    // it.
                     Err(_) => Ok(()),
                 }
             });
         };
-        // The result returns through a channel. A panic drops `end`, which the supervisor notices.
+        // The result returns through a channel. Neither a thread nor the pool cancels a task, so if
+        // `end` is dropped without a result, the task has panicked.
         let (end, ended) = oneshot::channel();
+        // Boxed, because the enclosing future would otherwise reserve space for a second copy.
         let task = Box::pin(self.run(work));
         let task = async move {
             let _gone = end.send(task.await);
             drop(running);
         };
         let started = match pool {
+            // The pool's threads already have the application's runtime and a subscriber.
             Some(pool) => {
                 pool.spawn(task);
                 Ok(())
@@ -189,6 +213,7 @@ impl MachineTask {
             }),
         };
         workers.spawn(async move {
+            // A thread that could not start has dropped the task and `end`, so this does not hang.
             match (started, ended.await) {
                 (Ok(()), Ok(last)) => last,
                 (Ok(()), Err(_)) => fail(PANICKED.to_owned()).await,
@@ -200,18 +225,23 @@ impl MachineTask {
     }
 
     /// Runs the jobs in order, until the queue is closed and empty, or the node has abandoned them.
-    /// Returns the result of the last checkpoint.
+    /// Returns the result of the last checkpoint, because a driver that is shutting down no longer
+    /// reads its mailbox.
     async fn run(mut self, mut work: Queue) -> Result<(), String> {
+        // This only installs a callback.
         self.stop_on_corruption().await;
         let machine = Arc::clone(&self.machine);
-        // The driver and the handles need the applied index, the timer and the feed holds of the
-        // opened state before any job runs.
+        // The driver and the application's `Node` handles need the applied index, the timer and the
+        // feed holds of the opened state before any job runs.
         self.state_replaced(&*machine.write().await);
         self.start_hold = None;
         let mut last = Ok(());
+        // The last digest that was started in the background. The next one waits for it.
         let mut latest_digest = None;
         // The start of the current time slice; `None` if the next job begins a new one.
         let mut slice_began = None;
+        // `hold` lives until the end of the iteration, so a paused clock stands still until the
+        // job's results are flushed.
         while let Some(QueuedWork { work: one, mut hold }) = self.next(&mut work).await
             && !self.is_abandoned.load(Ordering::Relaxed)
         {
@@ -234,14 +264,19 @@ impl MachineTask {
                 Work::StreamSnapshot { meta, log, streams } => {
                     self.stream_snapshot(*meta, &log, streams).await;
                 }
+                // The driver requests this periodically, to learn whether the state machine's files
+                // were deleted or replaced. The size that counts towards the node's quota is
+                // recorded too, because it can fall without a command.
                 Work::CheckFiles => {
                     let machine = self.machine.read().await;
                     self.files.run_requested(&*machine, &self.mailbox);
                     self.applied.record_usage(machine.quota_usage());
                 }
                 Work::Digest { index } => self.digest(index, &mut latest_digest).await,
+                // The state is known to be wrong, so all further reads must fail.
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
                 Work::Query(query) => self.answer(query, &mut hold).await,
+                // `next` creates this job when a query on a blocking thread has finished.
                 Work::Respond { token, result } => self.respond(token, result).await,
             }
             self.flush();
@@ -256,7 +291,8 @@ impl MachineTask {
                 tokio::task::yield_now().await;
             }
         }
-        // This is the last chance to save the part of the feed's history that is only in memory.
+        // If the last save of the feed's history failed, a part of it is only in memory. This is
+        // the last chance to save that part.
         if self.applied.history.has_save_failed() {
             self.save_history().await;
         }
