@@ -8,6 +8,12 @@
 //! A *step* handles one input or request. It ends with `finish_step`, which runs the checks that
 //! any change of state can make due, so that no handler has to call them. A step performs no I/O:
 //! it queues jobs, which the driver collects afterwards.
+//!
+//! The *driver* is the code that runs a replica and performs its I/O. An *instance* is one lifetime
+//! of a cluster; a bootstrap, restore or recovery creates a new one. A *durable* state machine
+//! keeps its own files, and its *checkpoint* records the instance, node and log position that they
+//! belong to. The *replay* lasts from a restart until the state machine has applied the stored log
+//! again.
 
 mod data_faults;
 mod feed;
@@ -118,7 +124,9 @@ impl Replica {
     ) -> Result<Self, StartError> {
         settings.core.validate().map_err(core::StartError::from)?;
         if policy.writes_environment {
-            // With a lower limit, every command would wait for an entry that never fits.
+            // The leader must write an environment entry, which has its wall clock, before the
+            // first command of its term. With a lower limit, every command would wait for an entry
+            // that never fits.
             settings.core.command_bytes = settings.core.command_bytes.max(Environment::BYTES);
         }
         if start.identity.standing == Standing::Member {
@@ -126,8 +134,9 @@ impl Replica {
             start.base_snapshot()?;
         }
         let Start { identity, log, snapshot, genesis, founders, remarks, mut machine } = start;
-        // After a recovery, a durable state machine's checkpoint may still name the old node and
-        // instance. The checks below must not take it for another node's data.
+        // A recovery gives the directory a new node ID and instance, but a durable state machine's
+        // checkpoint may still name the old ones. `inherit` renames it in memory, so that the
+        // checks below do not take it for another node's data.
         if let Some(instance) = identity.instance {
             inherit(&mut machine, instance, identity.node);
         }
@@ -135,6 +144,7 @@ impl Replica {
         let standing = identity.standing;
         let name = identity.name.clone();
         let mut local = Local::new(now, settings, policy, identity);
+        // Remarks are findings from opening the store, such as a torn write or a corrupt snapshot.
         log.remarks.iter().cloned().chain(remarks).for_each(|text| local.emit(Event::Remark(text)));
         local.emit(Event::Loaded);
         let mut replica = Self {
@@ -157,17 +167,23 @@ impl Replica {
             final_state: None,
             cx: Context::new(local, LogIo::new(log.last.index)),
         };
+        // The standing is the directory's relation to its cluster. A node that was removed, or
+        // whose state has diverged from the majority's (`Differs`), must not take part again with
+        // this data.
         match standing {
+            // The directory is new or was reset, so the node has yet to create or join a cluster.
             Standing::Fresh => {
                 restart::check_empty(&machine, &replica.cx.local)?;
                 replica.try_bootstrap();
             }
+            // `restart` starts the core, or first repairs the log or loads the snapshot.
             Standing::Member => {
                 let stored = restart::open(log, snapshot, genesis, machine, &replica.cx.local)?;
                 replica.restart(stored)?;
             }
-            // The node may have lost votes or acknowledged entries, so it takes a new ID. It
-            // creates no cluster: `try_bootstrap` only works out what it waits for.
+            // The data is stale or beyond repair. The node may have lost votes or acknowledged
+            // entries, so it rejoins under a new ID. It creates no cluster: `try_bootstrap` only
+            // works out what it waits for.
             Standing::Lost => {
                 replica.bootstrap.rejoin(&log, snapshot.as_ref(), &mut replica.cx)?;
                 replica.try_bootstrap();
@@ -175,7 +191,8 @@ impl Replica {
             Standing::Removed => return Err(StartError::Removed { name }),
             Standing::Differs => return Err(StartError::Differs { name }),
         }
-        // A node that learned before a restart that its cluster was replaced must not serve again.
+        // A node that learned before a restart that a recovered or restored instance has replaced
+        // its own must not serve again. It still starts, so that its status shows the reason.
         if let Some(successor) = recorded_successor(&replica.cx.local) {
             replica.exit_superseded(successor);
         }

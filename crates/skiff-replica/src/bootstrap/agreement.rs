@@ -5,6 +5,11 @@
 //! the same nodes, all of those must be connected, and no list may still grow. Once that has lasted
 //! for an election timeout, which gives an unlisted member time to connect, the node with the
 //! lowest name creates the cluster. In every other case all nodes wait, without a timeout.
+//!
+//! A node's *peer list* has the addresses that the user gave it, and is *closed* once it will not
+//! grow. Each node sends its list in its *hello*, the handshake message that it repeats on every
+//! connection. A hello names an *instance*, the ID of one lifetime of a cluster, if its sender is a
+//! member or has lost its data and rejoins.
 
 use std::collections::BTreeSet;
 
@@ -98,15 +103,18 @@ impl Agreement {
     }
 
     /// Collects every obstacle to a bootstrap in `Survey::waits`. If there is none, this node is
-    /// the one to create the cluster, and `Survey::members` is set.
+    /// the one to create the cluster, and `Survey::members` is set. The caller then still waits for
+    /// `is_stable`.
     ///
-    /// `rejoins` is set if this node had a cluster; it then never creates another.
+    /// `rejoins` is set if this node had a cluster. It is an obstacle that never ends, so such a
+    /// node never creates another cluster.
     pub(super) fn survey(
         &mut self,
         rejoins: Option<Waiting>,
         links: &Links,
         local: &Local,
     ) -> Survey {
+        // A node that rejoins is blocked already, and reports that more specific reason.
         let is_forbidden = local.policy.forbid_bootstrap && rejoins.is_none();
         let myself = Listed { name: local.identity.name.clone(), node: local.id() };
         let is_closed = self.is_closed || local.now >= self.closes_at(local);
@@ -117,6 +125,7 @@ impl Agreement {
             waits: rejoins.into_iter().collect(),
             members: None,
         };
+        // The comparison needs the resolved list, and finds the members to remember.
         survey.resolve(links);
         survey.compare(links);
         self.remember_members(links, &mut survey.waits);
@@ -124,7 +133,8 @@ impl Agreement {
         if !survey.is_closed && survey.has_peers() {
             survey.waits.push(Waiting::OwnList);
         }
-        // A complete list that names only this node describes a cluster of one.
+        // A complete list that names only this node describes a cluster of one. The user must have
+        // closed it, and a node that is configured as a learner cannot be the only voter.
         let is_alone =
             self.is_closed && !local.settings.learner && links.listed().any(|dial| dial.is_own);
         if !survey.has_peers() && !is_alone && survey.waits.is_empty() {
@@ -139,6 +149,8 @@ impl Agreement {
                 _ => survey.members = Some(Survey::first_members(links, local)),
             }
         }
+        // The survey was still needed: it finds the members of an existing cluster, and the peers
+        // that are unreachable or rejected.
         if is_forbidden {
             survey.forbid();
         }
@@ -171,7 +183,8 @@ impl Survey {
         self.waits.iter().any(is_of_one)
     }
 
-    /// This node neither creates a cluster nor agrees to a peer creating one.
+    /// This node neither creates a cluster nor agrees to a peer creating one: it reports its list
+    /// as open, which blocks every peer. The obstacles that suggest a coming bootstrap are dropped.
     fn forbid(&mut self) {
         self.is_closed = false;
         self.members = None;

@@ -1,4 +1,15 @@
 //! Restarts a member from its store, and checks that log, snapshot and state machine agree.
+//!
+//! - A *durable* state machine keeps its own files. Its *checkpoint* is the last entry that it has
+//!   synced together with the client sessions. It may have *stored* the effects of later entries
+//!   too.
+//! - A *stub* is a snapshot without content, which stands for those files. With *snapshots on
+//!   demand*, a node compacts its log behind stubs, and writes a full snapshot only when one is
+//!   needed.
+//! - An *instance* is one lifetime of a cluster. Snapshots and checkpoints carry its ID.
+//! - The *genesis* is the instance's initial snapshot, which members keep for new nodes.
+//! - The *log time* is the clock that leaders record in entries. A snapshot records it too, but a
+//!   checkpoint does not.
 
 use bytes::Bytes;
 use skiff_core::{self as core, HardState, Index, NodeId, Position};
@@ -50,13 +61,20 @@ pub(crate) fn open(
 ///
 /// A durable state machine continues from its checkpoint if the log reaches back to it. Any other
 /// state machine must first load the snapshot. Fails if the state machine does not belong to this
-/// log, or if the cluster uses a feature level that this release lacks.
+/// log, or if the cluster uses a feature level (a set of protocol features) that this release
+/// lacks.
+///
+/// The caller has ruled out `Stored::lacks_state`, so a snapshot that must be loaded is never a
+/// stub.
 pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, StartError> {
     let follows = stored.log_follows_snapshot();
     let Stored { log, snapshot: newest, genesis, machine } = stored;
     let meta = &newest.meta;
     let instance = local.identity.instance.unwrap_or(meta.instance);
-    // A crash while a state was adopted leaves the state machine with its former instance.
+    // With `adopt_state`, a new node may start with a state machine that has another instance's
+    // data. The node becomes a member first, and then loads its snapshot, which gives the state
+    // machine the new instance ID. A crash in between leaves the former ID and a log without
+    // entries. The state machine then counts as empty, so the load is repeated.
     let may_adopt = local.settings.adopt_state && log.base == meta.position && log.last == log.base;
     let position = match machine_position(&machine, instance, local.id()) {
         Err(StartError::OtherInstance { .. }) if may_adopt => None,
@@ -64,11 +82,17 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
     };
     // A log that does not follow the snapshot is discarded, and starts again after it.
     let base = if follows { log.base } else { meta.position };
-    // Entries stored after the checkpoint are replayed for the sessions, but not applied again.
+    // A checkpoint before the base is useless, because the entries that follow it are gone.
     let usable = position.filter(|(checkpoint, _)| checkpoint.index >= base.index);
-    // A quorum may depend on a snapshot from this node, so taking one must not need a quorum. The
-    // node replays what it had applied, including the checkpoint's entry, which has the log time.
+    // A node with stubs may have no full snapshot to send, and a peer that is needed for a quorum
+    // may be waiting for one. Taking it requires the replay of the entries up to `stored`. If that
+    // replay waited for a leader's commit index, neither node could proceed. Any other node has a
+    // full snapshot, and can wait for a leader.
     let replays_alone = local.policy.snapshots_on_demand || meta.is_stub();
+    // The core submits the entries after `applied` again. Those up to `stored` only update the
+    // sessions. A new snapshot needs the log time of the state, so a node that replays alone starts
+    // one entry early, to read the time from the checkpoint's entry. That entry is in the log if it
+    // is after the snapshot.
     let applied =
         usable.map(
             |(Position { index, .. }, _)| {
@@ -76,10 +100,13 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
             },
         );
     let recovered = recovered(log, meta, follows, applied);
+    // An unusable checkpoint is checked too: a state machine that contradicts the log must not be
+    // overwritten.
     if let Some((checkpoint, stored)) = position {
         check_in_log(&recovered, checkpoint, stored)?;
     }
     let mut raft = create_core(recovered, local)?;
+    // The core has worked out the latest membership, which records the level in use.
     let knows = local.settings.feature_level;
     let needs = raft.membership().level;
     if knows < needs {
@@ -93,6 +120,9 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
         // Only committed entries are applied, so the state machine proves this commit index.
         raft.restore_commit_index(stored);
     }
+    // A node that replays alone takes the log time from the snapshot if the checkpoint is at its
+    // position, since that entry may be compacted. In every other case, the next submitted entry
+    // supplies the time.
     let time = (replays_alone && checkpoint == meta.position).then_some(meta.time);
     let machine = MachineStart { checkpoint: checkpoint.index, stored, time };
     Ok(Resumed::Started(Box::new(Started { raft, genesis, newest, machine, is_new: false })))
