@@ -5,6 +5,11 @@
 //! checkpoint at index 100 and data up to 120, entries 101 to 120 are submitted again. The applier
 //! *replays* them: it updates the sessions, with the responses from the stored batch records, but
 //! executes no command. Applying resumes at entry 121.
+//!
+//! *Sessions* are the replicated table that lets a client retry a command without executing it
+//! twice. A *session entry* changes that table, and may contain a command. A *token* identifies a
+//! request that waits on this node for an entry's response. *Items* are the values that a command
+//! emits for the change feed, the stream of applied commands that consumers follow.
 
 use std::{collections::BTreeMap, io::Read, mem};
 
@@ -289,6 +294,9 @@ impl<M: Snapshots> Applier<M> {
     /// Replays the entries that the state machine already has, and applies the rest as one batch.
     /// The batch is consumed by the application's code, so its work is checked before it counts as
     /// applied.
+    ///
+    /// After an error, the state and the sessions may be partly updated. The caller then discards
+    /// the responses and blocks all further use.
     fn apply_new(
         &mut self,
         run: &Run,
@@ -298,17 +306,23 @@ impl<M: Snapshots> Applier<M> {
         let known = run.partition_point(|entry| entry.index <= self.applied);
         let (stored, entries) = run.split_at(known);
         self.replay(stored)?;
+        // If all entries were replayed, the result is the last of them. `applied` may be further
+        // ahead, at an entry that the core has not submitted yet.
         let Some(last) = entries.last() else {
             return Ok(stored.last().map_or(self.applied, |entry| entry.index));
         };
+        // A uniform run is known to have only commands and session entries, with consecutive
+        // indexes, so its first new entry stands for all.
         self.check_entries(if run.is_uniform() { &entries[..1] } else { entries })?;
         let known = tokens.partition_point(|(index, _)| *index <= self.applied);
         let waiting = &tokens[known..];
         let answered = responses.len();
+        // `apply_batch` takes the batch by value, so the batch records its work in `progress`.
         let mut progress = Progress { current: self.applied, ..Progress::default() };
         let machine = &mut self.machine;
         let sessions = &mut self.sessions;
         let batch = Batch::new(self.instance, entries, waiting, sessions, &mut progress, responses);
+        // A panic in the state machine becomes an error.
         let done = catch(|| machine.apply_batch(batch));
         let emitted = mem::take(progress.seal_items());
         let Progress { current, pending, answers, failed, .. } = progress;
@@ -317,12 +331,15 @@ impl<M: Snapshots> Applier<M> {
             return Err(ApplyError { index: failure.index, reason: failure.error.reason });
         }
         done.map_err(|error| ApplyError { index: current, reason: error.reason })?;
-        // A skipped command would make this node diverge silently.
+        // A skipped command would make this node diverge silently. `current` is the last command or
+        // session entry that was taken; other kinds of entry need not be.
         if current < last_command(entries) {
             let reason = "the state machine left commands of a batch unapplied".to_owned();
             return Err(ApplyError { index: current.next(), reason });
         }
         // Every waiting request needs exactly one reply. Session entries have theirs in `answers`.
+        // A `pending` session command lacks its response, which must be cached for retries even if
+        // no request waits here.
         let session_replies = answers.iter().filter(|answer| answer.token.is_some()).count();
         if responses.len() - answered + session_replies != waiting.len() || pending.is_some() {
             let reason = "the state machine left commands of a batch unanswered".to_owned();
@@ -343,6 +360,7 @@ impl<M: Snapshots> Applier<M> {
             self.emitted.extend(self.stored_items.remove_entry(&index));
             if let Payload::Session(bytes) = &entry.payload {
                 if let Some(change) = HoldChange::decode(bytes) {
+                    // A refusal repeats the original result, and no request waits for it any more.
                     let _refused = self.sessions.change_hold(index, change);
                     self.unexecuted.push(index);
                     continue;

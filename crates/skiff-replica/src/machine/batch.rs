@@ -1,4 +1,14 @@
 //! Passes commands to a state machine and collects its responses.
+//!
+//! The batch also applies the `Session` entries to the session table, so that the state machine
+//! sees only the commands that it must execute. In a *session*, a client numbers its commands, and
+//! the table caches the last response. A retry then gets that response instead of executing again.
+//! Sessions expire by *log time*, the clock that leaders record in entries, so all nodes decide
+//! alike.
+//!
+//! Two other kinds of entry share that payload. One changes a *feed hold*, a named position after
+//! which all nodes keep their log for a consumer of the change feed. An *environment entry* carries
+//! the leader's wall clock and the members' lowest state machine version.
 
 mod steps;
 
@@ -60,7 +70,7 @@ impl From<Verdict> for Result<Bytes, Refused> {
 /// The state of a batch that outlives the state machine's borrow of it.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// The command taken last; zero before the first.
+    /// The command or session entry taken last; before the first, the applied index.
     pub(crate) current: Index,
     /// A session command that was taken and still needs a response.
     pub(crate) pending: Option<PendingCommand>,
@@ -332,24 +342,31 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         None
     }
 
-    /// Applies an entry to the session table. Returns its command if that must be executed.
+    /// Applies an entry to the session table. Returns its command if that must be executed, and
+    /// otherwise answers the entry here.
+    ///
+    /// A refusal, such as an expired session, is an answer. Only an entry that does not decode is
+    /// an error, which stops the node. The caller has set `progress.current` to this entry.
     fn apply_session_entry(
         &mut self,
         entry: &Entry,
         bytes: &Bytes,
     ) -> Result<Option<Bytes>, MachineError> {
-        // Changes of feed holds and environment entries also use the `Session` payload, with tags
-        // of their own.
+        // Changes of feed holds and environment entries have tags of their own, which
+        // `SessionEntry::decode` would reject.
         if let Some(change) = HoldChange::decode(bytes) {
             let changed = self.sessions.change_hold(entry.index, change);
             return Ok(self.answer_unexecuted(changed.map(|()| Bytes::new())));
         }
+        // This entry changes no session. `next_step` passes it to a state machine that needs it.
         if Environment::decode(bytes).is_some() {
             return Ok(self.answer_unexecuted(Ok(Bytes::new())));
         }
         let time = entry.time;
         let (session, number, command, verdict) = match SessionEntry::decode(bytes)? {
             SessionEntry::Begin { timeout, limits } => {
+                // The index is unique and the same on every node. The client gets it as the
+                // response.
                 let id = SessionId(entry.index.0);
                 let begun = self.sessions.begin(id, time, timeout, limits);
                 let named = |()| Ok(Bytes::copy_from_slice(&id.0.to_le_bytes()));
@@ -357,7 +374,8 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             }
             SessionEntry::End { session } => {
                 self.sessions.close(session);
-                // Session zero never exists: ending it is a request for the log time.
+                // Session zero never exists. A leader that is asked for the log time may end it, to
+                // get a committed entry whose response is that time.
                 let is_time_request = session == SessionId::default();
                 let answer =
                     if is_time_request { time.0.to_le_bytes().to_vec() } else { Vec::new() };
@@ -366,13 +384,17 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             SessionEntry::Command { session, number, command } => {
                 (session, number, command, self.sessions.admit(session, number, time))
             }
+            // This entry opens a session for just one command, whose number is 1. A retry finds the
+            // session by the ID that the client chose, up to the log time `until`.
             SessionEntry::Single { session, until, limits, command } => {
                 (session, 1, command, self.sessions.admit_single(session, until, time, limits))
             }
         };
+        // A retry gets the cached response, if there is one. Every other verdict is a refusal.
         if verdict != Verdict::Execute {
             return Ok(self.answer_unexecuted(verdict.into()));
         }
+        // `respond` caches the response under this session and number.
         self.progress.pending = Some(PendingCommand { session, number });
         Ok(Some(command))
     }
