@@ -4,6 +4,10 @@
 //! have two links. One of those is the *path*, on which messages to that node are sent. Each end
 //! starts with a *hello*, which describes it, and repeats the hello periodically. A link has a
 //! *peer* once a hello has passed the checks in `handshake`.
+//!
+//! An *instance* is one lifetime of a cluster; a bootstrap, restore or recovery creates a new one.
+//! A node's *boot* counter rises with each start, so its ID and that counter identify one process.
+//! A *host* is a process that runs nodes of many clusters, called *groups*, behind one port.
 
 pub(crate) mod addresses;
 mod handshake;
@@ -250,6 +254,9 @@ impl Peers {
     }
 
     /// Checks an envelope against the connection's handshake. `None` if it is dropped.
+    ///
+    /// A hello is returned unverified: the caller passes it to `verify_hello`, and then accepts or
+    /// rejects the peer.
     pub(crate) fn receive(
         &mut self,
         link: LinkId,
@@ -258,9 +265,11 @@ impl Peers {
         local: &Local,
     ) -> Option<Received> {
         let Envelope { group, from, to, boot, body } = envelope;
+        // An envelope can still arrive for a link that is down or was closed.
         let connection = self.links.heard(link, local.now)?;
-        // The peer is rejected, and its link is about to close. Only the membership that another
-        // instance shows still matters.
+        // The peer is rejected, and its link is about to close. One message still matters: a node
+        // of another instance sends its membership in a `Genesis`, which can show that this node
+        // created its own cluster by mistake.
         if connection.close_at.is_some() {
             let Body::Genesis(shown) = body else { return None };
             return Some(Received::OtherInstance(shown));
@@ -269,12 +278,17 @@ impl Peers {
         // A sender that has not seen this node's hello yet does not know its ID.
         let is_addressed = to == local.id() || to == NodeId::default();
         let received = match (body, sender) {
+            // Only a host sends this, to manage its groups' shares of a connection. A standalone
+            // node cannot talk to a host.
             (Body::Channel(_), _) => Some(Received::Host),
+            // A replica runs one group, and always sees it under this number.
             _ if group != GROUP => None,
             (Body::Hello(hello), _) => {
                 Some(Received::Hello(Box::new(Peer { node: from, boot, hello: *hello })))
             }
-            // These can overtake the hello, or the hello was lost. Their senders retry.
+            // These can arrive first even from a correct peer: they overtake the hello on another
+            // socket of the connection, or the hello was lost. They are only dropped, and their
+            // senders retry.
             (
                 Body::Raft { .. }
                 | Body::Fetch(_)
@@ -291,6 +305,7 @@ impl Peers {
                 | Body::Profile(_),
                 None,
             ) => None,
+            // Any other message before the hello violates the protocol.
             (_, None) => Some(Received::BeforeHello),
             // The envelope must come from the node and the process that the handshake verified.
             (body, Some(sender)) => (sender == (from, boot)

@@ -5,6 +5,10 @@
 //! it dials the address and waits for the node's hello; that is an *invitation*. A request is *in
 //! doubt* once an earlier attempt may have started the change. From then on, a refusal must not
 //! claim that the request had no effect.
+//!
+//! A *hello* is the handshake message in which a node states its name, its address and whether it
+//! belongs to a cluster. A *newcomer* is a connected node that belongs to none. A node's *feature
+//! level* is the set of protocol features that its release supports.
 
 use std::{fmt, sync::Arc};
 
@@ -206,9 +210,13 @@ fn known_at(address: &str, members: &Membership) -> Option<(NodeId, Node)> {
     Some((id, members.nodes.get(&id)?.clone()))
 }
 
-/// The new node at this address, or the member there unless it is `old`.
+/// Finds the node that a request to add or replace a member means by `address`: a newcomer, or an
+/// existing member, as in a promotion or a retry. `old` is the member to replace. Its replacement
+/// may reuse its address, so its entry in the membership is ignored. `is_learner` is whether the
+/// request adds a learner.
 ///
-/// `None` if neither is known yet. Fails if the node that answers there cannot be added.
+/// `None` if no node is known there yet; the leader then dials the address and waits. Fails if the
+/// node that answers there cannot be added.
 fn node_at(
     address: &str,
     old: Option<NodeId>,
@@ -218,13 +226,17 @@ fn node_at(
 ) -> Result<Option<(NodeId, Node)>, Invalid> {
     let known = known_at(address, members).filter(|(id, _)| Some(*id) != old);
     let mut peers = links.peers();
+    // The request may spell the address differently than the node advertises it.
     let peer = peers
         .find(|(link, peer)| peer.hello.address == address || links.dialled_at(*link) == address);
+    // The membership identifies a member even while it is disconnected.
     let Some((link, peer)) = peer else { return Ok(known) };
     let name = peer.hello.name.clone();
     let level = peer.hello.feature_level;
     match newcomer(link, links) {
-        // A learner can be promoted even if it is still receiving its initial state.
+        // A node that was started as a learner must not be added as a voter or as a replacement.
+        // Once it is a member it can be promoted, even while it is still receiving its initial
+        // state and so counts as a newcomer.
         Some(Newcomer { joins: Joins::AsLearner, address, node, .. })
             if !is_learner && (old.is_some() || !members.contains(node)) =>
         {
@@ -235,7 +247,9 @@ fn node_at(
                 ),
             ))
         }
+        // The membership gets the address that the newcomer advertises, if it has one.
         Some(Newcomer { address, .. }) => Ok(Some((peer.node, Node { name, address, level }))),
+        // From here on, the peer belongs or belonged to a cluster.
         None if known.is_some() => Ok(known),
         // A member answers at an address other than the one in the membership.
         None if members.contains(peer.node) && Some(peer.node) != old => {
@@ -323,8 +337,12 @@ pub(crate) fn finished(token: Token, raft: &mut Raft, cx: &mut Context) {
     cx.respond(token, Bytes::new());
 }
 
-/// Handles the core's rejection of a change. After a loss of leadership the change waits for the
-/// next leader. Any other rejection goes to the caller, with the members' names for their IDs.
+/// Handles the core's rejection of a change, or of the read that checks a member's absence. After a
+/// loss of leadership the change waits for the next leader. Any other rejection goes to the caller,
+/// with the members' names for their IDs.
+///
+/// If the request is in doubt, `cx.refuse` replaces a refusal that claims no effect with an unknown
+/// outcome.
 pub(crate) fn rejected(
     token: Token,
     change: ChangeRequest,
@@ -334,6 +352,7 @@ pub(crate) fn rejected(
 ) {
     let name = |id| view.name_of(id);
     let (why, message) = match reason {
+        // This attempt appended nothing, so it does not put the request in doubt.
         Reject::NotLeader { .. } => return cx.defer(token, Operation::Change(change)),
         // The change may be in the log, and the next leader may complete it.
         Reject::LeadershipLost { .. } => return retry_in_doubt(token, change, cx),
@@ -344,6 +363,7 @@ pub(crate) fn rejected(
         Reject::UnknownNode { node } => {
             (ChangeRejection::UnknownMember, format!("{} is not a member", name(node)))
         }
+        // A removed node can return only under a new ID, which `--rejoin` gives it.
         Reject::WasRemoved { .. } => (
             ChangeRejection::NotFresh,
             "that node was removed from the cluster: start it with --rejoin".to_owned(),
@@ -376,7 +396,9 @@ pub(crate) fn rejected(
             ),
         ),
         Reject::FixedMembership => (ChangeRejection::Fixed, reason.to_string()),
+        // The request's stage decides whether the caller is told that the change may take effect.
         Reject::Stopped { .. } => return cx.refuse_stopped(token),
+        // The other rejections concern commands and transfers, and are not expected here.
         reason => return cx.refuse(token, Refused::Unsupported { what: reason.to_string() }),
     };
     cx.refuse(token, Refused::Change { why, message });

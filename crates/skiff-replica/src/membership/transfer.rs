@@ -4,6 +4,10 @@
 //! leading, a `Search` polls the voters for their progress, and `successor` ranks them. The reason
 //! is derived again at each call, so a search ends by itself when its cause does. Transfers by
 //! priority need no search, and `Placement` paces them.
+//!
+//! A *priority* is an operator's preference for a node as the leader. A *last resort* is a node
+//! that should lead only while no other voter can. A *host* is a process that runs nodes of many
+//! clusters, called *groups*, on one disk. An idle group may *sleep*, which stops its timers.
 
 use std::{collections::BTreeMap, mem};
 
@@ -99,7 +103,12 @@ impl Transfers {
         self.placement.due_at(cx)
     }
 
-    /// Starts, continues or ends the search for a successor.
+    /// Starts, continues or ends the search for a successor, and starts the transfer once a voter
+    /// is chosen.
+    ///
+    /// Called on every timeout, and whenever a reason or a voter's progress may have changed.
+    /// `is_stopping` is set during a graceful shutdown. If `defers_commands` turns off here, the
+    /// caller routes the deferred commands again.
     pub(crate) fn advance(
         &mut self,
         member: &mut Member,
@@ -111,24 +120,32 @@ impl Transfers {
         let now = cx.local.now;
         // The search is stored again only at the end, so each early return ends it.
         let previous = self.search.take();
-        // Only the first search defers commands. If it finds no successor, callers should learn of
-        // the full disk instead of timing out.
+        // A leader with a full disk defers commands while it searches, so that its successor can
+        // append them. Only the first search does so: one that was deferring at the last call, or a
+        // new one without a recent attempt. If it finds no successor, callers should learn of the
+        // full disk instead of timing out.
         let is_first =
             mem::take(&mut self.defers_commands) || (previous.is_none() && self.tried.is_empty());
         let Some(reason) = self.reason(member, application, is_stopping, cx) else { return };
         let mut search = Search::resume(previous, reason, &member.raft, now);
         let mut candidates = successor::candidates(&member.raft, cx);
-        // Hosts often fill up together, and searches would keep all their groups awake.
+        // The search is futile if no other voter can serve either. The disks of hosts often fill up
+        // together, and a search in each group would keep all of them awake. A node that never
+        // sleeps keeps searching.
         let is_futile = reason == Reason::Disk && !candidates.iter().any(Candidate::is_able);
         if is_futile && cx.local.policy.sleep {
             return;
         }
+        // Earlier attempts affect the choice: a voter ranks lower if it recently failed to take
+        // over, and may have to wait if it did not keep the leadership.
         for one in &mut candidates {
             one.failed_at = self.tried.get(&one.id).copied();
             one.is_backing_off = self.placement.is_backing_off(one.id, cx);
         }
         match search.choose(&mut candidates, &cx.local) {
-            // The search goes on, in case the nominee fails before the core needs it.
+            // The core is about to give up leadership by itself, because this node is no longer a
+            // voter or its disk is failing. It only needs a nominee. The search goes on, in case
+            // that voter fails in the meantime.
             Choice::Voter(to) if reason == Reason::Retirement => member.raft.nominate(now, to),
             Choice::Voter(to) => {
                 self.tried.insert(to, now);
@@ -137,6 +154,7 @@ impl Transfers {
                 if matches!(reason, Reason::LastResort | Reason::Unavailable) {
                     self.placement.record_attempt(to, cx);
                 }
+                // `Token::ZERO` means that no caller waits for the result.
                 return start(self.request.take().unwrap_or(Token::ZERO), to, &mut member.raft, cx);
             }
             Choice::Nobody => {
@@ -146,6 +164,7 @@ impl Transfers {
                         .refuse(token, Refused::NotTransferred { why: TransferFailure::Nobody });
                 }
             }
+            // The search waits for more reports, or for a voter to stay ahead long enough.
             Choice::Pending => {
                 self.defers_commands = is_first && reason == Reason::Disk && !is_futile;
             }

@@ -1,5 +1,10 @@
 //! Verifies a peer's hello: its cluster, instance, feature level, boot counter and name.
 //!
+//! A *hello* is the handshake message, which a peer repeats on its connection, or *link*. An
+//! *instance* is one lifetime of a cluster; a bootstrap, restore or recovery creates a new one with
+//! its own log. A *feature level* is a set of protocol features. The operator chooses a node's
+//! *name*, whereas its *node ID* is generated with its data directory.
+//!
 //! A node that runs twice, or from an old copy of its directory, could vote twice in a term or lack
 //! entries that it has acknowledged. It cannot detect that itself, but its peers can. Each start
 //! increments the directory's *boot counter*, and draws a random *nonce*. A hello carries both,
@@ -56,7 +61,8 @@ struct Handshake<'a> {
 }
 
 impl Handshake<'_> {
-    /// Runs the checks in order, and returns the first rejection.
+    /// Runs the checks in order, and returns the first rejection. Each hello on a link is checked
+    /// again.
     fn verify(&self, link: LinkId) -> Result<Verdict, Refusal> {
         let peer = self.peer;
         let hello = &self.peer.hello;
@@ -66,6 +72,8 @@ impl Handshake<'_> {
             let theirs = hello.cluster.clone();
             return Err(Refusal::OtherCluster { ours, theirs });
         }
+        // A new node has no instance yet. A node that lost its instance ID has a placeholder, which
+        // `may_be` matches with any instance.
         if let (Some(ours), Some(theirs)) = (identity.instance, peer.instance())
             && !ours.may_be(theirs)
         {
@@ -93,24 +101,31 @@ impl Handshake<'_> {
         if !before.is_none_or(is_same) {
             return Err(Refusal::Protocol { what: changed });
         }
-        // Before any check whose outcome affects the member that owns the ID.
+        // A transport can authenticate only the name, so this peer may be using another member's
+        // ID. The check precedes those whose verdict would affect that member, by closing its links
+        // or removing it.
         if self.is_misnamed {
             return Err(MISNAMED);
         }
         if peer.node == NodeId::default() {
             return Err(Refusal::Protocol { what: "its handshake has no node ID" });
         }
+        // Such a peer would have bypassed the comparison of instances above.
         if peer.is_member() && hello.instance.is_none() {
             return Err(Refusal::Protocol {
                 what: "it claims to be a member but names no cluster instance",
             });
         }
+        // The peer itself reports that it was removed from the cluster.
         if hello.standing == Standing::Removed {
             return Err(Refusal::Removed { name: hello.name.clone() });
         }
         self.verify_level()?;
         let boot = self.verify_boot()?;
         let name = self.verify_name()?;
+        // Either check can reject. Otherwise the boot counter's verdict comes first: `Undecided`
+        // must not accept the peer, and its `Replace` already includes the links that the check of
+        // the name would close.
         Ok(if boot == Verdict::Accept { name } else { boot })
     }
 

@@ -4,6 +4,10 @@
 //! old instance, and the instance IDs show that relation (see `lineage`). A node of the old
 //! instance is *superseded* once a successor has taken a member's place. It must then stop serving,
 //! because its writes would be lost. Any weaker evidence is only reported, as a *conflict*.
+//!
+//! A recovery continues the old log on a surviving node, and a restore starts a new log from a
+//! backup. A *hello* is the handshake message in which a peer states its instance, name, address
+//! and commit index.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +72,8 @@ impl Peers {
     }
 
     /// Handles the rejected peer on `link`, which belongs to instance `theirs` and has the name or
-    /// address of `member`. Returns whether that proves that this node is superseded.
+    /// address of `member`. Returns whether that proves that this node is superseded. If not, it
+    /// records a conflict, unless the peer's instance is the outdated one.
     ///
     /// Any node can claim a name or an address, and a copy of the cluster for tests has the same
     /// names and lineage. So the proof is a successor that this node finds by dialling the address
@@ -89,18 +94,26 @@ impl Peers {
             return false;
         }
         let is_successor = Lineage::of(theirs).supersedes(Lineage::of(ours));
+        // An operator has decided that this node keeps serving despite that successor.
         let is_overridden =
             local.policy.successor.is_some_and(|one| one.is_overridden && one.instance == theirs);
+        // A member that still answers has not been replaced. One without a connection counts as
+        // silent at once.
         let heard_at = links.path(member).and_then(|_| links.last_heard(member));
         let is_silent = heard_at.is_none_or(|at| local.now.since(at) > local.timeouts.peer_silence);
-        // An outdated membership may list an address that was given up long ago.
+        // An outdated membership may list an address that was given up long ago. So this node must
+        // have every entry that a peer reports as committed. During a repair it has no core, and
+        // draws no conclusion.
         let is_current = view.raft.is_some_and(|raft| {
             links.peers().all(|(_, peer)| peer.hello.committed <= raft.last().index)
         });
         let is_plausible = is_successor && !is_overridden && is_silent && is_current;
         let address = links.address(link);
         let name = view.name_of(member);
+        // Only recoveries, and no restore, lie between the two instances.
         let is_recovered = Lineage::of(theirs).shares_log_with(Lineage::of(ours));
+        // The dialled and the advertised address must both be the member's. A node at this node's
+        // own address proves nothing, since this node is still running.
         let is_in_place =
             view.contact(member).zip(links.claimed(link)).is_some_and(|(listed, peer)| {
                 matches!(link, LinkId::Dialled(_))
@@ -116,6 +129,7 @@ impl Peers {
             "the node at {address} has the name or address of member {name} of instance {ours}, \
              but belongs to instance {theirs}{origin}"
         );
+        // The peer may belong to a copy for tests, so the node keeps reporting itself as ready.
         let conflict = Conflict { instance: theirs, description, fails_readiness: false };
         self.conflicts.record(conflict, local);
         false
