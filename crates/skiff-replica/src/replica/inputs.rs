@@ -2,6 +2,16 @@
 //!
 //! `dispatch` takes the inputs that mean the same in every phase. `complete` takes the results of
 //! jobs, whose meaning depends on the phase, and `tick` runs the timers.
+//!
+//! A *job* is I/O that the replica has asked its driver to perform. The *phases* are `New` (in no
+//! cluster), `Joining` (storing or loading a snapshot to start from), `Repairing` (fetching corrupt
+//! entries from peers), `Member` (the Raft core runs) and `Exiting` (the node takes no further
+//! part).
+//!
+//! A *hello* is the handshake message, which a node repeats to update its peers. Among other
+//! things, it says whether the node's disk is full, and carries its latest *digest*: a hash of the
+//! state machine, by which members detect divergence. *Retention* keeps the part of the log that
+//! consumers of the change feed still need.
 
 use skiff_core::{self as core, Fault, Raft};
 
@@ -21,26 +31,35 @@ impl Replica {
         let cx = &mut self.cx;
         match input {
             Input::Timeout => self.tick()?,
+            // A graceful shutdown begins. `finish_step` continues it after each step.
             Input::Leave => {
                 if let Some(member) = self.phase.member() {
+                    // The state machine's timer runs on log time, the clock that leaders record in
+                    // entries. The time since the last entry would be lost if all nodes stopped, so
+                    // a leader with a timer appends one more.
                     self.timer.record_before_stop(member, cx);
                 }
                 // A repeated request must not extend the shutdown's deadline.
                 self.shutdown = self.shutdown.or_else(|| Some(Shutdown::new(&cx.local)))
             }
             Input::Stop => self.stop(Ok(())),
-            // A superseded node has stopped dialling for good.
+            // The node is superseded: a recovered or restored cluster has replaced its own. It has
+            // stopped dialling for good.
             Input::Join { .. } if self.phase.superseded_by().is_some() => {}
             Input::Join { address } => {
                 if cx.peers.add_listed(&address, &mut cx.local) {
                     self.bootstrap.peer_added(cx.local.now);
                 }
             }
+            // The user's peer list is complete. A new node may now agree to a bootstrap. A
+            // restarted member later warns if the list differs from its membership.
             Input::CloseList => {
                 self.bootstrap.close_peer_list();
                 self.peer_list.schedule(&cx.local);
             }
             Input::Bootstrap => {
+                // The request is ignored if bootstrapping is forbidden, or if the node has or had a
+                // cluster.
                 if matches!(self.phase, Phase::New) && Bootstrap::is_allowed(&cx.local) {
                     self.bootstrap_alone();
                 }
@@ -50,20 +69,25 @@ impl Replica {
                 cx.peers.connect_failed(link, reason, &mut cx.local)
             }
             Input::Cancel { token } => self.cancel(token),
+            // The driver has produced the response for a request that arrived over a connection. It
+            // answers local callers itself.
             Input::Responded { token, result } if is_remote(token) => {
                 match result {
                     Ok(response) => cx.respond(token, response),
                     Err(refused) => cx.refuse(token, refused),
                 }
-                // A request that was abandoned meanwhile has counted towards the memory limit until
-                // now.
+                // If the request timed out or its connection was lost meanwhile, it has kept
+                // counting towards the memory limit until now.
                 cx.requests.served(token);
             }
+            // The driver has measured the free disk space.
             Input::Room { room } => {
-                // Retention needs the store's own figures, before they are adjusted below.
+                // Retention needs the store's own figures, before `cx.log` adjusts them below.
                 if let Some((room, member)) = room.as_ref().zip(self.phase.member()) {
                     self.retention.space_measured(room, member, cx);
                 }
+                // A durable state machine shares the disk, and still needs space for the entries
+                // since its last checkpoint, which it may only have cached.
                 let uncheckpointed =
                     self.phase.member().map_or(0, |member| member.uncheckpointed_bytes());
                 if cx.log.space_measured(room, uncheckpointed, &mut cx.local) {
@@ -73,6 +97,7 @@ impl Replica {
                     self.report_space_in_group();
                 }
                 if let Some(member) = self.phase.member() {
+                    // How much log may be retained depends on the free space.
                     self.retention.tick(member, &mut self.cx);
                 }
                 // A leader with a full disk transfers leadership to a voter that has space.
@@ -80,10 +105,12 @@ impl Replica {
             }
             // This read was made for a peer's repair, not for the core.
             Input::Loaded { load, result } if RepairServer::owns(load) => {
+                // `from` is an entry that has failed to load twice, which counts as corruption.
                 if let Some(from) = self.repair_server.loaded(load, result, self.phase.log(), cx) {
                     self.log_unreadable(from)?;
                 }
             }
+            // A chunk of a snapshot was read for sending, or stored after its receipt.
             Input::PieceRead { transfer, offset, result } => {
                 self.snapshots.chunk_read(transfer, offset, result, self.phase.member(), cx);
             }
@@ -98,14 +125,16 @@ impl Replica {
                     self.cx.peers.send_to(stored.sender, stored.ack, &mut self.cx.local);
                 }
             }
-            // The store has quarantined the files of a node that rejoins under a new ID.
+            // The store has quarantined the files of a node that rejoins under a new ID: it has
+            // renamed them, and started empty.
             Input::BegunAnew { result } => {
                 let (remarks, machine) = result?;
                 if self.bootstrap.quarantined(remarks, machine, &mut cx.local)? {
                     self.broadcast_hello();
                 }
             }
-            // Corrupt stored data is not the fault of an entry, so the error must not name one.
+            // The state machine has found its own files corrupt. That is not the fault of an entry,
+            // so the error must not name one, as it would in `complete`.
             Input::MachineFailed { reason, .. }
                 if MachineErrorKind::of(&reason) == MachineErrorKind::Corruption =>
             {
@@ -116,7 +145,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Dispatches the result of a job that belongs to one phase.
+    /// Dispatches the result of a job by the current phase, which may have changed since the job
+    /// began.
     fn complete(&mut self, input: Input) -> Result<(), ReplicaError> {
         let now = self.cx.local.now;
         let cx = &mut self.cx;
@@ -125,12 +155,15 @@ impl Replica {
                 member.raft.step(now, core::Input::Persisted { write });
                 let was_unwritable = cx.space().is_unwritable();
                 cx.log.write_done(&mut cx.local);
-                // Until the next hello, a leader that needs this member would refuse commands.
+                // The store takes writes again. A leader whose quorum needs this member refuses
+                // commands until a hello says so.
                 if was_unwritable && !cx.space().is_unwritable() {
                     self.broadcast_hello();
                 }
             }
             (Phase::Member(member), Input::WriteFailed { write, recoverable, reason }) => {
+                // The core's fault carries no text, so the reason is kept for the later event or
+                // error.
                 cx.log.write_failed(reason);
                 // The core retries a refused write, such as one on a full disk. Any other failure
                 // stops the node.
@@ -141,12 +174,17 @@ impl Replica {
             (Phase::Member(member), Input::Loaded { load, result }) => {
                 let has_failed = result == Err(core::LoadError::Failed);
                 let from = cx.log.read_done(load);
+                // The core retries a failed read. A second failure in a row counts as corruption,
+                // and `log_unreadable` then replaces the entry with a snapshot, or stops the node
+                // if none can cover it.
                 let unreadable = from.filter(|from| cx.log.is_unreadable(*from, has_failed));
                 member.raft.step(now, core::Input::Loaded { load, result });
                 if let Some(from) = unreadable {
                     self.log_unreadable(from)?;
                 }
             }
+            // The state machine may finish its queued entries after the core is gone. Requests are
+            // therefore updated in every phase, here and in the next arm.
             (phase, Input::Applied { index }) => {
                 if let Some(member) = phase.member() {
                     member.entries_applied(index, &mut cx.local);
@@ -154,6 +192,7 @@ impl Replica {
                 cx.requests.applied(index);
             }
             (phase, Input::MachineFailed { index, reason }) => {
+                // From now on, a committed command is not certain to be applied.
                 cx.requests.machine_failed();
                 if let Some(member) = phase.member() {
                     member.machine_failed(index, reason, now);
@@ -170,7 +209,8 @@ impl Replica {
             }
             (Phase::Member(member), Input::Digested { index, result }) => {
                 if member.digested(index, result, cx) {
-                    // Digests can be frequent, and clients and second connections need none.
+                    // The new digest goes out at once. Digests can be frequent, so each node gets
+                    // the hello on only one connection, and clients get none.
                     for link in cx.links().peers().map(|(link, _)| link).collect::<Vec<_>>() {
                         self.send_hello(link);
                     }
@@ -194,6 +234,7 @@ impl Replica {
             }
             // The store has recorded why the node exits.
             (Phase::Exiting(..), Input::Identified { result }) => self.exit_recorded(result)?,
+            // The core began this write before the exit. Only the accounting is left to do.
             (Phase::Exiting(..), Input::Persisted { .. }) => cx.log.write_done(&mut cx.local),
             // The job was started in an earlier phase, and its result is no longer needed.
             _ => {}

@@ -6,8 +6,15 @@
 //! resend what the peer still lacks, such as its initial state or the news of its removal.
 //!
 //! An *instance* is one lifetime of a cluster; a bootstrap, restore or recovery creates a new one.
-//! The *genesis* is its initial snapshot. A *profile* reports a node's fitness to lead, its
-//! priority and its lease promise.
+//! The *genesis* is its initial snapshot, and the *founders* are the members listed in it. A
+//! *profile* reports a node's fitness to lead, its priority, and its *lease promise*: how long
+//! after an Append it supports no election.
+//!
+//! The *log time* is the clock that leaders record in entries, and the state machine's *timer*
+//! fires by it. A *digest* is a hash of the state machine, by which members detect divergence. The
+//! *feed* is the stream of applied commands that consumers follow; a member copies from its peers
+//! the part that it must retain but lacks. An idle cluster may *sleep*, which stops its timers. An
+//! *invitation* is a request to add the node at an address, which waits for that node's hello.
 
 use skiff_core::{self as core, Membership, NodeId};
 use skiff_transport::{Admission, Body, Genesis, Offer, Signal};
@@ -98,15 +105,19 @@ impl Replica {
             }
             Body::Profile(profile) => {
                 self.cx.peers.set_profile(link, profile);
+                // The profile also says which part of the feed the peer can supply.
                 self.update_retention();
-                // A leader whose disk is full or hangs does not poll for a successor while it sleeps.
+                // A leader whose disk is full or hangs does not poll for a successor while it
+                // sleeps, so this profile may be its only news of a voter that can take over.
                 if self.is_asleep() && self.cx.log.cannot_append() {
                     self.seek_successor();
                 }
+                // A sleeping leader does not run its periodic check for a voter of higher priority.
                 if profile.priority > self.cx.local.policy.priority {
                     self.place_in_sleep();
                 }
             }
+            // The peer shares the log time that has passed since its last entry.
             Body::Clock { last, time } if is_ours => {
                 if let Some(member) = self.phase.member() {
                     member.time_shared(last, time, &self.cx.local);
@@ -117,13 +128,16 @@ impl Replica {
             }
             // `wake_for` has already acted on a member's `Wake`.
             Body::Sleep { .. } | Body::Wake => {}
+            // Any peer may send a request. An answer counts only on the link that carried its
+            // request, which `answered` checks.
             Body::Request(request) => self.remote_request(link, *request),
             Body::Answer(answer) => self.answered(link, *answer),
-            // Another instance shows its membership. If that lists this node, the node may have
-            // created its own cluster by mistake.
+            // A member of another instance sends its membership in this form. If that lists this
+            // node, the node may have lost its directory and created its own cluster by mistake.
             Body::Genesis(shown) if is_member && !is_ours && self.bootstrapped_alone() => {
                 self.other_instance_shown(link, &shown)?;
             }
+            // A founder gets its initial state. A node that has joined already ignores repetitions.
             Body::Genesis(genesis) if is_member => {
                 if is_new && self.bootstrap.accepts_genesis(link, &genesis, None, &mut self.cx) {
                     self.join(*genesis);
@@ -143,14 +157,18 @@ impl Replica {
                     self.join(genesis);
                 }
             }
+            // A member passes a new node's request for admission on to the leader.
             Body::Newcomer(newcomer) if is_ours => {
                 if let Some(member) = self.phase.member() {
                     admission::forwarded(&newcomer, member, &mut self.cx);
                 }
             }
+            // A member says why this node is not admitted, or that it was removed.
             Body::NotYet { reason, removed } if may_admit => {
                 self.cx.peers.defer_admission(link, &reason);
-                // The core learns of a removal by itself, unless its log ends before the admission.
+                // A running core learns of its removal through Raft, unless its log ends before the
+                // entry that added this node. Only then, or on a new node, is this message needed
+                // to make the node leave.
                 let me = self.cx.local.id();
                 let is_unlisted =
                     |raft: &core::Raft| !raft.membership().contains(me) && !raft.was_removed(me);
@@ -158,16 +176,20 @@ impl Replica {
                     self.exit_removed();
                 }
             }
-            // This report makes the node give up its data directory, so the peer's claim to be a
-            // member is not enough: this node's own data must list the peer.
+            // The peer has seen newer data from this node than it has now. This report makes the
+            // node give up its data directory, so the peer's claim to be a member is not enough:
+            // this node's own data must list the peer.
             Body::OldCopy { reason } if is_ours && self.phase.knows_member(from) => {
                 self.exit_stale(link, reason)
             }
+            // A leader that seeks a successor asks for the applied index; the next arm is the
+            // reply.
             Body::Progress { is_reply: false, .. } if is_ours => self.report_progress(link),
             Body::Progress { applied, .. } if is_ours => {
                 self.transfers.progress_received(from, applied);
                 self.seek_successor();
             }
+            // The peer repairs its corrupt log, and asks for entries. `Fetched` is the reply.
             Body::Fetch(fetch) if is_ours => {
                 let Some(log) = self.phase.log() else { return Ok(()) };
                 // If the requested entries are compacted here, a snapshot must replace them.
@@ -176,7 +198,8 @@ impl Replica {
                         Phase::Repairing(repair) => repair.stored().snapshot.clone(),
                         _ => self.snapshots.newest().clone(),
                     };
-                    // An empty range asks for a snapshot that includes the entries before it.
+                    // A peer whose state machine has lost its files sends an empty range. It needs
+                    // a snapshot that includes all entries before `from`.
                     let needed = (fetch.from > fetch.last.index).then(|| fetch.from.prev());
                     if needed.is_none_or(|index| index <= newest.meta.position.index) {
                         self.snapshots.supply(
@@ -189,8 +212,8 @@ impl Replica {
                     } else if let Some(member) =
                         self.phase.member().filter(|it| Some(it.submitted()) >= needed)
                     {
-                        // The newest snapshot is too old, but a new one would do. The peer asks
-                        // again.
+                        // The newest snapshot is too old, but the state machine has been given that
+                        // entry, so a new snapshot would do. The peer asks again.
                         self.snapshots.want(member, &mut self.cx);
                     }
                 }
@@ -203,6 +226,8 @@ impl Replica {
             }
             Body::FeedFetch(fetch) if is_ours => self.feed_requested(from, fetch),
             Body::FeedChunk(chunk) if is_ours => self.feed_received(from, *chunk),
+            // A snapshot transfer is an `Offer`, then chunks, which the receiver acknowledges with
+            // `Got`.
             Body::Offer(offer) if may_admit => self.snapshot_offered(link, from, *offer),
             Body::Piece(chunk) if may_admit => {
                 self.snapshots.receiver.chunk(link, from, *chunk, &mut self.cx)
@@ -266,7 +291,8 @@ impl Replica {
         }
     }
 
-    /// Passes a valid hello to each component that uses it.
+    /// Passes a node's valid hello to each component that uses it. This runs for every repetition
+    /// of the hello too.
     fn accept(&mut self, link: LinkId, peer: Peer) {
         let node = peer.node;
         let is_new_node = peer.is_new();
@@ -284,6 +310,8 @@ impl Replica {
         {
             self.cx.send(link, clock);
         }
+        // The peer belongs to no cluster. It gets its initial state once it is admitted. Until
+        // then, an invitation or its own request may start the admission.
         if let Some(raft) = self.raft().filter(|_| is_new_node) {
             // Only a committed membership admits a node, since an uncommitted one may be truncated.
             let members = raft.committed_membership().1.clone();
@@ -298,12 +326,15 @@ impl Replica {
             }
         }
         if starts_shutdown {
-            // The peer waits for this node's `farewell` before it stops.
+            // The peer has announced its graceful shutdown. Before it stops, it waits for a hello
+            // with `farewell`, which says that this node expects no more answers from it.
             self.send_hello(link);
         } else if before.is_none() {
             self.send_profile(link);
         }
         if let Some(member) = self.phase.member() {
+            // A returning peer may have been removed while it was away, and must learn that. If it
+            // is still a voter, the leader cancels its pending automatic replacement.
             removal::notify(link, node, &mut member.raft, &mut self.cx);
             admission::voter_returned(node, &mut member.raft, &self.cx.local);
         }
@@ -313,6 +344,9 @@ impl Replica {
         self.request_repair();
         self.snapshots.peer_heard(node, before.is_none(), self.phase.member(), &mut self.cx);
         if before.is_none() {
+            // A sleeping node must resume its heartbeats and timers for a peer that has just
+            // connected. An invitation may also be waiting for this peer even if it is not new, for
+            // example for a member at another address.
             self.wake();
             self.resume_invitations();
         }
@@ -333,20 +367,27 @@ impl Replica {
         }
     }
 
-    /// Rejects a peer. A member that can act on the reason receives it first.
+    /// Rejects a peer whose hello failed verification.
+    ///
+    /// The connection normally closes at once. In the first three cases it lingers instead, because
+    /// the peer may need a last message to find out that it must stop.
     fn reject_hello(&mut self, link: LinkId, peer: Peer, reason: Refusal) {
         let address = self.cx.peers.claimed_address(link, &peer.hello);
         let node = peer.node;
+        // The latest membership is committed, and does not list the peer.
         let is_removed = self.raft().is_some_and(|raft| raft.removed_as_of(node).is_some());
         match (&reason, peer.is_member()) {
-            // With a member's name or address, it may be that member, bootstrapped again.
+            // A member of another instance contests a member of this one if it has that member's
+            // address or name. It may be that member, bootstrapped again after losing its
+            // directory, or the result of a recovery or restore.
             (&Refusal::OtherInstance { theirs, .. }, is_member) => {
                 let members = self.phase.view().members.filter(|_| is_member);
                 let contested = members.and_then(|members| {
                     member_at(members, &address).or_else(|| member_named(members, &peer.hello.name))
                 });
-                // The connection stays open briefly, so that the peer can be shown the membership
-                // and find out whether it was bootstrapped by mistake.
+                // The connection stays open briefly, so that each side can show its membership, and
+                // the other can find out whether it was bootstrapped by mistake. `member_contested`
+                // also reads the peer's hello from the lingering link.
                 self.linger(link, peer, &reason);
                 if let Some(id) = contested {
                     let view = self.phase.view();
@@ -354,6 +395,8 @@ impl Replica {
                     view.raft.iter().for_each(|raft| {
                         self.bootstrap.show_membership(link, raft.membership(), cx)
                     });
+                    // If the other instance has provably replaced this one, any further write here
+                    // would be lost. The event makes the driver record that on disk.
                     if cx.peers.member_contested(id, link, theirs, view, &mut cx.local) {
                         cx.local.emit(Event::Superseded { instance: theirs });
                         return self.exit_superseded(theirs);
@@ -374,12 +417,15 @@ impl Replica {
                 }
             }
             _ => {
+                // A peer that reports itself as removed will never take part. If the membership
+                // still lists it, the leader removes it.
                 if let (Refusal::Removed { .. }, Some(member)) = (&reason, self.phase.member()) {
                     removal::remove_again(&peer, &mut member.raft, &self.cx);
                 }
                 return self.reject(link, &address, reason);
             }
         }
+        // Unlike `reject`, `linger` does not report the rejection.
         self.cx.peers.report(&address, reason, &mut self.cx.local);
     }
 

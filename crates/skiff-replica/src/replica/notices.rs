@@ -1,8 +1,14 @@
 //! Dispatches each [`Notice`] to the component that it concerns.
 //!
-//! Some notices are only recorded, and others run as a step. The difference matters for the notices
-//! that describe a batch of the state machine, because they arrive before its `Input::Applied`. A
-//! step in between would, for example, compare the new timer with the old applied index.
+//! Some notices are only recorded, and others run as a *step*: they also advance the clock, and end
+//! with the checks that follow every input. The difference matters for the notices that describe a
+//! batch of the state machine, because they arrive before its `Input::Applied`. A step in between
+//! would, for example, compare the new timer with the old applied index.
+//!
+//! The *timer* is a command that the state machine wants appended at a given time. The *feed* is
+//! the stream of applied commands, with the items that they *emit*. A *hold* is a consumer's
+//! position in the feed, after which `retention` keeps the log. A *profile* is the message in which
+//! a node reports its priority and its fitness to lead.
 
 use skiff_core::{Index, Instant};
 
@@ -20,18 +26,24 @@ impl Replica {
             }
             Notice::FeedHolds(holds) => {
                 self.retention.set_holds(holds);
+                // The core must know the new holds before it next compacts the log.
                 self.update_retention();
             }
+            // A leader compares this size of the state with its quota when it admits a command.
             Notice::QuotaUsage(bytes) => self.quota_usage = bytes,
             Notice::Emitted { index, bytes } => self.count_emitted(index, bytes),
             Notice::PreventSleep(is_prevented) => self.sleep.set_prevented(is_prevented),
+            // The store's files were deleted or replaced while open, or are back.
             Notice::Detached(reason) => self.files_detached(reason),
+            // Writes that complete from now on may be missing from the coming measurement.
             Notice::MeasuringSpace => self.cx.log.measuring_space(),
             Notice::MemoryLimit(bytes) => self.limit_memory(bytes),
             Notice::WallClock(unix_time) => self.environment.set_wall_clock(now, unix_time),
+            // The holds of other nodes on the same volume compete for its space.
             Notice::OtherHolds(others) => self.retention.set_others(others),
 
-            // These notices change the node's fitness to lead, which its peers must learn.
+            // These notices change the node's fitness to lead. `change_profile` runs a step, sends
+            // a changed profile to the peers at once, and lets a leader seek a successor.
             Notice::Priority(priority) => {
                 self.change_profile(now, |replica| replica.cx.local.policy.priority = priority);
             }
@@ -50,14 +62,17 @@ impl Replica {
 
             // These notices start or complete work.
             Notice::TrimLog => self.step_with(now, Self::reclaim_log),
+            // The driver has skipped a sync of the state machine, so it must be requested again.
             Notice::CheckpointPostponed(index) => self.step_with(now, |replica| {
                 if let Some(member) = replica.phase.member() {
                     member.checkpoint_postponed(index, &replica.cx.local);
                 }
             }),
+            // Stored data is corrupt or displaced, so the state is saved in a new snapshot.
             Notice::DataFault(fault) => self.step_with(now, |replica| {
                 replica.snapshots.fault_found(fault, replica.phase.member(), &mut replica.cx);
             }),
+            // Members copy held parts of the feed to each other. The next task may be due.
             Notice::FeedTaskDone(result) => self.step_with(now, |replica| {
                 replica.retention.task_done(result, &mut replica.cx);
                 replica.update_retention();

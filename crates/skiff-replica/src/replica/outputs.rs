@@ -1,4 +1,9 @@
 //! Turns the core's outputs and the queued jobs into tasks for the driver.
+//!
+//! The *core* implements Raft, and the *driver* performs the I/O that a *job* describes. A *token*
+//! identifies a request, and its *stage* says what it waits for. The *log time* is the clock that
+//! leaders record in entries. Members keep counting it between entries, so that a new leader can
+//! continue from there.
 
 use skiff_core::{self as core, Apply, Message, Output, Run, StateName, Write};
 use skiff_transport::Body;
@@ -60,24 +65,32 @@ impl Replica {
     }
 
     /// Handles an output of the core. A job that it returns precedes any that it queues.
+    ///
+    /// `entries` are those of a `Persist` or an `Apply`, which the core passes separately to avoid
+    /// a copy.
     fn core_output(&mut self, output: Output, entries: &Run) -> Option<Job> {
         let member = self.phase.member()?;
         let cx = &mut self.cx;
         match output {
             Output::Persist(write) => {
+                // A write takes whole pages on disk. That padding counts towards the next snapshot,
+                // or small writes could fill the disk before one is due.
                 let padding =
                     cx.log.write_started(&write, entries, member.raft.last(), cx.local.now);
                 self.snapshots.count_padding(padding);
+                // Retention keeps log for consumers of the change feed, within a bound on its size.
                 self.retention.write_started(entries, member, cx);
                 return Some(Job::Write(write));
             }
             Output::Load { load, from, to, bytes_max } => {
+                // The result names only `load`, but repeated failures are tracked by index.
                 cx.log.read_started(load, from);
                 return Some(Job::Load { load, from, to, bytes_max });
             }
             Output::Apply(mut apply) => {
-                // The jobs that the calls below queue follow the `Apply`, so a digest, snapshot or
-                // checkpoint sees the state after exactly these entries.
+                // `commit` drops the tokens of callers that no longer wait. The other calls may
+                // queue a digest (a hash of the state), a snapshot or a checkpoint. Those jobs
+                // follow the `Apply`, so they see the state after exactly these entries.
                 cx.requests.commit(&mut apply.tokens);
                 member.submit(entries, cx);
                 self.snapshots.entries_submitted(entries, member, cx);
@@ -103,21 +116,27 @@ impl Replica {
                 return Some(self.snapshots.restore(position, member, &cx.local));
             }
             Output::SendSnapshot { to, position } => self.snapshots.send(to, position, member, cx),
-            // `REFRESH` is the node's own read, which bounds the staleness of its state.
+            // `REFRESH` is the node's own periodic read. Its completion proves how recently the
+            // state was current, which reads with bounded staleness rely on.
             Output::ReadReady { token: REFRESH, .. } => member.refresh_completed(),
             Output::Rejected { token: REFRESH, .. } => member.refresh_failed(),
             // Backups and membership checks also use reads, to learn that this node's state is
-            // current. The stage tells which kind of request waits.
+            // current. The stage tells which kind of request waits. There is none if the request
+            // has expired or was cancelled.
             Output::ReadReady { token, index } => match *cx.requests.stage(token)? {
+                // A snapshot that includes `index` has every write acknowledged before the backup.
                 Stage::BackupBarrier => {
                     self.snapshots.await_snapshot(token, index, true, member, cx)
                 }
+                // This node is about to tell a peer that it was removed.
                 Stage::RemovalCheck(node) => removal::confirm(token, node, &member.raft, cx),
+                // A removal has named no known member, and the membership might have been outdated.
                 Stage::AbsenceCheck(ref change) => {
                     changes::absence_checked(token, change.clone(), &mut member.raft, cx)
                 }
                 _ => return cx.requests.read_ready(token, index),
             },
+            // A membership change or a leadership transfer has succeeded.
             Output::Done { token } => changes::finished(token, &mut member.raft, cx),
             Output::Rejected { token, reason } => self.rejected(token, reason),
             Output::Event(event) => {
@@ -132,10 +151,11 @@ impl Replica {
         None
     }
 
-    /// Reacts to an event of the core, and returns the event to emit for it.
+    /// Reacts to an event of the core, and returns the event to emit for it, if any.
     fn core_event(&mut self, event: core::Event) -> Option<Event> {
         let member = self.phase.member()?;
         let cx = &mut self.cx;
+        // The target of a transfer may have left the membership, so its ID stands in for a name.
         let named = |view: View<'_>, id: core::NodeId| {
             view.contact(id)
                 .unwrap_or_else(|| Leader { name: id.to_string(), address: String::new() })
@@ -149,14 +169,18 @@ impl Replica {
                 Event::State(state.into())
             }
             core::Event::State(state) => {
+                // If the node was leading, its snapshot transfers to followers end, and the
+                // requests to compare the members' states start again with the next leader.
                 self.snapshots.stepped_down(member, cx);
                 self.retry_comparisons();
                 Event::State(state.into())
             }
             core::Event::Leader { leader, term } => {
+                // The `REFRESH` read needs a leader, so it starts as soon as there is one.
                 if cx.local.policy.tracks_staleness() {
                     member.refresh(cx.local.now);
                 }
+                // A node that was just elected may already have a reason to transfer leadership.
                 self.seek_successor();
                 // Requests that waited for a leader can be routed if one is known.
                 self.route_deferred();
@@ -178,14 +202,17 @@ impl Replica {
                 Event::Reverted { node, matched, last }
             }
             core::Event::Removed { .. } => {
-                // The node stays a little longer, so that its commands in flight get their
-                // responses.
+                // The node stays for at most one election timeout, so that its commands in flight
+                // get their responses. `MemberLeft` is emitted later, once the store has recorded
+                // the removal.
                 self.removal = Some(cx.local.now.after(cx.local.timeouts.election));
                 self.continue_removal();
                 return None;
             }
             core::Event::WriteRefused { write } => {
+                // The core retries the write, so only the first refusal in a row has an event.
                 let event = cx.log.write_refused(write);
+                // A sole voter that cannot write cannot be elected, so waiting would not help.
                 self.refuse_deferred_commands();
                 event?
             }
@@ -206,6 +233,7 @@ impl Replica {
             core::Event::SnapshotInstalled { position } => Event::SnapshotInstalled { position },
             core::Event::SlowDisk { write } => Event::SlowDisk { write },
             core::Event::LoadFailed { from } => Event::LoadFailed { from },
+            // `core::Event` is not exhaustive.
             event => Event::Remark(format!("{event:?}")),
         })
     }

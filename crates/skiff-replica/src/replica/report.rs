@@ -1,4 +1,10 @@
 //! Describes the node: its status for users, and its hello for peers. Changes nothing.
+//!
+//! A *hello* is the handshake message, which a node repeats on each connection. A node's *standing*
+//! is its data directory's relation to the cluster, and its *phase* is what it is doing now. An
+//! *instance* is one lifetime of a cluster; a node is *superseded* once a recovered or restored
+//! instance has replaced its own. A *digest* is a hash of the state machine, by which members
+//! detect divergence. A store is *detached* if its files were deleted or replaced while open.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +28,9 @@ use crate::{
 };
 
 /// The node's role, progress and peers, and what it is waiting for.
+///
+/// The core runs only in the `Member` phase. In any other, the role is `Idle`, and the term and the
+/// indexes are zero.
 pub(super) fn status(
     phase: &Phase,
     bootstrap: &Bootstrap,
@@ -33,12 +42,16 @@ pub(super) fn status(
     let core = view.raft.map(Raft::status);
     let mut waiting_for = match phase {
         Phase::New | Phase::Stopped => bootstrap.waits().to_vec(),
+        // The node is storing its initial state. With any other standing, it is already a member
+        // and only loads a snapshot.
         Phase::Joining(_) if identity.standing == Standing::Fresh => vec![Waiting::Founding],
         Phase::Repairing(repair) => repair.waits(),
+        // A leader lists the learners whose promotion waits for unreachable voters.
         Phase::Member(member) => membership::blocked_promotions(&member.raft, &cx.local),
         Phase::Exiting(Exit::Removed, _) => vec![Waiting::Removed],
         Phase::Joining(_) | Phase::Exiting(..) => Vec::new(),
     };
+    // In any phase, the node may need a snapshot that its state machine is too old to read.
     waiting_for.extend(snapshots.receiver.waits_for_upgrade(view.raft));
     Status {
         name: identity.name.clone(),
@@ -51,6 +64,7 @@ pub(super) fn status(
         term: view.raft.map(Raft::term).unwrap_or_default(),
         leader: view.leader(),
         voter: view.is_voter(identity.node),
+        // How many more voters may fail without a loss of quorum.
         tolerates: view.raft.filter(|raft| raft.is_leader()).map(|raft| fault_tolerance(raft, cx)),
         first: core.as_ref().map_or(Index::ZERO, |core| core.base.index.next()),
         snapshot: core.as_ref().map_or(Index::ZERO, |core| core.snapshot.index),
@@ -62,12 +76,17 @@ pub(super) fn status(
         waiting_bytes: cx.requests.waiting_bytes(),
         sending: snapshots.transfers(),
         receiving: snapshots.receiver.status(),
+        // The last index at which this node's digest matched a majority, and how long ago.
         equal: if let Phase::Member(member) = phase { member.last_agreement(cx) } else { None },
         core,
     }
 }
 
 /// The conditions that restrict what the node serves.
+///
+/// `replaying` is set until a restarted node has applied its stored log again. `application` has
+/// the application's own report on whether it can serve. `retention` keeps the log after the *feed
+/// holds*, the positions of the change feed's consumers.
 pub(super) fn health(
     phase: &Phase,
     replaying: bool,
@@ -78,8 +97,10 @@ pub(super) fn health(
     let view = phase.view();
     let members = view.members.into_iter().flat_map(|members| &members.nodes);
     let versions = members.map(|(id, node)| (*id, cx.peers.machine_version(*id, node, &cx.local)));
+    // A leader also refuses writes while its quorum needs a voter whose disk is full.
     let quorum = || full_quorum(view.raft?, cx.links(), &cx.local);
     let dials = || cx.links().dials().iter();
+    // For each dialled address: the node that answers there, or why it was rejected.
     let reached =
         dials().filter_map(|dial| Some((dial.address.clone(), cx.links().peer(dial.link?)?.node)));
     let rejections =
@@ -91,10 +112,13 @@ pub(super) fn health(
         priority: cx.local.policy.priority,
         last_resort: cx.local.policy.last_resort,
         unavailable: application.is_unavailable(),
-        // A sole voter's lease has no end.
+        // The time left in which this leader can serve reads alone. A sole voter's lease has no
+        // end, so the value is capped.
         lease: lease.filter(|left| *left > 0).map(|left| left.min(cx.local.timeouts.election)),
+        // `refuses(0)` is the reason why even an empty command would be refused. A detached store
+        // is reported as neither full nor hung: its missing files matter more, since a restart
+        // would then lose data.
         disk_full: cx.space().detached().is_none() && cx.space().refuses(0).is_some(),
-        // Missing files matter more, since a restart would then lose data.
         disk_hung: cx.space().detached().is_none() && cx.log.is_hung(),
         feature_level: cx.local.settings.feature_level,
         election_timeout: cx.local.timeouts.election,
@@ -102,12 +126,14 @@ pub(super) fn health(
         rejections: rejections.collect(),
         writes_refused: cx.space().refuses(0).or_else(quorum),
         detached: cx.space().detached().map(str::to_owned),
+        // Contacts with other instances expire, but being superseded is permanent.
         conflicts: superseded.into_iter().chain(cx.peers.conflicts(cx.local.now)).collect(),
         quota_bytes: cx.local.policy.quota_bytes,
         feed_holds: view.raft.map(|raft| retention.status(raft, cx)).unwrap_or_default(),
         superseded_by: phase.superseded_by(),
         admission: admission::policy(&cx.local),
         machine_versions: versions.collect(),
+        // How long the state machine has made no progress, once that exceeds its timeout.
         stalled: if let Phase::Member(member) = phase {
             member.stalled_for(cx.local.now)
         } else {
@@ -169,27 +195,37 @@ pub(super) fn hello(
         standing: match identity.standing {
             // A node that lost its data asks for admission under a new ID, like any new node.
             Standing::Fresh | Standing::Lost => wire::Standing::Fresh,
+            // A diverged node stays a member until it stops, so that its peers get its digest.
             Standing::Member | Standing::Differs => wire::Standing::Member,
             Standing::Removed => wire::Standing::Removed,
         },
+        // This random number tells two processes apart that run from copies of one directory.
         nonce: settings.nonce,
         term,
         durable: last,
-        // A lagging peer must not wait for entries that a superseded node will never send.
+        // A lagging peer concludes that it is superseded too only once it has all entries that its
+        // peers report as committed. A superseded node will never send its entries, so it reports
+        // none.
         committed: if phase.superseded_by().is_some() { Index::ZERO } else { committed },
         feature_level: settings.feature_level,
         leaving,
+        // A peer that shuts down waits for this confirmation before it stops.
         farewell: is_done_with(link, cx),
         full: cx.space().refuses(0).is_some(),
+        // Whether the name was configured rather than generated.
         named: settings.named,
+        // The protocol features that the cluster uses; `feature_level` is what this node supports.
         level_in_use: view.members.map_or(0, |members| members.level),
         machine_version: settings.machine.version,
+        // These fields are a new node's peer list, and the former ID of a node that rejoins.
         ..bootstrap.hello(&cx.local)
     };
     if let Phase::Member(member) = phase {
         hello.digest = member.newest_digest();
+        // Members that changed their addresses at once find each other through these hints.
         hello.moved = addresses::moved(&member.raft, cx.links(), &cx.local);
     }
+    // A node outside a cluster asks to join, as a voter or as a learner.
     admission::request(&mut hello, link, matches!(phase, Phase::New), cx);
     hello
 }

@@ -9,6 +9,11 @@
 //!
 //! The *replay* is the time after a restart until the state machine has applied the stored log
 //! again. Requests that would see the older state wait for its end.
+//!
+//! A *token* identifies a request. An *ordered* command must not be applied before an earlier
+//! ordered one. The *log time* is the clock that leaders record in entries. An *instance* is one
+//! lifetime of a cluster; a restore or recovery creates a new one. The cluster's *feature level* is
+//! the set of protocol features that all members must support.
 
 use bytes::Bytes;
 use skiff_core::{self as core, Instant, NodeId, Raft, Reject, Token};
@@ -135,11 +140,13 @@ impl Replica {
         }
     }
 
-    /// Dispatches an admitted request by its kind.
+    /// Dispatches a request by its kind. It has passed the rules of `handle_request`, and does not
+    /// have to wait for the replay.
     fn serve(&mut self, token: Token, operation: Operation) {
         let cx = &mut self.cx;
         match (operation, &mut self.phase) {
             (Operation::Command(proposal), _) => {
+                // Size and encoding cannot change, so they are checked once, ahead of `route`.
                 match validation::check_payload(token, &proposal, &cx.local) {
                     None => self.route(token, Operation::Command(proposal)),
                     Some(refused) => cx.refuse(token, refused),
@@ -147,10 +154,13 @@ impl Replica {
             }
             (read @ (Operation::Read(_) | Operation::Query { .. }), _) => self.read(token, read),
             (change @ Operation::Change(_), _) => self.route(token, change),
+            // The driver builds and encodes the status, and returns it as `Input::Responded`.
             (Operation::Status, _) => {
                 cx.requests.advance(token, Stage::Responding);
                 cx.local.push(Job::Describe { token });
             }
+            // A caller with an unknown outcome asks whether its entry was committed. Any node
+            // answers from its own log.
             (Operation::CommitStatus(position), phase) => {
                 let status = match (cx.local.identity.instance, phase) {
                     // Terms and indexes of another instance say nothing about this log.
@@ -160,26 +170,32 @@ impl Replica {
                     (Some(_), Phase::Member(member)) => {
                         member.raft.commit_status(position.place()).into()
                     }
+                    // Without a running core, the node cannot tell.
                     _ => CommitStatus::Undecided,
                 };
                 cx.respond(token, Bytes::from_static(status.as_str().as_bytes()));
             }
             (Operation::Transfer(to), Phase::Member(member)) => {
                 self.transfers.request(token, to.as_deref(), &mut member.raft, cx);
+                // A request without a target needs a search, which starts at once.
                 self.seek_successor();
             }
             (Operation::Time, Phase::Member(member)) if member.raft.is_leader() => {
                 let time = member.log_time(&cx.local);
+                // The next leader may resume from the time of the last committed entry. The answer
+                // is immediate only if that is at most an election timeout behind, which bounds how
+                // far the time can go back.
                 if member.is_time_committed(time, cx.local.timeouts.election) {
                     return cx.respond(token, Bytes::copy_from_slice(&time.0.to_le_bytes()));
                 }
-                // The next leader resumes from the last entry's time, so an entry must record this
-                // one. Ending session 0 has no effect, and its response is the entry's time.
+                // Otherwise an entry must record the time first. Ending session 0, which never
+                // exists, has no effect, and its response is the entry's time.
                 self.route(
                     token,
                     Operation::Command(Proposal::Session(SessionAsk::End { session: 0 })),
                 );
             }
+            // Only the leader serves these requests. Other nodes redirect the caller.
             (Operation::Transfer(_) | Operation::Time, phase) => {
                 cx.refuse(token, Refused::NotLeader { leader: phase.view().leader() });
             }
@@ -242,14 +258,21 @@ impl Replica {
     /// On a member, appends a command if this node leads, and otherwise forwards it to the leader.
     ///
     /// An arm of the `match` that does not return leaves the command to be deferred at the end.
+    /// Deferred commands are routed again at least once per heartbeat interval, while a leader is
+    /// reachable.
     fn route_command(&mut self, token: Token, proposal: Proposal) {
+        // Free space and the members' versions can change, so each attempt checks them again.
         if let Some(refused) = self.check_command(token, &proposal) {
             return self.refuse_command(token, proposal, refused);
         }
-        // The entry with the leader's wall clock must precede the first command of a term.
+        // If the state machine needs the leader's wall clock, the leader writes that in an
+        // environment entry, which must precede the first command of its term.
         self.write_environment();
         let Some(member) = self.phase.member() else { return };
         let cx = &mut self.cx;
+        // Only a leader waits here: until it has raised the feature level that the command needs,
+        // or until it has applied the entries of earlier terms and so knows how much of its storage
+        // quota is used.
         let must_wait = validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local)
             || validation::awaits_quota_usage(&member.raft, &cx.local);
         match member.raft.leader() {
@@ -265,6 +288,9 @@ impl Replica {
                 let bytes = cx.log.bytes_after(member.applied()).try_into().unwrap_or(usize::MAX);
                 return cx.refuse(token, Refused::Busy { bytes });
             }
+            // A request to compare the members' states shares a pending digest entry, at which each
+            // member hashes its state. `compare` returns `false` if that entry cannot be appended
+            // yet.
             Some(_) if member.raft.is_leader() && proposal == Proposal::Digest => {
                 if member.compare(token, cx) {
                     return;
@@ -273,17 +299,22 @@ impl Replica {
             Some(_) if member.raft.is_leader() => {
                 let size = proposal.size();
                 let in_session = matches!(proposal, Proposal::Session(_));
+                // An entry that opens a session carries this leader's limits, so that all nodes
+                // enforce the same ones.
                 let payload = proposal.into_payload(cx.local.session_limits());
                 // If the core rejects the entry, it reports that later as an output for this token.
                 if let Some(position) = member.append(token, payload, &cx.local) {
+                    // The entry counts against the free space even before it is written.
                     cx.log.appended(size);
                     cx.requests.advance(token, Stage::Appended { position, in_session });
                 }
                 return;
             }
+            // Forwarding is off, or the command has used up its hops, so the caller is redirected.
             Some(_) if !cx.requests.may_forward_proposal(token, &proposal, &cx.local) => {
                 return cx.refuse(token, Refused::NotLeader { leader: self.phase.view().leader() });
             }
+            // The command is deferred if the leader is disconnected or shutting down.
             Some(leader) => {
                 // Large and small commands travel on different sockets of a connection, so even on
                 // one link an ordered command could overtake another.
