@@ -1,4 +1,13 @@
 //! A replica's configuration and the persistent state that it starts from.
+//!
+//! An *instance* is one lifetime of a cluster: each bootstrap, restore or recovery creates a new
+//! instance ID. The *genesis* is an instance's initial snapshot, at index 1. It has the first state
+//! and the first members, the *founders*. A node is *lost* if its data is beyond repair, so that it
+//! must rejoin under a new node ID.
+//!
+//! A *digest* is a hash of the state, which members compare to detect divergence. A *feed hold*
+//! keeps log entries for a consumer of the change feed. *Log time* is the clock that leaders record
+//! in entries.
 
 use bytes::Bytes;
 use skiff_core::{Config, Index, Membership, NodeId};
@@ -34,9 +43,11 @@ pub(crate) const ENVIRONMENT: u32 = 6;
 pub(crate) const SHARED_CLOCK: u32 = 5;
 /// From this feature level on, the log and the session table may contain feed holds.
 pub(crate) const FEED_HOLDS: u32 = 5;
-/// From this feature level on, a node knows profiles, demotions and indexed commands.
+/// From this feature level on, a node knows demotions, commands that return their index, and
+/// profiles, in which peers report their lease and priority settings.
 pub(crate) const APPLICATION_API: u32 = 4;
-/// From this feature level on, a new node that names itself as its former self replaces no member.
+/// From this feature level on, a new node can decline to replace a member. It does so by sending
+/// its current ID as its former one.
 pub(crate) const DECLINED_REPLACEMENT: u32 = 3;
 /// From this feature level on, a node decodes the extended forms of serde values.
 pub(crate) const EXTENDED_ENCODING: u32 = 3;
@@ -244,11 +255,14 @@ impl Start {
         snapshots: &dyn SnapshotStore,
         machine: Opened,
     ) -> Result<Self, StoreError> {
-        // A node that has already lost its data does not need its snapshots.
+        // A corrupt snapshot is skipped, because an older one may still cover the start of the log;
+        // `base_snapshot` checks that later. A lost node skips a snapshot after any error: it will
+        // not load the state, and uses a snapshot only to find its former cluster.
         let is_lost = identity.standing == Standing::Lost;
         let is_tolerated =
             |error: &StoreError| is_lost || matches!(error, StoreError::Corrupt { .. });
         let mut start = Self { identity, log, machine, ..Self::default() };
+        // The positions are in ascending order, so the loop tries the newest snapshot first.
         let positions = snapshots.positions()?;
         for position in positions.iter().rev() {
             let examined = snapshots.open(*position).and_then(|source| {
@@ -257,7 +271,8 @@ impl Start {
             });
             let instance = start.identity.instance;
             match examined {
-                // Left over from an earlier attempt to join another instance.
+                // Left over from an earlier attempt to join another instance. A node that has no
+                // instance yet accepts any snapshot.
                 Ok(info) if instance.is_some_and(|ours| ours != info.meta.instance) => {}
                 Ok(info) => {
                     start.snapshot = Some(info);
@@ -267,15 +282,19 @@ impl Start {
                 Err(error) => return Err(error),
             }
         }
+        // The genesis is read even if a newer snapshot exists, because a member sends it to joining
+        // nodes. The node can run without it: they then receive the newest snapshot in chunks.
         if let Some(first) = positions.first().filter(|position| position.index == Index(1)) {
-            // If the initial snapshot is unavailable, joining nodes receive a snapshot in chunks.
             let source = snapshots.open(*first);
             let read = source.and_then(|source| {
                 let meta = &source.info().meta;
                 if start.identity.instance.is_some_and(|ours| ours != meta.instance) {
                     return Ok(None);
                 }
+                // The founders are kept even if the content is too large or corrupt. They tell a
+                // founder that has yet to join from a voter that has lost its data.
                 start.founders = Some(meta.membership.clone());
+                // The content stays in memory and is sent in one message, so its size is limited.
                 let is_small = source.info().size <= GENESIS_BYTES as u64;
                 let content = if is_small { Some(source.read_whole()?) } else { None };
                 Ok(content.map(|content| (source.info().meta.clone(), content)))

@@ -20,7 +20,13 @@
 //! - `stubs` and `demand` implement snapshots on demand. A durable state machine already has its
 //!   state on disk, so the node stores a *stub*, a snapshot without content, and writes a full
 //!   snapshot only while a peer or a caller needs one.
-//! - `rescue` forces a snapshot when stored data is found corrupt.
+//! - `rescue` forces a snapshot when stored data is found corrupt, or when the state machine's
+//!   files were deleted or replaced while it runs (`Rescue::is_displaced`).
+//!
+//! A *stream* is a snapshot that a backup reads straight from the state machine, because the disk
+//! cannot fit it. The *core* is the Raft algorithm, `member.raft`. The *driver* runs this crate's
+//! jobs, and reports their results. The *trailing window* is the entries that the log keeps before
+//! a snapshot, so that a follower that is slightly behind needs no snapshot.
 //!
 //! One snapshot is taken at a time. It covers the *submitted* entries: those given to the state
 //! machine, which runs its jobs in order. A snapshot that cannot start is not queued. Its cause
@@ -95,6 +101,7 @@ impl Snapshots {
         self.schedule.newest()
     }
 
+    /// Frees log space on request of a store that this log shares with other Raft groups.
     pub(crate) fn trim_log(&mut self, member: &mut Member, cx: &mut Context) {
         // An idle group takes no further snapshot, so it would keep these entries for good.
         member.raft.drop_trailing_window();
@@ -124,7 +131,8 @@ impl Snapshots {
         all.into_iter().flatten().min()
     }
 
-    /// Whether a newer snapshot covers the initial one, and nothing reads that.
+    /// Whether a newer snapshot covers the genesis, which is the cluster's initial snapshot, and no
+    /// transfer or backup reads the genesis.
     pub(crate) fn is_genesis_covered(&self) -> bool {
         self.newest().meta.position.index > GENESIS.index
             && self.being_read().all(|position| position != GENESIS)
@@ -151,7 +159,7 @@ impl Snapshots {
         }
     }
 
-    /// The log took this much disk space beyond its entries.
+    /// Counts disk space that the log took beyond its entries, because writes fill whole pages.
     pub(crate) const fn count_padding(&mut self, bytes: u64) {
         self.schedule.count_padding(bytes);
     }
@@ -191,8 +199,8 @@ impl Snapshots {
         if self.schedule.uses_stubs(&cx.local) {
             return self.take_on_demand(member, cx);
         }
-        // A stub here is left from a process with snapshots on demand, and a full snapshot must
-        // replace it.
+        // If the newest snapshot is a stub, it is left from an earlier run with snapshots on
+        // demand, and a full snapshot must replace it.
         let is_wanted = self.demand.is_wanted() || self.newest().meta.is_stub();
         if is_wanted || self.rescue.is_due() || self.schedule.is_due(member.submitted(), cx) {
             self.take(false, member, cx);
@@ -222,8 +230,9 @@ impl Snapshots {
         if !may_start || (displaces && !streams) || !member.is_at_apply_position() {
             return;
         }
-        // A snapshot records the log time of its state. A restarted durable state machine learns
-        // that from the next entry, but without a leader there will be none.
+        // A snapshot records the log time of its state, which is the leader's clock in the last
+        // entry. A restarted durable state machine learns that from the next entry, but without a
+        // leader there will be none.
         if is_requested && member.state_time().is_none() && member.raft.leader().is_none() {
             let reason = "the log time of the state is unknown until a leader is elected";
             return self.backups.refuse_waiters(reason, false, cx);
@@ -236,7 +245,8 @@ impl Snapshots {
             return cx.local.push(Job::TakeSnapshot { meta });
         }
         self.rescue.snapshot_started();
-        // A checkpoint without space stalls or stops the node, so the snapshot must not take it first.
+        // A checkpoint syncs a durable state machine's own files. Without free space it stalls or
+        // stops the node, so it runs before a snapshot that may fill the disk.
         if !self.schedule.can_store(cx.space()) {
             member.checkpoint_all(&mut cx.local);
         }
@@ -255,50 +265,66 @@ impl Snapshots {
         member: &mut Member,
         cx: &mut Context,
     ) -> Result<(), ReplicaError> {
+        // Only the snapshot in progress counts. `bytes` is the size of the entries between the
+        // previous snapshot and this one.
         let Some(bytes) = self.schedule.finish(position) else { return Ok(()) };
         let now = cx.local.now;
         let is_stub = self.schedule.is_stubbing();
+        // The demand for a full snapshot ends even after a failure: a peer that still needs one
+        // asks again. A stub is of no use to a peer, so it leaves the demand in place.
         if !is_stub {
             self.demand.set_wanted(false);
         }
+        // If this snapshot was to save the state and has failed, the rescue is due again.
         self.rescue.snapshot_ended(result.is_ok());
         match result {
             // A stream is not stored, so the core must not compact its log for it.
             result if self.backups.is_streaming() => {
                 self.backups.stream_ready(result, cx);
+                // A stream serves only one backup, so other waiters need a further snapshot. Here
+                // and below, `false` tells a waiter that its snapshot did not exist before.
                 self.serve_waiters(false, member, cx);
             }
             Ok(info) => {
                 let size = info.size;
+                // `newest` is still the previous snapshot, until `succeeded` replaces it.
                 let has_shrunk = info.size < self.newest().size / 2;
-                // This precedes `SnapshotTaken`, on which the core compacts its log.
+                // `succeeded` returns the length of the trailing window. The core needs it before
+                // `SnapshotTaken`, on which it compacts its log.
                 member.raft.set_keep_entries(self.schedule.succeeded(*info, bytes, cx));
                 if !is_stub {
                     cx.local.emit(Event::SnapshotTaken { position, size });
                     // A stub must not replace the snapshot before the peer that wanted it asks
                     // again.
                     self.demand.retain_snapshot(cx);
+                    // Transfers that failed because there was only a stub can succeed now.
                     retry_transfers(member, cx);
                 }
                 member.raft.step(now, core::Input::SnapshotTaken { position });
                 if has_shrunk && !is_stub && cx.space().is_low() {
-                    // The store keeps two snapshots. A further entry allows a second small one,
-                    // which displaces the large one. Only a leader appends it.
+                    // The disk is low on space, and the previous snapshot, more than twice as
+                    // large, stays until a second small one displaces it. That needs a new entry,
+                    // so a leader appends a no-op; any other node's core rejects it. A zero token
+                    // asks for no response, and the core raises a zero time to that of its last
+                    // entry.
                     let token = Token::ZERO;
                     let payload = Payload::Noop;
                     let time = LogTime::ZERO;
                     member.raft.step(now, core::Input::Propose { token, payload, time });
                 }
+                // Only one snapshot runs at a time, so the next may have waited for this one.
                 self.serve_waiters(false, member, cx);
                 self.take_if_due(member, cx);
             }
             Err(NotKept { recoverable: true, reason }) => {
-                // A stub fails if the state machine's files are displaced. That must not delay
-                // the full snapshot that saves the state.
+                // `failed` delays the next attempt. A stub fails if the state machine's files were
+                // deleted or replaced, and that must not delay the full snapshot that saves the
+                // state.
                 if !(is_stub && self.rescue.is_displaced()) {
                     self.schedule.failed(&cx.local);
                 }
-                // Backups fall back to a stream if the driver can serve one.
+                // The waiters get the error. If the driver can serve a stream, backups keep waiting
+                // instead, and `serve_waiters` starts one for them.
                 self.backups.refuse_waiters(&reason, cx.local.policy.stream_backups, cx);
                 self.serve_waiters(false, member, cx);
                 cx.local.emit(Event::SnapshotAborted { position, reason });
@@ -363,7 +389,8 @@ fn next_meta(member: &Member, cx: &Context) -> Option<SnapshotMeta> {
 
 fn meta_at(point: core::SnapshotPoint, member: &Member, cx: &Context) -> Option<SnapshotMeta> {
     let time = member.state_time()?;
-    // A snapshot at the genesis position would be read in the genesis format.
+    // The genesis has a format of its own, without sessions, and a snapshot at its position would
+    // be read in that format.
     if point.position == GENESIS {
         return None;
     }

@@ -1,4 +1,13 @@
 //! The observable state of a replica.
+//!
+//! Most variants of `Waiting` explain why a node without data is not a member yet. To *bootstrap* a
+//! cluster, all new nodes must be connected and have the same *peer list*, the nodes that they were
+//! configured with. Each list must be *closed*, which means that it no longer grows. The node with
+//! the lowest name then creates the cluster. See `bootstrap::agreement`.
+//!
+//! An *instance* is one lifetime of a cluster: each bootstrap, restore or recovery creates a new
+//! instance ID. A node that meets a present or former member of an instance bootstraps nothing,
+//! because that would create a second cluster beside the existing data.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -348,6 +357,8 @@ pub enum Waiting {
     BootstrapForbidden,
 }
 
+// Operators read these texts in the node's status and log. Where the wait may not end by itself,
+// most of them name the remedy.
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -368,6 +379,7 @@ impl fmt::Display for Waiting {
             Self::PeerWaits { name, addresses } => {
                 write!(f, "`{name}` cannot reach {}", addresses.join(", "))
             }
+            // "With" and "without" describe the peer's list, compared with this node's.
             Self::OtherList { name, address, only_there, only_here } => {
                 write!(f, "`{name}` at {address} has a different peer list")?;
                 if !only_there.is_empty() {
@@ -383,6 +395,7 @@ impl fmt::Display for Waiting {
                 f,
                 "log entries {first} to {last} are corrupt, and no member has supplied them yet"
             ),
+            // Here `lost` is true: repair from peers cannot succeed, so the operator must act.
             Self::Entries { first, last, .. } => write!(
                 f,
                 "log entries {first} to {last} are corrupt, and every other voter has lost them \
@@ -398,6 +411,8 @@ impl fmt::Display for Waiting {
             }
             Self::Voters { learner, silent } => {
                 let names = silent.join(", ");
+                // The first unreachable voter serves as the example in the commands. This condition
+                // is reported only if there is one.
                 let one = silent.first().map_or("", String::as_str);
                 write!(
                     f,
@@ -405,6 +420,8 @@ impl fmt::Display for Waiting {
                      it, or run `skiff member remove {one}` or `skiff member replace {one} ADDRESS`"
                 )
             }
+            // A state machine with its own files can run without full snapshots, so after the loss
+            // of those files only another node has the state.
             Self::State { index } => write!(
                 f,
                 "the state machine's data is missing or outdated, and this node stores no full \
@@ -418,6 +435,9 @@ impl fmt::Display for Waiting {
             Self::Removed => f.write_str(
                 "this node was removed from its cluster; to join again, start it with --rejoin",
             ),
+            // To quarantine files is to rename them instead of deleting them. The node needs a new
+            // ID, because the old one may have cast votes and acknowledged entries that are now
+            // lost.
             Self::Lost { reason } => write!(
                 f,
                 "this node's data is lost ({reason}); once a majority of the other voters agrees to \

@@ -1,5 +1,14 @@
 //! Receives a snapshot in chunks. The old state stays untouched until the store has verified the
 //! whole snapshot.
+//!
+//! A sender first *offers* a snapshot, with its metadata, size and checksum, under a *transfer* ID
+//! of its choice. The receiver answers with the offset at which to start, and acknowledges each
+//! chunk once it is stored. The sender stays at most one *window* of bytes ahead of the
+//! acknowledgements. It repeats its offer after a reconnect, or if progress stops.
+//!
+//! The sender need not be the leader: any member may supply a node that is joining or repairing its
+//! log, so several senders can compete. A *reception* is the one snapshot that is being received.
+//! It can outlast a transfer.
 
 use std::sync::Arc;
 
@@ -84,8 +93,9 @@ impl Receiver {
 
     /// Accepts, resumes or refuses an offer.
     ///
-    /// `is_needed` is whether the node's phase has a use for this snapshot. Only one snapshot is
-    /// received at a time.
+    /// `link` is the connection on which the offer arrived. `is_needed` is the caller's verdict on
+    /// whether this node, as a member or while it joins or repairs its log, can use the snapshot.
+    /// `leader` is the leader that this node knows, if any.
     pub(crate) fn offered(
         &mut self,
         link: LinkId,
@@ -105,11 +115,15 @@ impl Receiver {
             current.from = from;
             current.transfer = transfer;
             current.heard_at = now;
+            // The new transfer has not been told of any gap.
             current.gap = None;
+            // The sender resumes at `submitted`, not `stored`: `chunk` accepts only that offset.
             return cx.send(link, ack(transfer, current.submitted, Progress::Going));
         }
-        // The leader's offer wins, unless it is older than its own current one. Other senders do
-        // not know of each other, so the first keeps its turn until it falls silent.
+        // A different snapshot replaces the current one in two cases:
+        // - It is from the leader, unless the current one is a newer snapshot from that leader.
+        // - The current sender has fallen silent. Other senders do not know of each other, and
+        //   would otherwise keep discarding each other's progress.
         let replaces = |current: &Reception| {
             let is_newer =
                 position.index >= current.info.meta.position.index || current.from != from;
@@ -119,6 +133,8 @@ impl Receiver {
         if !is_needed || !self.current.as_ref().is_none_or(replaces) {
             return cx.send(link, ack(transfer, 0, Progress::Refused));
         }
+        // This check precedes the abort, so that an unreadable snapshot does not end a usable
+        // reception. The reason is kept for the node's status; see `waits_for_upgrade`.
         if let Err(reason) = cx.local.check_format(info.meta.machine_version, &info.meta.codec) {
             self.incompatible =
                 Some(Incompatible { index: position.index, reason: reason.clone() });
@@ -134,7 +150,8 @@ impl Receiver {
         let new =
             Reception { from, transfer, info, submitted: 0, stored: 0, gap: None, heard_at: now };
         let current = self.current.insert(new);
-        // No chunk will follow, so an empty one completes the snapshot.
+        // No chunk will follow, so an empty one completes the snapshot. Its acknowledgement, from
+        // `chunk_stored`, also answers the offer.
         if size == 0 {
             return current.store(self.id, Bytes::new(), &mut cx.local);
         }
@@ -214,6 +231,8 @@ impl Reception {
     }
 }
 
+/// Describes the offered snapshot. An offer does not name the instance, which is the ID of one
+/// lifetime of a cluster, so that comes from this node or from the sender's handshake.
 fn info_of(offer: Offer, link: LinkId, cx: &Context) -> SnapshotInfo {
     let senders = cx.links().peer(link).and_then(|peer| peer.instance());
     let meta = SnapshotMeta {

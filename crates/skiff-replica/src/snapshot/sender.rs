@@ -6,6 +6,10 @@
 //! Chunks have no timers of their own: the receiver reports a gap if a later chunk arrives, and the
 //! sender repeats its offer if progress stops. Both make the sender continue from the receiver's
 //! offset.
+//!
+//! There is at most one transfer per receiver. The leader starts one for a follower. Any member may
+//! also *supply* a snapshot to a node that follows no leader, because it is joining or repairing
+//! its log.
 
 use std::{collections::BTreeMap, mem};
 
@@ -34,8 +38,9 @@ pub(super) struct Sender {
 pub(super) struct Ended {
     pub(super) node: NodeId,
     pub(super) position: Position,
+    /// The receiver has verified the whole snapshot and made it durable.
     pub(super) arrived: bool,
-    /// The local file may be corrupt.
+    /// The local file may be corrupt. If it is the newest snapshot, the caller takes a new one.
     pub(super) is_unreadable: bool,
 }
 
@@ -55,7 +60,8 @@ struct Transfer {
     is_supplied: bool,
     /// The bytes that the receiver has stored; `None` until it answers the latest offer.
     acked: Option<u64>,
-    /// The receiver's last report, also for an earlier offer.
+    /// The offset that the receiver last reported. Unlike `acked`, it survives a repeated offer, so
+    /// that an answer with the same offset does not count as progress.
     reported: Option<u64>,
     /// The offset of the next chunk.
     next: u64,
@@ -73,8 +79,9 @@ struct Transfer {
     is_throttled: bool,
 }
 
-/// What is known of the form of a snapshot's state. It is read only for a receiver that cannot
-/// decode extended forms, before any chunk is sent.
+/// What is known of the form of a snapshot's state. The serde codec writes an *extended* form for
+/// values that its plain form cannot restore, and older releases cannot decode it. The form is read
+/// only for such a receiver, before any chunk is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Encoding {
     /// The content starts with the length of the sessions, which precede the state.
@@ -95,12 +102,13 @@ impl Encoding {
         } else if info.meta.position.index > GENESIS.index {
             Self::Unknown
         } else {
+            // The cluster's initial snapshot has no sessions before its state.
             Self::At(0)
         }
     }
 
-    /// Takes the bytes that were read for this state. After a truncated or corrupt length, the next
-    /// read fails.
+    /// Advances the inspection with the bytes that were read for this step. A truncated or corrupt
+    /// length gives an offset at which the next read fails.
     fn after(self, bytes: &[u8]) -> Self {
         match self {
             Self::Unknown => {
@@ -305,6 +313,8 @@ impl Sender {
         ack: Got,
         cx: &mut Context,
     ) -> Option<Ended> {
+        // `ack.kept` is the number of bytes that the receiver has. An answer to an earlier
+        // transfer, or with more bytes than the snapshot has, is ignored.
         let is_current = |one: &&mut Transfer| one.id == ack.transfer && ack.kept <= one.info.size;
         let transfer = self.transfers.get_mut(&node).filter(is_current)?;
         let now = cx.local.now;
@@ -317,6 +327,9 @@ impl Sender {
                 if resumes {
                     transfer.next = ack.kept;
                 }
+                // The answer to an offer includes chunks that still wait for the receiver's disk.
+                // Their acknowledgements follow with lower offsets, and must not move the window
+                // back.
                 transfer.acked = transfer.acked.max(Some(ack.kept));
                 // A receiver with a stuck disk still answers, so only a new offset is progress.
                 if transfer.reported.replace(ack.kept) != Some(ack.kept) {
@@ -331,9 +344,13 @@ impl Sender {
                 Some(Ended { arrived: true, ..Ended::failed(node, position) })
             }
             Progress::Refused | Progress::Failed => {
-                // A complete snapshot that fails verification may be corrupt on this node.
+                // `Refused` rejects an offer, and `Failed` means that storing or verifying failed.
+                // The receiver verifies the checksum after the last chunk, so a failure at that
+                // offset may come from a corrupt file on this node.
                 let is_unreadable =
                     ack.progress == Progress::Failed && ack.kept == transfer.info.size;
+                // The answer carries no reason. The receiver's hello, its handshake message, shows
+                // one that the operator can fix: its state machine is too old for this state.
                 let version = transfer.info.meta.machine_version;
                 let reason = match cx.links().hello_of(node) {
                     Some(hello) if hello.machine_version < version => format!(
