@@ -10,8 +10,14 @@
 //! | `EXPLAIN`, which shows that layout too | The command is rejected afterwards |
 //! | Row IDs, which are random once a table has the largest | That row ID is refused |
 //!
-//! These rules change results, so they apply only from the first environment entry on. The hooks
-//! share one [`State`], and do nothing while Skiff runs its own statements.
+//! These *rules* change results, so all nodes must start to apply them at the same entry. That is
+//! the first *environment entry*, which the leader appends once all members support them. The hooks
+//! share one [`State`]. They act only during a *call*, which is one run of the application's code,
+//! and do nothing while Skiff runs its own statements.
+//!
+//! Work is counted in *steps* of SQLite's virtual machine. A command that exceeds its limit is
+//! rejected. Caches change the count a little, so `batch` runs a command that comes near its limit
+//! again, on a connection that was reset.
 
 mod policy;
 
@@ -37,7 +43,8 @@ use crate::{
 /// SQLite calls the progress handler after this many steps.
 const TICK_STEPS: u16 = 1_000;
 
-/// SQLite starts each statement's count at zero, so short statements would otherwise be free.
+/// The steps charged for each query or write that the authorizer sees. SQLite starts each new
+/// statement's count at zero, so one that ends before its first tick would otherwise be free.
 const STATEMENT_STEPS: u64 = 50;
 
 /// This many of a command's steps are not counted in statements whose work depends on the layout of
@@ -79,7 +86,8 @@ struct State {
     has_rules: bool,
     /// Whether the schema has an FTS3 or FTS4 table.
     has_old_full_text: bool,
-    /// A statement is marked if its work depends on the file's layout.
+    /// Holds a mark that lasts until the current statement ends. A statement is marked if its work
+    /// depends on the file's layout, and `tick` then draws on `FREE_LAYOUT_STEPS`.
     ended: Arc<EndedStatements>,
     /// The tables that had the largest row ID before the rules forbade it.
     saturated: Vec<String>,
@@ -94,7 +102,8 @@ pub(crate) struct Conditions {
     pub(crate) time: Option<i64>,
     pub(crate) seed: u64,
     pub(crate) step_limit: Option<u64>,
-    /// The result need not be deterministic, so what the rules forbid is only recorded.
+    /// The call is no command, and its result need not be deterministic. What the rules forbid is
+    /// then recorded, but allowed.
     pub(crate) only_observes: bool,
 }
 
@@ -117,14 +126,18 @@ pub(crate) struct Observed {
     /// A hook cannot fail a statement, so the command must be rejected afterwards.
     pub(crate) stores_largest_row_id: bool,
     pub(crate) explains: bool,
-    /// A hash of the row IDs that were inserted into saturated tables, and may be random.
+    /// A hash of the row IDs that may be random, because they were inserted into *saturated*
+    /// tables: those that already have the largest row ID.
     pub(crate) doubtful_row_ids: Option<u64>,
     pub(crate) exceeds_step_limit: bool,
-    /// The schema or the query planner's statistics may have changed.
+    /// The schema may have changed.
     pub(crate) may_change_schema: bool,
+    /// The query planner's statistics may have changed. After this or a change of the schema, the
+    /// connection is reset, so that it plans queries as a restarted node would.
     pub(crate) changes_statistics: bool,
     /// An error has ended the transaction. A savepoint of the application may have begun another.
     pub(crate) was_rolled_back: bool,
+    /// The call used `PRAGMA defer_foreign_keys`, which must not last into the next command.
     pub(crate) defers_keys: bool,
 }
 
@@ -249,14 +262,20 @@ impl Drop for Running<'_> {
 }
 
 impl State {
+    /// SQLite's authorizer, which it calls for each action of a statement while it compiles it. A
+    /// cached statement does not get here again. Applies the policy, and records the actions that
+    /// the caller must handle after the call.
     fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
         let Some(call) = &mut self.call else { return Authorization::Allow };
+        // Even without the rules, a command must not end the transaction that its batch shares.
         let verdict = if self.has_rules {
             policy::of(context, call.circumstances)
         } else {
             policy::of_transaction(&context.action)
         };
+        // This follows the verdict, which depends on the actions before this one.
         call.circumstances.record(&context.action);
+        // A `DROP`, and `quick_check` below, do work that depends on the layout of the file.
         if call.circumstances.moves_root_page() {
             self.ended.set_marked(true);
         }
@@ -267,13 +286,15 @@ impl State {
                     self.ended.set_marked(true);
                 }
             }
-            // Even an index that fails raises its table's estimated size in this connection.
+            // Even a `CREATE INDEX` that fails raises the planner's estimate of its table's size in
+            // this connection.
             AuthAction::Analyze { .. } | AuthAction::CreateIndex { .. } => {
                 call.observed.changes_statistics = true
             }
             AuthAction::Insert { table_name }
             | AuthAction::Update { table_name, .. }
             | AuthAction::Delete { table_name } => {
+                // SQLite reports a change of the schema as a write to `sqlite_master` too.
                 call.observed.may_change_schema |= table_name == "sqlite_master";
                 call.observed.changes_statistics |= table_name.starts_with("sqlite_stat");
             }
@@ -286,6 +307,7 @@ impl State {
                 | AuthAction::Update { .. }
                 | AuthAction::Delete { .. }
         );
+        // The step limit overrides the verdict. `count_steps` records it as the cause.
         if is_statement && call.count_steps(STATEMENT_STEPS) {
             return Authorization::Deny;
         }
@@ -293,6 +315,7 @@ impl State {
             Verdict::Allow => Authorization::Allow,
             Verdict::Ignore => Authorization::Ignore,
             Verdict::Forbid(what) => {
+                // SQLite's own error does not name what was denied, so the rejection uses this.
                 call.observed.denied = Some(what);
                 if call.conditions.only_observes {
                     Authorization::Allow
@@ -303,7 +326,8 @@ impl State {
         }
     }
 
-    /// Returns whether to interrupt the statement.
+    /// SQLite's progress handler. Counts `TICK_STEPS`, and returns whether to interrupt the
+    /// statement.
     fn tick(&mut self) -> bool {
         let Some(call) = &mut self.call else { return false };
         let is_free = self.ended.is_marked() && call.layout_steps < FREE_LAYOUT_STEPS;

@@ -1,4 +1,15 @@
 //! Runs a command or a migration once in the sandbox, and decides whether it is rejected.
+//!
+//! Every node applies the same command, and must reach the same result. So there are two kinds of
+//! error. A `Rejection` occurs on all nodes alike, and becomes the command's response. A `Failure`,
+//! the error of `Fallible`, concerns only this node, such as a full disk, and must never become a
+//! response.
+//!
+//! The *sandbox* makes SQL deterministic, and reports in `Observed` what a command did. Its
+//! *rules*, such as a fixed clock, forbidden statements and a limit on the *steps* of SQLite's
+//! virtual machine, change results. So a log entry puts them into force, which the leader appends
+//! once all members support them. Until then `catalog.rules` is `None`, and commands run as in
+//! release 0.1.1.
 
 use rusqlite::{Connection, ffi};
 use skiff::{At, Bytes, Encoded};
@@ -13,8 +24,9 @@ use crate::{
     writer::Writer,
 };
 
-/// Caches change a count by less than this, plus half of the count: each prepared statement carries
-/// up to a thousand uncounted steps, and a virtual table reads its settings when it is first used.
+/// A connection's caches, which differ between nodes, change a command's step count by less than
+/// this, plus half of the count: each prepared statement carries up to a thousand uncounted steps,
+/// and a virtual table reads its settings when it is first used.
 const STEP_MARGIN: u64 = 1_000_000;
 
 /// The same text as SQLite's for an immediate foreign key.
@@ -22,15 +34,20 @@ const KEY_VIOLATED: &str = "FOREIGN KEY constraint failed";
 
 pub(super) struct Command {
     pub(super) encoded: Bytes,
+    /// The entry's index, time and random seed, which are the same on all nodes.
     pub(super) at: At,
 }
 
 /// How a command is applied.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
+    /// In the transaction of its batch. If the result might depend on the batch or on caches, the
+    /// caller discards it and runs the command alone.
     Shared,
+    /// In its own transaction, on a connection that was reset. The result is final.
     Alone,
-    /// Its result is known, and only its changes are needed.
+    /// After a rollback undid the accepted command. Its result is known, and only its changes are
+    /// needed.
     Again,
 }
 
@@ -43,6 +60,7 @@ pub(super) struct Attempt<T> {
 /// The effects of an accepted command outside the application's tables.
 pub(super) struct Accepted<R> {
     pub(super) response: R,
+    /// The items that the command emitted for the change feed.
     pub(super) items: Vec<Bytes>,
     pub(super) retries_migration: bool,
 }
@@ -73,14 +91,15 @@ pub(super) fn alone<T>(
     attempt: impl Fn(&mut Writer) -> Fallible<Attempt<T>>,
 ) -> Fallible<Attempt<T>> {
     let once = |writer: &mut Writer| {
-        // This also has the connection reset.
+        // After a rollback, `begin` resets the connection, so its caches are alike on all nodes.
         writer.rollback()?;
         writer.begin()?;
         attempt(writer)
     };
     writer.waiting_for_space(|writer| {
         let mut attempt = once(writer)?;
-        // SQLite does not tell whether it chose a row ID at random, but it would not do so twice.
+        // SQLite does not report whether it chose a row ID at random. A second run shows it,
+        // because random IDs would differ.
         if let Some(first) = attempt.observed.doubtful_row_ids {
             attempt = once(writer)?;
             if attempt.observed.doubtful_row_ids != Some(first) {
@@ -107,12 +126,15 @@ pub(super) fn attempt_command<A: Application>(
     }
     let limit = A::step_limit(&command);
     let step_limit = match mode {
+        // A command within this lower limit is within the real one on every node, whatever the
+        // caches hold. A command that exceeds it runs again alone.
         Mode::Shared => Some(limit.saturating_sub(STEP_MARGIN) / 2),
         Mode::Alone => Some(limit),
         Mode::Again => None,
     };
     if mode == Mode::Shared && step_limit == Some(0) && writer.catalog.rules.is_some() {
         // Even a count of zero would not prove that the command stays within so low a limit.
+        // `exceeds_step_limit` makes the caller run it alone.
         let observed = Observed { exceeds_step_limit: true, ..Observed::default() };
         return Ok(Attempt { result: Err(Rejection::StepLimit(limit)), observed });
     }
@@ -149,8 +171,10 @@ fn attempt<T>(
     step_limit: Option<u64>,
     code: impl FnOnce(&Connection) -> rusqlite::Result<T>,
 ) -> Fallible<Attempt<T>> {
+    // `changes()` and `last_insert_rowid()` must not show what this connection ran before.
     writer.forget_last_changes()?;
     let rules = writer.catalog.rules.as_ref();
+    // Without the rules, SQL sees the system's clock and has no step limit.
     let conditions = Conditions {
         time: rules.map(|rules| rules.time_of(at)),
         seed: at.random,
@@ -159,6 +183,8 @@ fn attempt<T>(
     };
     let has_rules = rules.is_some();
     let db = &writer.db;
+    // A fault is a failed file operation, which the connection records until it is taken. An
+    // earlier one is dropped, so that the check below sees only this call's.
     let _earlier = db.take_fault();
     let (result, mut observed) = writer.sandbox.run(db, conditions, || code(db));
     if observed.may_change_schema {
@@ -166,17 +192,21 @@ fn attempt<T>(
         // prepared must not reach a later command through the cache.
         db.flush_prepared_statement_cache();
     }
-    // The application may have ignored the error, or SQLite may have disguised it.
+    // A fault is this node's failure, whatever `result` says: the application may have ignored the
+    // error, or SQLite may have reported it as another one.
     if let Some(fault) = db.take_fault() {
         return Err(fault);
     }
 
     if observed.defers_keys && !has_rules {
-        // The setting would otherwise last for the rest of the batch.
+        // The command used `PRAGMA defer_foreign_keys`, which only the rules forbid. This turns it
+        // off, because it would otherwise last for the rest of the batch.
         writer.forget_key_violations()?;
     }
 
-    // After any of these, the result itself could differ between nodes.
+    // The first three findings override the application's result, even an error, because that
+    // result could differ between nodes. `EXPLAIN` shows the layout of this node's file, and the
+    // step limit interrupts a statement at a point that depends on caches.
     let result = if observed.explains {
         Err(Rejection::Forbidden("`EXPLAIN`".to_owned()))
     } else if observed.stores_largest_row_id {
@@ -186,6 +216,7 @@ fn attempt<T>(
         Err(Rejection::StepLimit(step_limit.unwrap_or(0)))
     } else {
         match result {
+            // SQLite has undone the command's changes, so it must not be reported as a success.
             Ok(_) if observed.was_rolled_back => Err(Rejection::Sql(
                 "an error rolled the command back, but `apply` ignored that error".to_owned(),
             )),
@@ -193,6 +224,7 @@ fn attempt<T>(
             Err(error) => Err(reject(error, observed.denied.take(), has_rules)?),
         }
     };
+    // A command that succeeded can still be rejected, for example by a deferred foreign key.
     let result = match result {
         Ok(value) => finish(writer, &observed)?.map(|()| value),
         rejected => rejected,
@@ -200,7 +232,8 @@ fn attempt<T>(
     Ok(Attempt { result, observed })
 }
 
-/// Does the work that SQLite would otherwise leave for a later command or the commit.
+/// Does the work that SQLite would otherwise leave for a later command or the commit, so that an
+/// error in it rejects the command that caused it.
 fn finish(writer: &Writer, observed: &Observed) -> Fallible<Result<(), Rejection>> {
     let has_rules = writer.catalog.rules.is_some();
     if writer.has_virtual_tables || observed.may_change_schema {
@@ -218,9 +251,12 @@ fn finish(writer: &Writer, observed: &Observed) -> Fallible<Result<(), Rejection
     Ok(Ok(()))
 }
 
-/// Fails if the error may be a local one.
+/// Converts an error to a rejection, or fails if the error may concern only this node. `denied` is
+/// what the sandbox forbade, which explains a generic SQL error. `is_sealed` tells whether the
+/// database has a checksum that verifies its pages, as it does under the rules.
 fn reject(error: rusqlite::Error, denied: Option<String>, is_sealed: bool) -> Fallible<Rejection> {
-    // With verified pages, this shows a full-text index that commands have given wrong content.
+    // With verified pages, the disk is not the cause. Commands have given a full-text index wrong
+    // content, and have done so on every node.
     if is_sealed && error.sqlite_extended_error_code() == Some(ffi::SQLITE_CORRUPT_VTAB) {
         return Ok(Rejection::Sql(error.to_string()));
     }

@@ -1,4 +1,13 @@
 //! Decides which actions a command's statements may take. SQLite asks while it compiles them.
+//!
+//! A *command* is a log entry that every node runs on its own copy of the database. It must not
+//! read what differs between those copies, nor create state outside them. These restrictions are
+//! part of the sandbox's *rules*, which apply once all members support them. Until then only
+//! `of_transaction` applies.
+//!
+//! SQLite also asks about the statements that it runs internally for `DROP`, `ALTER TABLE` and
+//! virtual tables, so some actions need an exception. It reports the table `sqlite_schema` under
+//! its old name, `sqlite_master`.
 
 use rusqlite::{
     ffi,
@@ -7,7 +16,7 @@ use rusqlite::{
 
 use crate::catalog::OWN_TABLES;
 
-/// The savepoint around each command.
+/// The savepoint around each command, by which Skiff undoes a rejected one.
 const SAVEPOINT: &str = "skiff_command";
 
 /// These only describe the schema.
@@ -17,7 +26,7 @@ const PRAGMAS_WITH_ARGUMENT: [&str; 6] =
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Allow,
-    /// The action has no effect.
+    /// SQLite skips the action, and the statement does not fail.
     Ignore,
     /// The text completes "a command must not use".
     Forbid(String),
@@ -56,7 +65,9 @@ impl Circumstances {
     }
 }
 
-/// Ending the transaction would commit half a batch, so this applies even before the rules do.
+/// Forbids ending the transaction, which all commands of a batch share, and using Skiff's
+/// savepoint. A command could otherwise commit half a batch, so this applies even before the rules
+/// do.
 pub(super) fn of_transaction(action: &AuthAction<'_>) -> Verdict {
     match action {
         AuthAction::Transaction { operation } => Verdict::Forbid(
@@ -76,32 +87,37 @@ pub(super) fn of_transaction(action: &AuthAction<'_>) -> Verdict {
     }
 }
 
-/// The verdict once the rules apply.
+/// The verdict once the rules apply. The first matching arm decides, so each exception precedes the
+/// ban that it lifts.
 pub(super) fn of(context: &AuthContext<'_>, circumstances: Circumstances) -> Verdict {
     match context.action {
-        // `ALTER TABLE` checks a new constraint with it.
+        // `ALTER TABLE` runs this pragma on its table to check a new constraint.
         AuthAction::Pragma { pragma_name: "quick_check", pragma_value: Some(_) }
             if circumstances.has_altered_table =>
         {
             Verdict::Allow
         }
-        // It reports a null argument as a lack of memory, which would stop every node. FTS5's
-        // function does not, but has the same name.
+        // The `snippet` of FTS3 and FTS4 reports a null argument as a lack of memory, which would
+        // stop every node. FTS5's function does not, but has the same name, so the ban depends on
+        // the schema.
         AuthAction::Function { function_name: "snippet" } if circumstances.has_old_full_text => {
             Verdict::Forbid("the function `snippet` beside an FTS3 or FTS4 table".to_owned())
         }
         AuthAction::Pragma { pragma_name, pragma_value } => {
             of_pragma(pragma_name, pragma_value, context.database_name.is_some())
         }
-        // SQLite reports a name that is not a literal as unknown.
+        // An attached file is not replicated. SQLite reports an `ATTACH` whose file name is not a
+        // literal without that name, which rusqlite passes on as `Unknown`.
         AuthAction::Attach { .. } | AuthAction::Unknown { code: ffi::SQLITE_ATTACH, .. } => {
             Verdict::Forbid("`ATTACH`".to_owned())
         }
-        // Every way to create a temporary object inserts a row into that database's schema.
+        // A temporary object would be missing after a restart, or on a node that got a snapshot.
+        // Every way to create one inserts a row into the schema of the database `temp`.
         AuthAction::Insert { .. } if context.database_name == Some("temp") => {
             Verdict::Forbid("a temporary table, index, view or trigger".to_owned())
         }
-        // The layout of the file differs between nodes. `DROP` reads it for its own update.
+        // `rootpage` and `dbstat` show the layout of the file, which differs between nodes. `DROP`
+        // reads `rootpage` right after it updates that column, and is allowed to.
         AuthAction::Read { table_name: "sqlite_master", column_name: "rootpage" }
             if !circumstances.moves_root_page =>
         {
@@ -113,9 +129,11 @@ pub(super) fn of(context: &AuthContext<'_>, circumstances: Circumstances) -> Ver
         {
             Verdict::Forbid("the virtual table `dbstat`".to_owned())
         }
-        // These are replicated.
+        // Skiff's own tables hold its bookkeeping, much of which differs between nodes. The schema
+        // version and `skiff_rules` are the same on all nodes, so a command may read them.
         AuthAction::Read { table_name: "skiff_state", column_name: "version" }
         | AuthAction::Read { table_name: "skiff_rules", .. } => Verdict::Allow,
+        // A plain `ANALYZE` visits every table. It succeeds, but skips Skiff's.
         AuthAction::Analyze { table_name } if is_own(table_name) => Verdict::Ignore,
         AuthAction::Read { table_name, .. }
         | AuthAction::Insert { table_name }
