@@ -1,8 +1,13 @@
-//! One *lane* of a link: its socket, its send queue and its reader. A node's link has separate
-//! lanes for control messages, log entries and snapshots.
+//! One *lane* of a link: its socket, its send queue and its reader. A *link* is a connection while
+//! it is up. A node's link has separate lanes for control messages, log entries and snapshots.
 //!
-//! The socket can be replaced without losing or reordering a frame. Each side ends its output on
-//! the old socket with a `Switch` marker and continues on the new one; the dialler goes first.
+//! A socket carries *frames*. Each is an *envelope*, which is one message, or a *marker* for the
+//! transport itself. A *host* runs many Raft groups in one process. They share a link, on which
+//! each group has a numbered *channel*, given in `Envelope::group`.
+//!
+//! The socket can be replaced without losing or reordering a frame, which a *renewal* of the TLS
+//! credentials needs. Each side ends its output on the old socket with a `Switch` marker and
+//! continues on the new one. The *dialler*, which opened the link, goes first.
 
 use std::{
     io,
@@ -31,7 +36,8 @@ use crate::{
 /// A reader lets the other tasks run after this many messages in a row. A large batch then moves
 /// through client, leader and followers in parts, and they work at the same time.
 const BURST: usize = 128;
-/// The same across the channels of a host. A reader that falls behind the groups causes elections.
+/// The limit across all channels of a host. It is higher, because a reader that falls behind the
+/// groups causes elections.
 const CHANNELS_BURST: usize = 16_384;
 
 /// How long a replacement socket waits for the `Switch` marker.
@@ -39,7 +45,8 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The destination of a link's input. An error ends the link.
 pub(crate) trait Receiver: Send + Sync + 'static {
-    /// A lane begins to read from this socket.
+    /// A lane begins to read from this socket. Fails if the socket's certificate does not allow the
+    /// link, or if there are too many clients.
     fn start(&self, socket: &Socket) -> Result<(), Ended>;
 
     /// The memory for the large frames of this link.
@@ -100,7 +107,8 @@ struct Replacement {
     since: Instant,
 }
 
-/// The order in which the lanes begin to deliver. The hello on the control lane must come first.
+/// The order in which the lanes begin to deliver. The hello on the control lane must come first,
+/// because it tells the node who sends the other messages.
 pub(crate) enum Turn {
     /// The control lane, which cancels the token after its first message.
     First(CancellationToken),
@@ -185,7 +193,7 @@ struct Reader<'a, R> {
 
 impl<R: Receiver> Reader<'_, R> {
     /// Reads `socket` and delivers its envelopes, until a `Switch` marker arrives. An error ends
-    /// the link.
+    /// the link. `limit` is the longest allowed frame, and `reads` is `Lane::reads`.
     ///
     /// Bytes after the marker are discarded, so that none is attributed to the next socket.
     async fn until_switch(
@@ -196,6 +204,7 @@ impl<R: Receiver> Reader<'_, R> {
     ) -> Result<(), Ended> {
         self.to.start(socket)?;
         let mut frames = Frames::new(limit);
+        // A TLS read appends whole records, so a large frame's buffer needs space beyond its end.
         if socket.is_encrypted() {
             frames.expect_records();
         }
@@ -203,31 +212,37 @@ impl<R: Receiver> Reader<'_, R> {
         frames.buffer().extend_from_slice(&socket.take_unread());
         let mut large_reader = LargeReader::default();
         while !self.deliver(&mut frames, socket).await? {
-            // A large frame reserves its whole length before any more of it is read. During the
-            // wait, TCP's flow control holds the sender back.
+            // A frame that is too large for the socket's own buffer reserves its whole length from
+            // a shared pool before any more of it is read. During the wait, TCP's flow control
+            // holds the sender back, and `reserve` advances `reads` so that the peer does not count
+            // as silent.
             if let Some(length) = frames.missing_buffer() {
-                // Boxed, because few sockets ever get here.
+                // Boxed, so that this rarely needed future does not enlarge every reader's task.
                 let reservation = Box::pin(self.to.pool().reserve(length, reads)).await;
                 self.reservation = Some(reservation.ok_or(Ended::NoMemory(length))?);
                 frames.allocate(length);
             }
-            // One busy connection does not keep a worker from the others.
+            // `try_read` never yields, so a busy socket would otherwise keep the runtime's worker
+            // from other tasks.
             tokio::task::coop::consume_budget().await;
             match socket.try_read(frames.buffer()) {
                 Ok(bytes) => {
                     frames.took(bytes);
                     reads.fetch_add(1, Ordering::Relaxed);
                     // Only a few sockets may have a large read buffer, because there can be
-                    // thousands.
+                    // thousands. A socket is busy if its last read was large.
                     if frames.is_busy() {
                         large_reader.claim(self.to.pool(), &mut frames);
                     } else if self.reservation.is_none() {
-                        // An idle socket gets here with each keepalive.
+                        // An idle socket gets here with each keepalive. A release replaces the
+                        // buffer, so it must not happen while a reserved frame is arriving in it.
                         large_reader.release_if_idle(&mut frames);
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    // Checked only here, so that a slow reader is not blamed on the sender.
+                    // A frame is overdue if it arrives too slowly while other readers wait for
+                    // memory. That is checked only when the socket is empty, so that the sender is
+                    // not blamed for this reader's delay.
                     if self.reservation.as_ref().is_some_and(|it| it.is_overdue(frames.received()))
                     {
                         return Err(Ended::TooSlow);
@@ -261,15 +276,18 @@ impl<R: Receiver> Reader<'_, R> {
             let _reservation = self.reservation.take();
             self.burst += 1;
             // Yields after `BURST` consecutive messages of one channel, or `CHANNELS_BURST` in all.
-            // Except on a host, every message has channel 0.
+            // Except on a host, every message has channel 0. The frame in hand is the first of the
+            // next burst.
             if self.burst > CHANNELS_BURST.min(self.channel_start + BURST) {
                 self.burst = 1;
                 self.channel_start = 0;
                 tokio::task::yield_now().await;
             }
             match Marker::of(&payload) {
+                // A keepalive has already served its purpose by advancing `reads`.
                 Some(Marker::Keepalive) => continue,
                 Some(Marker::Switch) => return Ok(true),
+                // The listener has a new certificate, and asks this side to dial new sockets.
                 Some(Marker::Renew) => {
                     self.renewal.notify_one();
                     continue;
@@ -278,6 +296,8 @@ impl<R: Receiver> Reader<'_, R> {
             }
             let decoded = wire::decode(payload);
             // The first message of another lane must not overtake the hello on the control lane.
+            // After the timeout it is delivered anyway: a lane reads nothing while it waits, so a
+            // longer wait could end the link as silent.
             let turn = self.turn.take();
             if let (Ok(_), Some(Turn::Second(other, most))) = (&decoded, &turn) {
                 let _ = timeout(*most, other.cancelled()).await;
@@ -290,9 +310,12 @@ impl<R: Receiver> Reader<'_, R> {
                     }
                     self.to.receive(envelope, socket)?;
                 }
+                // A newer version may send kinds that this one lacks. Such a message is reported
+                // and dropped, and the link stays up.
                 Err(error) if error.is_unknown() => self.to.unknown(&error),
                 Err(error) => return Err(Ended::Envelope(error)),
             }
+            // The hello is delivered. Cancelling the token releases the other lanes.
             if let Some(Turn::First(other)) = turn {
                 other.cancel();
             }

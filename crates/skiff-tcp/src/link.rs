@@ -7,6 +7,9 @@
 //!
 //! For example, if the peer's host loses power, no socket reports an error. The watching task finds
 //! that a lane has read nothing for the idle timeout, not even a keepalive, and ends the link.
+//!
+//! The *dialler* is the side that opened the connection. In a *renewal*, it replaces the sockets of
+//! a running link, so that new TLS credentials take effect without a reconnect.
 
 use std::{
     io,
@@ -39,7 +42,7 @@ const LINGER: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// The connection ID of the preamble.
+    /// The connection ID that the dialler sent at the start of each socket.
     pub(crate) id: u128,
     /// One lane, or three in the order of [`LaneKind::ALL`].
     lanes: Vec<Lane>,
@@ -136,8 +139,9 @@ impl Link {
         self.lanes.iter().map(|lane| lane.outbox.queued_bytes()).sum()
     }
 
-    /// Sends and receives until the link ends. Nothing is delivered after this returns or is
-    /// dropped.
+    /// Sends the queued messages and delivers the received ones to `to`, until the link ends.
+    /// Returns why the first task ended. Nothing is delivered after this returns. Dropping the
+    /// future aborts all tasks.
     pub(crate) async fn run(
         self: &Arc<Self>,
         to: &Arc<impl Receiver>,
@@ -147,6 +151,7 @@ impl Link {
         // Cancelled once the control lane has delivered its first message, the hello. The other
         // lanes wait for that, so that the node knows the sender of their messages.
         let greeted = CancellationToken::new();
+        // The control lane is first in `ALL`, so a client's single lane counts as that one.
         for kind in LaneKind::ALL.into_iter().take(self.lanes.len()) {
             let link = self.clone();
             let to = to.clone();
@@ -154,6 +159,8 @@ impl Link {
             let turn = match kind {
                 LaneKind::Control => Turn::First(greeted.clone()),
                 LaneKind::Bulk | LaneKind::Snapshots => {
+                    // A lane reads nothing while it waits, so the wait must end before `watch`
+                    // finds the lane silent.
                     Turn::Second(greeted.clone(), settings.idle_timeout / 2)
                 }
             };
@@ -164,6 +171,7 @@ impl Link {
             let link = self.clone();
             parts.spawn(async move {
                 let lane = link.lane(kind);
+                // The writer ends only with an I/O error. It uses `reads` to batch its writes.
                 Exit { part: Part::Other, ended: Ended::Io(lane.outbox.write(&lane.reads).await) }
             });
         }
@@ -172,16 +180,21 @@ impl Link {
         parts.spawn(async move { Exit { part: Part::Other, ended: link.watch(&settings).await } });
         let ended = match parts.join_next().await {
             Some(Ok(Exit { part, ended: Ended::Io(error) })) => {
-                // The peer's last messages may still be unread on the other lanes.
+                // A peer that closes the link closes all its sockets, and its last messages may
+                // still be unread on the other lanes. The remaining readers get `LINGER` to deliver
+                // them. The link ends with the first error, whether they finish or not.
                 let ended = usize::from(part == Part::Reader);
                 let readers = self.lanes.len() - ended;
                 let _ = timeout(LINGER, readers_end(readers, &mut parts)).await;
                 Ended::Io(error)
             }
+            // This side ends the link, for example after a timeout or invalid data.
             Some(Ok(Exit { ended, .. })) => ended,
+            // A task panicked.
             _ => Ended::Broken,
         };
-        // Waits for the aborted tasks, so that no reader delivers an envelope after `Down`.
+        // Aborts the other tasks and waits for them, so that no reader delivers an envelope after
+        // the caller has reported the connection as down.
         parts.shutdown().await;
         ended
     }

@@ -3,6 +3,10 @@
 //! A sender queues its bytes and wakes the writer, a task of the same runtime, which writes all
 //! queued bytes at once. Writing from the sender is no faster with one caller, and four times
 //! slower with many.
+//!
+//! The bytes of one such write are a *batch*. They consist of frames, each an envelope (one
+//! message) or a marker for the transport itself, such as a keepalive. The socket can be replaced
+//! between two batches, when TLS credentials change.
 
 use std::{
     io,
@@ -155,7 +159,11 @@ impl Outbox {
         }
     }
 
-    /// Writes the queued bytes until the socket fails. `reads` counts the reads from the socket.
+    /// The writer task: writes the queued bytes until the socket fails, and returns that error. It
+    /// has no timeout, because the link detects a stalled socket through `progress`.
+    ///
+    /// `reads` counts the reads from the same socket, and shows whether a reply may have arrived
+    /// since the previous batch.
     pub(crate) async fn write(&self, reads: &AtomicU64) -> io::Error {
         let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
         // The value of `reads` when the previous batch was written.
@@ -164,15 +172,20 @@ impl Outbox {
         // lock.
         let mut spare = BytesMut::new();
         loop {
-            // One busy connection does not keep a worker from the others.
+            // `try_write` never yields, so a busy socket would otherwise keep the runtime's worker
+            // from other tasks.
             tokio::task::coop::consume_budget().await;
             let (batch, socket) = match self.take(spare) {
                 Ok(batch) => batch,
+                // Nothing is queued, and `take` has returned the buffer.
                 Err(empty) => {
                     spare = empty;
                     self.wake.notified().await;
-                    // A multi-thread runtime runs the writer right after each sender. A send before
-                    // the reply to the last one means several senders, so let the others go first.
+                    // A multi-thread runtime runs the writer right after the sender that woke it,
+                    // which would cost one system call per message. If nothing was read since the
+                    // previous batch, this sender did not wait for a reply, so there are probably
+                    // several. Yielding lets the others add to the batch. A single sender that
+                    // waits for each reply is not delayed.
                     if has_workers && reads_at_write == Some(reads.load(Ordering::Relaxed)) {
                         tokio::task::yield_now().await;
                     }
@@ -181,6 +194,8 @@ impl Outbox {
             };
             reads_at_write = Some(reads.load(Ordering::Relaxed));
             let mut done = 0;
+            // After `WouldBlock`, the same bytes are passed again, as a TLS socket requires. The
+            // whole batch goes to `socket`, even if `take` has already switched to its replacement.
             while done < batch.len() {
                 match socket.try_write(&batch[done..]) {
                     Ok(written) => {

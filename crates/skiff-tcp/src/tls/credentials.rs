@@ -1,4 +1,12 @@
 //! One validated set of credentials, and the rustls configuration made from it.
+//!
+//! A set consists of the trusted CAs (`ca.crt`), the certificate chain (`tls.crt`) and key
+//! (`tls.key`) of its *holder*, and optional revocation lists (`crl.pem`). The holder is a node
+//! (`Role::Peer`) or a client. Its certificate names it in a URI, `skiff://CLUSTER/ROLE/NAME`. Both
+//! sides of a handshake present a certificate, and a node both dials and accepts, so one set serves
+//! as a TLS client and as a TLS server.
+//!
+//! A reload builds a new set. If that fails, the previous set stays in use.
 
 use std::{fmt, path::Path, sync::Arc};
 
@@ -35,7 +43,8 @@ pub(super) struct Credentials {
     pub(super) trust: Trust,
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
-    /// The verifiers inside `server` and `client`, kept to check a chain outside a handshake.
+    /// The verifiers inside `server` and `client`, kept to check a chain outside a handshake. Each
+    /// is named after the remote party whose chain it checks.
     clients: Arc<dyn ClientCertVerifier>,
     servers: Arc<WebPkiServerVerifier>,
 }
@@ -63,12 +72,14 @@ impl Credentials {
             sections(&pem.ca, "certificate").map_err(invalid(CA))?;
         let chain: Vec<CertificateDer<'_>> =
             sections(&pem.cert, "certificate").map_err(invalid(CERT))?;
+        // `sections` fails unless it finds at least one section. Further keys are ignored.
         let key: PrivateKeyDer<'_> =
             sections(&pem.key, "private key").map_err(invalid(KEY))?.swap_remove(0);
         let crls = pem.crl.as_ref().map(|crl| sections(crl, "revocation list"));
         let crls: Vec<CertificateRevocationListDer<'_>> =
             crls.transpose().map_err(invalid(CRL))?.unwrap_or_default();
 
+        // `Trust` and the status are derived from this plain copy, which needs no rustls types.
         let der = Der {
             chain: to_vecs(&chain),
             key: key.secret_der().to_vec(),
@@ -82,24 +93,31 @@ impl Credentials {
         key.keys_match().map_err(|_| TlsError::invalid(KEY, mismatch))?;
         let key = Arc::new(SingleCertAndKey::from(key));
 
+        // rustls never checks a root for revocation. `Trust` drops the revoked CAs, and only the
+        // others, its anchors, become roots.
         let trust = Trust::new(&der)?;
         let roots = root_store(&trust).map_err(invalid(CA))?;
+        // The status describes the credentials to operators.
         let mut status = TlsStatus::default();
         for anchor in trust.anchors() {
             let parsed = certificate::parse(anchor).map_err(invalid(CA))?;
             status.authorities.push(certificate::summarize(&parsed));
         }
+        // This also rejects a set of lists that the verifiers would misapply.
         status.revoked = count_revoked(&der.crls, &trust).map_err(invalid(CRL))?;
         status.revoked_authorities.clone_from(&trust.revoked);
+        // The path starts with the holder's own certificate, which is no issuer.
         status.issuers = der.path().into_iter().skip(1).collect();
         status.mode = pem.mode.to_string();
         status.certificate = own;
 
+        // The roots are already validated, so an error of a verifier is attributed to the lists.
         let clients = client_verifier(roots.clone(), &der.crls).build().map_err(invalid(CRL))?;
         let servers = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
         let servers = servers.with_crls(crls).build().map_err(invalid(CRL))?;
 
-        // A resumed session would skip the check against changed trust.
+        // A resumed session would skip the check of the remote chain, although the CAs or lists may
+        // have changed. `server_config` disables resumption too.
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(invalid(CERT))?
@@ -186,6 +204,8 @@ impl fmt::Debug for Credentials {
     }
 }
 
+/// The DNS name that every node's certificate carries. A dialler verifies this name instead of the
+/// address that it dialled.
 pub(super) fn peer_name() -> ServerName<'static> {
     ServerName::try_from(PEER_DNS_NAME).expect("the constant is a DNS name")
 }

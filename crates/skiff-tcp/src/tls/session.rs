@@ -1,4 +1,8 @@
 //! Moves bytes between a rustls connection and a non-blocking socket.
+//!
+//! Both sides present a certificate. The *dialler* is the TLS client, and the accepting side is the
+//! TLS server. A session keeps a `Proof`: the remote party's verified chain and the identity in it,
+//! from which its messages are authorized.
 
 use std::{
     fmt,
@@ -43,14 +47,19 @@ struct State {
 }
 
 impl Session {
-    /// Runs the handshake. `turns` lets one handshake compute per round of the runtime's scheduler,
-    /// so that many of them do not delay heartbeats.
+    /// Runs the handshake with this side's credentials, `own`. The caller applies the timeout.
+    ///
+    /// The accepting side passes `turns`, a semaphore with one permit that all its handshakes
+    /// share. It lets one handshake compute per round of the runtime's scheduler, so that many of
+    /// them do not delay heartbeats.
     pub(super) async fn establish(
         connection: Connection,
         stream: &TcpStream,
         own: &Credentials,
         turns: Option<&Semaphore>,
     ) -> io::Result<Self> {
+        // `Proof` repeats its checks as of this time, so that a chain that expires later does not
+        // fail them.
         let began = UnixTime::now();
         let own_expiry = own.status.first_to_expire().not_after;
         let mut state = State { connection, unconfirmed: 0, sent_bytes: 0 };
@@ -64,15 +73,19 @@ impl Session {
             stream.readable().await?;
             match state.connection.read_tls(&mut NonBlocking(stream)) {
                 Ok(0) => return Err(closed()),
+                // Readiness can be spurious.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
                 result => result?,
             };
+            // `process_new_packets` does the expensive cryptography. The permit is held across the
+            // yield, so other tasks run before the next handshake gets this far.
             if let Some(turns) = turns {
                 let _turn = turns.acquire().await;
                 tokio::task::yield_now().await;
             }
             if let Err(error) = state.connection.process_new_packets() {
-                // Sends the alert that tells the remote party why the handshake failed.
+                // Sends the alert that tells the remote party why the handshake failed. A failure
+                // to send it is ignored, because the TLS error is the one to report.
                 let _closed = state.flush(stream);
                 // Only the accepting side has `turns`. It keeps the socket open for a moment,
                 // because closing with unread input sends a reset, which can destroy the alert.
@@ -85,6 +98,8 @@ impl Session {
         // `is_server` describes the remote party.
         let is_server = matches!(state.connection, Connection::Client(_));
         let chain = state.connection.peer_certificates().unwrap_or_default();
+        // rustls has verified the chain. `Proof::new` also checks that it belongs to this cluster,
+        // that a server is a node, and that the trusted CA has not expired.
         let proof = Proof::new(chain, is_server, began, own).map_err(SecurityError::io)?;
         Ok(Self { state: Mutex::new(state), proof, own_expiry })
     }

@@ -128,7 +128,8 @@ impl Trust {
         self.anchors.iter().filter(|one| one.first_to_expire.not_after < now).count()
     }
 
-    /// Completes the check of a chain that rustls has verified with the anchors and the lists.
+    /// Completes the check of a chain that rustls has verified with the anchors and the lists. Only
+    /// the expiry of the anchors remains, so the chain is verified again only if one has expired.
     pub(super) fn check(
         &self,
         chain: &[CertificateDer<'_>],
@@ -143,7 +144,8 @@ impl Trust {
     }
 
     /// Checks that a chain leads to an anchor without a revoked certificate or an expired CA. A
-    /// chain can have several paths, and one of them must pass all checks. The error completes the
+    /// chain can have several paths, and one of them must pass all checks. `is_server` tells
+    /// whether the chain's owner, not this side, is the TLS server. The error completes the
     /// sentence "the certificate ...".
     fn verify(
         &self,
@@ -163,11 +165,13 @@ impl Trust {
             let used = anchors.iter().zip(&self.anchors).filter(|(one, _)| *one == path.anchor());
             let used = used.map(|(_, one)| one).max_by_key(|one| one.first_to_expire.not_after);
             let anchor = used.ok_or(webpki::Error::UnknownIssuer)?;
+            // The path from the leaf up. It includes the anchor, whose key `is_revoked` needs for
+            // the certificate below it.
             let mut all = vec![own.clone()];
             all.extend(path.intermediate_certificates().map(|one| one.der()));
             let all = all.iter().chain([&anchor.der]).map(|der| parse(der));
             let all = all.collect::<Result<Vec<_>, _>>().map_err(|_| webpki::Error::BadDer)?;
-            // `new` has checked the anchor against its own issuer.
+            // The count leaves out the anchor, because `new` has checked it against its own issuer.
             reason.set(Some(if self.is_revoked(&all.iter().collect::<Vec<_>>(), all.len() - 1) {
                 "is revoked".to_owned()
             } else if anchor.first_to_expire.not_after < seconds(at) {
@@ -175,11 +179,15 @@ impl Trust {
             } else {
                 return Ok(());
             }));
+            // A placeholder that makes webpki try the next path. `reason` has the real cause.
             Err(webpki::Error::UnknownIssuer)
         };
         let usage = if is_server { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
         let algorithms = provider().signature_verification_algorithms.all;
         let leaf = EndEntityCert::try_from(own).map_err(unusable)?;
+        // webpki checks signatures, validity and usage. It gets no lists (`None`), because
+        // `check_path` applies them with `is_revoked`, as `new` does for the anchors. That accepts
+        // an issuer without a list, and tells two CAs of one name apart by their keys.
         let path = leaf.verify_for_usage(
             algorithms,
             &anchors,
@@ -189,6 +197,9 @@ impl Trust {
             None,
             Some(&check_path),
         );
+        // If any path passed webpki's own checks, the reason for the last such path is reported.
+        // webpki's error is then only the placeholder, or concerns a path that failed earlier
+        // checks.
         path.map(drop).map_err(|error| reason.take().unwrap_or_else(|| unusable(error)))
     }
 
@@ -258,7 +269,7 @@ pub(super) fn parse_lists(crls: &[Vec<u8>]) -> Result<Vec<CertificateRevocationL
     lists.map_err(|error| format!("a revocation list is malformed ({error})"))
 }
 
-/// Two CAs can have one name, so only the signature tells.
+/// Whether `ca` issued `list`. Two CAs can have one name, so the signature must match too.
 pub(super) fn has_signed_list(
     ca: &X509Certificate<'_>,
     list: &CertificateRevocationList<'_>,
