@@ -1,4 +1,27 @@
 //! Envelope decoding. No length prefix is trusted until it is checked against the input.
+//!
+//! An *envelope* is one protobuf message, with a header in fields 1 to 5 and one *body*, whose
+//! field number gives its kind. `proto/skiff.proto` defines all numbers, including those of
+//! enumerations, and `pb` is generated from it. The bodies besides Raft's messages, requests and
+//! answers are:
+//!
+//! - A *hello* is the handshake message that describes its sender.
+//! - The *genesis* is a cluster's initial snapshot, and an *instance* is one lifetime of a cluster.
+//! - `Newcomer`, `Admission` and `NotYet` are a request to join and its two answers.
+//! - `OldCopy` tells a member that its data directory is stale.
+//! - `Fetch` and `Fetched` repair a corrupt log from a peer.
+//! - `Offer`, `Piece` and `Got` announce a snapshot, carry a chunk of it and acknowledge that.
+//! - `Progress` reports the applied index, and `Profile` the sender's settings for leases and
+//!   leadership.
+//! - `Clock` shares the *log time*, the clock that leaders record in entries.
+//! - `Channel` opens or closes one Raft group's part of a connection that many groups share.
+//!   `Sleep` and `Wake` stop and restart the timers of an idle group.
+//! - `FeedFetch` and `FeedChunk` copy part of the *feed*, the committed commands that consumers
+//!   read.
+//!
+//! A newer version may send values that this one does not know. Where a safe default exists, it is
+//! used. Otherwise `WireError::Unknown` makes the receiver drop the message. Other errors close the
+//! connection.
 
 use bytes::{Buf, Bytes};
 use prost::{
@@ -125,6 +148,8 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 last: core_position(last),
             });
         }
+        // A body without fields, here and in `TIMEOUT_NOW`, is decoded only to reject invalid
+        // bytes.
         body::WAKE => return Ok(pb::Wake::decode(part).map(|_| Body::Wake)?),
         body::CHANNEL => {
             let pb::Channel { step, group } = pb::Channel::decode(part)?;
@@ -133,6 +158,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 2 => Channel::Opened,
                 3 => Channel::Absent,
                 4 => Channel::Close,
+                // Unlike other unknown values, this closes the connection.
                 _ => return Err(WireError::Malformed("channel: unknown step")),
             }));
         }
@@ -159,6 +185,8 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 2 => Fitness::Impaired,
                 3 => Fitness::Unable,
                 4 => Fitness::Stopping,
+                // Zero from an older version, or a value from a newer one. The rest of the profile
+                // is still usable.
                 _ => Fitness::Unknown,
             };
             return Ok(Body::Profile(Profile {
@@ -183,6 +211,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
             Message::Vote { last: core_position(it.last), transfer: it.transfer }
         }
         body::VOTE_REPLY => Message::VoteReply { granted: pb::VoteReply::decode(part)?.granted },
+        // Appends are the most frequent messages, and have a codec that does not copy payloads.
         body::APPEND => Message::Append(entries::decode(part)?),
         body::APPEND_REPLY => Message::AppendReply(append_reply(part)?),
         body::TIMEOUT_NOW => {
@@ -201,7 +230,8 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
 }
 
 /// Returns the error for a `oneof` with no known variant, with the unknown field number if present.
-/// Variants are numbered from [`body::FIRST`] in every message.
+/// Variants are numbered from [`body::FIRST`] in every message. The one exception, a request's
+/// `session`, is known to this version and never gets here.
 fn unknown_variant(what: &'static str, mut part: Bytes) -> WireError {
     while let Ok((tag, kind)) = decode_key(&mut part) {
         if tag >= body::FIRST {

@@ -1,4 +1,24 @@
 //! Envelope encoding.
+//!
+//! An *envelope* is one protobuf message, with a header in fields 1 to 5 and one *body*, whose
+//! field number gives its kind. `proto/skiff.proto` defines all numbers, including those of
+//! enumerations, and `pb` is generated from it. The numbers must match those in `decode`, and never
+//! change, because nodes of different versions talk to each other. The bodies besides Raft's
+//! messages, requests and answers are:
+//!
+//! - A *hello* is the handshake message that describes its sender.
+//! - The *genesis* is a cluster's initial snapshot, and an *instance* is one lifetime of a cluster.
+//! - `Newcomer`, `Admission` and `NotYet` are a request to join and its two answers.
+//! - `OldCopy` tells a member that its data directory is stale.
+//! - `Fetch` and `Fetched` repair a corrupt log from a peer.
+//! - `Offer`, `Piece` and `Got` announce a snapshot, carry a chunk of it and acknowledge that.
+//! - `Progress` reports the applied index, and `Profile` the sender's settings for leases and
+//!   leadership.
+//! - `Clock` shares the *log time*, the clock that leaders record in entries.
+//! - `Channel` opens or closes one Raft group's part of a connection that many groups share.
+//!   `Sleep` and `Wake` stop and restart the timers of an idle group.
+//! - `FeedFetch` and `FeedChunk` copy part of the *feed*, the committed commands that consumers
+//!   read.
 
 use bytes::BytesMut;
 use prost::encoding::message;
@@ -17,6 +37,10 @@ use crate::envelope::{
 
 /// Encodes `envelope` and appends it to `out`.
 pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
+    // The envelope is written field by field, not through a generated type, so that `entries` can
+    // write log entries straight into `out`. Zero numbers and node IDs are omitted, and decode as
+    // zero. `group` is the channel's number, or zero without channels. `boot` counts how often the
+    // sender has opened its data directory.
     put_number(1, envelope.group, out);
     if let Some(from) = node(envelope.from) {
         message::encode(2, &from, out);
@@ -57,6 +81,8 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
         }
         Body::Wake => message::encode(body::WAKE, &pb::Wake {}, out),
         Body::Channel(it) => {
+            // Only `Open` names the Raft group. Later steps identify the channel by the envelope's
+            // `group`.
             let (step, group) = match it {
                 Channel::Open(group) => (1, *group),
                 Channel::Opened => (2, 0),
@@ -212,12 +238,14 @@ fn genesis(genesis: &Genesis) -> pb::Genesis {
     }
 }
 
-/// Converts a request to its protobuf form. Commands and queries are shared, not copied.
+/// Converts a request to its protobuf form. Commands and queries are shared, not copied. `ask` is
+/// the operation, and `hops` counts the nodes that have forwarded the request.
 fn request(request: &Request) -> pb::Request {
     let ask = match &request.ask {
         Ask::Command(command) => pb::request::Ask::Command(command.clone()),
         Ask::Session(ask) => pb::request::Ask::Session(session(ask)),
         Ask::Query { query, consistency } => {
+            // The wire has a number for the level, and a field for each level's parameter.
             let (consistency, max_age_ms, index) = match consistency {
                 Consistency::Linearizable => (0, 0, 0),
                 Consistency::Local => (1, 0, 0),
@@ -230,18 +258,24 @@ fn request(request: &Request) -> pb::Request {
         }
         Ask::Status => pb::request::Ask::Status(pb::Status {}),
         Ask::Transfer { to } => {
+            // An empty name stands for `None`: the leader chooses its successor.
             pb::request::Ask::Transfer(pb::Transfer { to: to.clone().unwrap_or_default() })
         }
         Ask::Snapshot => pb::request::Ask::Snapshot(pb::TakeSnapshot {}),
         Ask::Compare => pb::request::Ask::Compare(pb::Compare {}),
+        // The status of a process that runs many groups. It differs from `Status` only in its field
+        // number.
         Ask::HostStatus => pb::request::Ask::HostStatus(pb::Status {}),
         Ask::Time => pb::request::Ask::LogTime(pb::LogTime {}),
         Ask::Backup { position: at, offset, bytes_max } => {
+            // Without a position, the request starts a backup. With one, it reads a chunk of that
+            // snapshot.
             let position = at.map(position);
             let offset = *offset;
             let bytes_max = *bytes_max;
             pb::request::Ask::Backup(pb::Backup { position, offset, bytes_max })
         }
+        // Asks whether an entry was committed. A position identifies one only within an instance.
         Ask::Fate { instance, position: at } => {
             let instance = Some(id(*instance));
             let position = Some(position(*at));
@@ -249,7 +283,10 @@ fn request(request: &Request) -> pb::Request {
         }
         Ask::Change(it) => pb::request::Ask::Change(change(it)),
         Ask::Demote { name } => pb::request::Ask::Demote(name.clone()),
+        // Changes a hold, which keeps log entries for a consumer of the feed. The bytes are already
+        // those of its log entry.
         Ask::Hold(change) => pb::request::Ask::Hold(change.clone()),
+        // A command whose response starts with its log index.
         Ask::IndexedCommand(command) => pb::request::Ask::IndexedCommand(command.clone()),
     };
     pb::Request {
