@@ -243,6 +243,24 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
     assert_eq!(why(&error), ChangeRejection::LastVoter);
 }
 
+/// An accepted connection has no dialled address, which must not make its peer match an empty one.
+#[test]
+fn an_empty_address_is_refused_at_once_and_admits_no_node() {
+    let mut world = alone();
+    let mut waiting = world::stranger::Stranger::new(5, "x");
+    waiting.hello.feature_level = skiff_replica::FEATURE_LEVEL;
+    waiting.meets(&mut world, "a");
+    for request in [add_voter(""), add_learner(""), replace("a", "")] {
+        let call = world.call("a", request, LONG);
+        world.run(10 * MS);
+        assert_eq!(members(&world, "a"), (vec!["a".into()], vec![]));
+        let Some(Answer::Refused(refused)) = world.answer(&call) else {
+            panic!("the request was not refused at once")
+        };
+        assert_eq!(why(&refused.into()), ChangeRejection::NobodyThere);
+    }
+}
+
 /// Adding a node that has a live member's name fails at once, not at the request's deadline.
 #[test]
 fn a_name_that_a_live_member_has_is_refused_at_once() {
