@@ -31,6 +31,16 @@ use crate::{
 /// Why a change cannot be made.
 type Invalid = (ChangeRejection, String);
 
+/// Refuses a change that names an empty address. That would match unrelated peers: an accepted
+/// connection has no dialled address, and a node that does not listen advertises none.
+pub(crate) fn check_address(change: &ChangeRequest) -> Option<Refused> {
+    let ChangeRequest::Member(change) = change else { return None };
+    address_of(change)?.is_empty().then(|| Refused::Change {
+        why: ChangeRejection::NobodyThere,
+        message: "the address is empty: give the address that the node listens on".to_owned(),
+    })
+}
+
 /// Starts a change on the leader; elsewhere forwards it or defers it.
 pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &mut Context) {
     if raft.is_leader() {

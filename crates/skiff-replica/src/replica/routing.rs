@@ -153,7 +153,10 @@ impl Replica {
                 }
             }
             (read @ (Operation::Read(_) | Operation::Query { .. }), _) => self.read(token, read),
-            (change @ Operation::Change(_), _) => self.route(token, change),
+            (Operation::Change(change), _) => match changes::check_address(&change) {
+                None => self.route(token, Operation::Change(change)),
+                Some(refused) => cx.refuse(token, refused),
+            },
             // The driver builds and encodes the status, and returns it as `Input::Responded`.
             (Operation::Status, _) => {
                 cx.requests.advance(token, Stage::Responding);
