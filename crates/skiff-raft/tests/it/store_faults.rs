@@ -1,13 +1,17 @@
-//! Log stores that panic or hang.
+//! Stores that panic or hang.
 
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicBool, Ordering},
+    mpsc,
+};
 
 use skiff::{
     Node,
-    core::{Entry, Index, Write},
+    core::{Entry, Index, Position, Write},
     storage::{
         Done, Identity, LogReader, LogStore, MemoryPersistence, Opening, Persistence, Recovered,
-        Store, StoreError, Written,
+        SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore, Store, StoreError, Written,
     },
 };
 
@@ -73,6 +77,80 @@ async fn a_store_that_panics_at_reading_stops_the_node() {
     let node = start(false).await.unwrap();
     let error = soon("the end", node.stopped()).await.unwrap_err();
     assert!(error.to_string().contains("store"), "{error}");
+}
+
+/// An in-memory store, with switches for the faults of its snapshots.
+#[derive(Clone, Default)]
+struct SnapshotFaults {
+    panics_at_writing: Arc<AtomicBool>,
+    has_lost_snapshots: Arc<AtomicBool>,
+}
+
+impl SnapshotFaults {
+    /// Starts a node on this store, and applies one command.
+    async fn start(&self) -> Node<Counter> {
+        let builder = Node::builder().state_machine(Counter::default()).id("a").bootstrap();
+        let node = builder.persistence(self.clone()).start().await.unwrap();
+        soon("ready", node.ready()).await.unwrap();
+        assert_eq!(soon("a response", node.command(1)).await.unwrap(), 1);
+        node
+    }
+}
+
+impl Persistence for SnapshotFaults {
+    fn open(&self, opening: &Opening) -> Result<Store, StoreError> {
+        let store = MemoryPersistence::new().open(opening)?;
+        let snapshots = Arc::new(FaultySnapshots { store: store.snapshots, faults: self.clone() });
+        Ok(Store { snapshots, ..store })
+    }
+}
+
+struct FaultySnapshots {
+    store: Arc<dyn SnapshotStore>,
+    faults: SnapshotFaults,
+}
+
+impl SnapshotStore for FaultySnapshots {
+    fn create(&self, meta: &SnapshotMeta) -> Result<Box<dyn SnapshotSink>, StoreError> {
+        assert!(!self.faults.panics_at_writing.load(Ordering::Relaxed), "store bug");
+        self.store.create(meta)
+    }
+
+    fn open(&self, position: Position) -> Result<Box<dyn SnapshotSource>, StoreError> {
+        if self.faults.has_lost_snapshots.load(Ordering::Relaxed) {
+            return Err(StoreError::Other("no such snapshot".to_owned()));
+        }
+        self.store.open(position)
+    }
+
+    fn positions(&self) -> Result<Vec<Position>, StoreError> {
+        if self.faults.has_lost_snapshots.load(Ordering::Relaxed) {
+            return Ok(Vec::new());
+        }
+        self.store.positions()
+    }
+}
+
+/// A node that ran on would wait for that snapshot for ever, and never compact its log again.
+#[tokio::test]
+async fn a_store_that_panics_at_writing_a_snapshot_stops_the_node() {
+    let faults = SnapshotFaults::default();
+    let node = faults.start().await;
+    faults.panics_at_writing.store(true, Ordering::Relaxed);
+    soon("a failure", node.snapshot()).await.unwrap_err();
+    let error = soon("the end", node.stopped()).await.unwrap_err();
+    assert!(error.to_string().contains("the snapshot store panicked"), "{error}");
+}
+
+/// A node that stops replaces a lost snapshot. Its caller must learn if the state was not saved.
+#[tokio::test]
+async fn a_store_that_panics_at_the_final_snapshot_fails_the_stop() {
+    let faults = SnapshotFaults::default();
+    let node = faults.start().await;
+    faults.panics_at_writing.store(true, Ordering::Relaxed);
+    faults.has_lost_snapshots.store(true, Ordering::Relaxed);
+    let error = soon("the end", node.stop()).await.unwrap_err();
+    assert!(error.to_string().contains("the snapshot store panicked"), "{error}");
 }
 
 /// An in-memory log that is slow to close.

@@ -152,3 +152,64 @@ async fn run(
 async fn discard(incoming: Incoming) {
     let _gone = spawn_blocking(move || drop(incoming)).await;
 }
+
+#[cfg(test)]
+mod tests {
+    use skiff_replica::{
+        NotKept, Position,
+        storage::{SnapshotSink, SnapshotSource, StoreError},
+    };
+
+    use super::*;
+    use crate::driver::mailbox::Message;
+
+    struct Panics;
+
+    impl SnapshotStore for Panics {
+        fn create(&self, _: &SnapshotMeta) -> Result<Box<dyn SnapshotSink>, StoreError> {
+            panic!("store bug")
+        }
+
+        fn open(&self, _: Position) -> Result<Box<dyn SnapshotSource>, StoreError> {
+            panic!("store bug")
+        }
+
+        fn positions(&self) -> Result<Vec<Position>, StoreError> {
+            panic!("store bug")
+        }
+    }
+
+    /// Runs one job on a store that panics, and returns the input that the replica would get.
+    async fn report_of(work: SnapshotWork, permits: Option<Arc<Semaphore>>) -> Input {
+        let (mailbox, mut receiver) = Mailbox::new(1);
+        let task = SnapshotTask::spawn(Arc::new(Panics), mailbox, &Workers::default(), permits);
+        assert!(task.sender().send(work).is_ok());
+        task.stop().await.unwrap();
+        receiver.take(None);
+        let Some(Message::Input(input)) = receiver.next_message() else {
+            panic!("the job has no result")
+        };
+        input
+    }
+
+    #[tokio::test]
+    async fn a_panic_while_storing_a_chunk_is_reported() {
+        let chunk = Chunk { reception: 7, info: Arc::default(), offset: 0, bytes: "a".into() };
+        let report = report_of(SnapshotWork::StoreChunk(chunk), None).await;
+        let Input::PieceKept { reception: 7, upto: 0, result } = report else {
+            panic!("{report:?}")
+        };
+        assert!(matches!(result, Err(NotKept { recoverable: false, .. })), "{result:?}");
+    }
+
+    #[tokio::test]
+    async fn a_panic_while_writing_a_view_is_reported() {
+        for permits in [None, Some(Arc::new(Semaphore::new(1)))] {
+            let view: SnapshotWriter = Box::new(|_| Ok(()));
+            let work = SnapshotWork::Write { meta: Box::default(), view, removes_stubs: false };
+            let report = report_of(work, permits).await;
+            let Input::SnapshotTaken { result, .. } = report else { panic!("{report:?}") };
+            assert!(matches!(result, Err(NotKept { recoverable: false, .. })), "{result:?}");
+        }
+    }
+}
