@@ -16,7 +16,7 @@ use tracing::{Span, error, warn};
 use super::{
     applied::AppliedLog,
     machine::Machine,
-    storage::{Storage, checks},
+    storage::{Storage, catch_store_panic, checks},
 };
 
 pub(super) struct FinalSnapshot {
@@ -98,7 +98,8 @@ impl FinalSnapshot {
         let view = machine.view_for(&meta).map_err(|error| error.reason)?;
         // A restart from the snapshot cannot recompute the history of the entries before it.
         applied.history.save(&*self.feed);
-        match write_snapshot(&*self.snapshots, &meta, view, &|| true) {
+        let written = catch_store_panic(|| write_snapshot(&*self.snapshots, &meta, view, &|| true));
+        match written.unwrap_or_else(Err) {
             Ok(_) => Ok(()),
             Err(error) => Err(error.reason),
         }

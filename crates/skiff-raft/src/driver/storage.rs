@@ -47,7 +47,10 @@ use tokio::{
 };
 use tracing::{Span, warn};
 
-pub(super) use self::{backup_streams::BackupStreams, snapshot_task::SnapshotWork};
+pub(super) use self::{
+    backup_streams::BackupStreams,
+    snapshot_task::{SnapshotWork, catch_store_panic},
+};
 use self::{
     data_size::DataSize, disk_lane::DiskLane, snapshot_task::SnapshotTask, write_times::WriteTimes,
 };

@@ -4,13 +4,16 @@
 //! A *view* is a function that writes the state as it was at one log index, while the state machine
 //! continues. Results go through the driver's mailbox to the replica, the node's protocol logic.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use skiff_replica::{
-    Chunk, Incoming, Input, SnapshotWriter,
+    Chunk, Incoming, Input, NotKept, SnapshotWriter,
     storage::{SnapshotMeta, SnapshotStore},
     write_snapshot,
 };
@@ -97,11 +100,11 @@ async fn run(
                 // `reception` tells the replica which transfer the result belongs to, and `upto` is
                 // the byte offset that was reached.
                 let kept = spawn_blocking(move || {
-                    let (upto, result) = incoming.store(&*store, &chunk);
+                    let (upto, result) = catch_store_panic(|| incoming.store(&*store, &chunk))
+                        .unwrap_or_else(|panicked| (chunk.offset, Err(panicked)));
                     (incoming, Input::PieceKept { reception: chunk.reception, upto, result })
                 });
-                // The store panicked, or the runtime is shutting down. The task ends without a
-                // result for this chunk, and later jobs are dropped.
+                // This fails only if the runtime is shutting down, which ends the driver too.
                 let Ok((again, result)) = kept.await else { return };
                 incoming = again;
                 mailbox.input(result);
@@ -119,10 +122,14 @@ async fn run(
                     // write must then abort too, because the runtime's shutdown waits for this
                     // thread.
                     let is_wanted = || !aborted.load(Ordering::Relaxed) && !mailbox.is_closed();
-                    let result = write_snapshot(&*store, &meta, view, &is_wanted);
-                    if removes_stubs && result.is_ok() {
-                        let _retried_after_the_next_snapshot = store.remove_stubs();
-                    }
+                    let written = catch_store_panic(|| {
+                        let result = write_snapshot(&*store, &meta, view, &is_wanted);
+                        if removes_stubs && result.is_ok() {
+                            let _retried_after_the_next_snapshot = store.remove_stubs();
+                        }
+                        result
+                    });
+                    let result = written.unwrap_or_else(Err);
                     mailbox.input(Input::SnapshotTaken { position: meta.position, result });
                 };
                 let Some(permits) = permits.clone() else {
@@ -148,6 +155,16 @@ async fn run(
     while writing.join_next().await.is_some() {}
 }
 
+/// Runs a job on the snapshot store, and turns a panic into a failure. Without a result, the replica
+/// would wait for the job for ever. The store's state is unknown after a panic, so the failure is
+/// not recoverable, and stops the node.
+pub(crate) fn catch_store_panic<T>(job: impl FnOnce() -> T) -> Result<T, NotKept> {
+    catch_unwind(AssertUnwindSafe(job)).map_err(|_| NotKept {
+        recoverable: false,
+        reason: "the snapshot store panicked".to_owned(),
+    })
+}
+
 /// Deletes a partly received snapshot.
 async fn discard(incoming: Incoming) {
     let _gone = spawn_blocking(move || drop(incoming)).await;
@@ -156,7 +173,7 @@ async fn discard(incoming: Incoming) {
 #[cfg(test)]
 mod tests {
     use skiff_replica::{
-        NotKept, Position,
+        Position,
         storage::{SnapshotSink, SnapshotSource, StoreError},
     };
 
