@@ -95,6 +95,33 @@ async fn a_drain_finishes_calls_and_ends_streams() {
 }
 
 #[tokio::test]
+async fn a_draining_client_that_never_reads_is_disconnected_when_memory_is_short() {
+    /// Exceeds a stream's window. A response is charged by capacity, so two take all the memory.
+    fn large_metrics() -> String {
+        let mut text = String::with_capacity(128 << 20);
+        text.push_str(&"#".repeat(1 << 20));
+        text
+    }
+
+    let configure = |config: &mut Config| config.metrics = Some(large_metrics);
+    let cluster = Cluster::configured(|builder| builder, configure).await;
+    let removed = cluster.follower().await;
+    let connection = Connection::open(removed.address).await;
+    let mut unread = Vec::new();
+    for _ in 0..2 {
+        let (response, mut body) = connection.begin("GET", "/metrics", "content-length", "0").await;
+        body.send_data(Bytes::new(), true).unwrap();
+        unread.push(response.await.unwrap());
+    }
+    // A removed node drains its HTTP/2 connections without a time limit, and still serves HTTP/1.
+    cluster.leader().await.node.remove(removed.node.id()).await.unwrap();
+    until(async || connection.requests.clone().ready().await.is_err()).await;
+    let scrape = tokio::time::timeout(TIMEOUT, is_ok(removed, "/metrics"));
+    assert!(scrape.await.expect("the unread responses lose their memory"));
+    drop(unread);
+}
+
+#[tokio::test]
 async fn every_probe_follows_the_nodes_conditions() {
     let member = Member::alone().await;
     for (impact, is_ready) in [(Impact::Degraded, true), (Impact::Unready, false)] {

@@ -69,6 +69,14 @@ impl Cluster {
     }
 
     pub(crate) async fn with(adjust: impl Fn(Builder<Store>) -> Builder<Store>) -> Self {
+        Self::configured(adjust, |_| {}).await
+    }
+
+    /// Like `with`, and also configures each member's server.
+    pub(crate) async fn configured(
+        adjust: impl Fn(Builder<Store>) -> Builder<Store>,
+        configure: impl Fn(&mut Config),
+    ) -> Self {
         let network = MemoryNetwork::new();
         let mut members = Vec::new();
         for name in NAMES {
@@ -77,7 +85,7 @@ impl Cluster {
             let builder = builder
                 .min_election_timeout(Duration::from_secs(2))
                 .max_election_timeout(Duration::from_secs(3));
-            members.push(Member::start(adjust(builder), |_| {}).await);
+            members.push(Member::start(adjust(builder), &configure).await);
         }
         for member in &members {
             until(async || member.client.range(crate::requests::range("-")).await.is_ok()).await;
