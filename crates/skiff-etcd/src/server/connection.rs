@@ -138,20 +138,28 @@ impl Shared {
         });
         let is_trusted = AtomicBool::new(true);
         let drain = Notify::new();
-        // The closure runs for each request, and refuses it by returning `None`.
-        let mut connection = pin!(route::serve(self, stream, &drain, || {
+        // This runs for each request, and refuses it by returning `None`.
+        let admit_request = || {
             is_used.store(true, Ordering::Relaxed);
             is_trusted.load(Ordering::Relaxed).then(|| Arc::clone(&caller))
-        }));
+        };
+        // Eviction is part of this future, so that it applies in each of the phases below.
+        let mut connection = pin!(async {
+            tokio::select! {
+                biased;
+                ended = route::serve(self, stream, &drain, admit_request) => ended,
+                // Unread responses take memory from a budget that all clients share. A drain would
+                // wait for this client to read them, so the connection is dropped at once.
+                () = caller.evict.notified() => {
+                    let reason = "it does not read its responses, and others need the memory";
+                    Err(Refusal(reason.into()))
+                }
+            }
+        });
         // `None` means that the connection is drained although its client is still trusted.
         let refusal = tokio::select! {
             biased;
             ended = &mut connection => return ended,
-            // Unread responses take memory from a budget that all clients share. A drain would wait
-            // for this client to read them, so the connection is dropped at once.
-            () = caller.evict.notified() => {
-                return Err(Refusal("it does not read its responses, and others need the memory".into()));
-            }
             // The certificate has expired, or reloaded TLS files no longer accept the client.
             refusal = self.security.revoked(&credential, &self.cluster) => Some(refusal),
             _ = closing.wait_for(|is_closing| *is_closing) => None,
