@@ -53,6 +53,19 @@ async fn only_a_serving_node_completes_grpc_handshakes() {
 }
 
 #[tokio::test]
+async fn a_preface_that_arrives_in_parts_counts_as_http2() {
+    let waiting = builder().id("a").peers(["a", "b"]).transport(MemoryNetwork::new().transport());
+    let fresh = Member::start(waiting.command_timeout(Duration::from_millis(100)), |_| {}).await;
+    let mut socket = TcpStream::connect(fresh.address).await.unwrap();
+    socket.set_nodelay(true).unwrap();
+    socket.write_all(b"P").await.unwrap();
+    // The server looks at that byte before it answers a later connection.
+    assert!(is_ok(&fresh, "/health?serializable=true").await);
+    socket.write_all(b"RI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+    assert!(socket.read_u8().await.is_err(), "a node that does not serve completed the handshake");
+}
+
+#[tokio::test]
 async fn a_drain_finishes_calls_and_ends_streams() {
     let server = Server::bind(Config::new(Address::listen("127.0.0.1:0").unwrap())).await.unwrap();
     let address = server.address();
