@@ -23,7 +23,9 @@ use tokio::{
 };
 
 use super::{
-    Security, queue, route,
+    Security,
+    batched::Batched,
+    queue, route,
     tls::{Credential, Refusal},
     upload::Uploads,
 };
@@ -32,7 +34,7 @@ use crate::{
     service::{Caller, Service},
 };
 
-/// The time for a client to send its first byte and complete its TLS handshake.
+/// The time for a client to send its first bytes and complete its TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An idle connection is probed at this interval, and closed if the client does not respond.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
@@ -56,7 +58,7 @@ pub(super) struct Shared {
 }
 
 struct Opened {
-    stream: Box<dyn Stream>,
+    stream: Batched<Box<dyn Stream>>,
     credential: Credential,
     is_http2: bool,
 }
@@ -204,17 +206,21 @@ impl Shared {
         socket.set_nodelay(true).ok()?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL);
         SockRef::from(&socket).set_tcp_keepalive(&keepalive).ok()?;
-        let mut first = [0; 3];
+        // `Batched` joins small writes, counts the traffic, and can look ahead without consuming.
+        let batched =
+            |stream: Box<dyn Stream>| Batched::new(stream, self.service.metrics.traffic.clone());
+        let mut first = [0];
         socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
         if first[0] != TLS_HANDSHAKE {
-            let credential = Credential::Plaintext;
-            let is_http2 = first == *b"PRI";
-            return Some(Ok(Opened { stream: Box::new(socket), credential, is_http2 }));
+            let mut stream = batched(Box::new(socket));
+            // Unlike `peek`, this waits for the rest if the first segment is too short to decide.
+            let is_http2 = stream.starts_with(b"PRI").await;
+            return Some(Ok(Opened { stream, credential: Credential::Plaintext, is_http2 }));
         }
         let accepted = self.security.accept(socket, self.service.is_serving()).await;
         Some(accepted.map(|(stream, credential)| {
             let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-            Opened { stream: Box::new(stream), credential, is_http2 }
+            Opened { stream: batched(Box::new(stream)), credential, is_http2 }
         }))
     }
 }

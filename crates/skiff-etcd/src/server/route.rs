@@ -41,12 +41,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// as a disconnect or a malformed request, are not reported.
 pub(super) async fn serve(
     shared: &Arc<Shared>,
-    stream: Box<dyn Stream>,
+    mut socket: Batched<Box<dyn Stream>>,
     drain: &Notify,
     admit: impl Fn() -> Option<Arc<Caller>>,
 ) -> Result<(), Refusal> {
-    // `Batched` joins small writes, counts the traffic, and can look ahead without consuming.
-    let mut socket = Batched::new(stream, shared.service.metrics.traffic.clone());
     let mut drain = pin!(drain.notified());
     // The first bytes decide the protocol, because a TLS client may use HTTP/2 without having
     // negotiated it. No request is in flight yet, so a drain ends the connection at once.
