@@ -272,3 +272,18 @@ async fn restore_rejects_backup_of_incompatible_state_machine() {
     assert!(is_empty(&other));
     restored::<Newer>(&old, &other).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_restore_that_cannot_create_its_directory_removes_the_parents_that_it_created() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("backup");
+    let nodes = start(&MemoryNetwork::new(), &["a"], |builder| builder.bootstrap()).await;
+    soon("ready", nodes[0].ready()).await.unwrap();
+    soon("a backup", nodes[0].backup(&file)).await.unwrap();
+
+    let parent = directory.path().join("new");
+    let too_long = parent.join("inner").join("x".repeat(300));
+    let error = restored::<Counter>(&file, &too_long).await.unwrap_err();
+    assert!(matches!(error, RestoreError::Store(_)), "{error}");
+    assert!(!parent.exists());
+}
