@@ -212,9 +212,11 @@ fn run(
     // snapshot becomes visible. If it fails, it removes its files, but no directory.
     skiff_wal::backup::restore_from(disk, &mut backup, &member, &mut progress).map_err(
         |error| {
-            // `remove_dir` removes only empty directories, so this cannot delete data. The cleanup
-            // ends at its first failure, and the restore's error is the one to report.
-            let _not_empty = new_dirs.into_iter().try_for_each(fs::remove_dir);
+            // `remove_dir` removes only empty directories, so this cannot delete data. A failure
+            // does not end the cleanup, because the restore may have created only the outer ones.
+            for dir in new_dirs {
+                let _absent_or_not_empty = fs::remove_dir(dir);
+            }
             match error {
                 NotRestored::NotEmpty { path, found } => RestoreError::NotEmpty { path, found },
                 NotRestored::Store(error) => error.into(),
