@@ -9,7 +9,7 @@
 //! clusters whose nodes share processes, called *hosts*.
 //!
 //! A node that shuts down gracefully says so in a further hello. The link then starts no new
-//! request except for the status, and sends a *farewell* once the last response has arrived. The
+//! request except for the status, and sends a *farewell* once its last request has ended. The
 //! node waits for that, so that its shutdown cuts off no request in flight.
 
 use std::{
@@ -128,6 +128,23 @@ enum Node {
 struct InFlight {
     last_id: u64,
     requests: BTreeMap<u64, oneshot::Sender<Answer>>,
+}
+
+/// Ends a request when dropped, so also after a failed send, a timeout or a cancellation.
+struct RequestGuard<'a> {
+    link: &'a Link,
+    id: u64,
+}
+
+impl Drop for RequestGuard<'_> {
+    fn drop(&mut self) {
+        let state = &self.link.state;
+        // A response or a lost connection has removed the request already.
+        let was_waiting = state.waiting().requests.remove(&self.id).is_some();
+        if was_waiting {
+            state.send_farewell(&*self.link.connection);
+        }
+    }
 }
 
 impl Link {
@@ -314,12 +331,12 @@ impl Link {
         let (reply, answer) = oneshot::channel();
         // Register before sending, because the response may arrive before `send` returns.
         let Some(id) = self.state.register(reply, &ask) else { return Attempt::NotSent };
+        let _guard = RequestGuard { link: self, id };
         let request = Request { id, timeout_ms, hops: 0, ask };
         let request = envelope(Body::Request(Box::new(request)));
         let size = request.content_len();
         let limit = self.limit;
         if let Err(error) = self.connection.send(request) {
-            self.state.waiting().requests.remove(&id);
             return match error {
                 NotSent::TooLarge => Attempt::Answered(Err(Refused::TooLarge { size, limit })),
                 NotSent::Down | NotSent::Full => Attempt::NotSent,
@@ -328,10 +345,7 @@ impl Link {
         match tokio::time::timeout_at(deadline, answer).await {
             Ok(Ok(answer)) => Attempt::Answered(answer),
             Ok(Err(_)) => Attempt::Lost,
-            Err(_) => {
-                self.state.waiting().requests.remove(&id);
-                Attempt::TimedOut
-            }
+            Err(_) => Attempt::TimedOut,
         }
     }
 
@@ -425,7 +439,7 @@ impl State {
             }
             Signal::Received(Envelope { body: Body::Answer(answer), .. }) => {
                 let mut waiting = self.waiting();
-                // A response that arrives after its request has timed out finds no entry.
+                // A response that arrives after a timeout or a cancellation finds no entry.
                 let reply = waiting.requests.remove(&answer.id);
                 let was_last = waiting.requests.is_empty();
                 // `send_farewell` takes this lock again.
