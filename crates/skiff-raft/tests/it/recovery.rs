@@ -1,11 +1,12 @@
 //! Initialisation and recovery of clusters with a user's state machine.
 
-use std::{path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use skiff::{
     At, Builder, Consistency, Index, LogTime, Node, NodeError, ReadError, Standing, StartError,
     StateMachine,
+    backup::BackupError,
     disk::DiskPersistence,
     recover::{self, RecoverError, Recovery},
     storage::{Identity, Opening, Persistence},
@@ -124,6 +125,81 @@ async fn a_lost_mark_can_be_cleared() {
     assert!(node().start().await.unwrap_err().is_damage());
     assert!(recover::clear_lost_mark(&data).unwrap());
     assert_eq!(tokens(&node().start().await.unwrap()).await, [7]);
+}
+
+#[tokio::test]
+async fn an_offline_backup_logs_the_warnings_of_the_recovery_plan() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("a");
+    builder(&MemoryNetwork::new(), dir.path(), "a").init().await.unwrap();
+    let log_of_backup = || {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let warnings = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
+        let subscriber = warnings.with_writer(log.reopen().unwrap()).finish();
+        let backup = || recover::backup(Tokens::default(), &data, &dir.path().join("file"), true);
+        tracing::subscriber::with_default(subscriber, backup).unwrap();
+        fs::read_to_string(log).unwrap()
+    };
+    assert_eq!(log_of_backup(), "");
+
+    for (standing, warning) in [(Standing::Lost, "stale copy"), (Standing::Removed, "was removed")]
+    {
+        let opening = Opening { cluster: "skiff".to_owned(), ..Opening::default() };
+        let mut store = DiskPersistence::new(&data).open(&opening).unwrap();
+        store.log.identify(&Identity { standing, ..store.identity.clone() }).unwrap();
+        drop(store);
+        let log = log_of_backup();
+        assert!(log.contains(warning), "{log}");
+        // The next round opens the directory again.
+        recover::clear_lost_mark(&data).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_offline_backup_reports_an_unreadable_identity_as_corruption() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("a");
+    builder(&MemoryNetwork::new(), dir.path(), "a").init().await.unwrap();
+    fs::write(data.join("IDENTITY"), "garbage").unwrap();
+    let file = dir.path().join("file");
+    let error = recover::backup(Tokens::default(), &data, &file, false).unwrap_err();
+    assert!(matches!(error, RecoverError::Corrupt(_)), "{error}");
+    assert!(error.to_string().contains("IDENTITY"), "{error}");
+    assert!(!file.exists());
+}
+
+/// Creates the file that each command names, and counts the files.
+#[derive(Clone, Serialize, Deserialize)]
+struct CreatesFiles(u64);
+
+impl StateMachine for CreatesFiles {
+    type Command = String;
+    type Response = ();
+
+    fn apply(&mut self, path: String, _: At) {
+        fs::write(path, "another file").unwrap();
+        self.0 += 1;
+    }
+}
+
+#[tokio::test]
+async fn an_offline_backup_keeps_a_file_that_appears_during_the_replay() {
+    let network = MemoryNetwork::new();
+    let dir = tempfile::tempdir().unwrap();
+    let target = tempfile::tempdir().unwrap();
+    let file = target.path().join("file");
+    let node = || builder(&network, dir.path(), "a").state_machine(CreatesFiles(0));
+    node().init().await.unwrap();
+    let a = node().start().await.unwrap();
+    soon("a leader", a.ready()).await.unwrap();
+    a.command(file.to_str().unwrap()).await.unwrap();
+    a.stop().await.unwrap();
+    fs::remove_file(&file).unwrap();
+
+    let error = recover::backup(CreatesFiles(0), &dir.path().join("a"), &file, false).unwrap_err();
+    assert!(matches!(error, RecoverError::Backup(BackupError::Exists { .. })), "{error}");
+    assert_eq!(fs::read_to_string(&file).unwrap(), "another file");
+    assert_eq!(fs::read_dir(target.path()).unwrap().count(), 1, "a temporary file remains");
 }
 
 /// A command sets or clears the timer. The timer's own command panics.
