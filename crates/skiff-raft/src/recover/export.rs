@@ -13,6 +13,7 @@ use skiff_replica::{
     storage::{SnapshotInfo, SnapshotMeta, SnapshotStream},
 };
 use skiff_wal::backup::BackupWriter;
+use tracing::warn;
 
 use super::{RecoverError, Recovery, read, require_full_snapshot};
 use crate::{
@@ -26,6 +27,9 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Writes a backup of a node's data directory to the file `to`, without a quorum and without
 /// changing the directory. The snapshot and the whole log are replayed into `machine`, which must
 /// be a scratch instance. The backup holds the data that a [recovery](super::Plan) would keep.
+///
+/// Logs the plan's [warnings](super::Plan::warnings), for example if the directory is stale or
+/// superseded, or its node was removed. Such a backup may lack acknowledged writes.
 ///
 /// # Errors
 ///
@@ -43,8 +47,9 @@ pub fn backup<M: Snapshots>(
     let survivor = read(dir)?;
     // With snapshots on demand, the snapshot may have no content to start the replay from.
     require_full_snapshot(&survivor, dir)?;
-    // The plan is never executed. It supplies the cluster's name and the last readable entry. As in
-    // a recovery, entries count even if they may be uncommitted: the commit index is not stored.
+    // The plan is never executed. It supplies the cluster's name, the last readable entry and the
+    // warnings. As in a recovery, entries count even if they may be uncommitted: the commit index
+    // is not stored.
     let plan = Recovery::new(dir).plan_for(&survivor)?;
     if survivor.identity().is_some_and(|identity| identity.standing == Standing::Differs) {
         return Err(replay("its state diverged from the majority; back up another node"));
@@ -78,6 +83,10 @@ pub fn backup<M: Snapshots>(
     // A recovery tolerates corruption with a warning, but a backup must be complete.
     if !corruption.is_empty() {
         return Err(RecoverError::Corrupt(corruption.join("; ")));
+    }
+    for warning in &plan.warnings {
+        warn!(target: "skiff::recover", dir = %dir.display(),
+            "writes may be missing from this backup: {warning}");
     }
     let index = meta.position.index;
     // A cluster's initial snapshot, at index 1, has no session table in its format, and a restore
