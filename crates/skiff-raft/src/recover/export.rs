@@ -50,7 +50,14 @@ pub fn backup<M: Snapshots>(
     // The plan is never executed. It supplies the cluster's name, the last readable entry and the
     // warnings. As in a recovery, entries count even if they may be uncommitted: the commit index
     // is not stored.
-    let plan = Recovery::new(dir).plan_for(&survivor)?;
+    let plan = Recovery::new(dir).plan_for(&survivor).map_err(|error| match error {
+        // That error advises giving the name, which only a recovery can take.
+        RecoverError::NoName(what) => RecoverError::Corrupt(format!(
+            "cannot read the {what} name from {}",
+            dir.join("IDENTITY").display()
+        )),
+        error => error,
+    })?;
     if survivor.identity().is_some_and(|identity| identity.standing == Standing::Differs) {
         return Err(replay("its state diverged from the majority; back up another node"));
     }
