@@ -370,7 +370,7 @@ impl Plan {
         let (meta, view) = state.capture(&survivor, true)?;
         let copy = self.recovery.dir.join(SALVAGED);
         let _absent_unless_killed = fs::remove_file(&copy);
-        let recovered = export::write(&copy, &self.cluster, meta, view).and_then(|_| {
+        let recovered = export::write(&copy, true, &self.cluster, meta, view).and_then(|_| {
             drop(state);
             let survivor = survivor.with_snapshot(Backup::open(&copy)?);
             self.recovery.plan_for(&survivor)?.recover(&locked, &survivor)

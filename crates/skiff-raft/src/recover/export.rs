@@ -103,13 +103,14 @@ pub fn backup<M: Snapshots>(
     // that of the directory's snapshot.
     let machine_version = applier.machine().snapshot_version().min(M::VERSION);
     let meta = SnapshotMeta { machine_version, ..meta };
-    write(to, &plan.cluster, meta, view.map_err(replay)?)
+    write(to, replaces, &plan.cluster, meta, view.map_err(replay)?)
 }
 
 /// Writes a state to a backup file. `view` is the function that writes the state's bytes. The file
-/// gets its name only once it is complete.
+/// gets its name only once it is complete. An existing file is an error unless `replaces` is set.
 pub(super) fn write(
     to: &Path,
+    replaces: bool,
     cluster: &str,
     meta: SnapshotMeta,
     view: SnapshotWriter,
@@ -125,7 +126,10 @@ pub(super) fn write(
         writer.write(&chunk).map_err(BackupError::from)?;
     }
     let backed_up = BackedUp::of(writer.accept_content());
-    writer.complete().and_then(|file| file.place()).map_err(BackupError::from)?;
+    let file = writer.complete().map_err(BackupError::from)?;
+    // The rename replaces any file, and one may have appeared during a long replay or write.
+    check_target(to, replaces)?;
+    file.place().map_err(BackupError::from)?;
     Ok(backed_up)
 }
 
