@@ -155,9 +155,9 @@ async fn run(
     while writing.join_next().await.is_some() {}
 }
 
-/// Runs a job on the snapshot store, and turns a panic into a failure. Without a result, the replica
-/// would wait for the job for ever. The store's state is unknown after a panic, so the failure is
-/// not recoverable, and stops the node.
+/// Runs a job on the snapshot store, and turns a panic into a failure. Without a result, the
+/// replica would wait for the job for ever. The store's state is unknown after a panic, so the
+/// failure is not recoverable, and stops the node.
 pub(crate) fn catch_store_panic<T>(job: impl FnOnce() -> T) -> Result<T, NotKept> {
     catch_unwind(AssertUnwindSafe(job)).map_err(|_| NotKept {
         recoverable: false,
