@@ -1,7 +1,8 @@
-"""Runs the commands of docs/containers.md against kube-apiserver and Kubernetes' controllers."""
+"""Runs the manual's kubectl commands against kube-apiserver and Kubernetes' controllers."""
 
 import json
 import re
+import textwrap
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -104,10 +105,11 @@ class Site:
             require(status["instance"] is None, f"{pod} is in a cluster: {status}")
 
 
-def documented(heading: str) -> str:
-    """Returns the first shell commands after a heading of the guide."""
-    guide = (REPOSITORY / "docs/containers.md").read_text()
-    return guide.split(f"### {heading}\n")[1].split("```sh\n")[1].split("```")[0]
+def documented(heading: str, page: str = "containers.md", index: int = 0) -> str:
+    """Returns the commands in the `index`th shell block after a heading of a page."""
+    guide = (REPOSITORY / "docs" / page).read_text()
+    section = guide.split(f"# {heading}\n")[1]
+    return textwrap.dedent(re.findall(r"```(?:sh|bash)\n(.*?)```", section, re.DOTALL)[index])
 
 
 def run(workspace: Workspace, image: Path) -> None:
@@ -156,7 +158,8 @@ def run(workspace: Workspace, image: Path) -> None:
     site.require_no_cluster_on(PODS)
     verified("three empty volumes create no second cluster")
 
-    site.shell(f"backup={backup.name}\n{documented('Restore')}")
+    restore = documented("On Kubernetes", "restore.md", index=1)
+    site.shell(f"backup={backup.name}\n{restore}")
     require(site.require_whole() != instance, "the restored cluster is the old instance")
     verified("the CronJob's backup restores every key")
 
