@@ -94,7 +94,7 @@ pub(crate) struct Serve {
     #[arg(long)]
     pub(crate) insecure: bool,
     /// What to do if log entries were lost to corruption
-    #[arg(long, value_enum, default_value_t = OnLostData::Mend, value_name = "WHAT")]
+    #[arg(long, value_enum, default_value_t = OnLostData::Repair, value_name = "WHAT")]
     pub(crate) on_lost_data: OnLostData,
     /// Address of the HTTP server for the status page, Prometheus /metrics and the /livez and
     /// /readyz probes

@@ -81,6 +81,9 @@ fn flags_metrics_and_status_fields_are_kept() {
     for release in releases() {
         let released = fs::read_to_string(fixture(release, "interface.txt")).unwrap();
         assert!(released.lines().any(|line| line == "skiff serve --engine value redb"));
+        // The default policy is the same, under its current name. `mend` must still be a value.
+        let released =
+            released.replace("--on-lost-data default mend", "--on-lost-data default repair");
         let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
         assert!(missing.is_empty(), "removed or changed since {release}: {missing:#?}");
     }

@@ -100,6 +100,12 @@ fn on_lost_data_accepts_repair_and_its_former_name_from_every_source() {
 }
 
 #[test]
+fn on_lost_data_defaults_to_repair() {
+    let output = Setup::new("dev = true\n").check(&[], &[]);
+    assert_contains(&succeeded(&output), &["on-lost-data = \"repair\" # default"]);
+}
+
+#[test]
 fn a_drift_bound_is_a_fraction_or_a_percentage() {
     for value in ["0.1", "1e-1", "0.000_1", "0", "'0.1'", "'10%'"] {
         succeeded(&Setup::new(format!("dev = true\nlease-reads = {value}")).check(&[], &[]));
