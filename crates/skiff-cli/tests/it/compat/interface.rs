@@ -54,52 +54,87 @@ fn describe_etcd_metrics(facts: &mut BTreeSet<String>) {
 
 fn describe_command(words: &[&str], facts: &mut BTreeSet<String>) {
     let command = [&["skiff"], words].concat().join(" ");
-    let help = said(&skiff(&[words, &["-h"]].concat()));
-    for (name, _) in items(&help, "Commands:").iter().filter(|(name, _)| name != "help") {
-        describe_command(&[words, &[name]].concat(), facts);
-    }
-    for (place, (name, _)) in items(&help, "Arguments:").iter().enumerate() {
-        facts.insert(format!("{command} argument {place}"));
-        if name.starts_with('[') {
-            facts.insert(format!("{command} argument {place} optional"));
-        }
-    }
-    // Flags are listed under several headings.
-    let headings = help.lines().zip(help.lines().skip(1)).filter(|(line, next)| {
-        line.ends_with(':') && !line.starts_with(' ') && next.trim_start().starts_with('-')
-    });
-    for (head, text) in headings.flat_map(|(heading, _)| items(&help, heading)) {
-        let note = |label| Some(text.split_once(label)?.1.split_once(']')?.0);
-        for flag in head.split([' ', ',', '[']).filter(|word| word.starts_with('-')) {
-            let mut add = |fact: &str| facts.insert(format!("{command} {flag} {fact}"));
-            add(if head.contains('<') { "takes a value" } else { "switch" });
-            if let Some(default) = note("[default: ") {
-                add(&format!("default {default}"));
+    // `-h` may omit flags and their variables.
+    let help = said(&skiff(&[words, &["--help"]].concat()));
+    for Section { heading, items } in sections(&help) {
+        // Flags are listed under several headings, and so are the program's own commands.
+        let has_flags = items.first().is_some_and(|item| item.head.starts_with('-'));
+        let is_group = words.is_empty() && heading != "Exit codes:";
+        if has_flags {
+            for item in &items {
+                describe_flag(&command, item, facts);
             }
-            if let Some((variable, _)) = note("[env: ").and_then(|env| env.split_once('=')) {
-                add(&format!("env {variable}"));
+        } else if heading == "Arguments:" {
+            for (place, item) in items.iter().enumerate() {
+                facts.insert(format!("{command} argument {place}"));
+                if item.head.starts_with('[') {
+                    facts.insert(format!("{command} argument {place} optional"));
+                }
             }
-            for value in note("[possible values: ").into_iter().flat_map(|all| all.split(", ")) {
-                add(&format!("value {value}"));
+        } else if heading == "Commands:" || is_group {
+            for item in items.iter().filter(|item| item.head != "help") {
+                describe_command(&[words, &[item.head]].concat(), facts);
             }
         }
     }
     facts.insert(command);
 }
 
-/// The items of a help section: each one's name, and its description on one line.
-fn items(help: &str, section: &str) -> Vec<(String, String)> {
-    let lines = help.lines().skip_while(|line| *line != section).skip(1);
-    let mut items: Vec<(String, String)> = Vec::new();
-    for line in lines.take_while(|line| line.starts_with(' ')) {
-        let is_continued = line.starts_with("       ");
-        let line = line.trim();
-        if is_continued {
-            items.last_mut().unwrap().1.extend([" ", line]);
-        } else {
-            let (head, text) = line.split_once("  ").unwrap_or((line, ""));
-            items.push((head.to_owned(), text.to_owned()));
+fn describe_flag(command: &str, item: &Item<'_>, facts: &mut BTreeSet<String>) {
+    let text = item.lines.join(" ");
+    let note = |label| Some(text.split_once(label)?.1.split_once(']')?.0);
+    // Values that have descriptions are listed as `- name: description`, and others in a note.
+    let list = item.lines.iter().skip_while(|line| **line != "Possible values:");
+    let mut values: Vec<&str> =
+        list.filter_map(|line| line.strip_prefix("- ")?.split(':').next()).collect();
+    if let Some(all) = note("[possible values: ") {
+        values.extend(all.split(", "));
+    }
+    for flag in item.head.split([' ', ',', '[']).filter(|word| word.starts_with('-')) {
+        let mut add = |fact: &str| facts.insert(format!("{command} {flag} {fact}"));
+        add(if item.head.contains('<') { "takes a value" } else { "switch" });
+        if let Some(default) = note("[default: ") {
+            add(&format!("default {default}"));
+        }
+        if let Some((variable, _)) = note("[env: ").and_then(|env| env.split_once('=')) {
+            add(&format!("env {variable}"));
+        }
+        for value in &values {
+            add(&format!("value {value}"));
         }
     }
-    items
+}
+
+/// An unindented line of the help, and the indented items below it.
+struct Section<'a> {
+    heading: &'a str,
+    items: Vec<Item<'a>>,
+}
+
+/// A command, argument or flag.
+struct Item<'a> {
+    /// The name, with a flag's value.
+    head: &'a str,
+    /// The description, which starts beside the name or below it.
+    lines: Vec<&'a str>,
+}
+
+fn sections(help: &str) -> Vec<Section<'_>> {
+    let mut sections: Vec<Section<'_>> = Vec::new();
+    for line in help.lines().filter(|line| !line.trim().is_empty()) {
+        if !line.starts_with(' ') {
+            sections.push(Section { heading: line, items: Vec::new() });
+            continue;
+        }
+        let items = &mut sections.last_mut().unwrap().items;
+        let is_continued = line.starts_with("       ");
+        let line = line.trim();
+        if is_continued && let Some(item) = items.last_mut() {
+            item.lines.push(line);
+        } else {
+            let (head, text) = line.split_once("  ").unwrap_or((line, ""));
+            items.push(Item { head, lines: vec![text] });
+        }
+    }
+    sections
 }
