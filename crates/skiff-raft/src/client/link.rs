@@ -405,7 +405,10 @@ impl State {
         // Hold the lock, so that a concurrent request either sees `Leaving` or is counted here.
         let waiting = self.waiting();
         let leaves = matches!(*self.node.borrow(), Node::Leaving);
-        if leaves && waiting.requests.is_empty() {
+        let is_due = leaves && waiting.requests.is_empty();
+        // A transport may signal from within `send`, and `on_signal` takes this lock.
+        drop(waiting);
+        if is_due {
             self.send_hello(connection, true);
         }
     }
@@ -500,6 +503,7 @@ mod tests {
     struct LeavingNode {
         inbox: OnceLock<Inbox>,
         is_queue_full: bool,
+        fails_at_farewell: bool,
         farewells: AtomicU32,
     }
 
@@ -507,6 +511,9 @@ mod tests {
         fn send(&self, sent: Envelope) -> Result<(), NotSent> {
             if let Body::Hello(hello) = sent.body {
                 self.farewells.fetch_add(u32::from(hello.farewell), Ordering::Relaxed);
+                if hello.farewell && self.fails_at_farewell {
+                    self.inbox.get().unwrap().tell(Signal::Down("gone".to_owned()));
+                }
                 return Ok(());
             }
             let hello = Hello { cluster: "c".to_owned(), leaving: true, ..Hello::default() };
@@ -563,6 +570,14 @@ mod tests {
         let link = link_to(&node);
         let request = link.ask(Ask::Status, deadline());
         assert!(tokio::time::timeout(Duration::from_secs(1), request).await.is_err());
+        assert_eq!(node.farewells.load(Ordering::Relaxed), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_may_fail_from_within_the_sending_of_the_farewell() {
+        let node = Arc::new(LeavingNode { fails_at_farewell: true, ..LeavingNode::default() });
+        let link = link_to(&node);
+        assert!(matches!(link.ask(Ask::Status, deadline()).await, Attempt::TimedOut));
         assert_eq!(node.farewells.load(Ordering::Relaxed), 1);
     }
 }
