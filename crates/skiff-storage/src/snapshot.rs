@@ -255,6 +255,8 @@ pub struct SnapshotContent<'a> {
     sink: &'a mut dyn SnapshotSink,
     waiting: Vec<u8>,
     failed: Option<StoreError>,
+    /// Set during a call of the sink, so it stays set if that call panics.
+    is_in_sink: bool,
     is_wanted: &'a dyn Fn() -> bool,
 }
 
@@ -267,7 +269,8 @@ impl fmt::Debug for SnapshotContent<'_> {
 impl<'a> SnapshotContent<'a> {
     /// Creates a writer for `sink`. Writing a chunk fails once `is_wanted` returns `false`.
     pub fn new(sink: &'a mut dyn SnapshotSink, is_wanted: &'a dyn Fn() -> bool) -> Self {
-        Self { sink, waiting: Vec::with_capacity(PIECE), failed: None, is_wanted }
+        let waiting = Vec::with_capacity(PIECE);
+        Self { sink, waiting, failed: None, is_in_sink: false, is_wanted }
     }
 
     /// Writes the remaining buffered bytes to the sink.
@@ -287,6 +290,13 @@ impl<'a> SnapshotContent<'a> {
     pub const fn failed(&self) -> Option<&StoreError> {
         self.failed.as_ref()
     }
+
+    /// Whether a write has panicked in the sink. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_sink_panicked(&self) -> bool {
+        self.is_in_sink
+    }
 }
 
 impl Write for SnapshotContent<'_> {
@@ -294,7 +304,9 @@ impl Write for SnapshotContent<'_> {
         self.waiting.extend_from_slice(bytes);
         if self.waiting.len() >= PIECE {
             self.flush()?;
+            self.is_in_sink = true;
             let written = self.sink.write(&self.waiting);
+            self.is_in_sink = false;
             self.waiting.clear();
             if let Err(error) = written {
                 self.failed = Some(error.clone());

@@ -98,6 +98,11 @@ pub fn write_snapshot(
     let mut sink = store.create(meta)?;
     let mut content = SnapshotContent::new(&mut *sink, is_wanted);
     let written = catch(|| Ok(view(&mut content)?));
+    // A large view calls the sink itself, so the panic may be the store's. Its state is then unknown.
+    if content.has_sink_panicked() {
+        let reason = "the snapshot store panicked".to_owned();
+        return Err(NotKept { recoverable: false, reason });
+    }
     // If the destination failed, the writer's error is only a consequence, and `end` returns the
     // cause. A failure of the state machine alone leaves the store usable.
     if let (Err(error), None) = (written, content.failed()) {

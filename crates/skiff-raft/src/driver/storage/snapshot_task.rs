@@ -174,7 +174,7 @@ async fn discard(incoming: Incoming) {
 mod tests {
     use skiff_replica::{
         Position,
-        storage::{SnapshotSink, SnapshotSource, StoreError},
+        storage::{SnapshotInfo, SnapshotSink, SnapshotSource, StoreError},
     };
 
     use super::*;
@@ -228,5 +228,39 @@ mod tests {
             let Input::SnapshotTaken { result, .. } = report else { panic!("{report:?}") };
             assert!(matches!(result, Err(NotKept { recoverable: false, .. })), "{result:?}");
         }
+    }
+
+    struct SinkPanics;
+
+    impl SnapshotSink for SinkPanics {
+        fn write(&mut self, _: &[u8]) -> Result<(), StoreError> {
+            panic!("store bug")
+        }
+
+        fn finish(self: Box<Self>, _: Option<(u64, u32)>) -> Result<SnapshotInfo, StoreError> {
+            unreachable!("no write succeeds")
+        }
+    }
+
+    impl SnapshotStore for SinkPanics {
+        fn create(&self, _: &SnapshotMeta) -> Result<Box<dyn SnapshotSink>, StoreError> {
+            Ok(Box::new(Self))
+        }
+
+        fn open(&self, position: Position) -> Result<Box<dyn SnapshotSource>, StoreError> {
+            Panics.open(position)
+        }
+
+        fn positions(&self) -> Result<Vec<Position>, StoreError> {
+            Ok(Vec::new())
+        }
+    }
+
+    /// A view of this size fills the buffer, so the sink panics inside the state machine's code.
+    #[test]
+    fn a_panic_of_the_sink_under_a_large_view_is_not_recoverable() {
+        let view: SnapshotWriter = Box::new(|to| to.write_all(&vec![0; 1 << 20]));
+        let result = write_snapshot(&SinkPanics, &SnapshotMeta::default(), view, &|| true);
+        assert!(matches!(result, Err(NotKept { recoverable: false, .. })), "{result:?}");
     }
 }
