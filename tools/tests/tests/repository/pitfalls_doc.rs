@@ -1,4 +1,4 @@
-//! Checks that the tests named in `docs/pitfalls.md` and `docs/testing.md` exist, and that
+//! Checks that the tests named in `docs/pitfalls.md` and `storage_faults.md` exist, and that
 //! `docs/guarantees.md` covers every asynchronous method of `Node` and `Client`.
 
 use std::{
@@ -43,9 +43,7 @@ fn invalid_rows_in_the_pitfalls_page_are_detected() {
 #[test]
 fn every_storage_fault_has_its_tests() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
-    let page = fs::read_to_string(root.join("docs/testing.md")).unwrap();
-    let section = page.split("\n## ").find(|section| section.starts_with("Storage faults\n"));
-    let mut table = section.expect("no such section").lines().filter(|line| line.starts_with("| "));
+    let mut table = include_str!("storage_faults.md").lines().filter(|line| line.starts_with("| "));
     let columns = table.next().expect("no table").trim_matches('|').split('|').count();
     let tests = tests_below(&root.join("crates"));
     let wrong: Vec<String> =
