@@ -162,6 +162,7 @@ Example:
 A new node must already be running, with an empty directory, at the address that is added:
   skiff serve --listen 127.0.0.1:7004 --data-dir n4 --wait
   skiff member add 127.0.0.1:7004
+
 A node whose --peers include a member joins by itself, unless admission is by invitation only.
 
 Example:
@@ -172,6 +173,9 @@ Example:
 
     /// Take snapshots, or inspect snapshots and backups
     #[command(after_help = "\
+A snapshot stays in the node's data directory. To save a copy, use `skiff backup`; to start a
+cluster from that copy, use `skiff restore`.
+
 Example:
   skiff snapshot take --nodes 127.0.0.1:7001
   skiff snapshot inspect n1")]

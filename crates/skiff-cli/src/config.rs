@@ -42,7 +42,7 @@ use clap::{
 
 pub(crate) use self::{
     environment::misspelt_variables,
-    serve::{Admission, Engine, Serve},
+    serve::{Admission, Engine, MONITORING, Serve},
 };
 use self::{
     file::ConfigFile,
@@ -50,6 +50,7 @@ use self::{
 };
 use crate::{
     error::Failure,
+    help,
     logging::{Format, Logging},
     output,
 };
@@ -176,19 +177,11 @@ pub(crate) fn parse_command_line<Cli: Parser>() -> Result<(Cli, Flags), Failure>
     let flags_only = with_serve_options(Cli::command(), |arg| {
         arg.env(None).required_unless_present(Resettable::Reset)
     });
-    let matches =
-        first_member::with_defaults(flags_only)?.try_get_matches().unwrap_or_else(|mut error| {
-            if error.kind() != ErrorKind::DisplayHelp {
-                suggest_for_etcd_flag(&mut error);
-                error.exit();
-            }
-            // Only this definition lists the variables in its help.
-            let documented = with_serve_options(Cli::command(), |arg| {
-                let name = options::has_variable(&arg).then(|| variable(key(&arg)));
-                name.into_iter().fold(arg, Arg::env)
-            });
-            documented.try_get_matches().err().unwrap_or(error).exit()
-        });
+    let parsed = first_member::with_defaults(flags_only)?.try_get_matches();
+    let matches = parsed.unwrap_or_else(|mut error| {
+        suggest_for_etcd_flag(&mut error);
+        help::improve(error, Cli::command()).exit()
+    });
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     Ok((cli, matches.subcommand_matches("serve").map(Flags::new).unwrap_or_default()))
 }
@@ -202,8 +195,19 @@ fn suggest_for_etcd_flag(error: &mut clap::Error) {
     }
 }
 
+/// The program's command line, with the variable of each option of `serve`, for the help to list.
+pub(crate) fn with_variables(program: Command) -> Command {
+    with_serve_options(program, |arg| {
+        if !options::has_variable(&arg) {
+            return arg;
+        }
+        let name = variable(key(&arg));
+        arg.env(name)
+    })
+}
+
 /// The program's command line, with `change` applied to each option of `serve`.
-fn with_serve_options(program: Command, change: fn(Arg) -> Arg) -> Command {
+pub(crate) fn with_serve_options(program: Command, change: fn(Arg) -> Arg) -> Command {
     program.mut_subcommands(|command| match command.get_name() {
         "serve" => command.mut_args(change),
         _ => command,

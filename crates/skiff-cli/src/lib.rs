@@ -11,6 +11,7 @@ mod diagnosis;
 mod error;
 mod filesystem;
 mod group_copy;
+mod help;
 mod local_cluster;
 mod logging;
 mod machine;

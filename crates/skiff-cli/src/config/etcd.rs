@@ -11,65 +11,89 @@ use crate::{
     parse::{duration, size},
 };
 
+/// The heading in the help for the options of TLS and authentication.
+const SECURITY: &str = "Security of etcd clients";
+
 #[derive(Args, Debug)]
 #[command(next_help_heading = "etcd clients")]
 pub(crate) struct EtcdArgs {
-    /// Serve the etcd v3 API (gRPC and JSON) on these comma-separated addresses, instead of the
-    /// key-value store. Set it on every node; a data directory holds one or the other
+    /// Serve the etcd v3 API on these comma-separated addresses.
+    ///
+    /// The node serves gRPC and JSON, instead of the key-value store. Set it on every node; a data
+    /// directory holds one store or the other.
     #[arg(long, value_delimiter = ',', value_parser = parse_listen, value_name = "ADDRESS")]
     pub(crate) etcd: Option<Vec<Address>>,
-    /// Comma-separated URLs at which etcd clients reach this node. Default: from --etcd
+    /// Comma-separated URLs at which etcd clients reach this node.
+    ///
+    /// Default: from --etcd.
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     etcd_advertise: Vec<String>,
-    /// Limit on the keys and their history, which are held in memory. The leader's setting
-    /// applies. Default: 2GiB
+    /// Limit on the keys and their history, which are held in memory.
+    ///
+    /// The leader's setting applies. Default: 2GiB.
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
     etcd_quota: Option<u64>,
-    /// Compact automatically, keeping this many revisions. Default: only clients compact
+    /// Compact automatically, keeping this many revisions.
+    ///
+    /// Default: only clients compact.
     #[arg(long, conflicts_with = "etcd_keep_history", value_parser = parse_revisions, value_name = "COUNT")]
     etcd_keep_revisions: Option<u64>,
-    /// Compact automatically, keeping the revisions of this much time, as in 1h
+    /// Compact automatically, keeping this much history, as in 1h
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     etcd_keep_history: Option<Duration>,
     /// Interval of progress notifications on idle watches. Default: 10m
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    #[arg(hide_short_help = true)]
     etcd_progress_interval: Option<Duration>,
     /// After each restore or recovery, add this to the revision and compact to it, so that clients
     /// discard their caches. Use 1000000000 for Kubernetes
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", hide_short_help = true)]
     etcd_restore_bump: Option<u64>,
     /// Largest request, up to 29MiB. Default: 1.5MiB
     #[arg(long, visible_alias = "max-request-bytes", value_parser = parse_bytes, value_name = "SIZE")]
+    #[arg(hide_short_help = true)]
     etcd_max_request_bytes: Option<usize>,
     /// Most comparisons, or operations in one branch, of a transaction. Default: 128
     #[arg(long, visible_alias = "max-txn-ops", value_name = "COUNT")]
+    #[arg(hide_short_help = true)]
     etcd_max_txn_ops: Option<usize>,
     /// A login expires after this long without use. Default: 5m
     #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
     etcd_token_ttl: Option<Duration>,
     /// Format of the file from `etcdctl snapshot save`. Default: skiff
-    #[arg(long, value_enum, value_name = "FORMAT")]
+    #[arg(long, value_enum, value_name = "FORMAT", hide_short_help = true)]
     etcd_snapshot_format: Option<Format>,
     /// Role of etcd clients without a certificate. Default: they are refused with --tls or
     /// --trusted-ca-file, and admin otherwise
     #[arg(long, value_enum, value_name = "ROLE")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
     etcd_anonymous: Option<AnonymousRole>,
-    /// PEM certificate for the etcd port. Default: the node's, with --tls
+    /// PEM certificate for the etcd port.
+    ///
+    /// Default: the node's, with --tls.
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    #[arg(help_heading = SECURITY)]
     cert_file: Option<PathBuf>,
     /// Private key of --cert-file
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    #[arg(help_heading = SECURITY)]
     key_file: Option<PathBuf>,
-    /// Require etcd clients to present a certificate of these CAs. Default: the node's, with --tls
+    /// Require etcd clients to present a certificate of these CAs.
+    ///
+    /// Default: the node's, with --tls.
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    #[arg(help_heading = SECURITY)]
     trusted_ca_file: Option<PathBuf>,
     /// PEM revocation lists for --trusted-ca-file
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
     client_crl_file: Option<PathBuf>,
     /// Require a certificate from every etcd client, and take its common name as a user. With
     /// =false, a common name is never a user. Default: it is one, unless the store was imported
     /// from etcd
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
     client_cert_auth: Option<bool>,
 }
 

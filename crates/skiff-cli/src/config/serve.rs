@@ -1,4 +1,7 @@
 //! Options of `skiff serve`.
+//!
+//! `-h` must fit on two screens. It shows the first paragraph of each comment, on one line with the
+//! default, and omits the options that have `hide_short_help`. `--help` shows everything.
 
 use std::path::PathBuf;
 
@@ -14,8 +17,25 @@ use crate::{
     },
 };
 
+// The headings of the help, which lists them in the order of their first options.
+const NODE: &str = "Node";
+const CLUSTER: &str = "Creating or joining a cluster";
+const SECURITY: &str = "Security";
+const FAULTS: &str = "Faults";
+pub(crate) const MONITORING: &str = "Monitoring";
+const SNAPSHOTS: &str = "Snapshots and compaction";
+const STORAGE: &str = "Storage and memory";
+const LEADERSHIP: &str = "Elections and leadership";
+
 #[derive(Args, Debug)]
 #[command(after_help = "\
+Example, a single durable node:
+  skiff init --data-dir n1
+  skiff serve --data-dir n1
+
+This summary omits rarely used flags. `skiff serve --help` lists every flag with its details and its
+environment variable, and has more examples.")]
+#[command(after_long_help = "\
 A flag overrides its environment variable, which overrides the file. The file's keys are the flags
 without the leading dashes, as in `data-dir = \"n1\"`. SIGHUP reloads the log level, the TLS files,
 `priority` and `last-resort`.
@@ -28,12 +48,16 @@ Example, three nodes on one machine, each in its own terminal:
 A single durable node:
   skiff init --data-dir n1
   skiff serve --data-dir n1
+
 The same, for data that does not fit in memory:
   skiff serve --data-dir n1 --engine redb
+
 A single in-memory node, for development:
   skiff serve --dev
+
 The same, for etcd's clients:
   skiff serve --dev --etcd 127.0.0.1:2379
+
 A node with a configuration file:
   skiff serve --config skiff.toml --check-config
   skiff serve --config skiff.toml")]
@@ -41,144 +65,218 @@ pub(crate) struct Serve {
     /// TOML file with options
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Check the options and the TLS files, print each value with its source, and exit
+    /// Check the options and exit.
+    ///
+    /// Also checks the TLS files, and prints each value with its source.
     #[arg(long)]
     pub(crate) check_config: bool,
     /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:7001", value_parser = Address::listen, value_name = "ADDRESS")]
+    #[arg(help_heading = NODE)]
     pub(crate) listen: Address,
-    /// Address at which peers reach this node, if it differs from --listen (as behind a proxy)
+    /// Address at which peers reach this node.
+    ///
+    /// Needed if that address differs from --listen, as behind a proxy.
     #[arg(long, conflicts_with = "dev", value_name = "ADDRESS")]
+    #[arg(help_heading = NODE)]
     pub(crate) advertise: Option<Address>,
     /// Data directory; created if it does not exist
     #[arg(long, required_unless_present = "dev", conflicts_with = "dev", value_name = "DIR", value_hint = ValueHint::DirPath)]
+    #[arg(help_heading = NODE)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Comma-separated addresses of all nodes in the cluster; may include this node's
+    /// Comma-separated addresses of all nodes in the cluster.
+    ///
+    /// The list may include this node's address.
     #[arg(long, value_delimiter = ',', conflicts_with = "dev", value_parser = parse_peers, value_name = "ADDRESSES")]
+    #[arg(help_heading = CLUSTER)]
     peers: Option<Vec<Peers>>,
-    /// Directory with this node's ca.crt, tls.crt and tls.key, from `skiff cert`; enables mutual TLS
+    /// Enable mutual TLS with this node's directory from `skiff cert`.
+    ///
+    /// The directory holds ca.crt, tls.crt and tls.key.
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    #[arg(help_heading = SECURITY)]
     pub(crate) tls: Option<PathBuf>,
-    /// Node name, stored with the data. Default: the certificate's, otherwise generated
-    #[arg(long, value_name = "NAME")]
+    /// Node name, stored with the data.
+    ///
+    /// Default: the certificate's, otherwise generated.
+    #[arg(long, value_name = "NAME", help_heading = NODE)]
     pub(crate) id: Option<String>,
-    /// Cluster name. With --tls, the default is the certificate's
+    /// Cluster name.
+    ///
+    /// With --tls, the default is the certificate's.
     #[arg(long, default_value = "skiff", value_name = "NAME")]
+    #[arg(help_heading = CLUSTER)]
     pub(crate) cluster: String,
-    /// Never create a cluster, alone or with the peers; with an empty directory, wait for the
-    /// existing one. Recommended in service files
+    /// Never create a cluster; recommended in service files.
+    ///
+    /// The node creates no cluster, alone or with the peers. With an empty directory, it waits for
+    /// the existing cluster.
     #[arg(long, conflicts_with_all = ["bootstrap", "dev"])]
+    #[arg(help_heading = CLUSTER)]
     pub(crate) no_bootstrap: bool,
-    /// How new nodes join; set it on every member. Default: `invitation` for a cluster created by
-    /// `skiff init`, otherwise `open`
-    #[arg(long, value_enum, value_name = "POLICY")]
+    /// How new nodes join: `open` or `invitation`.
+    ///
+    /// Set it on every member. Default: `invitation` for a cluster created by `skiff init`,
+    /// otherwise `open`.
+    #[arg(long, value_enum, value_name = "POLICY", help_heading = CLUSTER)]
     pub(crate) admission: Option<Admission>,
-    /// Create a single-node cluster if the directory is empty. After the loss of a disk this
-    /// creates a second cluster, so prefer `skiff init`
-    #[arg(long, conflicts_with_all = ["peers", "dev"])]
+    /// Create a single-node cluster in an empty directory; prefer `skiff init`.
+    ///
+    /// After the loss of a disk, this flag creates a second cluster. It has no effect on a
+    /// directory that holds data.
+    #[arg(long, conflicts_with_all = ["peers", "dev"], help_heading = CLUSTER)]
     pub(crate) bootstrap: bool,
     /// Run a single in-memory node, for development
-    #[arg(long)]
+    #[arg(long, help_heading = NODE)]
     pub(crate) dev: bool,
     /// Wait to be added to a cluster by `skiff member add`
     #[arg(long, conflicts_with_all = ["peers", "bootstrap", "dev"])]
+    #[arg(help_heading = CLUSTER)]
     pub(crate) wait: bool,
-    /// Join an existing cluster as a learner, which replicates the log but does not vote. A member
-    /// keeps its role; see `skiff member demote`
-    #[arg(long)]
+    /// Join as a learner, which replicates the log but does not vote.
+    ///
+    /// A node that is already a member keeps its role; see `skiff member demote`.
+    #[arg(long, help_heading = CLUSTER)]
     pub(crate) learner: bool,
-    /// If this node was removed from its cluster, quarantine its data and rejoin as a new node
-    #[arg(long)]
+    /// If this node was removed, quarantine its data and rejoin as a new node
+    #[arg(long, help_heading = CLUSTER)]
     pub(crate) rejoin: bool,
     /// Allow listening on non-loopback addresses, without encryption or authentication
-    #[arg(long)]
+    #[arg(long, help_heading = SECURITY)]
     pub(crate) insecure: bool,
-    /// What to do if log entries were lost to corruption
+    /// `repair` lost log entries, or `refuse` to start
     #[arg(long, value_enum, default_value_t = OnLostData::Repair, value_name = "WHAT")]
+    #[arg(help_heading = FAULTS)]
     pub(crate) on_lost_data: OnLostData,
-    /// Address of the HTTP server for the status page, Prometheus /metrics and the /livez and
-    /// /readyz probes
+    /// Address of the HTTP server for the status page, metrics and probes.
+    ///
+    /// It serves Prometheus /metrics and the /livez and /readyz probes.
     #[arg(long, value_parser = Address::listen, value_name = "ADDRESS")]
+    #[arg(help_heading = MONITORING)]
     pub(crate) metrics: Option<Address>,
-    /// Allow --metrics on a non-loopback address. It is plain HTTP without authentication, even
-    /// with --tls
-    #[arg(long)]
+    /// Allow --metrics on a non-loopback address.
+    ///
+    /// That server uses plain HTTP without authentication, even with --tls.
+    #[arg(long, help_heading = MONITORING)]
     metrics_insecure: bool,
-    /// Directory of `skiff backup --keep`; the date of its newest backup becomes a metric
+    /// Report the date of the newest backup in this directory as a metric.
+    ///
+    /// Give the directory of `skiff backup --keep`.
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    #[arg(help_heading = MONITORING)]
     pub(crate) backup_dir: Option<PathBuf>,
-    /// Format of the log and of the status lines
+    /// Format of the log and status lines, such as `json`
     #[arg(long, value_enum, ignore_case = true, default_value_t = Format::Auto, value_name = "FORMAT")]
+    #[arg(help_heading = MONITORING)]
     pub(crate) log_format: Format,
-    /// Take a snapshot after this much log: an entry count, a size, or both separated by a comma
-    /// (whichever comes first). With `never`, the log grows until a snapshot is requested
+    /// Take a snapshot after this much log.
+    ///
+    /// Give an entry count, a size, or both separated by a comma (whichever comes first). With
+    /// `never`, the log grows until a snapshot is requested.
     #[arg(long, default_value = "1000000,64MiB", value_parser = size::parse_snapshot_after, value_name = "AMOUNT")]
+    #[arg(help_heading = SNAPSHOTS)]
     pub(crate) snapshot_after: Amount,
-    /// Maximum log to keep after compaction, so that slightly lagging followers need no snapshot:
-    /// an entry count, a size, or both
+    /// Maximum log to keep after compaction.
+    ///
+    /// With this log, slightly lagging followers need no snapshot. Give an entry count, a size, or
+    /// both.
     #[arg(long, default_value = "100000,16MiB", value_parser = size::parse_amount, value_name = "AMOUNT")]
+    #[arg(help_heading = SNAPSHOTS)]
     pub(crate) log_keep: Amount,
-    /// Limit on snapshot bytes sent per second to each node, as in 20MiB. Default: unlimited
+    /// Limit on snapshot bytes sent per second to each node, as in 20MiB.
+    ///
+    /// Default: unlimited.
     #[arg(long, value_parser = size::parse_rate, value_name = "SIZE")]
+    #[arg(help_heading = SNAPSHOTS)]
     pub(crate) snapshot_rate: Option<u64>,
-    /// Maximum log to retain for a slow member; beyond it, the member starts over with a newer
-    /// snapshot. Default: 128MiB or twice the snapshot size, whichever is larger
+    /// Maximum log to retain for a slow member.
+    ///
+    /// Beyond it, the member starts over with a newer snapshot. Default: 128MiB or twice the
+    /// snapshot size, whichever is larger.
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
+    #[arg(help_heading = SNAPSHOTS, hide_short_help = true)]
     pub(crate) max_retained_log: Option<u64>,
-    /// Refuse writes, but not deletes, once the in-memory key-value store has this size. Give all
-    /// nodes the same value. Default: no quota
+    /// Refuse writes once the in-memory key-value store has this size.
+    ///
+    /// Deletes still succeed. Give all nodes the same value. Default: no quota.
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
+    #[arg(help_heading = STORAGE)]
     pub(crate) quota: Option<u64>,
     /// Memory limit for the queued requests and unsent responses of all clients
     #[arg(long, default_value = "96MiB", value_parser = size::parse, value_name = "SIZE")]
+    #[arg(help_heading = STORAGE, hide_short_help = true)]
     pub(crate) max_client_queue: u64,
-    /// Entries between comparisons of all nodes' state, or `never` to compare only on `skiff
-    /// compare`. The leader's setting applies
+    /// Entries between comparisons of all nodes' state.
+    ///
+    /// With `never`, the nodes compare only on `skiff compare`. The leader's setting applies.
     #[arg(long, default_value = "1048576", value_parser = size::parse_compare_after, value_name = "ENTRIES")]
+    #[arg(help_heading = FAULTS, hide_short_help = true)]
     pub(crate) compare_after: Amount,
-    /// Storage engine for keys and values
+    /// Storage engine: `memory`, or `redb` on disk
     #[arg(long, value_enum, default_value_t = Engine::Memory, value_name = "ENGINE")]
+    #[arg(help_heading = STORAGE)]
     pub(crate) engine: Engine,
     /// Cache size of the on-disk engine
     #[arg(long, default_value = "64MiB", value_parser = size::parse, value_name = "SIZE")]
+    #[arg(help_heading = STORAGE)]
     pub(crate) engine_cache: u64,
-    /// With the on-disk engine, keep no second copy of the data: store a full snapshot only while a
-    /// member or a backup needs one
-    #[arg(long)]
+    /// With the on-disk engine, keep no second copy of the data.
+    ///
+    /// The node stores a full snapshot only while a member or a backup needs one.
+    #[arg(long, help_heading = STORAGE)]
     pub(crate) snapshots_on_demand: bool,
-    /// Checkpoint the on-disk engine after this much log: an entry count, a size, or both. Up to
-    /// this much is reapplied after a crash
+    /// Checkpoint the on-disk engine after this much log.
+    ///
+    /// Give an entry count, a size, or both. Up to this much is reapplied after a crash.
     #[arg(long, default_value = "65536,16MiB", value_parser = size::parse_amount, value_name = "AMOUNT")]
+    #[arg(help_heading = STORAGE, hide_short_help = true)]
     pub(crate) checkpoint_after: Amount,
     /// Also checkpoint after this many milliseconds without a write
     #[arg(long, default_value_t = 1000, value_parser = parse_millis, value_name = "MS")]
+    #[arg(help_heading = STORAGE, hide_short_help = true)]
     pub(crate) checkpoint_idle_ms: u64,
-    /// Interval between the leader's heartbeats, in milliseconds
+    /// Milliseconds between the leader's heartbeats
     #[arg(long, default_value_t = 50, value_parser = parse_millis, value_name = "MS")]
+    #[arg(help_heading = LEADERSHIP)]
     pub(crate) heartbeat_ms: u64,
     /// Minimum election timeout, in milliseconds
     #[arg(long, default_value_t = 150, value_parser = parse_millis, value_name = "MS")]
+    #[arg(help_heading = LEADERSHIP)]
     pub(crate) min_election_timeout_ms: u64,
     /// Maximum election timeout, in milliseconds
     #[arg(long, default_value_t = 300, value_parser = parse_millis, value_name = "MS")]
+    #[arg(help_heading = LEADERSHIP)]
     pub(crate) max_election_timeout_ms: u64,
-    /// Transfer leadership if the storage engine makes no progress for this many milliseconds while
-    /// another voter's does; 0 disables this
+    /// Transfer leadership if the storage engine stalls for this many milliseconds.
+    ///
+    /// The engine is stalled if it makes no progress while another voter's does. 0 disables the
+    /// transfer.
     #[arg(long, default_value_t = 5000, value_parser = parse_millis, value_name = "MS")]
+    #[arg(help_heading = LEADERSHIP, hide_short_help = true)]
     pub(crate) stall_timeout_ms: u64,
-    /// Priority as a leader: leadership moves to the healthy, up-to-date voter with the highest
+    /// Priority as a leader; the highest is preferred.
+    ///
+    /// Leadership moves to the healthy, up-to-date voter with the highest priority.
     #[arg(long, default_value_t = 0, allow_negative_numbers = true, value_name = "NUMBER")]
+    #[arg(help_heading = LEADERSHIP)]
     pub(crate) priority: u32,
-    /// Lead only while no other voter can, as suits a tie-breaker at a distant site
-    #[arg(long)]
+    /// Lead only while no other voter can.
+    ///
+    /// This suits a tie-breaker at a distant site.
+    #[arg(long, help_heading = LEADERSHIP)]
     pub(crate) last_resort: bool,
-    /// Enable lease reads, given the most that one node's clock runs faster than another's, as in
-    /// 0.1 or 10%. Set it on every node. Failover after a crash becomes slower
+    /// Enable lease reads, with this bound on clock drift.
+    ///
+    /// Give the most that one node's clock runs faster than another's, as in 0.1 or 10%. Set it on
+    /// every node. Failover after a crash becomes slower.
     #[arg(long, value_parser = fraction, allow_negative_numbers = true, value_name = "DRIFT")]
+    #[arg(help_heading = LEADERSHIP)]
     pub(crate) lease_reads: Option<f64>,
-    /// Fire no timer while this node leads, to recover from one that stops every node. etcd leases
-    /// then do not expire while the store is idle
-    #[arg(long)]
+    /// Fire no timer while this node leads.
+    ///
+    /// Use it to recover from a timer that stops every node. etcd leases then do not expire while
+    /// the store is idle.
+    #[arg(long, help_heading = FAULTS, hide_short_help = true)]
     pub(crate) no_timers: bool,
     /// Stop when stdin closes, so that the node does not outlive its parent process
     #[arg(long, hide = true)]

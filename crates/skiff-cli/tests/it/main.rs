@@ -23,6 +23,7 @@ mod etcd;
 mod groups;
 #[cfg(target_os = "linux")]
 mod guides;
+mod help;
 mod http_server;
 mod invalid_peers;
 mod keys;
