@@ -218,9 +218,9 @@ fn node_whose_engine_ran_out_of_space_continues_when_space_is_freed() {
 
     // A database that is rebuilt needs space before the node runs.
     fs::remove_file(data.join("machine-kv.redb")).unwrap();
-    // The kill may have interrupted a snapshot. The next start deletes its file, which must not
-    // free any space.
-    let _pinned = open_all(&data);
+    // The kill may have interrupted the snapshot that a full disk causes. The next start would
+    // delete its file, and so free enough space for a new database.
+    remove_temporary_files(&data);
     let ballast = disk.fill_but(0);
     let mut server = Server::start(&args);
     server.wait_for_line("free some space and the node will restart automatically");
@@ -231,18 +231,13 @@ fn node_whose_engine_ran_out_of_space_continues_when_space_is_freed() {
     }
 }
 
-/// Opens every file below `dir`. An open file keeps its space even if it is deleted.
-fn open_all(dir: &Path) -> Vec<File> {
-    let mut files = Vec::new();
+fn remove_temporary_files(dir: &Path) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() {
-            files.extend(open_all(&path));
-        } else {
-            files.push(File::open(path).unwrap());
+        if path.extension().is_some_and(|extension| extension == "tmp") {
+            fs::remove_file(path).unwrap();
         }
     }
-    files
 }
 
 /// The engine's final checkpoint does not fit. The program reports the error and exits, without
