@@ -336,9 +336,10 @@ impl Options {
     /// The first problem found.
     pub fn validate(&self) -> Result<(), OptionsError> {
         // This checks only what the options alone decide. `Builder::build` adds the checks that
-        // need the state machine's type or a custom transport or store. The start adds those that
-        // need the opened store or transport, such as `check_new_names` and a nonzero
-        // `max_connections`.
+        // need the state machine's type, or that reject an option which conflicts with a custom
+        // transport or store. The start adds those that need the opened store or transport, such as
+        // `check_new_names` and a nonzero `max_connections`. It also raises `TlsWithoutListen`,
+        // because `Builder::init`, which opens no socket, is exempt from that rule.
         if self.id.as_deref() == Some("") {
             return Err(OptionsError::EmptyId);
         }
@@ -347,7 +348,8 @@ impl Options {
         }
         self.validate_peers()?;
         // Only the errors are wanted here; `Builder::build` normalises the real options. Peers that
-        // differ only in whitespace have passed the check above, and are merged then.
+        // differ only in whitespace have passed the check above. With `listen`, `Address::list`
+        // then merges them.
         self.clone().normalize_addresses()?;
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -364,9 +366,10 @@ impl Options {
         if let Some(drift) = self.lease_reads.filter(|drift| !(0.0..=1.0).contains(drift)) {
             return Err(OptionsError::ClockDrift(drift.to_string()));
         }
-        // Zero never means "unlimited"; an option that can be off uses `None`. `log_keep_*` and
-        // `max_feed_hold_bytes` are not listed, because zero there just keeps no extra log. The
-        // checks below imply nonzero election timeouts.
+        // Zero never means "unlimited"; an option that can be off uses `None`. Some sizes are not
+        // listed, because zero is valid for them: `log_keep_*` and `max_feed_hold_bytes` then keep
+        // no extra log, and `disk_reserve_bytes` reserves only the two log segments. The checks
+        // below imply nonzero election timeouts.
         let zero = [
             ("the heartbeat interval", self.heartbeat_interval.is_zero()),
             ("the command timeout", self.command_timeout.is_zero()),
@@ -394,10 +397,13 @@ impl Options {
             return Err(OptionsError::Zero(what));
         }
         // A command that fits no message would block the replication of all later entries. The
-        // start repeats this check with the real transport's limit, which may be lower.
+        // start repeats this check with the real transport's limit, which may be lower. A command
+        // may exceed `max_queue_bytes`, because an empty queue takes a command of any size.
         self.check_envelope_size(ENVELOPE_MAX)?;
         let min = self.min_election_timeout;
         let max = self.max_election_timeout;
+        // Equal timeouts still give random elections: the Raft core widens the range to at least
+        // one heartbeat interval.
         if max < min {
             return Err(OptionsError::TimeoutRange { min, max });
         }
@@ -432,6 +438,7 @@ impl Options {
             // The node's own address may be listed even if it cannot be dialled.
             let is_own = |one: &String| one == listen && Address::dial(one).is_err();
             let (own, others): (Vec<_>, Vec<_>) = peers.iter().cloned().partition(is_own);
+            // `list` drops blank items and repetitions.
             let parsed = Address::list(&others.join(",")).map_err(invalid("peers"))?;
             let parsed: Vec<String> = parsed.into_iter().map(Into::into).chain(own).collect();
             if parsed.is_empty() && !peers.is_empty() {

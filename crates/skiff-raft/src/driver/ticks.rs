@@ -21,7 +21,7 @@ use crate::{
 
 /// Interval between transport ticks, and between status updates while no event forces one.
 pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
-/// The same for a group, since a host may have thousands.
+/// The same interval for a group. It is longer, since a host may have thousands of groups.
 const GROUP_TICK_INTERVAL: Duration = Duration::from_secs(1);
 const NEVER: Instant = Instant(u64::MAX);
 
@@ -32,12 +32,13 @@ pub(super) enum Activity {
     Active,
     /// The group has no work in flight, but its status may have changed, so another tick is due.
     Dormant,
-    /// A dormant group has had its last tick, and since then only traffic that did not wake it.
+    /// A dormant group has had its last tick. Since then it has received only messages that did not
+    /// wake its replica.
     Resting,
 }
 
 impl Activity {
-    /// Makes a resting group tick once more.
+    /// Makes a resting group tick once more, when the interval since its last tick is over.
     pub(super) fn end_rest(&mut self) {
         if *self == Self::Resting {
             *self = Self::Dormant;
@@ -79,7 +80,8 @@ impl Driver {
             // A transport without a clock of its own uses this for its timeouts and reconnections.
             self.network.transport().tick(self.now);
             self.report_wall_clock();
-            // `given` is the last index that was passed to the state machine.
+            // This reports each slow batch once. `given` is the last index that was passed to the
+            // state machine.
             if let Some(given) = self.machine.check_slow(self.now, self.slow_apply) {
                 let applied = self.replica.status().core.map_or(Index::ZERO, |core| core.applied);
                 self.emit(Event::SlowMachine { applied, given });
@@ -91,14 +93,18 @@ impl Driver {
             // blocked, so the driver performs the wake-ups that are still queued.
             self.callers.wake_overdue();
             // The host's memory is divided among the groups that write, and their number changes. A
-            // group counts as writing if its last index has changed since its previous tick.
+            // group counts as writing if its last index has changed since its previous tick. Its
+            // part limits both the replica's uncommitted entries and the commands in the mailbox,
+            // the driver's queue of inputs.
             if let Some(share) = &mut self.share {
                 let last = self.replica.raft().map(|raft| raft.last().index).unwrap_or_default();
                 let bytes = share.memory(last, is_dormant);
                 self.replica.notify(self.now, Notice::MemoryLimit(bytes));
                 self.mailbox.set_limit(bytes);
             }
-            // No event announces that the cluster's first snapshot is no longer needed, so poll.
+            // The *initial* snapshot is the one that the cluster was created with. A large one is
+            // deleted once a newer snapshot exists, no transfer or backup reads it, and all
+            // founding members have joined. No event announces that, so poll.
             self.storage.remove_initial_if_obsolete(&self.replica);
         }
         let is_resting = self.activity == Activity::Resting;
@@ -107,12 +113,17 @@ impl Driver {
         if is_resting || self.now.since(self.published_at) >= self.interval {
             self.publish_status();
         }
-        // A dormant group skips this check, because the result would end its rest. Its host
-        // requests the checks instead.
+        // The result of this check arrives as an input, which would end a rest. A dormant group
+        // therefore skips it, and its host requests the checks instead.
         if !is_dormant {
             self.storage.check_space_if_due(self.now);
         }
-        // The network's flow control has no timer of its own, so its deadline is included here.
+        // The network's flow control has no timer of its own, so its deadline is included here. The
+        // driver's loop does that work, in `admit_clients` and `Network::flush`.
+        //
+        // A resting group ignores this deadline, although it has one for as long as a client stays
+        // connected. No request or response waits in an idle network, so all that is due is the
+        // periodic measurement of the clients, and that can wait for the next wake-up.
         if is_resting { NEVER } else { self.ticked_at.after(self.interval).min(self.network.due()) }
     }
 

@@ -87,7 +87,7 @@ struct State {
     /// Whether a segment is complete, or the log was compacted, since the last save.
     is_save_due: bool,
     has_save_failed: bool,
-    /// Whether a full disk was the cause.
+    /// Whether the last save failed because the disk is full.
     lacks_space: bool,
 }
 
@@ -292,14 +292,19 @@ impl History {
                 writer.saved = first.prev();
             }
             // Copy all that follows the last saved entry, so that the lock is free during the
-            // write.
+            // write. The copy ends where the segment does, and so at `saved` if nothing is new.
             let unsaved = self.state().segments[0].slice(writer.saved.next(), Index(u64::MAX));
             if unsaved.last > writer.saved {
+                // The store writes the frame at this offset, syncs it, and returns the new size.
                 match store.append(first, writer.offset, &unsaved.encode(owner)) {
                     Ok(size) => (writer.offset, writer.saved) = (size, unsaved.last),
                     Err(error) => {
-                        // The next attempt normally repeats this frame at the same offset. If the
-                        // stored segment has disappeared, it must write the segment from its start.
+                        // The next attempt normally writes at the same offset, over what this one
+                        // has left. If the stored segment has disappeared, it must write the
+                        // segment from its start.
+                        //
+                        // If the listing fails too, its error replaces that of the append. The save
+                        // still counts as failed, but `save` then cannot tell a full disk.
                         if !store.list()?.contains(&first) {
                             writer.offset = 0;
                         }

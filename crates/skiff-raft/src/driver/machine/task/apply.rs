@@ -40,9 +40,11 @@ const EMITTED_REPORT_BYTES: u64 = 256 << 10;
 impl MachineTask {
     /// Applies a batch of committed entries, reports the result, and answers the batch's requests.
     ///
-    /// `callers` has the reply channels of the local requests. If the state machine fails, the
-    /// callers without a response get an unknown outcome, because their entries are committed and
-    /// other nodes may apply them. The replica is then told to stop the node.
+    /// `callers` has the reply channels of the local requests. A batch succeeds or fails as a
+    /// whole: a failed one yields no response, not even for the entries before the failure. All its
+    /// local callers get an unknown outcome, because their entries are committed and other nodes
+    /// may apply them. The replica is then told to stop the node, and refuses the remote requests
+    /// as it stops.
     ///
     /// `self.results` and `self.wakeups` only collect. The task's loop flushes them after this job.
     pub(super) async fn apply(&mut self, apply: Committed, callers: Option<&BatchWaiters>) {
@@ -58,17 +60,22 @@ impl MachineTask {
                 Ok(done) => done,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime is shutting down and did not apply the batch, so no other may follow.
+                // The callers stay in the list that the driver shares, and the driver refuses or
+                // drops them as it ends.
                 Err(_) => return self.is_abandoned.store(true, Ordering::Relaxed),
             }
         } else {
             (self.interrupt.during(|| machine.apply(&apply)), machine, apply)
         };
+        // `responses` are those to plain commands, and `None` if no request awaits one. `answers`
+        // are the results of session entries.
         let Applied { result, mut responses, answers } = applied;
         let result = result.map_err(|error| self.blame_timer(error, &apply));
         self.measure(machine.sessions());
         let mut is_save_due = false;
-        // Record the progress under the write lock, so that a reader sees the index, and the feed
-        // cursor, of exactly the state that it reads.
+        // Record the progress under the write lock, so that a reader sees the index, and the
+        // position in the feed, of exactly the state that it reads. After a failure, no entry of
+        // the batch counts as applied. The usage is the size that counts towards the node's quota.
         if result.is_ok() {
             self.applied.record_usage(machine.quota_usage());
             self.applied.record_index(machine.applied());
@@ -79,6 +86,8 @@ impl MachineTask {
             );
             self.report_emitted(machine.emitted());
         }
+        // Holds and timer are reported after a failure too. A failed state machine has no timer, so
+        // that withdraws the old one. The holds no longer matter, because the node stops.
         self.report_holds(machine.sessions().feed_holds());
         let timer = self.timer_of(&*machine);
         drop(machine);
@@ -89,19 +98,25 @@ impl MachineTask {
         if let Ok(index) = result {
             self.emit_applied(&apply);
             self.mailbox.applied(index);
+            // This wakes the reads and the feeds that wait for an index.
             self.applied.notify();
         }
         // The driver shares this list, and removes a caller that times out. Taking the list only
         // now keeps those timeouts working while a slow batch is applied.
         let callers = callers.map(|all| all.lock().unwrap_or_else(PoisonError::into_inner));
         let callers = callers.map(|mut all| mem::take(&mut *all)).unwrap_or_default();
+        // This metric counts the local requests that get a response.
         self.done.increment(if result.is_ok() { callers.len() as u64 } else { 0 });
         let mut waiting = Waiting { tokens: &apply.tokens, callers: callers.into_iter() };
         // An answer without a token belongs to a session entry that no request on this node awaits.
         let mut answers = answers.into_iter().filter(|one| one.token.is_some()).peekable();
-        // The tokens, the responses to plain commands and the answers to session entries are all in
-        // log order, so one pass matches them. `send_local` serves the common case in bulk. It
-        // stops at a remote request, whose response must be encoded, or at a session entry.
+        // The tokens, the responses, the answers and the callers are all in log order, so one pass
+        // matches them. Each of the last three lists advances only if its next item has the current
+        // token. A caller that has timed out is thus simply missing, and its result is dropped. A
+        // token has no result if the batch failed, or if the state already included its entry.
+        //
+        // `send_local` serves the common case in bulk, and consumes those tokens. It stops at a
+        // remote request, whose response `encode_next` takes, or at a session entry.
         loop {
             if let Some(responses) = &mut responses {
                 responses.send_local(&mut waiting, &mut self.wakeups);
@@ -145,6 +160,7 @@ impl MachineTask {
         })
     }
 
+    /// The state machine's timer; none if the node's options have turned timers off.
     fn timer_of(&self, machine: &dyn Machine) -> Timer {
         if self.runs_timers { machine.timer() } else { Ok(None) }
     }
@@ -167,8 +183,8 @@ impl MachineTask {
         error
     }
 
-    /// Sends the timer to the driver if it has changed. It must arrive before the job's result, or
-    /// the replica would act on the new applied index with the old timer.
+    /// Sends the timer to the driver if it has changed. It must arrive before the applied index, or
+    /// the replica would act on that index with the old timer.
     fn report_timer(&mut self, timer: Timer) {
         if timer != self.timer {
             self.timer = timer.clone();
@@ -190,8 +206,8 @@ impl MachineTask {
         }
     }
 
-    /// Sends the feed holds to the driver if they have changed. They must arrive before the job's
-    /// result, which may start a compaction.
+    /// Sends the feed holds to the driver if they have changed. They must arrive before the applied
+    /// index, which may start a compaction.
     fn report_holds(&mut self, holds: &[FeedHold]) {
         if self.holds.as_deref() != Some(holds) {
             self.holds = Some(holds.to_vec());
