@@ -59,7 +59,7 @@ pub struct Server {
     /// One for each listener.
     addresses: Vec<SocketAddr>,
     /// The service of the node that is being served, for `probe`. It is weak, so that it does not
-    /// keep a stopped node alive.
+    /// keep a stopped node alive. It is thus empty before the first node, and between two nodes.
     service: Mutex<Weak<Service>>,
     security: Arc<Security>,
     config: Config,
@@ -148,10 +148,14 @@ impl Server {
         }
         let mut scheme = self.security.scheme();
         let (urls, client_urls) = watch::channel(self.client_urls(&node, scheme)?);
+        // The port is *restricted* if it refuses clients without a certificate, or gives them less
+        // than the admin role. `Security` enforces that. The service only reads this flag, to warn
+        // if the node's peer port is unprotected although this port is not.
         let (restriction, is_restricted) = watch::channel(self.security.is_restricted());
         // The TLS files are reloaded while the server runs, so a migration to TLS can change the
-        // scheme. The service then needs the new URLs for the member list, and whether clients
-        // without a certificate are now restricted. This future ends only with an error.
+        // scheme. The service then needs the new URLs for the member list, and the new flag. The
+        // order of the two updates does not matter. This future could end only with an invalid
+        // advertised URL, and the same URLs have passed above, so that exit has no drain.
         let follow_scheme = async {
             loop {
                 self.security.scheme_changed(scheme).await;
@@ -179,6 +183,7 @@ impl Server {
         let service = Service::new(node.clone(), settings);
         let (close, closing) = watch::channel(false);
         let security = Arc::clone(&self.security);
+        // The limits on the memory for request bodies, which all connections share.
         let uploads = Uploads::new(&self.config);
         let shared = Shared::new(
             Arc::clone(&service),
@@ -189,21 +194,25 @@ impl Server {
             self.config.metrics,
         );
         *lock(&self.service) = Arc::downgrade(&service);
+        // Clients get the file descriptors that the node's log and its own connections do not need.
         let limit = accept::connections_max(node.options());
         // Dropping the set aborts its tasks, so every return closes the remaining connections.
         let mut connections = JoinSet::new();
-        // The service's background work, which completes when the node stops.
+        // The service's background work, which completes when the node stops. It publishes this
+        // node's settings, compacts, feeds the watches and proposes the lease renewals.
         let mut running = pin!(service.run());
         // Whether the node still runs after the server has stopped accepting connections.
         let is_running = tokio::select! {
             () = &mut running => false,
             () = shutdown => true,
+            // This needs the node only to report problems with the TLS files in the node's status.
             never = self.security.reload(&node) => match never {},
             failed = follow_scheme => return failed,
             never = accept::run(&self.listeners, limit, &shared, &mut connections) => match never {},
         };
-        // Connections stop taking calls. Streams and waiting locks would never finish by
-        // themselves, so they are ended, and their clients resume them on another node.
+        // Connections stop taking calls. Streams, such as watches, and calls that wait for a lock
+        // might never finish by themselves, so they are ended, and their clients resume them on
+        // another node.
         close.send_replace(true);
         service.begin_drain();
         let mut drained = pin!(async { while connections.join_next().await.is_some() {} });

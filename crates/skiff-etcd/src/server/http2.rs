@@ -38,6 +38,9 @@ const SEND_BUFFER_BYTES: usize = 16 << 10;
 /// h2 closes a connection once its unread frames, counted as about 256 bytes each, exceed half the
 /// connection's window. A burst of lease renewals has a frame for every 7 to 16 bytes, so a
 /// stream's window must be small enough to stop the client long before that.
+///
+/// One such stream then counts for at most 2.3 MB of the 8 MiB. The limit is for the whole
+/// connection, so four or more of them with full windows can still exceed it.
 const STREAM_WINDOW: u32 = 64 << 10;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
@@ -71,8 +74,10 @@ pub(super) async fn serve(
         .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .handshake(socket);
+    // This has no timeout and ignores `drain`, because it waits for nothing from the client: the
+    // caller has already received the `PREFACE`, and h2 only has to write its own settings.
     let Ok(mut connection) = handshake.await else { return Ok(()) };
-    // h2 hands this out once, so the first call always gets it.
+    // h2 hands this out only once, and nothing has taken it yet.
     let Some(pings) = connection.ping_pong() else { return Ok(()) };
     let last_received = Arc::new(Mutex::new(Instant::now()));
     let mut vanished = pin!(vanished(pings, keepalive, &last_received));
@@ -86,17 +91,19 @@ pub(super) async fn serve(
             let _may_be_blocked = connection.poll_closed(cx);
             return Poll::Ready(Ok(()));
         }
-        // `drain` is fused, so this happens once. After the GOAWAY frame, `accept` returns `None`
-        // as soon as the open streams have ended.
+        // `drain` is fused, so this happens once. h2 sends a GOAWAY frame and a ping. `accept`
+        // returns `None` once the client has answered the ping and the open streams have ended.
         if drain.poll_unpin(cx).is_ready() {
             connection.graceful_shutdown();
         }
         // `accept` also does all reading and writing on the socket, for the streams that are
-        // already open too.
+        // already open too. When a call queues a response, h2 wakes this task to write it.
         while let Poll::Ready(accepted) = pin!(connection.accept()).poll(cx) {
             let Some(Ok((request, responder))) = accepted else { return Poll::Ready(Ok(())) };
             *lock(&last_received) = Instant::now();
             let request = request.map(|mut stream| {
+                // This keeps a handle to the stream's flow control, and leaves the stream
+                // unchanged.
                 unread.add(&mut stream);
                 Chunks {
                     stream,
@@ -116,8 +123,10 @@ pub(super) async fn serve(
             }
         }
         // The calls read first, so that only the data that they leave unread is charged to the
-        // pool.
+        // pool. A turn polls a limited number of the woken calls, and wakes this task for the rest.
         calls.turn(cx);
+        // `reserve` learns the amount from the flow control of the added streams. It measures only
+        // after enough new bytes have arrived.
         if evicted.poll_unpin(cx).is_ready() || !unread.reserve() {
             connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
             // As above, one attempt to send the GOAWAY frame.

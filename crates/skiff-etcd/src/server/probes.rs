@@ -1,12 +1,16 @@
 //! etcd's HTTP probes: `/version`, `/health`, `/livez` and `/readyz`.
 //!
 //! The paths and the formats are etcd's, so that existing health checks keep working. A
-//! *linearizable* probe needs a quorum. A *serializable* one reads only this node's store, and
-//! suits a liveness check, whose failure restarts the process.
+//! *linearizable* probe needs a quorum, and fails if a condition makes the node unready. A
+//! *serializable* one reads only this node's store and passes while the node starts, so it suits a
+//! liveness check, whose failure restarts the process. The two paths that end in
+//! `serializable_read` are neither. They only have the names of etcd's checks, and test the node's
+//! state without a read.
 //!
-//! An *alarm* is etcd's cluster-wide flag for a full store (`NOSPACE`) or for diverged members
-//! (`CORRUPT`). A *condition* is a problem that the Skiff node reports about itself. A probe's
-//! result is either the conditions that did not fail it, or the reason for its failure.
+//! An *alarm* is etcd's cluster-wide flag for a full store (`NOSPACE`) or for corrupt data
+//! (`CORRUPT`, which only a client raises here). A *condition* is a problem that the Skiff node
+//! reports about itself. A probe's result is either the conditions that did not fail it, or the
+//! reason for its failure.
 
 use http_body_util::{BodyExt, Full};
 use hyper::{
@@ -34,7 +38,8 @@ pub struct Probe {
     pub body: String,
 }
 
-/// Responds if the path is that of a probe. There is no service while a node loads its data.
+/// Responds if the path is that of a probe. There is no service while a node loads its data, or
+/// after the server has finished serving a node. Only `/health` reads the query.
 pub(super) async fn handle(
     service: Option<&Service>,
     path: &str,
@@ -45,8 +50,8 @@ pub(super) async fn handle(
         pairs.any(|pair| pair.split_once('=') == Some((name, value)))
     };
     Some(match path {
-        // Clients choose features by the version, so it is that of the etcd release whose API is
-        // implemented. etcd reports a cluster's version without the patch level.
+        // Clients choose features by the version, so it is that of the etcd 3.5 release whose API
+        // is implemented. etcd reports a cluster's version with a patch level of zero.
         "/version" => {
             Probe::json(true, format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.5.0"}}"#))
         }
@@ -70,19 +75,23 @@ pub(super) async fn handle(
             _ => Ok(Vec::new()),
         }),
         // A linearizable probe that ignores `NOSPACE`: a full store still serves reads, and needs a
-        // client to compact it.
+        // client to compact it. `readiness` is just that call of `probe`, under a name that the
+        // gRPC health check shares.
         "/readyz" => Probe::text(match service {
             Some(service) => service.readiness().await,
             None => not_serving(),
         }),
-        // etcd's single checks. This one needs a quorum, and ignores all alarms.
+        // The single checks that etcd offers below `/readyz`. This one is a linearizable probe that
+        // ignores all alarms.
         "/readyz/linearizable_read" => Probe::text(probe(service, false, |_| true).await),
         // The node has caught up once, and is neither removed nor stopping.
         "/readyz/serializable_read" => Probe::text(match service {
             Some(service) if service.is_serving() => Ok(Vec::new()),
             _ => not_serving(),
         }),
-        // A serializable probe for which only the `CORRUPT` alarm counts.
+        // A serializable probe that ignores every alarm except `CORRUPT`. It fails on a node that
+        // is removed or stopping. Like `/health?serializable=true`, and unlike the other checks of
+        // `/readyz`, it passes while the node starts.
         "/readyz/data_corruption" => {
             Probe::text(probe(service, true, |alarm| alarm != AlarmType::Corrupt).await)
         }

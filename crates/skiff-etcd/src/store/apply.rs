@@ -1,10 +1,11 @@
 //! Applies commands to the store.
 //!
 //! The store has etcd's data model. Each write that changes keys raises the *revision* by one, and
-//! adds its puts and deletes, called *changes*, to the *history*. A *position* counts the changes
-//! since the store was created. A *compaction* makes older revisions unreadable, and is unrelated
-//! to that of the Raft log. A *lease* deletes its keys unless it is renewed within its time to live
-//! (TTL). A raised *alarm*, `NOSPACE` or `CORRUPT`, refuses requests until a client clears it.
+//! adds its puts and deletes, called *changes*, to the *history*. The revision also jumps after a
+//! restore; see `publish`. A *position* counts the changes since the store was created. A
+//! *compaction* makes older revisions unreadable, and is unrelated to that of the Raft log. A
+//! *lease* deletes its keys unless it is renewed within its time to live (TTL). An *alarm*,
+//! `NOSPACE` or `CORRUPT`, that a client has raised refuses requests until a client clears it.
 //!
 //! All nodes must reach the same state, so time and random numbers come only from `At`, which is
 //! derived from the log entry. Its *log time* is a clock that leaders record in the entries.
@@ -35,7 +36,8 @@ const TICK_WORK: u64 = 2048;
 /// Compacted history stays in memory for this long. Nodes read their responses and watch events
 /// from it just after they apply a command, and a compaction may follow in the same batch.
 const SWEEP_DELAY: u64 = 3 * SECOND;
-/// The client URLs of more members than this displace those of others.
+/// The store keeps the client URLs of this many members. At the limit, each publication first drops
+/// the member whose name sorts first.
 const MEMBERS_MAX: usize = 1024;
 /// The most that one restore adds to the revision.
 pub(crate) const RESTORE_BUMP_MAX: u64 = 1 << 48;
@@ -46,7 +48,8 @@ impl StateMachine for Store {
     type Command = Command;
     type Response = Outcome;
 
-    /// A command can raise an alarm or change the revision, whatever its sender's role.
+    /// The holder of a client certificate may not send commands to the peer port. A command does
+    /// not carry its sender's role, so any such client could raise an alarm or change the revision.
     const CLIENT_COMMANDS: bool = false;
 
     /// Version 1 adds users, roles and large transactions.
@@ -133,8 +136,10 @@ impl Store {
     /// changes no key and no lease: nothing can be rolled back, so each arm checks before it
     /// writes.
     ///
-    /// `user` is the client as identified by the node that proposed the command. `outcome` gets no
-    /// keys or values, because that node reads them from its own history.
+    /// `user` is the client as identified by the node that proposed the command. For its own
+    /// commands, such as `Publish`, and for renewals, whose permissions it has checked, a node
+    /// names the user `root`. `outcome` gets no keys or values, because that node reads them from
+    /// its own history.
     fn execute(
         &mut self,
         command: Kind,
@@ -144,20 +149,28 @@ impl Store {
     ) -> Result<(), Rejection> {
         validate::command(&command)?;
         // Permissions are checked here, in log order, so that no write passes after its permission
-        // was revoked. A tick comes from the timer, and has no user.
+        // was revoked. While authentication is disabled, every command passes; otherwise one
+        // without a user is rejected. A tick comes from the timer, has no user, and is exempt. The
+        // check needs the leases, because a command that names a lease requires write permission
+        // for that lease's keys.
         if !matches!(command, Kind::Tick(_)) {
             self.auth.grants(user)?.command(&self.leases, &command)?;
         }
-        // The `CORRUPT` alarm refuses clients' writes, compactions, grants and revocations. The
-        // other commands still run: one of them clears the alarm.
+        // The `CORRUPT` alarm refuses the same commands as in etcd: writes, compactions, grants and
+        // revocations. The others still run. `Alarm` clears the alarm, and a starting node may need
+        // `Auth` or `Publish` before it can serve. A refused `Tick` would leave the timer due, so
+        // it would fire again and again. Leases therefore still expire and delete their keys, and
+        // `Renew` lets clients prevent that.
         if !matches!(
             command,
             Kind::Auth(_) | Kind::Renew(_) | Kind::Tick(_) | Kind::Alarm(_) | Kind::Publish(_)
         ) {
             self.check_not_corrupt()?;
         }
-        // All changes of the command share this revision. The store moves to it only if a key
-        // changes.
+        // All changes of a put, a delete or a transaction share this revision, and the store moves
+        // to it only if a key changes. The other arms do not use it: `Revoke` and `Tick` take one
+        // revision for each ended lease that has keys, and `Publish` can raise the revision without
+        // changing a key.
         let revision = self.revision + 1;
         match command {
             Kind::Put(put) => {
@@ -190,6 +203,7 @@ impl Store {
             Kind::Publish(publish) => self.publish(publish),
             Kind::Auth(auth) => {
                 let change = auth.change.ok_or(Rejection::InvalidAuthChange)?;
+                // Readers and copies of the store share the old value, so it is replaced whole.
                 self.auth = Arc::new(self.auth.apply(change)?);
             }
         }
