@@ -106,8 +106,11 @@ impl Credentials {
         // This also rejects a set of lists that the verifiers would misapply.
         status.revoked = count_revoked(&der.crls, &trust).map_err(invalid(CRL))?;
         status.revoked_authorities.clone_from(&trust.revoked);
-        // The path starts with the holder's own certificate, which is no issuer.
+        // The path describes the certificates from the holder's own, which is no issuer, up to the
+        // root. It takes the CAs from both `tls.crt` and `ca.crt`.
         status.issuers = der.path().into_iter().skip(1).collect();
+        // The mode says whether the node also accepts or dials plaintext connections, as it does
+        // while a cluster migrates to TLS. It has no effect on the configurations below.
         status.mode = pem.mode.to_string();
         status.certificate = own;
 
@@ -118,6 +121,9 @@ impl Credentials {
 
         // A resumed session would skip the check of the remote chain, although the CAs or lists may
         // have changed. `server_config` disables resumption too.
+        //
+        // Both configurations fail only if the provider lacks TLS 1.3, and the fixed provider has
+        // it. No file can cause that; the errors name `tls.crt` only because they need a path.
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(invalid(CERT))?

@@ -8,7 +8,7 @@
 //! 2. `IDENTITY` is backed up and replaced by the new identity, marked as lost. From here on no
 //!    node serves from the directory, and a second run continues the recovery.
 //! 3. The original files are quarantined, except the state machine's if the new snapshot is a stub.
-//!    Moving the report to join them records that.
+//!    The staged report is moved there last, which shows a second run that this step is complete.
 //! 4. The staged files get their real names, `IDENTITY` last.
 //!
 //! A *staged* name has a prefix that nodes ignore. To *quarantine* a file is to rename it instead
@@ -222,9 +222,13 @@ fn stage<D: Disk>(
 ) -> Result<Identity, StoreError> {
     let changed = || StoreError::Other("the directory changed during the recovery".to_owned());
     // A membership records the feature level: the set of protocol features that the cluster uses.
-    // The membership entries become no-ops below, so a first pass finds the level that they
-    // reached. `create_member` takes the higher of this level and the snapshot's, but keeps it only
-    // from `INHERITED_LEVEL` on, where earlier releases could not read the data.
+    // The level never falls. The membership entries become no-ops below, so a first pass finds the
+    // level that they reached.
+    //
+    // `create_member` takes the higher of this level and the snapshot's. From level 5 on
+    // (`INHERITED_LEVEL` in `restore`), the data may contain feed holds, which earlier releases
+    // cannot read, so the new membership inherits the level to keep those releases out. Below that,
+    // it starts without a level, like that of a new cluster.
     let mut level = 0;
     survivor.entries(|entry| {
         if let Payload::Membership(members) = entry.payload {
@@ -232,16 +236,20 @@ fn stage<D: Disk>(
         }
         Ok::<(), StoreError>(())
     })?;
-    // `None` means that the staged directory has another owner, although the caller has cleared it.
+    // This creates an empty log, and copies the snapshot with `member` as its only member. `None`
+    // means that the staged directory has another owner, although the caller has cleared it.
     let mut opened =
         create_member(staging.clone(), survivor.snapshot(), level, member)?.ok_or_else(changed)?;
     // The survivor's own term and vote concern only the old instance. The new term just must not be
     // below that of the last entry.
     let hard_state = HardState { term: last.term, vote: None };
     let mut copied = survivor.snapshot().info().meta.position;
+    // The empty log is made to begin after the snapshot.
     append(&mut opened.log, Write { hard_state, begin_after: Some(copied), ..Write::default() })?;
     let mut entries = Vec::new();
     let mut bytes = 0;
+    // `entries` visits the entries after the snapshot, and stops by itself at the end of the log or
+    // at the first entry that is lost or in doubt. The caller has found `last` in the same way.
     survivor.entries(|mut entry| {
         // An old membership would bring back the lost members. A digest entry only makes the
         // members compare their states, and needs a feature level that the new membership may not
@@ -263,12 +271,13 @@ fn stage<D: Disk>(
             Write { hard_state, entries: mem::take(&mut entries), ..Write::default() },
         )
     })?;
-    // The caller has found `last` in an earlier pass. If the log now ends elsewhere, the copy is
-    // not what the caller has examined, and its last entries may be unwritten.
+    // If the log now ends elsewhere, the copy is not what the caller has examined, and its last
+    // entries may be unwritten.
     if copied != last {
         return Err(changed());
     }
-    // Every append was synced. Closing only adds a marker, whose loss costs no data.
+    // Every append was synced. Closing only records that, in `IDENTITY` and with a marker in the
+    // log, so its failure costs no data.
     opened.log.close();
     Ok(opened.identity)
 }

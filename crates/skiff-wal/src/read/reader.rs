@@ -265,8 +265,9 @@ impl<D: Disk> Reader<D> {
     }
 
     /// Adds the requested entries of `extent` to `request`. `end` is the first index after the
-    /// extent, and `size` is the size of its segment. Each batch is verified as a whole before it
-    /// is used. Returns `Full` once the request has reached its last index or its byte budget.
+    /// extent or after the request, and `size` is the size of the extent's segment. Each batch is
+    /// verified as a whole before it is used. Returns `Full` once the request has reached its last
+    /// index or its byte budget.
     fn read_extent(
         &self,
         buffer: &mut ReadBuffer<D>,
@@ -283,12 +284,13 @@ impl<D: Disk> Reader<D> {
                 |error| disk::failed("read", self.disk.path(&segment::name(place.segment)), error);
             let batch = batch_at(buffer, size, self.log, place).map_err(failed)?;
             let (header, bytes) = batch.map_err(|reason| self.corrupt(place, next, reason))?;
+            // This verifies the checksums of all records.
             let records = header.records(&bytes[HEADER..]).map_err(|defect| {
                 let offset = place.offset + HEADER as u64 + u64::from(defect.at);
                 self.corrupt(Place { offset, ..place }, next, defect.reason)
             })?;
             // An extent can begin inside its first batch, for example after a truncation record.
-            // `skip` is its byte offset there.
+            // `skip` is its byte offset there. Like `at`, it counts from the end of the header.
             for (at, record) in records.iter().filter(|(at, _)| *at >= skip) {
                 let Record::Entry(raw) = record else { continue };
                 // Any further entries of this batch are not requested, or were replaced later.
@@ -306,8 +308,9 @@ impl<D: Disk> Reader<D> {
                 let entry = raw.to_entry().map_err(|_| {
                     self.corrupt(place, raw.position.index, "an entry is malformed")
                 })?;
-                // The journal of a multi-group host keeps these locations, to read single entries
-                // later.
+                // A *journal* is one log that holds the writes of all Raft groups in a process. It
+                // collects these locations when it opens, to read single entries later with
+                // `read_payload`.
                 request.places.push(header.place_of(*at));
                 if request.push(entry) == Progress::Full {
                     return Ok(Progress::Full);

@@ -242,6 +242,7 @@ fn reopen<D: Disk>(
     files: &Files,
 ) -> Result<Opened<D>, StoreError> {
     let disk = setup.directory.disk().clone();
+    // This checks the names of the cluster and the node, and increments the boot counter.
     let identity = opening.reopen(&stored.identity)?;
     if identity.standing == Standing::Lost {
         // An earlier run has learned that this directory lacks what the node once acknowledged, as
@@ -251,13 +252,16 @@ fn reopen<D: Disk>(
             "it is a stale copy, older than the state that other members have seen".to_owned();
         return Err(StoreError::Lost { path: disk.path(""), reason });
     }
+    // The higher of the watermarks in IDENTITY and SYNCED. Format 1 has no SYNCED.
     let watermark = Watermark::read(view, stored, format)?;
     let recovery = recovery::recover(view, stored, watermark, files)?;
-    // A gap is a range of corrupt entries. Under the other policies the log opens with its gaps,
-    // and the node fetches those entries from its peers.
+    // A gap is a range of corrupt entries. Under the other policy the log opens with its gaps, and
+    // the node fetches those entries from its peers.
     if opening.on_lost_data == OnLostData::Refuse {
         recovery.check_no_gaps()?;
     }
+    // A member's log must not begin after its newest snapshot, or the entries between are lost.
+    // This compares only the names in `files`, and needs `disk` just for the path in its error.
     recovery::check_snapshot(&disk, stored, &recovery, files)?;
     // These temporary files are never read, so a failed removal can wait for the next start.
     for name in &files.unfinished {
@@ -270,8 +274,10 @@ fn reopen<D: Disk>(
     // The node will act on everything that was recovered, and IDENTITY and the open marker will
     // declare it synced. A power cut must not be able to take the last batch back after that.
     make_durable(&disk, view.copy(), &recovery.last, watermark.batch, &mut synced_file)?;
-    // `link` is ahead of `last` if a torn batch names a corrupt predecessor, which was synced too.
-    // The watermark never decreases.
+    // `last` is the last valid batch, and `link` is the batch that the next one will name as its
+    // predecessor. They differ if the header of a torn batch names a corrupt predecessor. That one
+    // was synced too, because a batch is written only after the previous one is synced. The
+    // watermark never decreases.
     let synced = recovery.link.number.max(recovery.last.number).max(watermark.batch);
     // The new boot counter is durable before a batch or a peer sees it, so that no two runs share
     // one, even if this run crashes at once.
@@ -281,12 +287,19 @@ fn reopen<D: Disk>(
     let fragments_end = recovery.fragments_end;
     let (mut log, recovered) = start(setup, stored, synced_file, recovery)?;
     log.write_open_marker()?;
-    // Writing the marker has advanced the watermark in memory, and this takes it back. The marker
-    // holds no data, and an operator can then still restore an intact copy of the segment from
-    // before this start.
+    // Writing the marker has advanced the watermark in memory, and this takes it back before it
+    // reaches the disk: a background thread copies it to SYNCED, and each write of IDENTITY
+    // includes it. The marker holds no data, so its loss need not be detected.
+    //
+    // If this start has found corruption that no peer can repair, an operator can thus still put
+    // back an intact copy of the segment from before the start. With the marker in the watermark,
+    // recovery would refuse that copy for its missing tail. The next batch advances the watermark
+    // again, and ends this possibility.
     log.directory.set_synced(synced);
-    // The marker has overwritten only the start of a torn batch. `fragments_end` is an offset in
-    // that segment, and is meaningless if the marker has moved the log to another one.
+    // The marker has overwritten only the start of a torn batch. The wipe begins behind the marker,
+    // so the torn header, which tells where the synced log ended, stays until the marker has
+    // replaced it. `fragments_end` is an offset in that segment, and is meaningless if the marker
+    // has moved the log to another one.
     if let Some(to) = fragments_end.filter(|_| log.current.number == end.segment) {
         wipe(&log, to)?;
     }
@@ -335,8 +348,8 @@ fn make_durable<D: Disk>(
     disk.sync_dir().map_err(|error| StoreError::io("sync", disk.path(""), error))
 }
 
-/// Zeroes the remnants of a discarded batch. They can never pass for valid data, but the next
-/// recovery would report them again.
+/// Zeroes the remnants of a discarded batch, and syncs the zeros. The remnants can never pass for
+/// valid data, but the next recovery would report them again.
 fn wipe<D: Disk>(log: &Log<D>, to: u64) -> Result<(), StoreError> {
     let disk = log.directory.disk();
     let wiped = segment::write_zeros(&*log.current.file, log.offset, to);
