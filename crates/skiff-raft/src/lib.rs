@@ -85,14 +85,20 @@ mod guides {
     }
 
     guides! {
-        Applications: "applications.md",
+        Feed: "feed.md",
         Groups: "groups.md",
         Guarantees: "guarantees.md",
+        LargeState: "large-state.md",
+        Leadership: "leadership.md",
         Options: "options.md",
         Providers: "providers.md",
+        Reads: "reads.md",
+        Replacing: "replacing.md",
+        Restore: "restore.md",
         Runtime: "runtime.md",
         Skiff2014: "skiff-2014.md",
         StateMachines: "state-machines.md",
+        Timers: "timers.md",
         Tls: "tls.md",
         Tutorial: "tutorial-library.md",
     }

@@ -5,7 +5,10 @@ use std::{
     os::unix::process::CommandExt as _,
     path::Path,
     process::{self, Command, Stdio},
-    sync::atomic::{AtomicU8, Ordering},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU8, Ordering},
+    },
     time::Duration,
 };
 
@@ -35,20 +38,32 @@ fn script_of(page: &str) -> String {
     script
 }
 
-/// A unique loopback address for one page. The pages use the same ports, and may run concurrently
-/// in one process or in several. Process IDs are below 2^22.
-fn own_host() -> String {
-    static NEXT: AtomicU8 = AtomicU8::new(0);
-    let [_, high, middle, low] = process::id().to_be_bytes();
-    let page = NEXT.fetch_add(1, Ordering::Relaxed);
-    assert!(page < 4, "there is room for four pages");
-    format!("127.{}.{middle}.{low}", (high + 64 * page).max(1))
+/// A loopback address that one page has to itself, since all pages use the same ports.
+struct OwnHost {
+    address: String,
+    _slot: MutexGuard<'static, ()>,
+}
+
+impl OwnHost {
+    /// Pages may run concurrently in one process or in several. A process ID is below 2^22, which
+    /// leaves two bits of the address for four pages. A further page waits for one of them.
+    fn take() -> Self {
+        static SLOTS: [Mutex<()>; 4] = [const { Mutex::new(()) }; 4];
+        static NEXT: AtomicU8 = AtomicU8::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed) % 4;
+        // A page that has failed has also ended its processes.
+        let slot = SLOTS[usize::from(number)].lock().unwrap_or_else(PoisonError::into_inner);
+        let [_, high, middle, low] = process::id().to_be_bytes();
+        let address = format!("127.{}.{middle}.{low}", (high + 64 * number).max(1));
+        Self { address, _slot: slot }
+    }
 }
 
 /// Runs the page's script in an empty directory.
 fn run(page: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let host = own_host();
+    let own_host = OwnHost::take();
+    let host = &own_host.address;
     let script = script_of(page).replace("127.0.0.1:", &format!("{host}:"));
     let printed = directory.path().join("said");
     let output_file = File::create(&printed).unwrap();
@@ -105,6 +120,41 @@ fn the_life_of_a_cluster() {
 #[test]
 fn recovering_from_outages() {
     run("docs/recovery.md");
+}
+
+#[test]
+fn the_concepts() {
+    run("docs/concepts.md");
+}
+
+#[test]
+fn keeping_a_large_state() {
+    run("docs/large-state.md");
+}
+
+#[test]
+fn taking_snapshots() {
+    run("docs/snapshots.md");
+}
+
+#[test]
+fn handling_storage_faults() {
+    run("docs/storage-faults.md");
+}
+
+#[test]
+fn taking_backups() {
+    run("docs/backups.md");
+}
+
+#[test]
+fn restoring_a_cluster() {
+    run("docs/restore.md");
+}
+
+#[test]
+fn replacing_a_node() {
+    run("docs/replacing.md");
 }
 
 #[test]
@@ -182,7 +232,7 @@ fn every_command_that_a_page_names_is_known() {
 /// Every option in the guides exists, and `skiff serve` accepts the values given for it.
 #[test]
 fn every_option_that_a_guide_names_is_known() {
-    let guides = ["docs/options.md", "docs/operating.md", "docs/configuration.md"];
+    let guides = ["docs/options.md", "docs/operating.md", "docs/configuration.md", "docs/snapshots.md"];
     let mut count = 0;
     for (page, option) in guides
         .iter()
