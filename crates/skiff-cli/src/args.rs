@@ -4,8 +4,8 @@ use clap::{Parser, Subcommand};
 
 use crate::{
     commands::{
-        admin, backup, bench, cert, completions, demo, doctor, hosts, init, keys, log, member,
-        recover, sim, snapshot, status,
+        admin, backup, bench, cert, completions, demo, doctor, hosts, init, keys, log, manpages,
+        member, recover, sim, snapshot, status,
     },
     config::Serve,
     error::EXIT_CODES,
@@ -112,6 +112,9 @@ Example:
 
     /// Print a shell completion script
     Completions(completions::Completions),
+
+    /// Write the manual pages to a directory
+    Manpages(manpages::Manpages),
 
     /// Transfer leadership to another node
     #[command(after_help = "\

@@ -11,6 +11,7 @@ pub(crate) mod hosts;
 pub(crate) mod init;
 pub(crate) mod keys;
 pub(crate) mod log;
+pub(crate) mod manpages;
 pub(crate) mod member;
 pub(crate) mod recover;
 pub(crate) mod serve;

@@ -31,8 +31,8 @@ use args::{Cli, Command};
 #[doc(hidden)]
 pub use commands::serve::check::check_file;
 use commands::{
-    admin, backup, bench, cert, completions, demo, doctor, init, keys, log, member, recover, serve,
-    sim, snapshot, status,
+    admin, backup, bench, cert, completions, demo, doctor, init, keys, log, manpages, member,
+    recover, serve, sim, snapshot, status,
 };
 use error::Failure;
 use logging::Profile;
@@ -81,6 +81,7 @@ fn run() -> Result<(), Failure> {
         Command::Doctor(args) => block_on_command(doctor::run(args)),
         Command::Cert(args) => cert::run(&args),
         Command::Completions(args) => completions::run(&args, Cli::command()),
+        Command::Manpages(args) => manpages::run(&args, Cli::command()),
         Command::Cas(args) => block_on_command(keys::cas(args)),
         Command::Transfer(args) => block_on_command(admin::transfer(args)),
         Command::Compare(args) => block_on_command(admin::compare(args)),

@@ -23,7 +23,7 @@ const GROUPS: &[Group] = &[
         heading: "Back up and recover",
         commands: &["backup", "restore", "recover", "snapshot", "log"],
     },
-    Group { heading: "Get help", commands: &["help", "completions"] },
+    Group { heading: "Get help", commands: &["help", "completions", "manpages"] },
     Group { heading: "Try and test Skiff", commands: &["demo", "bench", "sim"] },
 ];
 

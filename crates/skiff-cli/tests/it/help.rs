@@ -1,6 +1,8 @@
 //! The program's help, its tips for unknown commands, and its manual pages.
 
-use crate::common::{command, finish, output_text, skiff};
+use std::fs;
+
+use crate::common::{command, finish, output_text, path, skiff};
 
 /// What the program prints at 100 columns.
 #[track_caller]
@@ -83,4 +85,34 @@ fn a_similar_name_is_suggested_only_for_a_typo() {
 fn a_tip_applies_only_under_its_own_command() {
     let text = output_text(&skiff(&["member", "save"]));
     assert!(!text.contains("skiff backup"), "{text}");
+}
+
+#[test]
+fn every_command_has_a_manual_page() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("man/man1");
+    help(&["manpages", path(&dir)], 0);
+    // roff escapes each hyphen.
+    let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap().replace("\\-", "-");
+
+    let index = read("skiff.1");
+    let commands: Vec<&str> = index.lines().filter_map(|line| line.strip_suffix("(1)")).collect();
+    assert!(commands.len() > 20, "{index}");
+    for name in commands.into_iter().chain(["skiff-member-add"]) {
+        let page = read(&format!("{name}.1"));
+        assert!(page.contains(&format!(".TH {name} 1 \"\" ")), "{page}");
+        assert!(page.contains("Example"), "{page}");
+    }
+
+    let serve = read("skiff-serve.1");
+    for part in ["SKIFF_DATA_DIR", "Private key of --cert-file", "PEM revocation lists"] {
+        assert!(serve.contains(part), "`{part}` is missing in: {serve}");
+    }
+}
+
+#[test]
+fn manual_pages_need_a_directory() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = help(&["manpages", path(file.path())], 1);
+    assert!(text.contains("cannot create"), "{text}");
 }
