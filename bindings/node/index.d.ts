@@ -350,6 +350,8 @@ declare namespace Node {
     /** The version of the Rust library. */
     version: string | null;
     feature_level: number | null;
+    /** The feature level that the cluster uses, which every member's release must support. */
+    feature_level_in_use: number | null;
     uptime_ms: number | null;
     /** The node's `maxElectionTimeout`. */
     election_timeout_ms: number | null;

@@ -108,6 +108,9 @@ pub struct Status {
     pub version: Option<String>,
     /// The highest feature level that the node supports, if it reports it.
     pub feature_level: Option<u32>,
+    /// The feature level that the cluster uses. A release that supports only a lower level cannot
+    /// run a member. `None` if the node has no membership, or is too old to report the level.
+    pub feature_level_in_use: Option<u32>,
     /// Milliseconds since the node started, if it reports them.
     pub uptime_ms: Option<u64>,
     /// The node's `max_election_timeout` in milliseconds, if it reports it.
@@ -338,6 +341,7 @@ impl Status {
         Self {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             feature_level: Some(health.feature_level),
+            feature_level_in_use: health.feature_level_in_use,
             election_timeout_ms: Some(health.election_timeout / MILLISECOND),
             disk_full: health.disk_full,
             disk_hung: health.disk_hung,

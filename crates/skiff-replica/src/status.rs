@@ -145,6 +145,8 @@ pub struct Health {
     pub disk_full: bool,
     /// The highest feature level that the node supports.
     pub feature_level: u32,
+    /// The feature level that the cluster uses, at least 1; `None` without a membership.
+    pub feature_level_in_use: Option<u32>,
     /// The `max_election_timeout` in nanoseconds.
     pub election_timeout: u64,
     /// The node that answers at each dialled address whose connection is up.

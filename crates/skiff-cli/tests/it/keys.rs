@@ -146,6 +146,21 @@ fn status_shows_the_leader_and_unresponsive_nodes() {
     assert_eq!(none.status.code(), Some(1), "{}", output_text(&none));
 }
 
+#[test]
+fn status_shows_the_feature_level_in_use() {
+    let node = Node::start();
+    node.print(&["put", "a", "1"]);
+    let text = node.print(&["status"]);
+    assert!(text.contains("feature level in use: 1;"), "{text}");
+
+    // The first comparison appends a digest entry, which needs level 2.
+    node.print(&["compare"]);
+    let reply: serde_json::Value =
+        serde_json::from_str(&node.print(&["status", "--json"])).unwrap();
+    assert_eq!(reply["status"]["feature_level_in_use"], 2);
+    assert_eq!(reply["status"]["feature_level"], skiff::FEATURE_LEVEL);
+}
+
 /// Otherwise a script that checks the exit code would take output truncated by a full disk as
 /// complete.
 #[cfg(target_os = "linux")]

@@ -121,6 +121,8 @@ pub(super) fn health(
         disk_full: cx.space().detached().is_none() && cx.space().refuses(0).is_some(),
         disk_hung: cx.space().detached().is_none() && cx.log.is_hung(),
         feature_level: cx.local.settings.feature_level,
+        // The membership records 0 until a feature raises the level, but the baseline is level 1.
+        feature_level_in_use: view.members.map(|members| members.level.max(1)),
         election_timeout: cx.local.timeouts.election,
         reached: reached.collect(),
         rejections: rejections.collect(),

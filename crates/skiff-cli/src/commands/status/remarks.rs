@@ -16,6 +16,7 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
         Some(format!("`{}` holds a read lease for another {left}", leader.id))
     }));
     remarks.extend(priorities::remark(survey));
+    remarks.extend(feature_level(survey));
     let equal = survey.statuses().find_map(|status| Some((status.equal?, status.equal_ms?)));
     if let Some((index, ms)) = equal {
         let ago = HumanDuration(ms);
@@ -55,6 +56,14 @@ fn leadership(survey: &Survey) -> Option<String> {
         }
         None => "no leader among these nodes: writes are unavailable".to_owned(),
     })
+}
+
+/// The level in use decides to which releases the cluster can roll back.
+fn feature_level(survey: &Survey) -> Option<String> {
+    let members = survey.statuses().filter(|status| !is_foreign(survey, status));
+    // The level only rises, so a lower one comes from a member that lags.
+    let level = members.filter_map(|status| status.feature_level_in_use).max()?;
+    Some(format!("feature level in use: {level}; a rollback needs a release that supports it"))
 }
 
 fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
