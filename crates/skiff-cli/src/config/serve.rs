@@ -138,7 +138,9 @@ pub(crate) struct Serve {
     /// A node that is already a member keeps its role; see `skiff member demote`.
     #[arg(long, help_heading = CLUSTER)]
     pub(crate) learner: bool,
-    /// If this node was removed, quarantine its data and rejoin as a new node
+    /// If this node was removed or has diverged, rejoin as a new node
+    ///
+    /// Its data is quarantined, not deleted.
     #[arg(long, help_heading = CLUSTER)]
     pub(crate) rejoin: bool,
     /// Allow listening on non-loopback addresses, without encryption or authentication

@@ -232,7 +232,8 @@ fn every_command_that_a_page_names_is_known() {
 /// Every option in the guides exists, and `skiff serve` accepts the values given for it.
 #[test]
 fn every_option_that_a_guide_names_is_known() {
-    let guides = ["docs/options.md", "docs/operating.md", "docs/configuration.md", "docs/snapshots.md"];
+    let guides =
+        ["docs/options.md", "docs/operating.md", "docs/configuration.md", "docs/snapshots.md"];
     let mut count = 0;
     for (page, option) in guides
         .iter()

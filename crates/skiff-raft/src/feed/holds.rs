@@ -18,8 +18,9 @@ impl<M: Snapshots> Node<M> {
     /// called `name`, which is replicated and lasts until it is [released](Self::release_feed).
     /// It works on any member, costs a linearizable read and a log entry, and is safe to retry.
     ///
-    /// A hold never moves back. It also stays, without an entry, if only changes of holds lie
-    /// before `cursor`. After the first hold, the cluster needs [feature level](crate::FEATURE_LEVEL) 5.
+    /// A hold never moves back, except that one from before a restore or a recovery is replaced. It
+    /// also stays, without an entry, if only changes of holds lie before `cursor`.
+    /// After the first hold, the cluster needs [feature level](crate::FEATURE_LEVEL) 5.
     ///
     /// # Errors
     ///

@@ -302,8 +302,9 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// If the node was removed from its cluster, quarantines its data, without deleting it, and
-    /// rejoins as a new node. Has no effect otherwise, or with [`bootstrap`](Self::bootstrap).
+    /// If the node was removed from its cluster or has diverged, quarantines its data, without
+    /// deleting it, and rejoins as a new node. Has no effect otherwise, or with
+    /// [`bootstrap`](Self::bootstrap).
     pub const fn rejoin(mut self) -> Self {
         self.options.rejoin = true;
         self
