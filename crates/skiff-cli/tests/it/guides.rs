@@ -158,6 +158,12 @@ fn replacing_a_node() {
 }
 
 #[test]
+#[ignore = "needs the latest released program in OLD_SKIFF: `just upgrade-test`"]
+fn upgrading_and_rolling_back() {
+    run("docs/upgrading.md");
+}
+
+#[test]
 fn configuring_a_node() {
     run("docs/configuration.md");
 }
