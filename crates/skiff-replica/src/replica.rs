@@ -140,12 +140,16 @@ impl Replica {
         if let Some(instance) = identity.instance {
             inherit(&mut machine, instance, identity.node);
         }
+        // The application gives its state machine's data format a version. After a downgrade, this
+        // program could misread the files that a newer version wrote, so it refuses them.
         restart::check_version(&machine, settings.machine.version)?;
         let standing = identity.standing;
         let name = identity.name.clone();
         let mut local = Local::new(now, settings, policy, identity);
         // Remarks are findings from opening the store, such as a torn write or a corrupt snapshot.
         log.remarks.iter().cloned().chain(remarks).for_each(|text| local.emit(Event::Remark(text)));
+        // This tells subscribers that the stored state was read, ahead of the events of the start
+        // below. Events are only queued, so none is delivered if the start fails.
         local.emit(Event::Loaded);
         let mut replica = Self {
             phase: Phase::New,
@@ -172,6 +176,9 @@ impl Replica {
         // this data.
         match standing {
             // The directory is new or was reset, so the node has yet to create or join a cluster.
+            // Data in a durable state machine then suggests the wrong directory, and a join would
+            // overwrite it. `check_empty` allows such data only if it is to be adopted as a new
+            // cluster's initial state, or is from the instance that this node rejoins.
             Standing::Fresh => {
                 restart::check_empty(&machine, &replica.cx.local)?;
                 replica.try_bootstrap();
@@ -183,7 +190,8 @@ impl Replica {
             }
             // The data is stale or beyond repair. The node may have lost votes or acknowledged
             // entries, so it rejoins under a new ID. It creates no cluster: `try_bootstrap` only
-            // works out what it waits for.
+            // works out what it waits for. `check_empty` runs later, once the old files are
+            // quarantined (renamed) and the driver has opened the state machine.
             Standing::Lost => {
                 replica.bootstrap.rejoin(&log, snapshot.as_ref(), &mut replica.cx)?;
                 replica.try_bootstrap();

@@ -370,8 +370,10 @@ impl Replica {
     /// Rejects a peer whose hello failed verification.
     ///
     /// The connection normally closes at once. In the first three cases it lingers instead, because
-    /// the peer may need a last message to find out that it must stop.
+    /// the peer or this node may need a last message to find out that it must stop.
     fn reject_hello(&mut self, link: LinkId, peer: Peer, reason: Refusal) {
+        // The link has not stored this hello, so `Links::address` may not know the address that a
+        // peer advertises on an accepted connection.
         let address = self.cx.peers.claimed_address(link, &peer.hello);
         let node = peer.node;
         // The latest membership is committed, and does not list the peer.
@@ -385,9 +387,11 @@ impl Replica {
                 let contested = members.and_then(|members| {
                     member_at(members, &address).or_else(|| member_named(members, &peer.hello.name))
                 });
-                // The connection stays open briefly, so that each side can show its membership, and
-                // the other can find out whether it was bootstrapped by mistake. `member_contested`
-                // also reads the peer's hello from the lingering link.
+                // Each side shows its membership if the other contests one of its members, so that
+                // the other can find out whether it was bootstrapped by mistake. The link lingers
+                // even if this node has nothing to show, since the peer may have. A peer that is no
+                // member shows nothing, and its link just expires. `member_contested` also reads
+                // the peer's hello from the lingering link.
                 self.linger(link, peer, &reason);
                 if let Some(id) = contested {
                     let view = self.phase.view();
@@ -396,9 +400,13 @@ impl Replica {
                         self.bootstrap.show_membership(link, raft.membership(), cx)
                     });
                     // If the other instance has provably replaced this one, any further write here
-                    // would be lost. The event makes the driver record that on disk.
+                    // would be lost. The proof is that its ID marks it as recovered or restored
+                    // from this one, and that this node, with a current log, has found it by
+                    // dialling the address of a silent member. The event makes the driver record
+                    // that on disk.
                     if cx.peers.member_contested(id, link, theirs, view, &mut cx.local) {
                         cx.local.emit(Event::Superseded { instance: theirs });
+                        // This reports the conflict itself, in place of the rejection.
                         return self.exit_superseded(theirs);
                     }
                 }

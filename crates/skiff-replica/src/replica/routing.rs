@@ -166,7 +166,8 @@ impl Replica {
             // answers from its own log.
             (Operation::CommitStatus(position), phase) => {
                 let status = match (cx.local.identity.instance, phase) {
-                    // Terms and indexes of another instance say nothing about this log.
+                    // Terms and indexes of another instance say nothing about this log. A node that
+                    // lost its instance ID has a placeholder, which `may_be` matches with any ID.
                     (Some(ours), _) if !ours.may_be(position.instance) => {
                         CommitStatus::OtherInstance
                     }
@@ -179,6 +180,7 @@ impl Replica {
                 cx.respond(token, Bytes::from_static(status.as_str().as_bytes()));
             }
             (Operation::Transfer(to), Phase::Member(member)) => {
+                // On a member that does not lead, `request` redirects the caller to the leader.
                 self.transfers.request(token, to.as_deref(), &mut member.raft, cx);
                 // A request without a target needs a search, which starts at once.
                 self.seek_successor();
@@ -186,8 +188,8 @@ impl Replica {
             (Operation::Time, Phase::Member(member)) if member.raft.is_leader() => {
                 let time = member.log_time(&cx.local);
                 // The next leader may resume from the time of the last committed entry. The answer
-                // is immediate only if that is at most an election timeout behind, which bounds how
-                // far the time can go back.
+                // is immediate only if that entry is of this term and at most an election timeout
+                // behind, which bounds how far the time can go back.
                 if member.is_time_committed(time, cx.local.timeouts.election) {
                     return cx.respond(token, Bytes::copy_from_slice(&time.0.to_le_bytes()));
                 }
@@ -198,7 +200,8 @@ impl Replica {
                     Operation::Command(Proposal::Session(SessionAsk::End { session: 0 })),
                 );
             }
-            // Only the leader serves these requests. Other nodes redirect the caller.
+            // Only the leader serves these requests. The remaining cases, a transfer on a node
+            // without a running core and the time on any node but the leader, are redirected.
             (Operation::Transfer(_) | Operation::Time, phase) => {
                 cx.refuse(token, Refused::NotLeader { leader: phase.view().leader() });
             }
