@@ -219,7 +219,8 @@ impl Recovery {
             identity.and_then(|identity| standing_warning(identity.standing)).map(String::from),
         );
         // The node may have recorded that an earlier recovery or restore has replaced its instance.
-        // That successor has the newer data.
+        // That successor has the newer data. The record is a file of its own, which a `Survivor`
+        // does not include.
         warnings.extend(Inspection::of(existing(&self.dir)?)?.superseded_by().map(|successor| {
             format!("all writes to instance {successor}, which has superseded this directory")
         }));

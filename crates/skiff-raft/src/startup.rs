@@ -191,9 +191,10 @@ impl Startup {
         // which first quarantines (renames) its files. The state machine is then opened only after
         // that.
         let machine = if start.identity.standing == Standing::Lost {
-            // The replica refuses to start a lost node that knows no peer to rejoin through. A
-            // group that is restarted with `forbid_bootstrap` lists no peers, and its snapshot may
-            // name none of the current members. Those connect by themselves, so it may wait.
+            // The replica refuses to start a lost node that has no configured peer and finds no
+            // other member in its snapshot. A group is restarted with `forbid_bootstrap`, but
+            // `peers` is optional, and its snapshot may be older than all other members. Those
+            // connect by themselves, so the group counts as having peers, and waits for them.
             settings.has_peers |= reservation.is_some() && options.forbid_bootstrap;
             Initial::Deferred(self.machine)
         } else {
@@ -210,11 +211,13 @@ impl Startup {
 
         // An *isolated* node has threads of its own, so that a busy application cannot delay its
         // heartbeats. That is the default only in real time: a paused clock would skip to the
-        // callers' timeouts while the node works on other threads.
+        // callers' timeouts while the node works on other threads. An in-process transport never
+        // counts as real time, so that a test can also pause the clock after the start. A group
+        // runs on its host's threads, whatever `is_isolated` says.
         let is_real_time = !transport.is_in_process() && !probe.is_paused();
         let is_isolated = options.isolated.unwrap_or(is_real_time);
         placement = Placement::new(application, reservation, is_isolated)?;
-        // The sockets, tasks and clock created from here on belong to the node's runtime.
+        // The sockets and tasks created from here on belong to the node's runtime.
         let runtime = placement.runtime().clone();
         let _entered = runtime.enter();
         let (mailbox, inbox) = Mailbox::new(options.max_queue_bytes);
@@ -223,6 +226,9 @@ impl Startup {
         if !self.is_init {
             settings.address = address.unwrap_or_default();
         }
+        // A node on the application's runtime follows tokio's clock, unless it runs in real time.
+        // All others use a system clock that also counts a suspension of the computer, which a
+        // lease must not outlast.
         let clock = placement.start_clock(is_real_time);
         // The replica can still refuse the stored data. The transport must then stop listening.
         let mut replica = Replica::with_policy(clock.now(), settings, self.policy, start)

@@ -172,6 +172,8 @@ pub(crate) fn log(event: &Event) {
         Event::LogCompacted { base } => {
             info!(target: TARGET, %base, "compacted the log")
         }
+        // Operators wait for this line after they have freed space. As a warning, it passes every
+        // filter that the report of the full disk has passed.
         Event::RoomAgain => warn!(target: TARGET, "the log has free space again"),
         Event::TransferStarted { to } => {
             info!(target: TARGET, %to, "transferring leadership");
@@ -215,9 +217,11 @@ pub(crate) fn log(event: &Event) {
             warn!(target: TARGET, reason, "the state machine's timer failed")
         }
         Event::Mended => warn!(target: TARGET, "repaired the log"),
-        // These faults have no wording of their own. `Reverted` is a member that lost acknowledged
-        // entries, `MendRefused` a log repair that lacks disk space, and `MachineReplaced` an
-        // initial state that gave way to that of the node that bootstrapped the cluster.
+        // These faults are logged with their variant's name and fields. `Reverted` is a member that
+        // lost acknowledged entries, `NeedsSnapshot` a follower that needs entries which this node
+        // has compacted, `MendRefused` a log repair that lacks disk space, `LoadFailed` a failed
+        // read of log entries, which is retried, and `MachineReplaced` an initial state that gave
+        // way to that of the node that bootstrapped the cluster.
         Event::Reverted { .. }
         | Event::NeedsSnapshot { .. }
         | Event::SlowDisk { .. }
