@@ -31,7 +31,10 @@ use crate::{error::Error, lock};
 
 /// The first bytes from a client.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The documented limit on the calls of one connection. A client holds back further calls, and each
+/// watch stream or waiting lock counts for as long as it lasts.
 const STREAMS_MAX: u32 = 16_384;
+/// The limit on the headers of a request. It equals the default of hyper's HTTP/2 server.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// The bytes that a stream may have queued before its next response is built.
 const SEND_BUFFER_BYTES: usize = 16 << 10;

@@ -6,8 +6,8 @@
 //!
 //! A client may repeat a call on another node, and the first node may learn of the cancellation
 //! much later. Both calls then share a key, and the withdrawal must not delete it from under the
-//! other. So each call puts the key, wins only if its put is the latest, and withdraws only in that
-//! case.
+//! other. So each call puts the key, and puts it again before it wins if another call has put it
+//! since. A withdrawal deletes the key only if the call's first put is still the latest.
 
 use std::{sync::Arc, time::Duration};
 
@@ -69,7 +69,8 @@ pub(super) async fn run(
         match Contender::enter(Arc::clone(&service), user, others, lease, value).await {
             Ok(contender) => contender,
             // A withdrawal needs the result of `enter`. If the put took effect, the key lasts as
-            // long as its lease, and a repeated call takes it over.
+            // long as its lease, and a repeated call takes it over. The error needs no mapping as
+            // below: once the put is committed, the backend reports every failure as `Timeout`.
             Err(error) => return drop(reply.send(Err(error))),
         };
     let result = tokio::select! {
@@ -97,7 +98,8 @@ pub(super) async fn run(
         Error::NoLeader | Error::Stopped => Error::Timeout,
         error => error,
     });
-    // A contender that has won also withdraws if its client can no longer receive the result.
+    // A contender that has won also withdraws if its client can no longer receive the result. If it
+    // won by a second put, that leaves the key in place for the other call that shares it.
     if reply.send(result).is_err() || !has_won {
         // `withdraw` retries until it succeeds, which it may never do once the node has stopped
         // serving.

@@ -29,7 +29,8 @@ use crate::{
 const STEP_CHANGES: u64 = 2048;
 /// A stream encodes about this many bytes of events at a time.
 const STEP_BYTES: u64 = 64 << 10;
-/// The bytes of a fragment that are left for its header.
+/// The bytes of a fragment that are left for its header. Fragments have the size of the default
+/// limit on requests, because etcd also splits watch responses at its limit on requests.
 const FRAGMENT_MARGIN: usize = 1024;
 
 /// The work of one stream between two writes to its connection.
