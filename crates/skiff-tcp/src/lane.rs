@@ -225,6 +225,7 @@ impl<R: Receiver> Reader<'_, R> {
             // `try_read` never yields, so a busy socket would otherwise keep the runtime's worker
             // from other tasks.
             tokio::task::coop::consume_budget().await;
+            // `try_read` never returns `Ok(0)`: it reports the end of the stream as an error.
             match socket.try_read(frames.buffer()) {
                 Ok(bytes) => {
                     frames.took(bytes);

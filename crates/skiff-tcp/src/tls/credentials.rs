@@ -122,6 +122,9 @@ impl Credentials {
         // A resumed session would skip the check of the remote chain, although the CAs or lists may
         // have changed. `server_config` disables resumption too.
         //
+        // The wire format specifies TLS 1.3. The default versions of rustls would include TLS 1.2
+        // whenever another crate, such as `skiff-etcd`, enables that feature.
+        //
         // Both configurations fail only if the provider lacks TLS 1.3, and the fixed provider has
         // it. No file can cause that; the errors name `tls.crt` only because they need a path.
         let mut client = ClientConfig::builder_with_provider(provider)

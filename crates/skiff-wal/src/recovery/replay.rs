@@ -4,6 +4,11 @@
 //! compact it, or *reset* it to begin after a snapshot. Its header has the log's *base* (the
 //! position before the first entry) and last position (`synced`) from before the batch.
 //!
+//! Batches are stored in numbered files, the *segments*. A header also has the number of the
+//! `previous` batch, which is 0 for a new log's first batch, and `first_segment`, the oldest
+//! segment that the log needs once this batch is durable. The replay begins in the segment that the
+//! newest intact header names.
+//!
 //! After corrupt batches, the header of the next valid batch gives the last entry before it. If the
 //! log already holds that entry, nothing was lost. Otherwise *repair files*, which hold entries
 //! fetched from other members, supply entries backwards from it. The range that they do not cover
@@ -140,8 +145,9 @@ impl<'a> Replay<'a> {
         // earlier segments. A reset needs no earlier segments, and after corruption `advance_to`
         // has already accounted for the missing entries.
         if self.last.is_none() && self.corruptions.is_empty() && header.previous != 0 && !is_reset {
-            // Without a reset, a segment becomes the log's first only after its first batch. That
-            // batch must therefore name an older segment.
+            // The writer lets a compaction move `first_segment` only to a segment whose first batch
+            // is already durable, so that batch names an older segment. Only a reset or a new log
+            // begins with a batch that names its own.
             if header.first_segment >= header.place.segment {
                 return inconsistent(0, Index::ZERO, "the first entries of the log are missing");
             }
@@ -149,6 +155,7 @@ impl<'a> Replay<'a> {
         }
         // The header also proves a compaction whose record the replay has not seen.
         self.compacted = self.compacted.max(header.base.index);
+        // If this is the first batch of its segment, a future replay could begin here.
         if batch.is_first {
             self.starts.first_batch(&header);
         }
