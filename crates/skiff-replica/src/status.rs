@@ -300,7 +300,7 @@ pub enum Waiting {
         /// That peer's name.
         name: String,
     },
-    /// This node is persisting the new cluster's initial state.
+    /// This node is persisting the cluster's initial state, which it has created or received.
     #[doc(alias = "bootstrapping")]
     Founding,
     /// A peer belongs to an existing cluster that has not admitted this node yet.
@@ -403,7 +403,7 @@ impl fmt::Display for Waiting {
                 "log entries {first} to {last} are corrupt, and every other voter has lost them \
                  too: restore the corrupt file on any voter from a copy, and restart that voter"
             ),
-            Self::Founding => f.write_str("this node is bootstrapping the cluster"),
+            Self::Founding => f.write_str("this node is storing the cluster's initial state"),
             Self::Admission { name, address, instance, reason } => {
                 write!(
                     f,
