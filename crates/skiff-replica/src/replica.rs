@@ -13,7 +13,8 @@
 //! of a cluster; a bootstrap, restore or recovery creates a new one. A *durable* state machine
 //! keeps its own files, and its *checkpoint* records the instance, node and log position that they
 //! belong to. The *replay* lasts from a restart until the state machine has applied the stored log
-//! again.
+//! again. A node that joins an existing cluster without data may have a replay too, up to the
+//! leader's commit index.
 
 mod data_faults;
 mod feed;
@@ -88,7 +89,7 @@ pub struct Replica {
     retention: Retention,
     pub(crate) snapshots: Snapshots,
     repair_server: RepairServer,
-    /// Present until a restarted member has applied its log.
+    /// Present until the replay is complete.
     replay: Option<Replay>,
     /// Present from the start of a graceful shutdown.
     shutdown: Option<Shutdown>,
@@ -125,18 +126,21 @@ impl Replica {
         settings.core.validate().map_err(core::StartError::from)?;
         if policy.writes_environment {
             // The leader must write an environment entry, which has its wall clock, before the
-            // first command of its term. With a lower limit, every command would wait for an entry
-            // that never fits.
+            // first command of its term. With a lower limit, that entry would never fit, and the
+            // leader would refuse every command.
             settings.core.command_bytes = settings.core.command_bytes.max(Environment::BYTES);
         }
         if start.identity.standing == Standing::Member {
-            // A member needs a snapshot that covers everything before the start of its log.
+            // A member needs a snapshot that covers everything before the start of its log. Only
+            // the error matters. The check needs the whole of `start`, which is taken apart next.
             start.base_snapshot()?;
         }
         let Start { identity, log, snapshot, genesis, founders, remarks, mut machine } = start;
         // A recovery gives the directory a new node ID and instance, but a durable state machine's
         // checkpoint may still name the old ones. `inherit` renames it in memory, so that the
-        // checks below do not take it for another node's data.
+        // checks below do not take it for another node's data. It renames no other checkpoint: the
+        // instance ID must show its descent from the checkpoint's, and the node ID must be the one
+        // that a recovery derives from the checkpoint's IDs.
         if let Some(instance) = identity.instance {
             inherit(&mut machine, instance, identity.node);
         }
@@ -163,6 +167,8 @@ impl Replica {
             retention: Retention::default(),
             snapshots: Snapshots::default(),
             repair_server: RepairServer::default(),
+            // A member replays up to the end of its log. A node that rejoins, or may not create a
+            // cluster, waits for the leader's commit index. Any other has no replay.
             replay: Replay::at_start(log.last, &local),
             shutdown: None,
             removal: None,
@@ -177,8 +183,9 @@ impl Replica {
         match standing {
             // The directory is new or was reset, so the node has yet to create or join a cluster.
             // Data in a durable state machine then suggests the wrong directory, and a join would
-            // overwrite it. `check_empty` allows such data only if it is to be adopted as a new
-            // cluster's initial state, or is from the instance that this node rejoins.
+            // overwrite it. `check_empty` allows such data only with `adopt_state`, which is meant
+            // to make it a new cluster's initial state, or from the instance that this node
+            // rejoins.
             Standing::Fresh => {
                 restart::check_empty(&machine, &replica.cx.local)?;
                 replica.try_bootstrap();
@@ -190,8 +197,9 @@ impl Replica {
             }
             // The data is stale or beyond repair. The node may have lost votes or acknowledged
             // entries, so it rejoins under a new ID. It creates no cluster: `try_bootstrap` only
-            // works out what it waits for. `check_empty` runs later, once the old files are
-            // quarantined (renamed) and the driver has opened the state machine.
+            // records, for the node's status, why it is not a member yet. `check_empty` runs later,
+            // once the old files are quarantined (renamed) and the driver has opened the state
+            // machine.
             Standing::Lost => {
                 replica.bootstrap.rejoin(&log, snapshot.as_ref(), &mut replica.cx)?;
                 replica.try_bootstrap();
@@ -204,7 +212,8 @@ impl Replica {
         if let Some(successor) = recorded_successor(&replica.cx.local) {
             replica.exit_superseded(successor);
         }
-        // The snapshot or a durable state machine may already cover the whole log.
+        // A durable state machine may already have applied the whole log. A node that must first
+        // load its snapshot is not in `Phase::Member` yet, so a later step ends its replay.
         replica.check_replay();
         Ok(replica)
     }

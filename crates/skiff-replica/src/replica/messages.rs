@@ -79,13 +79,15 @@ impl Replica {
     /// Clients and nodes that have yet to join are accepted too, so the guards decide which senders
     /// may use each message. `is_ours` means a peer that claims to be a member of this instance.
     /// The local membership is not consulted, since a lagging log may not list a legitimate leader.
-    /// A message that fails its guard is counted and dropped.
+    /// A message that fails its guard is dropped, and counted unless it is `Sleep` or `Wake`.
     fn message(&mut self, link: LinkId, from: NodeId, body: Body) -> Result<(), ReplicaError> {
         let Some(peer) = self.cx.links().peer(link) else { return Ok(()) };
         let is_member = peer.is_member();
         let is_new_peer = peer.is_new();
         let is_ours = is_member && peer.instance() == self.cx.local.identity.instance;
-        // A new node has no instance yet, so it listens to the members of any.
+        // A node in `Phase::New` has yet to join or rejoin. It may know no instance, or have only a
+        // placeholder for a lost ID, so it listens to any member. If it does know its instance, the
+        // handshake has already rejected the members of others.
         let is_new = matches!(self.phase, Phase::New);
         let may_admit = is_ours || (is_member && is_new);
         if is_ours && self.cx.local.policy.sleep {
@@ -103,6 +105,9 @@ impl Replica {
                 self.phase
                     .step_core(self.cx.local.now, core::Input::Message { from, term, message });
             }
+            // This needs no guard, and a node sends it even before it has joined. A profile is
+            // stored with its link, and is read only for the link of a node that the membership
+            // lists or that `is_ours`. The calls below merely repeat this node's own checks.
             Body::Profile(profile) => {
                 self.cx.peers.set_profile(link, profile);
                 // The profile also says which part of the feed the peer can supply.
@@ -112,7 +117,9 @@ impl Replica {
                 if self.is_asleep() && self.cx.log.cannot_append() {
                     self.seek_successor();
                 }
-                // A sleeping leader does not run its periodic check for a voter of higher priority.
+                // A sleeping leader does not run its periodic check for a voter of higher priority,
+                // which *places* the leadership there by a transfer. `place_in_sleep` runs that
+                // check, and does nothing on any node but a sleeping leader.
                 if profile.priority > self.cx.local.policy.priority {
                     self.place_in_sleep();
                 }
@@ -123,10 +130,13 @@ impl Replica {
                     member.time_shared(last, time, &self.cx.local);
                 }
             }
+            // The leader orders sleep at its current heartbeat round and last entry. By the round,
+            // a follower recognises an outdated or duplicate order.
             Body::Sleep { term, round, last } if is_ours => {
                 self.sleep_ordered(from, Point { term, round, last })
             }
-            // `wake_for` has already acted on a member's `Wake`.
+            // `wake_for` has already acted on a member's `Wake`. From any other peer, both messages
+            // are ignored.
             Body::Sleep { .. } | Body::Wake => {}
             // Any peer may send a request. An answer counts only on the link that carried its
             // request, which `answered` checks.
@@ -202,6 +212,8 @@ impl Replica {
                     // a snapshot that includes all entries before `from`.
                     let needed = (fetch.from > fetch.last.index).then(|| fetch.from.prev());
                     if needed.is_none_or(|index| index <= newest.meta.position.index) {
+                        // `None` is in place of the membership that admits a new node. This peer is
+                        // a member already.
                         self.snapshots.supply(
                             from,
                             newest,

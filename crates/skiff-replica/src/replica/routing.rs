@@ -274,11 +274,13 @@ impl Replica {
         // If the state machine needs the leader's wall clock, the leader writes that in an
         // environment entry, which must precede the first command of its term.
         self.write_environment();
+        // This never returns: `route` calls only for a member, and nothing above changes the phase.
         let Some(member) = self.phase.member() else { return };
         let cx = &mut self.cx;
         // Only a leader waits here: until it has raised the feature level that the command needs,
         // or until it has applied the entries of earlier terms and so knows how much of its storage
-        // quota is used.
+        // quota is used. `awaits_feature_level` itself proposes the new level, once all members
+        // support it.
         let must_wait = validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local)
             || validation::awaits_quota_usage(&member.raft, &cx.local);
         match member.raft.leader() {
@@ -288,8 +290,10 @@ impl Replica {
             Some(_) if member.raft.is_leader() && member.raft.holds_proposals() => {}
             // An ordered command waits while an earlier one is deferred or was forwarded.
             Some(_) if member.raft.is_leader() && cx.requests.would_overtake(token, None) => {}
-            // Too much is uncommitted for the environment entry. A smaller command might fit, but
-            // must not overtake that entry.
+            // The core refused the environment entry because its backlog of uncommitted or
+            // unapplied entries is full. A smaller command might fit, but must not overtake that
+            // entry. It gets `Busy`, like any command that meets a full backlog, so that its caller
+            // slows down. `bytes` only informs the caller, and estimates that backlog.
             Some(_) if member.raft.is_leader() && self.environment.is_blocked() => {
                 let bytes = cx.log.bytes_after(member.applied()).try_into().unwrap_or(usize::MAX);
                 return cx.refuse(token, Refused::Busy { bytes });
@@ -304,6 +308,8 @@ impl Replica {
             }
             Some(_) if member.raft.is_leader() => {
                 let size = proposal.size();
+                // If a snapshot replaces the entry before it is applied here, the response is lost.
+                // The caller of a session is then told to retry, which yields the response.
                 let in_session = matches!(proposal, Proposal::Session(_));
                 // An entry that opens a session carries this leader's limits, so that all nodes
                 // enforce the same ones.
