@@ -140,7 +140,9 @@ pub(crate) fn recover_to<D: Disk>(
         // torn, the next pass ends at that header, which does not count as later than itself.
         if let Some(later) = past_end.later {
             // If the batch at the end names another predecessor, the last replayed batch may be
-            // stale, so the replay also discards that batch's entries.
+            // stale, so the replay also discards that batch's entries. Its checksums do not rule
+            // that out. For example, an earlier start misread it as torn and wrote another batch in
+            // its place, and the disk has since lost that write.
             replay.skip(Corruption::at(disk, &end, &later), end.reason == Reason::Unlinked);
             walk.resume(later.place);
             // Reading restarts there, so a read error that still matters is recorded again.
@@ -161,6 +163,8 @@ pub(crate) fn recover_to<D: Disk>(
             let proof = "and no valid batch remains at the start of the log";
             return Err(log_files.corrupt(&end, Index::ZERO, proof));
         }
+        // Without a watermark, the end is accepted unchecked, and `unread` is not reported. The
+        // caller reports the error with which `recover` has already failed.
         let Some(watermark) = watermark else { break (end, last, past_end) };
         // The batch at the watermark may be corrupt and yet be followed by a torn batch. The torn
         // header then tells where the synced log ended, and `end_before` below makes the missing
@@ -176,6 +180,9 @@ pub(crate) fn recover_to<D: Disk>(
     // A torn batch is dropped, but its header tells where the synced log ended. Without it,
     // corruption just before the torn batch would be dropped silently too. The filter is only a
     // safeguard: the walk returns no header for a batch that is not newer than `last`.
+    //
+    // `end_before` returns `None` if that end precedes or contradicts the log's *base*, the
+    // position before its first entry. No crash explains such a header, and no gap can describe it.
     let torn = end.header.filter(|torn| torn.number > last.number);
     if let Some(torn) = torn
         && replay.end_before(&torn).is_none()

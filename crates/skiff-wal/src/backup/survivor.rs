@@ -163,9 +163,12 @@ impl<D: Disk> Survivor<D> {
                 last = entry.position();
                 result = visit(entry);
             }
-            // This entry conflicts with the data so far, so a snapshot or a later leader replaced
-            // the log from here on. That costs nothing if the entry is certain, which means that no
-            // write after it is missing.
+            // This entry conflicts with the snapshot: it has the snapshot's index with another
+            // term, or the next index with a lower term. The survey has already applied the log's
+            // truncations, so this is a log that the snapshot replaced, as after a crash during its
+            // installation. Its entries from here on were never committed, so dropping them costs
+            // nothing. That needs a *certain* entry, after which no write is missing: a lost write
+            // could have replaced it with entries that do continue the snapshot.
             Part::Entry { entry, is_certain } => {
                 if !is_certain {
                     corruption.push(format!("entry {} does not follow {last}", entry.position()));
@@ -174,11 +177,14 @@ impl<D: Disk> Survivor<D> {
             }
         });
         // The entries may show no defect although the log cannot be opened, and that must be
-        // reported too.
+        // reported too. A report from above already says where the usable data ends, and is often
+        // this same error: the survey gives it as the reason for a last missing range.
         if corruption.is_empty() {
             corruption.extend(self.log_error.clone());
         }
-        // A newer snapshot that had to be skipped costs nothing if the entries reach its index.
+        // A newer snapshot that had to be skipped costs nothing if the entries reach its index. The
+        // list may also have the problem of `IDENTITY`, which does not depend on this test: it
+        // keeps the log from opening, so something has been reported above.
         if last.index < self.newest {
             corruption.extend_from_slice(&self.corruption);
         }

@@ -232,7 +232,10 @@ impl<D: Disk> Reader<D> {
             buffer.clear();
             let (extents, end, sizes) = {
                 let visible = self.shared.read();
-                // Fails if `from` is compacted or beyond the end of the log.
+                // Fails if `from` is compacted or beyond the end of the log. Checking `from` is
+                // enough: within one version the log only grows, and `request.next` may validly be
+                // just past its end. The order of the two checks does not matter, because `read`
+                // also retries after an error if the version has changed.
                 visible.span.check(from)?;
                 if visible.version != version {
                     return Ok(None);
