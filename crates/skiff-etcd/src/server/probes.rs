@@ -38,8 +38,11 @@ pub struct Probe {
     pub body: String,
 }
 
-/// Responds if the path is that of a probe. There is no service while a node loads its data, or
-/// after the server has finished serving a node. Only `/health` reads the query.
+/// Responds if the path is that of a probe. Only `/health` reads the query.
+///
+/// There is no service while a node loads its data, or after the server has finished serving a
+/// node. This function cannot tell the two apart, and answers both as for a loading node. `/livez`
+/// and the serializable probes therefore fail for a stopped node only until `serve` returns.
 pub(super) async fn handle(
     service: Option<&Service>,
     path: &str,
@@ -91,7 +94,8 @@ pub(super) async fn handle(
         }),
         // A serializable probe that ignores every alarm except `CORRUPT`. It fails on a node that
         // is removed or stopping. Like `/health?serializable=true`, and unlike the other checks of
-        // `/readyz`, it passes while the node starts.
+        // `/readyz`, it passes while the node starts, and on a node whose cluster was replaced by a
+        // recovery or restore.
         "/readyz/data_corruption" => {
             Probe::text(probe(service, true, |alarm| alarm != AlarmType::Corrupt).await)
         }

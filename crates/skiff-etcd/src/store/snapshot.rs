@@ -106,12 +106,15 @@ impl Store {
             // The history continues the positions and the hash chain of the freed changes, so that
             // this node's state hashes to the same value as that of the others.
             keys: Keyspace::with_history(History::after(header.first_change, header.base_hash)),
+            // Leases expire by this clock, which advances only as commands are applied.
             leases: Leases::at(header.lease_clock),
             alarms: Alarms::restore(&header.alarms, header.is_full),
             // The field is absent if users and roles were never changed.
             auth: Auth::restore(header.auth.unwrap_or_default()).into(),
             revision: header.revision,
+            // The freeing of compacted history, if it is scheduled or in progress.
             sweep: header.sweep,
+            // The time that the leader recorded in the entry of the last command.
             time: header.time,
             quota: header.quota,
             cluster_id: header.cluster_id,

@@ -151,8 +151,8 @@ impl Hub {
         let compacted = newer.1;
         let previous = mem::replace(view, View { history, revision, compacted, auth, events });
         if is_jump {
-            // After a snapshot, this is the last reference to the old history. Freeing all of that
-            // here would stall the runtime, with the hub locked.
+            // After a snapshot, this is usually the last reference to the old history. Freeing all
+            // of that here would stall the runtime, with the hub locked.
             tokio::task::spawn_blocking(|| drop(previous));
         }
     }

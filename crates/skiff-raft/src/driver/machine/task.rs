@@ -170,7 +170,8 @@ impl MachineTask {
     /// reports a panic to the replica.
     pub(crate) fn spawn(self, work: Queue, thread: Option<OwnThread>) -> MachineHandle {
         // A panic inside the state machine's methods is caught there, and reported as an error.
-        // This message is for one that escapes.
+        // This message is for any panic that escapes, wherever it arose. It only names the expected
+        // source: application code that runs as a response is delivered or dropped.
         const PANICKED: &str = "the state machine task panicked while delivering responses";
         let machine = Arc::clone(&self.machine);
         let mailbox = self.mailbox.clone();

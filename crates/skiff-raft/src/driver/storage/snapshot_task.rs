@@ -35,7 +35,9 @@ pub(crate) enum SnapshotWork {
         meta: Box<SnapshotMeta>,
         view: SnapshotWriter,
         /// Whether to delete the *stubs* afterwards: snapshots without content, which stand for the
-        /// state machine's own files. Earlier releases refuse a directory that has one.
+        /// state machine's own files. A node with *snapshots on demand* compacts its log behind
+        /// stubs, and keeps them. Every other node sets this for each snapshot, to delete those
+        /// left from when it had that setting: earlier releases refuse a directory that has one.
         removes_stubs: bool,
     },
     /// Ends the task. Closing the queue would not, because the state machine task holds a sender.
