@@ -2,7 +2,7 @@
 //!
 //! The log is a chain of files, the *segments*. They hold numbered *batches*, each written with one
 //! sync. The files IDENTITY and SYNCED record the *watermark*: the number of a batch that is known
-//! to be synced. It reveals the loss of the newest batches, which the log itself cannot show.
+//! to be synced. A log that ends before that batch has lost data, even if it looks intact.
 //!
 //! The hard part is classifying an invalid batch. If a power failure interrupted its write, it was
 //! never acknowledged and is dropped. If it was synced, it may have been acknowledged, and dropping
@@ -10,12 +10,12 @@
 //! is therefore a torn tail only if no newer batch follows it and the watermark does not reach it.
 //! The validity of other parts of the same batch proves nothing.
 //!
-//! After corruption that is not a torn tail, recovery resumes at the next valid batch. Entries that
-//! cannot be recovered form a gap.
+//! After corruption that is not a torn tail, recovery resumes at the next newer batch, or fails if
+//! there is none. Entries that cannot be recovered form a gap.
 //!
 //! This file only reads: [`walk`] visits the batches, [`replay`] builds the state from them, and
-//! [`repair`] supplies the entries that other members have sent for a gap. [`open`] then makes the
-//! result writable, with the help of [`tail_copy`], or leaves the directory [`lost`].
+//! [`repair`] supplies the entries that were stored to fill a gap. [`open`] then makes the result
+//! writable, with the help of [`tail_copy`], or leaves the directory [`lost`].
 //! [`remark`] words the warnings about the defects that were found.
 
 pub(crate) mod lost;
@@ -395,8 +395,8 @@ impl<D: Disk> LogFiles<'_, D> {
             } else if is_corrupt && (last.first_segment..end.segment).contains(number) {
                 // Keep it: it may be a completely corrupt segment of the log.
             } else if header.is_none_or(|header| header.log == self.log) {
-                // It was compacted, or created in advance and never linked to. Its header may be
-                // incomplete in the second case.
+                // A compaction or a reset has freed it, or it was created but never linked to. Its
+                // header may be incomplete in the last case.
                 obsolete.push(found.name.clone());
             } else {
                 recovered
@@ -412,7 +412,7 @@ impl<D: Disk> LogFiles<'_, D> {
                 obsolete.push(found.name.clone());
             }
         }
-        // Obsolete and ignored files count too, so that a new file never takes their number.
+        // Obsolete and ignored files count too, so that this run does not reuse their numbers.
         let newest = self.segments.keys().next_back();
         let newest_repair = self.repairs.keys().next_back();
         // An empty log has no last entry to read, and a log with gaps is reloaded after its repair.

@@ -1,10 +1,10 @@
 //! Opens a log: creates a new one, or recovers an existing one, syncs its tail and writes a marker.
 //!
-//! Three files accompany the log's segments. IDENTITY names the node that owns the directory, and
-//! has its *boot counter*, the number of its starts. SYNCED and IDENTITY both record a *watermark*,
-//! a batch that is known to be synced. TAIL holds a copy of the last batch while a start rewrites
-//! that batch. The *open marker* is a batch without entries, which shows that the batch before it
-//! was synced.
+//! The file IDENTITY names the node that owns the directory, and has its *boot counter*, the number
+//! of its starts. SYNCED and IDENTITY both record a *watermark*, a batch that is known to be
+//! synced. TAIL is a copy of the last batch's pages, which protects their data while a start
+//! rewrites them. The *open marker* is a batch without entries, which shows that the batch before
+//! it was synced.
 //!
 //! A node that *rejoins* its cluster takes a new node ID and an empty log. Its old files are
 //! *quarantined*: renamed with a numbered prefix, and not deleted.
@@ -94,7 +94,7 @@ impl<D: Disk> Log<D> {
         }
         let log = found.as_ref().ok().and_then(Option::as_ref).map(|(stored, _)| stored.log);
         // A crash may have interrupted an earlier start while it rewrote the last batch. `view`
-        // then shows those pages from their copy in TAIL, unless the copy has another log's ID.
+        // then shows those pages from their copy in TAIL, if it is intact and of this log.
         let copy = tail_copy::read(&disk)?.filter(|copy| Some(copy.log) == log);
         let view = ReadOnlyDisk::new(disk.clone()).with_copy(copy);
         let files = Files::find(&view)?;
@@ -126,13 +126,14 @@ impl<D: Disk> Log<D> {
                 let reason = "IDENTITY is missing, but log or snapshot files exist".to_owned();
                 Err(StoreError::Lost { path: disk.path(""), reason })
             }
-            // A rejoining node was interrupted while it created its log. It keeps its new node ID,
-            // which other members may know, and the instance (the lifetime of the cluster) that it
-            // must rejoin.
+            // A node that rejoins after data loss was interrupted while it created its log. It
+            // keeps its new node ID, which other members may know, and the instance (the lifetime
+            // of the cluster) that it must rejoin.
             Some(stored) if stored.identity.instance.is_some() => {
                 create(setup, resumed_identity(opening, &stored)?, &files)
             }
-            // The directory is new, or its creation was interrupted.
+            // The directory is new, or a node without an instance was interrupted while it created
+            // its log. That includes a removed or diverged node that rejoins.
             _ => create(setup, opening.fresh(), &files),
         }?;
         for name in &files.foreign {
@@ -197,7 +198,6 @@ fn create<D: Disk>(
         let removed = disk.remove(&found.name);
         removed.map_err(|error| StoreError::io("remove", disk.path(&found.name), error))?;
     }
-    // Segment numbers are never reused, not even those of the files that were just removed.
     let next_segment = files.segments.keys().next_back().map_or(1, |number| number + 1);
     let request = SegmentRequest {
         log,
@@ -358,7 +358,7 @@ fn wipe<D: Disk>(log: &Log<D>, to: u64) -> Result<(), StoreError> {
 }
 
 /// Builds a writable log from the result of recovery, and has the obsolete files removed. The
-/// caller must write the open marker next, which overwrites any torn batch at the end.
+/// caller must write the open marker next.
 fn start<D: Disk>(
     setup: Setup<D>,
     stored: IdentityFile,

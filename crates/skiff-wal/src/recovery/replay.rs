@@ -1,18 +1,18 @@
 //! Replays a log's batches from the start to reconstruct its state.
 //!
 //! A *batch* is the unit of writing and syncing. Its records append an entry, truncate the log,
-//! compact it, or *reset* it to begin after a snapshot. Its header has the log's *base* (the
-//! position before the first entry) and last position (`synced`) from before the batch.
+//! compact it, or *reset* it to begin after a snapshot. Other records mark a start or a close, or
+//! name the next segment. Its header has the log's *base* (the position before the first entry) and
+//! last position (`synced`) from before the batch.
 //!
 //! Batches are stored in numbered files, the *segments*. A header also has the number of the
 //! `previous` batch, which is 0 for a new log's first batch, and `first_segment`, the oldest
 //! segment that the log needs once this batch is durable. The replay begins in the segment that the
-//! newest intact header names.
+//! newest intact batch names. The header of a torn batch does not count.
 //!
 //! After corrupt batches, the header of the next valid batch gives the last entry before it. If the
-//! log already holds that entry, nothing was lost. Otherwise *repair files*, which hold entries
-//! fetched from other members, supply entries backwards from it. The range that they do not cover
-//! is a *gap*.
+//! log already holds that entry, nothing was lost. Otherwise *repair files*, which `Log::mend`
+//! writes, supply entries backwards from it. The range that they do not cover is a *gap*.
 //!
 //! For example, the log is valid up to entry 10, a corrupt batch follows, and the next header says
 //! that the log ended with entry 14 of term 3. Entries 11 to 14 are then a gap. Any member that has
@@ -354,7 +354,7 @@ impl<'a> Replay<'a> {
         record: &Record<'_>,
     ) -> Result<(), Malformed> {
         // A future replay cannot begin in a segment if this record truncates entries from before
-        // that segment. It would meet the record as written, so `starts` gets no adjusted index.
+        // that segment.
         self.starts.apply(change);
         match record {
             Record::Entry(raw) => {

@@ -2,8 +2,8 @@
 //!
 //! A *batch* is the unit of writing and syncing, and a *segment* is a file of batches. Each batch
 //! *links* to its predecessor by that batch's number and by a checksum that runs through all
-//! records. The last batch of a segment names the next segment. Format 1 pads a batch to a sector,
-//! and format 2 to a page.
+//! records. Where the log continues in another segment, a batch names that segment. Format 1 pads a
+//! batch to a sector, and format 2 to a page.
 //!
 //! A walk follows the links from batch to batch and from segment to segment, and stops at the first
 //! location without a valid batch. It cannot tell the end of the log from corruption. For that, the
@@ -189,7 +189,7 @@ impl<'a, D: Disk> Walk<'a, D> {
     /// Returns the next batch, or the end of the batches. Does not advance past the end.
     ///
     /// An unreadable sector reads as zeros, so it shows as an invalid batch and not as an error.
-    /// The caller must consult `take_error` before it trusts an end.
+    /// `take_error` returns the first such read error.
     pub(crate) fn step(&mut self) -> io::Result<Step<'_>> {
         self.skip_upgrade_gap()?;
         let place = self.place;
@@ -197,9 +197,8 @@ impl<'a, D: Disk> Walk<'a, D> {
         let Some(found) = self.segments.get(&place.segment) else {
             return end(Reason::NoSegment, None);
         };
-        // A bad segment header ends the walk once, so that the caller records the corruption. The
-        // batches behind it can be verified without it, so the caller may then resume in that
-        // segment.
+        // A bad segment header ends the walk until the caller resumes in that segment. The batches
+        // behind the header can be verified without it.
         if let Some(reason) = bad_segment(found, self.log, place.segment)
             && self.resumed_segment != Some(place.segment)
         {

@@ -79,8 +79,8 @@ impl Header {
     ) -> Result<Self, HeaderError> {
         let corrupt = |offset: usize, reason| Err(HeaderError::Corrupt(offset as u64, reason));
         let fixed = read(0, FIXED)?;
-        // This check comes first, so that a compressed backup gets advice instead of a corruption
-        // report.
+        // This check comes first, so that the error for a compressed backup gives advice instead of
+        // blaming the magic number.
         if let Some(reason) = foreign_format(&fixed) {
             return corrupt(0, reason);
         }

@@ -11,8 +11,8 @@
 //! crash tears that batch, recovery drops all of it and finds the old entries, which is safe
 //! because the follower has not acknowledged the new ones.
 //!
-//! Batches fill files of a fixed size, the *segments*. A *gap* is a range of entries that recovery
-//! found corrupt, and that peers have yet to supply again.
+//! Batches fill preallocated files, the *segments*. A *gap* is a range of entries that were lost to
+//! corruption and are not yet repaired.
 
 use std::{fmt, mem, sync::Arc};
 
@@ -263,7 +263,7 @@ impl<D: Disk> Log<D> {
             // Recovery can start from a reset only if it is the first record of its batch.
             self.flush_pending()?;
             // `is_reset` makes the flush start a new segment, which frees all older ones. A log
-            // that never held an entry has none to free, so it stays in its segment.
+            // that ends at index 0 and has no gaps is exempt.
             self.group.is_reset = self.tail.last.index > Index::ZERO || self.has_gaps;
             self.has_gaps = false;
             self.group.push(&Record::BeginAfter(base));
@@ -308,7 +308,7 @@ impl<D: Disk> Log<D> {
             if length > self.options.batch_size() && may_split {
                 self.flush()?;
                 is_split |= has_begun;
-                // Every flush clears the group's flag, so the local one remembers the split.
+                // The flush has cleared this flag.
                 self.group.is_split = is_split;
             }
             self.group.push(&record::of_entry(entry, payload));
