@@ -1,7 +1,7 @@
 //! The entry points of the core, input dispatch and role transitions.
 //!
 //! The core does no I/O. Its *driver* owns the network, the disk and the state machine: it performs
-//! each `Output`, and reports the result as an `Input`. The driver labels each request with a
+//! each `Output`, and reports any result as an `Input`. The driver labels each request with a
 //! *token*, which the response carries back. `Local` holds the state that all roles share, and
 //! `Role` the state that a change of role discards.
 //!
@@ -231,8 +231,8 @@ impl Raft {
                 self.snapshot_received(SnapshotPoint { position, membership, terms }, time);
             }
             Input::SnapshotRestored { position } => self.snapshot_restored(position),
-            // The driver transfers snapshots by itself. By the time it reports, this node may have
-            // stepped down or the peer may be removed, and the result is then of no use.
+            // The driver sends a snapshot in the background. By the time it reports, this node may
+            // have stepped down or the peer may be removed, and the result is then of no use.
             Input::SnapshotSent { node, position, arrived } => {
                 if let Role::Leader(leader) = &mut self.role
                     && let Some(progress) = leader.peers.get_mut(&node)

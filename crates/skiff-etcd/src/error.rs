@@ -1,7 +1,8 @@
 //! The errors of requests, and their gRPC codes and texts.
 //!
 //! etcd's clients recognize an error by its text, so each error that etcd also has must keep etcd's
-//! exact wording and code. The others begin with `skiff:`.
+//! exact wording and code. Skiff's own texts begin with `skiff:`, but some errors pass on a
+//! library's text unchanged.
 
 use skiff::{CommandError, Outcome, ReadError};
 use tonic::{Code, Status};

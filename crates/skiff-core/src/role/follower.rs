@@ -1,7 +1,8 @@
 //! The follower role: the receiver's side of AppendEntries (dissertation 3.5).
 //!
 //! Appends are pipelined, and a heartbeat can overtake entries. The follower does not answer each
-//! Append: it records what it has received, and `next_send` builds one cumulative reply.
+//! Append: it records what it has received, and `next_send` builds one cumulative reply. A
+//! rejection is a separate reply.
 //!
 //! An Append carries two numbers that the reply echoes. Its *seq* numbers the leader's Appends to
 //! this follower, so that the leader can recognize an outdated reply. Its *round* numbers the
@@ -9,7 +10,7 @@
 //! began, which linearizable reads rely on (6.4).
 //!
 //! With leases, each Append also renews the follower's *promise* to help elect no other leader for
-//! `min_election_timeout`.
+//! `min_election_timeout`, except in a leadership transfer.
 
 pub(crate) mod read_index;
 

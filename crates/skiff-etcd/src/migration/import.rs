@@ -59,11 +59,12 @@ impl Import {
     ///
     /// # Errors
     ///
-    /// If the file is unreadable, truncated, corrupt or of a newer etcd.
+    /// If the file is unreadable, truncated, corrupt or of a newer etcd, lacks a required hash, or
+    /// has etcd's `CORRUPT` alarm raised.
     pub fn read(mut file: impl Read + Seek, requires_hash: bool) -> Result<Self, ImportError> {
         let mut length = file.seek(SeekFrom::End(0))?;
-        // A database consists of whole pages, and every page size is a multiple of `BLOCK`, so only
-        // a hash can leave this remainder.
+        // A database consists of whole pages, and every page size is a multiple of `BLOCK`, so in
+        // an intact file only a hash can leave this remainder.
         let has_hash = length % BLOCK == HASH_BYTES;
         if has_hash {
             length -= HASH_BYTES;

@@ -69,8 +69,7 @@ pub(super) async fn run(
     connections: &mut JoinSet<()>,
 ) -> Infallible {
     let mut arrivals = arrivals(listeners);
-    // Only the first of consecutive failures is logged, so that a flood of clients cannot fill the
-    // log.
+    // Only the first of consecutive failures is logged. An accepted connection resets this.
     let mut has_warned = false;
     // The connections that may not have sent a request yet, oldest first. Each task sets its flag
     // at its first request.

@@ -1,8 +1,8 @@
 //! One client connection, from its handshake to its end.
 //!
 //! This module decides who the client is and when its connection must close; `route` serves the
-//! requests in between. A node is *serving* once it has caught up with its cluster, and until it
-//! leaves that cluster or its server shuts down.
+//! requests in between. A node is *serving* once it has caught up with its cluster, unless it has
+//! been removed or superseded, has lost its data or has stopped, or its server shuts down.
 
 use std::{
     net::SocketAddr,
@@ -109,8 +109,8 @@ impl Shared {
     /// Serves a connection until it ends. An error is the reason why the server closed it.
     ///
     /// If the server shuts down, or an HTTP/2 client should move to another node, the connection is
-    /// *drained*: it finishes its calls in flight and takes no new ones. If the client's
-    /// certificate loses its trust, those calls have only `REVOCATION_GRACE`.
+    /// *drained*: it closes once its calls in flight have ended. If the client's credential is no
+    /// longer accepted, those calls have only `REVOCATION_GRACE`.
     async fn run(
         self: &Arc<Self>,
         socket: TcpStream,
@@ -122,8 +122,8 @@ impl Shared {
             biased;
             admitted = self.admit(socket) => match admitted? {
                 Some(opened) => opened,
-                // The client was silent or too slow, or the node is not serving. Neither is worth a
-                // warning.
+                // The client was silent or too slow, its socket failed, or it uses HTTP/2 while the
+                // node is not serving. None of these is worth a warning.
                 None => return Ok(()),
             },
             _ = closing.wait_for(|is_closing| *is_closing) => return Ok(()),
@@ -165,12 +165,12 @@ impl Shared {
             // The certificate has expired, or reloaded TLS files no longer accept the client.
             refusal = self.security.revoked(&credential, &self.cluster) => Some(refusal),
             _ = closing.wait_for(|is_closing| *is_closing) => None,
-            // The node has stopped serving. A gRPC client moves to another node only if its
-            // connection ends. HTTP/1 connections stay, because probes must still be answered.
+            // The node has stopped serving. The drain tells a gRPC client to use another node.
+            // HTTP/1 connections stay, because probes must still be answered.
             () = self.service.withdrawn(), if is_http2 => None,
         };
         drain.notify_one();
-        // A drain can last as long as the client keeps a call open, so revocation still applies.
+        // A client can prolong a drain, so revocation still applies.
         let refusal = match refusal {
             Some(refusal) => refusal,
             None => tokio::select! {

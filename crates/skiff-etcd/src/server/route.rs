@@ -72,8 +72,8 @@ pub(super) async fn serve(
         });
         // The future is large, and would otherwise be copied several times.
         Box::pin(async move {
-            // HTTP/1 cannot refuse a single request. On any error, hyper closes the connection
-            // without a response.
+            // HTTP/1 cannot refuse a single request. If this handler fails, hyper closes the
+            // connection without a response.
             let caller = caller.ok_or(Reason::REFUSED_STREAM)?;
             Ok::<_, h2::Error>(gateway::handle(shared, caller, request).await)
         })

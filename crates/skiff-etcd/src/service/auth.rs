@@ -65,8 +65,7 @@ impl Service {
                 auth.principal(&token.claims.name, Some(token.claims.generation))
             }
             // The token cannot be verified. An empty principal lacks the nodes' key, so any check
-            // with authentication enabled reports an invalid token. Clients log in again after that
-            // error, but not after the one for a missing user.
+            // with authentication enabled reports an invalid token.
             (Some(_), _) => Some(Principal::default()),
         };
         let check = |auth: &Auth, user: &User| match access {
@@ -75,7 +74,7 @@ impl Service {
         };
         let auth = self.backend.local_auth().await?;
         let user = identify(&auth);
-        // The token was issued after a change to the users or roles that this node has not applied.
+        // The token claims more changes to the users or roles than this node has applied.
         let is_behind =
             matches!(&token, Some(Some(token)) if token.claims.changes > auth.changes());
         if !is_behind && check(&auth, &user).is_ok() {

@@ -1,8 +1,9 @@
 //! Streams that send a fixed view of the store: RangeStream and Snapshot.
 //!
-//! Such a *download* reads a clone of the store, which later writes do not change. The clone keeps
-//! data alive that the store has since compacted, so a client that stops reading is cut off. A task
-//! builds one chunk at a time, and reserves its memory from the budget for unread responses.
+//! Such a *download* reads a clone of the store, which later writes do not change. (A Snapshot in
+//! Skiff's format forwards the node's backup instead.) The clone keeps data alive that the store
+//! has since compacted, so a client that stops reading is cut off. A task builds one chunk at a
+//! time, and reserves its memory from the budget for unread responses.
 
 use std::{
     io::{self, BufWriter, Write},
@@ -134,7 +135,7 @@ impl Service {
         let revision = if range.revision > 0 { range.revision } else { store.revision() };
         let position = store.keys().history().position_at(revision);
         let records = store.keys().scan(KeyRange::new(&range.key, &range.range_end), position);
-        // As in every etcd response, the header has the store's revision and not the requested one.
+        // As in a Range response, the header has the store's revision and not the requested one.
         let header = self.backend.header(store.revision());
         let mut last = RangeResponse { header, ..RangeResponse::default() };
         // The place in the queue is taken before a chunk is collected, so that no finished chunk

@@ -3,13 +3,14 @@
 //! tonic's encoder is not used: it allocates before memory can be reserved, and keeps its largest
 //! buffer for as long as a stream is open.
 //!
-//! The responses that clients have not read yet share one budget, `Memory`. A response reserves its
-//! part before it is encoded, and waits if the budget is used up. During such a wait, `Memory`
-//! *evicts* the clients that are too slow to read their responses, by closing their connections.
+//! The responses that clients have not read yet share one budget, `Memory`. Unless it is small,
+//! a response reserves its part before it is encoded, and waits if the budget is used up. During
+//! such a wait, `Memory` *evicts* the clients that are too slow to read their responses, by closing
+//! their connections.
 //!
 //! Before it is encoded, a message holds a list of its keys, at some hundred bytes each, which no
-//! reservation covers yet. If its response has to wait for memory, that list is dropped and built
-//! again afterwards, so a waiting response holds almost nothing.
+//! reservation covers yet. During a wait for memory, `built` and `rebuildable` drop that list, and
+//! build it again afterwards. `large` keeps its list, and `LARGE_JOBS` limits how many do so.
 
 use std::{io::Write, sync::Arc, thread::available_parallelism};
 
@@ -214,7 +215,7 @@ impl Output {
             match attempt {
                 Attempt::Done(bytes) => return Ok(bytes),
                 // `needed` is exact, so the second attempt fits. The first has released its
-                // reservation, so a call never waits for memory while it holds some.
+                // reservation, so this response does not wait for memory while it holds some.
                 Attempt::TooSmall { messages: same, needed } => {
                     messages = same;
                     capacity = needed;

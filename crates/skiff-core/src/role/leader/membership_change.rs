@@ -9,7 +9,7 @@
 //! promotion, C(old,new) once the learner has caught up, and C(new).
 //!
 //! A request names a `Goal`. It is *waiting* until the leader can begin it, and then *started*
-//! until a committed membership meets that goal.
+//! until a committed membership meets that goal. It can fail in either state.
 
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
@@ -126,7 +126,7 @@ impl Leader {
     /// predecessor's change. Each call appends at most one entry.
     pub(crate) fn advance_changes(&mut self, local: &mut Local) {
         // A fixed membership is set from outside, and not through the log. During a leadership
-        // transfer nothing is appended, and the next leader continues the change.
+        // transfer nothing is appended, so a change pauses until the transfer ends.
         if local.config.options.fixed_membership || self.transfer.is_some() {
             return;
         }
@@ -162,14 +162,14 @@ impl Leader {
             return;
         }
         // The membership is committed and not joint, so another change may begin. A request whose
-        // learner still awaits promotion stays in `started`, and blocks no other.
+        // learner still awaits promotion stays in `started`, but is no longer `active`.
         self.changes.active = None;
         self.complete_changes(local, &membership);
         // A removed or demoted leader leaves further changes to its successor.
         if !membership.is_voter(local.id()) {
             return self.leave(local, &membership);
         }
-        // A requested change comes before a pending promotion.
+        // A requested change that can begin comes before a pending promotion.
         let next = self.begin_waiting(local, &membership);
         if let Some(next) = next.or_else(|| self.promotion(local, &membership)) {
             self.append_membership(local, next);
