@@ -277,8 +277,8 @@ impl<R: Receiver> Reader<'_, R> {
             let _reservation = self.reservation.take();
             self.burst += 1;
             // Yields after `BURST` consecutive messages of one channel, or `CHANNELS_BURST` in all.
-            // Except on a host, every message has channel 0. The frame in hand is the first of the
-            // next burst.
+            // Except on a link to a host, every message has channel 0. The frame in hand is the
+            // first of the next burst.
             if self.burst > CHANNELS_BURST.min(self.channel_start + BURST) {
                 self.burst = 1;
                 self.channel_start = 0;
@@ -316,7 +316,7 @@ impl<R: Receiver> Reader<'_, R> {
                 Err(error) if error.is_unknown() => self.to.unknown(&error),
                 Err(error) => return Err(Ended::Envelope(error)),
             }
-            // The hello is delivered. Cancelling the token releases the other lanes.
+            // The control lane's first message, of whatever kind, releases the other lanes.
             if let Some(Turn::First(other)) = turn {
                 other.cancel();
             }

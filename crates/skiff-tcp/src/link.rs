@@ -1,9 +1,9 @@
 //! A connection while it is up.
 //!
 //! A heartbeat must not queue behind log entries, nor entries behind a snapshot. A node's link
-//! therefore has three sockets, called *lanes*; a client's has one. A `Lane` holds the socket and
-//! the send queue of one lane. Each lane has a reader task and a writer task, and one more task
-//! watches for timeouts. The first task that ends takes the whole link down.
+//! therefore has three sockets, called *lanes*; a client's normally has one. A `Lane` holds the
+//! socket and the send queue of one lane. Each lane has a reader task and a writer task, and one
+//! more task watches for timeouts. The first task that ends takes the whole link down.
 //!
 //! For example, if the peer's host loses power, no socket reports an error. The watching task finds
 //! that a lane has read nothing for the idle timeout, not even a keepalive, and ends the link.
@@ -148,8 +148,9 @@ impl Link {
         settings: &Arc<Settings>,
     ) -> Ended {
         let mut parts = JoinSet::new();
-        // Cancelled once the control lane has delivered its first message, the hello. The other
-        // lanes wait for that, so that the node knows the sender of their messages.
+        // Cancelled once the control lane has delivered its first message. The other lanes wait for
+        // that, so that they do not overtake a node's hello. On a link to a host, each group sends
+        // its own hello, and those are not awaited.
         let greeted = CancellationToken::new();
         // The control lane is first in `ALL`, so a client's single lane counts as that one.
         for kind in LaneKind::ALL.into_iter().take(self.lanes.len()) {

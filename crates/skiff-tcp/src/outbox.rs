@@ -162,11 +162,11 @@ impl Outbox {
     /// The writer task: writes the queued bytes until the socket fails, and returns that error. It
     /// has no timeout, because the link detects a stalled socket through `progress`.
     ///
-    /// `reads` counts the reads from the same socket, and shows whether a reply may have arrived
-    /// since the previous batch.
+    /// `reads` is `Lane::reads`, and shows whether a reply may have arrived on this lane since the
+    /// previous batch.
     pub(crate) async fn write(&self, reads: &AtomicU64) -> io::Error {
         let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
-        // The value of `reads` when the previous batch was written.
+        // The value of `reads` when the previous batch was taken.
         let mut reads_at_write = None;
         // Two buffers alternate: senders fill one while the writer writes the other without the
         // lock.
@@ -183,9 +183,9 @@ impl Outbox {
                     self.wake.notified().await;
                     // A multi-thread runtime runs the writer right after the sender that woke it,
                     // which would cost one system call per message. If nothing was read since the
-                    // previous batch, this sender did not wait for a reply, so there are probably
-                    // several. Yielding lets the others add to the batch. A single sender that
-                    // waits for each reply is not delayed.
+                    // previous batch, there may be several senders, and yielding lets the others
+                    // add to the batch. A single sender that waits for each reply on this lane is
+                    // not delayed.
                     if has_workers && reads_at_write == Some(reads.load(Ordering::Relaxed)) {
                         tokio::task::yield_now().await;
                     }

@@ -97,9 +97,9 @@ pub(super) fn of(context: &AuthContext<'_>, circumstances: Circumstances) -> Ver
         {
             Verdict::Allow
         }
-        // The `snippet` of FTS3 and FTS4 reports a null argument as a lack of memory, which would
-        // stop every node. FTS5's function does not, but has the same name, so the ban depends on
-        // the schema.
+        // The `snippet` of FTS3 and FTS4 reports a null text argument as a lack of memory, which
+        // would stop every node. FTS5's function does not, but has the same name, so the ban
+        // depends on the schema.
         AuthAction::Function { function_name: "snippet" } if circumstances.has_old_full_text => {
             Verdict::Forbid("the function `snippet` beside an FTS3 or FTS4 table".to_owned())
         }
@@ -133,7 +133,7 @@ pub(super) fn of(context: &AuthContext<'_>, circumstances: Circumstances) -> Ver
         // version and `skiff_rules` are the same on all nodes, so a command may read them.
         AuthAction::Read { table_name: "skiff_state", column_name: "version" }
         | AuthAction::Read { table_name: "skiff_rules", .. } => Verdict::Allow,
-        // A plain `ANALYZE` visits every table. It succeeds, but skips Skiff's.
+        // A plain `ANALYZE` visits Skiff's tables too. It skips them, and succeeds.
         AuthAction::Analyze { table_name } if is_own(table_name) => Verdict::Ignore,
         AuthAction::Read { table_name, .. }
         | AuthAction::Insert { table_name }

@@ -50,16 +50,16 @@ impl Session {
     /// Runs the handshake with this side's credentials, `own`. The caller applies the timeout.
     ///
     /// The accepting side passes `turns`, a semaphore with one permit that all its handshakes
-    /// share. It lets one handshake compute per round of the runtime's scheduler, so that many of
-    /// them do not delay heartbeats.
+    /// share. They yield one at a time before they compute, so that many of them do not delay
+    /// heartbeats.
     pub(super) async fn establish(
         connection: Connection,
         stream: &TcpStream,
         own: &Credentials,
         turns: Option<&Semaphore>,
     ) -> io::Result<Self> {
-        // `Proof` repeats its checks as of this time, so that a chain that expires later does not
-        // fail them.
+        // `Proof` verifies the chain against reloaded credentials as of the handshake, so that a
+        // reload does not end a connection because of expiry.
         let began = UnixTime::now();
         let own_expiry = own.status.first_to_expire().not_after;
         let mut state = State { connection, unconfirmed: 0, sent_bytes: 0 };

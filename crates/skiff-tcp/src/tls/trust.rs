@@ -187,7 +187,7 @@ impl Trust {
         let leaf = EndEntityCert::try_from(own).map_err(unusable)?;
         // webpki checks signatures, validity and usage. It gets no lists (`None`), because
         // `check_path` applies them with `is_revoked`, as `new` does for the anchors. That accepts
-        // an issuer without a list, and tells two CAs of one name apart by their keys.
+        // an issuer without a list.
         let path = leaf.verify_for_usage(
             algorithms,
             &anchors,
@@ -197,9 +197,8 @@ impl Trust {
             None,
             Some(&check_path),
         );
-        // If any path passed webpki's own checks, the reason for the last such path is reported.
-        // webpki's error is then only the placeholder, or concerns a path that failed earlier
-        // checks.
+        // If `check_path` has set a reason, the last one is reported, because webpki's error may be
+        // only the placeholder.
         path.map(drop).map_err(|error| reason.take().unwrap_or_else(|| unusable(error)))
     }
 

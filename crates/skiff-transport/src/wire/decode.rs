@@ -1,13 +1,14 @@
 //! Envelope decoding. No length prefix is trusted until it is checked against the input.
 //!
 //! An *envelope* is one protobuf message, with a header in fields 1 to 5 and one *body*, whose
-//! field number gives its kind. `proto/skiff.proto` defines all numbers, including those of
-//! enumerations, and `pb` is generated from it. The bodies besides Raft's messages, requests and
-//! answers are:
+//! field number gives its kind. `proto/skiff.proto` defines the field numbers, and `pb` is
+//! generated from it. The values of enumerations are only in its comments. The bodies besides
+//! Raft's messages, requests and answers are:
 //!
 //! - A *hello* is the handshake message that describes its sender.
 //! - The *genesis* is a cluster's initial snapshot, and an *instance* is one lifetime of a cluster.
-//! - `Newcomer`, `Admission` and `NotYet` are a request to join and its two answers.
+//! - `Newcomer` forwards a node's request to join to the leader. `Admission` tells a node that it
+//!   is a member, and `NotYet` that it is not admitted or was removed.
 //! - `OldCopy` tells a member that its data directory is stale.
 //! - `Fetch` and `Fetched` repair a corrupt log from a peer.
 //! - `Offer`, `Piece` and `Got` announce a snapshot, carry a chunk of it and acknowledge that.
@@ -21,7 +22,7 @@
 //!
 //! A newer version may send values that this one does not know. Where a safe default exists, it is
 //! used. Otherwise `WireError::Unknown` makes the receiver drop the message. Other errors close the
-//! connection.
+//! connection, and so does an unknown step of a `Channel`.
 
 use bytes::{Buf, Bytes};
 use prost::{
@@ -158,7 +159,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 2 => Channel::Opened,
                 3 => Channel::Absent,
                 4 => Channel::Close,
-                // Unlike other unknown values, this closes the connection.
+                // Unlike an unknown body, this closes the connection.
                 _ => return Err(WireError::Malformed("channel: unknown step")),
             }));
         }
@@ -185,8 +186,8 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 2 => Fitness::Impaired,
                 3 => Fitness::Unable,
                 4 => Fitness::Stopping,
-                // Zero from an older version, or a value from a newer one. The rest of the profile
-                // is still usable.
+                // Zero if the sender reports none, or a value from a newer version. The rest of the
+                // profile is still usable.
                 _ => Fitness::Unknown,
             };
             return Ok(Body::Profile(Profile {
@@ -211,7 +212,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
             Message::Vote { last: core_position(it.last), transfer: it.transfer }
         }
         body::VOTE_REPLY => Message::VoteReply { granted: pb::VoteReply::decode(part)?.granted },
-        // Appends are the most frequent messages, and have a codec that does not copy payloads.
+        // Appends have their own codec, which does not copy commands.
         body::APPEND => Message::Append(entries::decode(part)?),
         body::APPEND_REPLY => Message::AppendReply(append_reply(part)?),
         body::TIMEOUT_NOW => {

@@ -1,14 +1,15 @@
 //! Envelope encoding.
 //!
 //! An *envelope* is one protobuf message, with a header in fields 1 to 5 and one *body*, whose
-//! field number gives its kind. `proto/skiff.proto` defines all numbers, including those of
-//! enumerations, and `pb` is generated from it. The numbers must match those in `decode`, and never
-//! change, because nodes of different versions talk to each other. The bodies besides Raft's
-//! messages, requests and answers are:
+//! field number gives its kind. `proto/skiff.proto` defines the field numbers, and `pb` is
+//! generated from it. The values of enumerations are only in its comments. The numbers must match
+//! those in `decode`, and never change, because nodes of different versions talk to each other. The
+//! bodies besides Raft's messages, requests and answers are:
 //!
 //! - A *hello* is the handshake message that describes its sender.
 //! - The *genesis* is a cluster's initial snapshot, and an *instance* is one lifetime of a cluster.
-//! - `Newcomer`, `Admission` and `NotYet` are a request to join and its two answers.
+//! - `Newcomer` forwards a node's request to join to the leader. `Admission` tells a node that it
+//!   is a member, and `NotYet` that it is not admitted or was removed.
 //! - `OldCopy` tells a member that its data directory is stale.
 //! - `Fetch` and `Fetched` repair a corrupt log from a peer.
 //! - `Offer`, `Piece` and `Got` announce a snapshot, carry a chunk of it and acknowledge that.
@@ -81,7 +82,7 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
         }
         Body::Wake => message::encode(body::WAKE, &pb::Wake {}, out),
         Body::Channel(it) => {
-            // Only `Open` names the Raft group. Later steps identify the channel by the envelope's
+            // Only `Open` names the Raft group. All steps identify the channel by the envelope's
             // `group`.
             let (step, group) = match it {
                 Channel::Open(group) => (1, *group),
@@ -239,7 +240,8 @@ fn genesis(genesis: &Genesis) -> pb::Genesis {
 }
 
 /// Converts a request to its protobuf form. Commands and queries are shared, not copied. `ask` is
-/// the operation, and `hops` counts the nodes that have forwarded the request.
+/// the operation. `hops` counts the nodes that have forwarded the request, but is set to the limit
+/// for an ordered command, so that the receiver does not forward it again.
 fn request(request: &Request) -> pb::Request {
     let ask = match &request.ask {
         Ask::Command(command) => pb::request::Ask::Command(command.clone()),

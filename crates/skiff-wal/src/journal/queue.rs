@@ -1,14 +1,14 @@
 //! The changes that wait for the journal's thread, and that thread's loop.
 //!
 //! The *journal* is the one log that all Raft groups of a host share. Its thread takes the changes
-//! for one *flush*, makes them durable with one sync, and calls the groups back. Between two
-//! flushes it does one bounded step of upkeep, so that upkeep delays no write for long. There are
-//! three kinds:
+//! for one *flush*, makes them durable, normally with one sync, and calls the groups back. Between
+//! two flushes it does a bounded amount of upkeep, so that upkeep delays no write for long. There
+//! are three kinds:
 //!
 //! - *Sealing* follows the last flush of an idle journal with a summary of the groups' states, so
 //!   that corruption of that flush can be traced to the groups that it affects.
-//! - The *watermark* records outside the journal how far it is synced, so that a lost tail is
-//!   detected.
+//! - The *watermark* records outside the journal how far it was synced before the last flush, so
+//!   that a loss of that data is detected.
 //! - *Reclaiming* frees the oldest file, after copying what is still needed from it to the end.
 
 use std::{
@@ -132,8 +132,8 @@ impl Queue {
     }
 
     /// Alternates between flushes and upkeep until the queue is closed and empty, and then seals
-    /// the journal. Fails once the directory is poisoned, which is the result of any fatal disk
-    /// error.
+    /// the journal. Fails once the directory is poisoned, for example by a failed sync of a flush,
+    /// or if the final seal fails.
     fn serve(
         &self,
         writer: &mut Writer<FileDisk>,

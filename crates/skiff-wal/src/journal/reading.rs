@@ -1,8 +1,9 @@
 //! Reads the logs of groups, concurrently with writes and relocations.
 //!
-//! The Raft groups of a host share one log, the *journal*, and each of its *records* holds one
-//! write of one group. The *table* in memory has each group's state and *extents*: runs of entries
-//! of one term in one record. Entries whose record is corrupt form a *gap* in that group's log.
+//! The Raft groups of a host share one log, the *journal*, which consists of *records*. A record
+//! with entries belongs to one group. The *table* in memory has each group's state and *extents*:
+//! runs of entries of one term in one record. Entries whose record is corrupt form a *gap* in that
+//! group's log.
 //!
 //! A reader looks an extent up in the table, unlocks the table, and then reads the disk. Meanwhile
 //! the journal may reclaim space: it moves the extent and reuses its file. A failed read therefore
@@ -43,8 +44,8 @@ impl<D: Disk> Logs<D> {
         }
     }
 
-    /// One attempt of `load`. Returns `None` if an extent has moved or proved corrupt meanwhile.
-    /// The next attempt then finds the new location, or a gap.
+    /// One attempt of `load`. Returns `None` if an extent was moved, removed or found corrupt
+    /// meanwhile. The next attempt then uses the updated table.
     fn try_load(&self, group: u64) -> Result<Option<Recovered>, StoreError> {
         let table = lock(&self.table);
         let state = table.state(group);
@@ -59,8 +60,7 @@ impl<D: Disk> Logs<D> {
             let first = log.last.index.next();
             let extent = match part {
                 Part::Extent(extent) => extent,
-                // The table has no location for missing entries, so the gap names the journal's
-                // directory.
+                // `Part::Gap` has no location, so the gap names the journal's directory.
                 Part::Gap(last) => {
                     let path = self.journal.path();
                     log.open_hole(Gap { first, last, path, offset: 0, reason: LOST.to_owned() });

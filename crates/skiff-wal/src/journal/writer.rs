@@ -1,9 +1,9 @@
 //! Appends records to the journal. It blocks only on disk I/O, and reads no clock.
 //!
-//! The journal is one ordinary log that the Raft groups of a host share. Each of its entries is a
-//! *record*, with one change of one group and that group's *state* after it: identity, term, vote
-//! and log range. The *table* in memory has the newest states, and the location of each group's
-//! entries.
+//! The journal is one ordinary log that the Raft groups of a host share. Its entries are *records*.
+//! A record is a summary, or holds a change of one group and that group's *state* after it:
+//! identity, term, vote and log range. The *table* in memory has the newest states, and the
+//! location of each group's entries.
 //!
 //! A *flush* appends several records together, normally as one batch with one sync.
 //!
@@ -15,7 +15,7 @@
 //! summary, and whose loss is therefore harmless.
 //!
 //! The *watermark* is a batch number that is stored outside the journal. A journal that ends before
-//! that batch has lost synced data, and does not open.
+//! that batch has lost synced data, and does not open, unless `Opening::rejoin` has it quarantined.
 
 use std::sync::{Arc, Mutex};
 
@@ -220,8 +220,8 @@ impl<D: Disk> Writer<D> {
         let Appended { durable, error } = self.log.append(&writes);
         // A large flush takes several batches, so some records may be durable despite an error.
         self.update_table(&records, &writes);
-        // The measured free space was misleading, as under a quota, so the journal turns to its
-        // reserve.
+        // A write can find no space although the measurement showed some, as under a quota. The
+        // journal then turns to its reserve.
         if let Some(StoreError::Full { .. }) = error {
             self.space.write_refused(&mut self.log);
         }
