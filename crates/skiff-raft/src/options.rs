@@ -200,13 +200,13 @@ impl Default for Options {
             // The policy for new nodes that the cluster was created with.
             admission: None,
             // The log that is kept for a slow member is then limited to 128 MiB or twice the newest
-            // snapshot, whichever is more.
+            // snapshot, whichever is more, and to half of the disk space available to the log.
             max_retained_log_bytes: None,
             max_feed_hold_bytes: 1 << 30,
             quota_bytes: None,
             max_client_queue_bytes: 96 << 20,
-            // A node on a real network then gets threads of its own, and an in-process one does
-            // not.
+            // A standalone node then gets threads of its own, unless its transport is in-process or
+            // tokio's clock is paused.
             isolated: None,
             stall_timeout: Some(Duration::from_secs(5)),
             lease_reads: None,

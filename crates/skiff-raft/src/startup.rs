@@ -4,7 +4,7 @@
 //!
 //! 1. A group reserves its number on its host, so that it cannot start twice.
 //! 2. The store is opened, which locks the data directory and yields the node's identity.
-//! 3. The state machine is opened. Its files may be in that directory.
+//! 3. The state machine is opened, unless the node has lost data. It may use that directory.
 //! 4. The node's `placement` is chosen: the application's runtime, a thread of its own, or a host.
 //! 5. The transport listens there, under the node's identity, and the replica is created.
 //!
@@ -370,8 +370,8 @@ impl Parts {
         // The workers are the background jobs that hold the node's files or run the application's
         // code. A stop waits for them, so that the directory can be reopened at once.
         let workers = storage.workers().watch();
-        // The executor is where the state machine runs. If that is a thread of its own, responses
-        // wake their callers through a relay task on the application's runtime.
+        // The executor is where the state machine runs. If that is a thread of its own, a batch of
+        // responses can wake its callers through a relay task on the application's runtime.
         let executor = placement.executor(machine_type.own_thread);
         let callers = Callers::new(calls.clone(), Wakeups::new(executor.relay()));
         let setup = MachineSetup { initial: machine, hooks, options: &options, executor };
@@ -387,7 +387,8 @@ impl Parts {
         let leadership = publisher.leadership();
         let components =
             Components { network, storage, machine, callers, telemetry, publisher, share };
-        // A batch that takes longer than `max_election_timeout` to apply is reported as slow.
+        // A tick reports a batch as slow if it has been running for more than
+        // `max_election_timeout`.
         let driver =
             Driver::new(replica, components, mailbox.clone(), clock, options.max_election_timeout);
         let (end, ended) = watch::channel(None);
@@ -437,7 +438,7 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     policy.track_staleness = true;
     policy.forbid_bootstrap = options.forbid_bootstrap;
     // A node with an empty directory normally asks to replace the member that has its name. If lost
-    // data is to be refused, that needs the operator's explicit `rejoin`.
+    // data is to be refused, it asks only with `rejoin`. An operator can still replace the member.
     policy.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;
     policy.quota_bytes = options.quota_bytes;
     // A *feed hold* keeps the log for a consumer of the applied commands. This driver can copy held

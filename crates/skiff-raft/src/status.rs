@@ -335,8 +335,8 @@ impl Status {
             peer.rejection = health.rejections.get(&peer.address).cloned();
         }
         // A conflict is a contact with another *instance* of the cluster: one of the same name that
-        // was bootstrapped, restored or recovered separately. All conflicts are listed, but the
-        // node is unready only if clients may mean the other instance.
+        // was bootstrapped, restored or recovered separately. A conflict makes the node unready
+        // only if clients may mean the other instance.
         let conflict = health.conflicts.iter().find(|conflict| conflict.fails_readiness);
         Self {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
@@ -354,8 +354,8 @@ impl Status {
             replaying: health.replaying,
             stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
             writes_refused: health.writes_refused,
-            // The first reason that applies. `detached` means that the store's files were deleted
-            // or replaced while the node ran.
+            // The first reason that applies. `detached` means that the store's files were deleted,
+            // moved, replaced or truncated while the node ran.
             unready: health
                 .detached
                 .or_else(|| conflict.map(|one| one.description.clone()))

@@ -228,8 +228,8 @@ impl MachineLane {
         let machine_type = initial.machine_type();
         let (work, queue) = mpsc::unbounded_channel();
         let relay = executor.relay();
-        // The task gets `own_thread`, and the lane keeps `thread` to await the task's end. Both are
-        // `None` if the task runs on the driver's runtime.
+        // The task gets `own_thread`. The lane keeps `thread`, which waits briefly for the task's
+        // end if the lane is dropped. Both are `None` if the task runs on the driver's runtime.
         let (own_thread, thread) = executor.into_own_thread().unzip();
         let emits = machine_type.emits;
         let is_abandoned = Arc::default();
@@ -258,7 +258,7 @@ impl MachineLane {
             let runs_timers = options.timers;
             let queries = DeferredQueries::new(options.max_deferred_queries, workers.clone());
             // Weak, like `store`, so that a stuck state machine does not keep the data directory
-            // locked. `Teardown` has the strong reference.
+            // locked. `Teardown` has a strong reference.
             let feed = Arc::downgrade(&storage.feed());
             move |machine| {
                 // No job holds a paused clock yet, but the new thread's first reports wake the

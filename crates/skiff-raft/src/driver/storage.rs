@@ -11,10 +11,10 @@
 //!
 //! Lane jobs and checks run inline if `Blocking` says that they cannot block.
 //!
-//! Results go through the driver's mailbox to the *replica*, the node's protocol logic. The
-//! *identity* is the stored record of the node's name, ID and cluster. A *feed* is a consumer's
-//! stream of applied commands. A *group* is a node that shares the threads and the disk of a *host*
-//! with many others.
+//! Most results are for the *replica*, the node's protocol logic. They are returned at once, or
+//! arrive from `completed` or through the driver's mailbox. The *identity* is the stored record of
+//! the node's name, ID and cluster. A *feed* is a consumer's stream of applied commands. A *group*
+//! is a node that shares the threads, and usually the log, of a *host* with many others.
 
 mod backup_streams;
 pub(super) mod checks;
@@ -364,9 +364,9 @@ impl Storage {
     /// the next start. Such a store is *detached*. These checks let the replica save its state in a
     /// snapshot while it still can.
     pub(super) fn check_space(&mut self, now: Instant) {
-        // Only a host reports a hung disk. Its groups run this check inline, on a shared thread,
-        // where a read that hangs would keep them all from transferring their leadership. The
-        // driver calls this again when the disk recovers.
+        // Only a host sets this flag, for the groups in its shared log. They run this check inline,
+        // on a shared thread, where a read that hangs would keep them all from transferring their
+        // leadership. The driver calls this again when the disk recovers.
         if self.is_disk_hung {
             return;
         }
@@ -378,7 +378,6 @@ impl Storage {
         let reader = self.reader();
         let mailbox = self.mailbox.clone();
         let may_block = self.blocking == Blocking::All;
-        // Measuring the data's size lists a directory, which an inline check must not wait for.
         let data_size = may_block.then(|| self.data_size.clone());
         // Weak, so that a check that hangs does not keep the data directory locked.
         let snapshots = Arc::downgrade(&self.snapshots);

@@ -142,7 +142,7 @@ impl HostBuilder {
     ///
     /// If an option is invalid, the directory cannot be opened, or the address cannot be bound.
     pub async fn start(self) -> Result<Host, StartError> {
-        // The caller's runtime stays the current one for the code of the groups' state machines.
+        // The caller's runtime is the current one on the threads of the groups' state machines.
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let count = self.threads.unwrap_or_else(|| (cores / 2).clamp(1, 4));
@@ -155,7 +155,8 @@ impl HostBuilder {
         options.listen.as_ref().ok_or(OptionsError::HostWithoutListen)?;
         options.check_new_names()?;
         let name = options.id.clone().unwrap_or_else(|| options.id_generator.make());
-        // Without a data directory there is no journal, and the groups keep their logs in memory.
+        // Without a data directory there is no journal. A group then keeps its log in memory,
+        // unless it has a store of its own.
         let journal = open_journal(&options, &name).await?;
         // A stored name takes precedence over a generated one.
         let name = journal.as_ref().map_or(name, |journal| journal.name().to_owned());
@@ -164,8 +165,8 @@ impl HostBuilder {
         let has_stopped = watch::Sender::new(false);
         let runtimes = spawn_runtimes(count, &has_stopped)?;
         let first = runtimes[0].clone();
-        // All that is spawned from here on, such as the sockets and the periodic tasks, runs on the
-        // host's first thread, so that a busy application cannot delay it.
+        // The sockets and the timers of the periodic tasks run on the host's first thread, so that
+        // a busy application cannot delay them.
         let _entered = first.enter();
         let local = Local {
             cluster: options.cluster.clone(),
@@ -195,9 +196,9 @@ impl HostBuilder {
         });
         // The handler answers the messages that name no group.
         host.mux.listen(local, handler::of(&host))?;
-        // The periodic tasks, which end with the host. `monitor` publishes its metrics. The others
-        // stand in for idle groups, which have no timers: `space` checks the journal and the free
-        // space, `sweep` has the groups check their files, and `watchdog` notices a hung disk.
+        // The periodic tasks, which end with the host. `monitor` publishes its metrics, `space`
+        // checks the journal and measures its free space, `sweep` has the groups check their files
+        // even while they sleep, and `watchdog` notices a hung disk.
         monitor::spawn(&host);
         space::spawn(&host);
         sweep::spawn(&host);

@@ -2,8 +2,8 @@
 //!
 //! A *host* runs the nodes of many clusters, its *groups*, behind one port. The mux, which shares
 //! the host's connections among them, delivers a group's messages on a *channel*. All other
-//! messages arrive here. The host itself serves only its status, and tells any other sender what it
-//! has reached.
+//! messages on accepted connections arrive here. The host answers handshakes and requests for its
+//! status, refuses other requests, and ignores the rest.
 
 use std::sync::Arc;
 

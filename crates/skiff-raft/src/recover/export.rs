@@ -3,7 +3,8 @@
 //! A backup is a single snapshot. The directory has an older snapshot and the log after it, so the
 //! state machine must replay that log before its state can be written. An `Applier` does that. It
 //! wraps the state machine, and keeps the *sessions*, the replicated table that lets clients retry
-//! a command without executing it twice. A backup includes that table.
+//! a command without executing it twice. A backup includes that table, unless it is of the
+//! cluster's initial state.
 
 use std::{mem, path::Path};
 

@@ -1,5 +1,6 @@
-//! Applies commands and answers their callers on a separate task or thread, so that a slow state
-//! machine delays neither heartbeats nor elections.
+//! Applies commands and answers their callers on a separate task or thread. On another thread, a
+//! slow state machine delays neither heartbeats nor elections. As a task, it can block a thread
+//! that it shares with the driver.
 //!
 //! This file has the task's loop and its queries. Its other jobs are in [`apply`], [`storing`] and
 //! [`digest`].
@@ -229,7 +230,7 @@ impl MachineTask {
     /// Returns the result of the last checkpoint, because a driver that is shutting down no longer
     /// reads its mailbox.
     async fn run(mut self, mut work: Queue) -> Result<(), String> {
-        // This only installs a callback.
+        // This installs a callback. An engine that already knows of corruption may call it at once.
         self.stop_on_corruption().await;
         let machine = Arc::clone(&self.machine);
         // The driver and the application's `Node` handles need the applied index, the timer and the
@@ -242,7 +243,7 @@ impl MachineTask {
         // The start of the current time slice; `None` if the next job begins a new one.
         let mut slice_began = None;
         // `hold` lives until the end of the iteration, so a paused clock stands still until the
-        // job's results are flushed.
+        // job's results are flushed. A deferred query takes its `hold` with it instead.
         while let Some(QueuedWork { work: one, mut hold }) = self.next(&mut work).await
             && !self.is_abandoned.load(Ordering::Relaxed)
         {
@@ -281,7 +282,7 @@ impl MachineTask {
                 Work::Respond { token, result } => self.respond(token, result).await,
             }
             self.flush();
-            // With an empty queue, the task yields anyway while it waits for the next job.
+            // With an empty queue, the task normally yields anyway, to wait for the next job.
             if work.is_empty() {
                 continue;
             }
@@ -292,8 +293,8 @@ impl MachineTask {
                 tokio::task::yield_now().await;
             }
         }
-        // If the last save of the feed's history failed, a part of it is only in memory. This is
-        // the last chance to save that part.
+        // If the last save of the feed's history failed, a part of it may be only in memory. This
+        // is the last chance to save that part.
         if self.applied.history.has_save_failed() {
             self.save_history().await;
         }

@@ -9,7 +9,7 @@
 //! The network passes each request to `received`, and each answer's size to `answered`. The
 //! transport does not report when it has sent an answer, so `measure` polls the unsent bytes, and
 //! `admit` then releases the waiting requests that fit. A *link* is one connection. A reservation
-//! *lapses*, or is released without an answer, if its request seems to wait for something else.
+//! *lapses* when it is released without an answer; see `RESERVATION_LIFETIME`.
 
 use std::{
     cmp::Reverse,
@@ -256,8 +256,9 @@ impl ClientQueues {
     /// Updates each client's unsent bytes and pace, and ends the reservations that have lapsed.
     /// Returns the clients to disconnect, which are already forgotten here.
     ///
-    /// A client that is behind is disconnected if the budget is exceeded. A slow one is also
-    /// disconnected if it has too many waiting requests, or if unsent answers block another client.
+    /// Clients that are behind are disconnected one by one, for as long as the budget is exceeded.
+    /// A slow one is also disconnected if it has too many waiting requests, or if unsent answers
+    /// block a client that is neither behind nor slow.
     ///
     /// `apply_backlog` runs from the applied index to the commit index. `unsent` returns the bytes
     /// that are queued for a connection.
@@ -319,8 +320,8 @@ impl ClientQueues {
         let mut evicted = Vec::new();
         for (_, link) in behind {
             let Some(client) = self.clients.get(&link) else { continue };
-            // Unsent answers alone exceed the starved client's share, so waiting for reservations
-            // to lapse would not admit it.
+            // Unsent answers alone exceed the starved client's share, so that client would get no
+            // more than its allowance even if all reservations lapsed.
             let starves_others =
                 starved.is_some_and(|pace| self.usage.unsent > self.usage.share(pace));
             let floods = client.waiting.len() > WAITING_MAX;

@@ -2,8 +2,8 @@
 //! release serves. Shared by [`Node`](crate::Node) and [`Client`](crate::Client).
 //!
 //! The protocol has no message for a promotion. `AddVoter` names only an address: the leader
-//! promotes the member there, but invites a new node if one answers instead. So the change is sent
-//! only while the named member is connected, according to the status of some member.
+//! promotes the member there, but if a new node answers instead, it tries to add that node. So the
+//! change is sent only while the named member is connected, according to the fetched status.
 
 use std::time::Duration;
 
@@ -50,9 +50,9 @@ impl Status {
 
     /// The change that promotes `name` according to this status, or `None` if none is needed.
     ///
-    /// A *replacement* swaps a member for a new node, which may have the same name, and promotes
-    /// that node by itself. While two members have the name, this fails with `Timeout`, which makes
-    /// `prepare_promotion` poll again.
+    /// A *replacement* swaps a member for a new node, which may have the same name. A voter's
+    /// successor is promoted automatically. While two members have the name, this fails with
+    /// `Timeout` unless both are leaving. On a `Timeout`, `prepare_promotion` polls again.
     fn promotion(&self, name: &str) -> Result<Option<MemberChange>, ChangeError> {
         let refuse = |why, message| Err(ChangeError::Refused { why, message });
         let quoted = |name: &str| format!("`{}`", name.escape_debug());
@@ -81,10 +81,11 @@ impl Status {
             }
             _ if is_replacing => Err(ChangeError::Timeout { begun: true }),
             // A voter needs no promotion. `AddVoter` could only confirm that, and is unsafe here: a
-            // new node may be waiting at the address of a member that is down, and would be
-            // invited.
+            // new node may be waiting at the address of a member that is down, and the leader would
+            // try to add it.
             MemberRole::Voter if address.is_empty() || !is_connected => Ok(None),
-            // The next two arms see only learners, including those whose promotion is pending.
+            // The next two arms see learners, with or without a pending promotion, and unknown
+            // roles.
             _ if address.is_empty() => refuse(
                 ChangeRejection::NobodyThere,
                 format!("learner {name} has no address: restart it with a listen address"),
