@@ -120,14 +120,14 @@ impl Problem<'_> {
             "delete data, or raise the quota and the memory limit of every node";
         Some(match self {
             Self::Unready { cause, reason } => of_unready(cause, reason),
-            // The full disk may be another member's. If the cause is lost files instead, the node
-            // is unready, and `derive` has removed this problem.
+            // The cause may also be another member's full disk or lost files. If this node has lost
+            // its own files, it is unready, and `derive` removes this problem.
             Self::WritesRefused { reason } => {
                 let remedy = "enlarge the volume, remove other files from it, or delete data";
                 Condition::new("disk-full", Degraded, reason, remedy)
             }
-            // Only a warning, because this node keeps serving. A conflict that stops it from
-            // serving arrives as `Unready`, and may have the same code.
+            // Only a warning, because this node stays ready. A conflict that makes it unready
+            // arrives as `Unready`, and may have the same code.
             Self::OtherInstance { conflict } => {
                 let remedy = "find out which instance the clients should use, and stop the other";
                 Condition::new("two-instances", Warning, conflict, remedy)
@@ -159,7 +159,7 @@ impl Problem<'_> {
                               release the hold";
                 Condition::new("feed-hold-lost", Warning, problem, remedy)
             }
-            // The hold has used over half of its limit, beyond which it is lost.
+            // The hold has used over half of its limit, and may be lost once it reaches that limit.
             Self::HoldLagging(FeedHoldStatus { name, bytes, limit_bytes, .. }) => {
                 let problem = format!(
                     "the feed hold `{name}` keeps {bytes} of at most {limit_bytes} bytes of log"
@@ -183,7 +183,7 @@ impl Problem<'_> {
             }
             // The writes that a full disk refuses are already reported, as `WritesRefused`.
             Self::DiskFull { .. } => return None,
-            // These problems have fields and metrics of their own.
+            // These problems have fields of their own in the status.
             Self::Waiting { .. }
             | Self::OnlyPreallocatedSpace { .. }
             | Self::DiskLow { .. }

@@ -53,10 +53,11 @@
 //!   +------------------------ responses -----------------------+
 //! ```
 //!
-//! That is an *isolated* node. Any other node runs its driver, and usually its state machine, as
+//! That is an *isolated* node. An *inline* node runs its driver, and usually its state machine, as
 //! tasks on the application's runtime. On a host, the drivers of many groups share a thread
-//! (`host::turns`), and their state machines share a pool. Waking another thread costs a system call, so
-//! work crosses threads in batches: through `mailbox` inwards, and through `wakeups` outwards.
+//! (`host::turns`), and their state machines share a pool. Waking another thread costs a system
+//! call, so work crosses threads in batches: through `mailbox` inwards, and through `wakeups`
+//! outwards.
 //!
 //! # An example
 //!
@@ -211,7 +212,7 @@ impl Driver {
 
     /// Runs the node until it stops, and returns the reason.
     pub(crate) async fn run(mut self: Box<Self>, mut inbox: Receiver) -> Result<(), NodeError> {
-        // Whether the runtime has several worker threads.
+        // Whether this is a multi-thread runtime.
         let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
         let timer = tokio::time::sleep_until(self.clock.runtime_instant(self.now));
         tokio::pin!(timer);
@@ -227,7 +228,8 @@ impl Driver {
                 // Boxed, so that the future of a running node reserves no space for the shutdown.
                 return Box::pin(self.shut_down(ended, inbox)).await;
             }
-            // `tick` does the periodic work if it is due, and returns the time of its next call.
+            // `tick` does the periodic work if it is due, and returns when it must be called again
+            // at the latest.
             let tick = self.tick();
             let deadline = self.replica.deadline().map_or(tick, |at| at.min(tick));
             // Thousands of idle groups must not each keep the buffers of their last burst.
@@ -252,8 +254,8 @@ impl Driver {
                     self.disk_job_completed(result);
                     continue;
                 }
-                // An applied batch ends this wait only if the replica has work that depends on it.
-                // Otherwise its report stays in the mailbox until the next wake-up.
+                // `Input::Applied` wakes a waiting driver only if the replica has work that depends
+                // on it. Otherwise it stays in the mailbox until the next wake-up.
                 () = inbox.wait(self.replica.awaits_apply()) => {}
                 () = &mut timer => {}
             }
@@ -277,7 +279,7 @@ impl Driver {
             // Handle messages before timeouts: a heartbeat that has arrived prevents an election.
             self.handle_batch(&mut inbox, BATCH_MAX);
             // The messages may have postponed the replica's deadline, so it is read again. A
-            // deadline that they have only just made due is handled in the next iteration.
+            // deadline that they have only just made due may wait for the next iteration.
             if deadline <= self.now && self.replica.deadline().is_some_and(|at| at <= self.now) {
                 self.step(Input::Timeout);
             }
@@ -379,8 +381,8 @@ impl Driver {
                 self.replica.notify(self.now, Notice::QuotaUsage(self.publisher.quota_usage()));
             }
             // A recoverable failure, such as a full disk, is not logged here: the replica retries
-            // the write, and reports the failure only once. It needs a new measurement of the free
-            // space.
+            // the write, and reports only the first failure in a row. It needs a new measurement of
+            // the free space.
             Input::WriteFailed { recoverable: true, .. } => {
                 self.was_refused = true;
                 self.storage.check_space(self.now);
@@ -394,7 +396,7 @@ impl Driver {
             Input::Persisted { .. } if self.storage.is_checking_space() => {
                 self.replica.notify(self.now, Notice::MeasuringSpace);
             }
-            // A write has succeeded after a refused one. Measure now, or the node would count as
+            // A write has succeeded after a refused one. Measure now, or the node could count as
             // full until the next periodic check, although it stores entries.
             Input::Persisted { .. } if self.was_refused => {
                 self.was_refused = false;

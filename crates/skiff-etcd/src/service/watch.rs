@@ -1,9 +1,9 @@
 //! The Watch service.
 //!
-//! A client opens a stream, and creates any number of watches on it, each for a range of keys. The
-//! store's *history* lists every put and delete that compaction has kept. A *position* counts those
-//! changes, whereas a *revision* covers all changes of one transaction. A `View` is a fixed copy of
-//! the history and of the permissions.
+//! A client opens a stream, and creates watches on it, each for a range of keys. The store's
+//! *history* lists the puts and deletes, called *changes*, until a compaction frees them. A
+//! *position* counts the changes since the store was created, whereas a *revision* covers all
+//! changes of one write. A `View` is a fixed copy of the history and of the permissions.
 //!
 //! A watch is a cursor into the history, for past and new events alike. Its stream reads the
 //! history only when the client reads the stream, so nothing queues up for a slow client.
@@ -12,7 +12,7 @@
 //! watches have new changes. Such a watch gets a cursor, a position in the history, and is *behind*
 //! until the cursor reaches the end. For example, a watch from an old revision starts behind, and
 //! catches up in bounded steps that alternate with those of the stream's other watches. It then
-//! loses its cursor, and costs nothing until the hub reports a change in its range.
+//! loses its cursor, and takes no step until the hub reports it again.
 //!
 //! A *progress response* has no events. It tells the client that it has all events up to a
 //! revision, so that it can resume from there.
@@ -243,7 +243,7 @@ impl WatchStream {
     /// stream open. The reasons that do not begin with `skiff:` are etcd's texts.
     ///
     /// The caller has advanced the hub, so a watch without a start revision begins after every
-    /// write that this node has acknowledged.
+    /// write that this node acknowledged before the request.
     fn create(
         &mut self,
         request: &WatchCreateRequest,
@@ -297,12 +297,13 @@ impl WatchStream {
     ///
     /// The watches take steps in turn. A step consists of whole revisions, because a client resumes
     /// after the revision of its last event. A `Budget` limits the changes and bytes of one call,
-    /// so that a backlog neither occupies the runtime nor makes a huge response.
+    /// so that a backlog neither occupies the runtime nor makes a huge response. The last revision
+    /// may exceed it.
     async fn deliver(&mut self) -> Result<Option<Bytes>, Error> {
         let view = self.take_changes();
         let header = self.service.backend.header(view.revision).unwrap_or_default();
-        // The permissions come from the same view as the events, so no event is sent that was
-        // written after its permission was revoked.
+        // The permissions come from the same view as the events, so a watch gets no events from a
+        // view that does not permit it.
         self.check_all(&view.auth)?;
         let mut due = Vec::new();
         let mut budget = Budget::new();
@@ -342,8 +343,8 @@ impl WatchStream {
                     self.behind.push_front(id);
                     break;
                 }
-                // Changes that the watch needs are gone, so it is cancelled. `compact_revision`
-                // tells the client the oldest revision from which it can watch.
+                // Changes that the watch needs are compacted, so it is cancelled.
+                // `compact_revision` tells the client the oldest revision from which it can watch.
                 Step::Compacted => {
                     watch.is_compacted = true;
                     due.push(Due::Notice(WatchResponse {

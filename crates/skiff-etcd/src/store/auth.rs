@@ -1,8 +1,9 @@
 //! Users and roles, and the commands that change them.
 //!
 //! As in etcd, a user has roles, and a role has permissions for ranges of keys. A user logs in with
-//! a password, and gets a *token* for its further requests. The cluster's `Secrets` hold the key
-//! that signs the tokens, and one by which a command proves that it comes from a node.
+//! a password, and gets a *token* for its further requests, or is identified by a certificate. The
+//! cluster's `Secrets` hold the key that signs the tokens, and one by which a command proves that
+//! it comes from a node.
 //!
 //! Every node applies the same changes, so nothing here is random. The node that proposes a change
 //! has already generated its secrets or hashed its password.

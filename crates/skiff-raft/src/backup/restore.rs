@@ -209,7 +209,7 @@ fn run(
     let disk = FileDisk::new(data_dir);
     let mut progress = |done| progress(done, info.size);
     // This checks that the directory is empty, and verifies the content's checksum before the
-    // snapshot becomes visible. If it fails, it removes its files, but no directory.
+    // snapshot becomes visible. If it fails, it tries to remove its files, but no directory.
     skiff_wal::backup::restore_from(disk, &mut backup, &member, &mut progress).map_err(
         |error| {
             // `remove_dir` removes only empty directories, so this cannot delete data. A failure

@@ -1,6 +1,6 @@
 //! Downloads a backup from a cluster.
 //!
-//! The client asks one node to take a snapshot, and then fetches that snapshot in chunks. A
+//! The client asks one node for a recent snapshot, and then fetches that snapshot in chunks. A
 //! download cannot continue on another node, so each node that is tried starts from the beginning.
 //!
 //! An *instance* is one lifetime of a cluster: a restore or a recovery creates a new one, with
@@ -107,9 +107,9 @@ impl<M> Client<M> {
     }
 
     /// Tries the given addresses in turn, and then any other leader that those nodes have named. If
-    /// the last failure was a snapshot that disappeared during its download, starts another round.
-    /// Returns the last error, but an unreachable node or an absent group does not hide an earlier
-    /// node's error.
+    /// the last failure was a snapshot that disappeared during its download, starts another round,
+    /// up to `ROUNDS_MAX`. Returns the last error, but `Disconnected` and `EGROUP` do not hide an
+    /// earlier error.
     async fn backup_from_any(
         &self,
         target: &mut Target<'_>,
@@ -120,7 +120,7 @@ impl<M> Client<M> {
         let cluster = self.target(deadline).await;
         // If the addresses lead to two instances, the backup could come from the wrong one.
         cluster.check_instances(deadline).await.map_err(SnapshotError::from)?;
-        // The error to return. This value stays only if no node can be reached.
+        // The error to return. This value stays if every node fails with `Disconnected`.
         let mut failed = BackupError::Snapshot(SnapshotError::Disconnected);
         for _ in 0..ROUNDS_MAX {
             // The loop appends the leaders that nodes name, so it cannot use an iterator.
@@ -165,7 +165,7 @@ impl<M> Client<M> {
                 }
             }
             // `Gone` means that the node has dropped the snapshot, for example for one from the
-            // leader. A new download gets a newer snapshot, so it may well succeed.
+            // leader. A new download asks for a snapshot again, so it may well succeed.
             let should_retry = matches!(
                 failed,
                 BackupError::Snapshot(SnapshotError::Refused { why: NoSnapshot::Gone, .. })

@@ -4,14 +4,15 @@
 //! its requests for the leader try first, and corrects it when a request is rejected: it follows
 //! the node's hint about the leader, or else *rotates* to the next of the given addresses.
 //!
-//! A *link* is the connection to one address. It is *up* once the node has sent its *hello*, the
-//! handshake with the address that the node *advertises* to the cluster. Hints name that address.
-//! The client may know the node by another one, such as that of a load balancer, where a *redial*
-//! (a new connection) can reach a different node.
+//! A *link* is the connection to one address. It is *up* once the node has sent its *hello*, unless
+//! that shows a shutdown, or another cluster or instance. The hello has the address that the node
+//! *advertises* to the cluster. Hints name that address. The client may know the node by another
+//! one, such as that of a load balancer, where a *redial* (a new connection) can reach a different
+//! node.
 //!
 //! The addresses could also lead to two *instances* of the cluster, with separate data, for example
 //! after a recovery. The client keeps to the first instance that it meets, and fails its requests
-//! while one of the given addresses leads to another.
+//! while one of the given addresses leads to another, except those that name a node.
 
 use std::{
     collections::BTreeMap,
@@ -213,7 +214,7 @@ impl Cluster {
                 let known = self.connected_at(&leader.address);
                 self.prefer(known.clone());
                 // Wait only briefly: the hint may name a leader that is gone. `pick` passes over a
-                // preferred address that is not up, so the retry then goes to another node.
+                // preferred address that is not up.
                 let is_up = match self.link(&known) {
                     Ok(link) => link.wait_up(pause).await,
                     Err(_) => false,
@@ -238,7 +239,8 @@ impl Cluster {
             // The node is overloaded, but it is still the right one.
             Refused::Busy { .. } => tokio::time::sleep_until(pause).await,
             // The node belongs to another instance, or its instance has been replaced. This request
-            // fails, and the next one tries another node.
+            // fails. Rotating lets the next one avoid a replaced node, but `pick` keeps failing
+            // while a given address leads to another instance than the client's.
             Refused::Other(refusal) if refusal.code == OTHER_INSTANCE => {
                 self.rotate(address);
                 return false;

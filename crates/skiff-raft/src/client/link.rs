@@ -2,15 +2,15 @@
 //!
 //! The transport connects and reconnects in the background. On each new connection, both sides send
 //! a *hello*. The node's hello names its cluster and instance, and no command is sent before it has
-//! arrived. Requests carry an ID, so any number can be in flight.
+//! arrived. Requests carry an ID, so many can be in flight.
 //!
 //! An *instance* is one lifetime of a cluster: a restore or a recovery creates a new one, with
 //! separate data. The client keeps to the first instance that it meets. A *group* is one of many
 //! clusters whose nodes share processes, called *hosts*.
 //!
 //! A node that shuts down gracefully says so in a further hello. The link then starts no new
-//! request except for the status, and sends a *farewell* once its last request has ended. The
-//! node waits for that, so that its shutdown cuts off no request in flight.
+//! request except for the status, and sends a *farewell* once its last request has ended. The node
+//! waits a limited time for that, so that the requests in flight can finish.
 
 use std::{
     collections::BTreeMap,
@@ -413,10 +413,11 @@ impl State {
         }
     }
 
-    /// Handles an event of the connection. It runs on the transport's task, and must not block.
+    /// Handles an event of the connection. The transport calls it, possibly from within `listen` or
+    /// `send`. It must not block.
     fn on_signal(&self, connection: &dyn Connection, signal: Signal) {
         match signal {
-            // The link accepts no command yet: `node` changes only with the node's hello.
+            // The link accepts no command yet: `node` becomes `Up` only with the node's hello.
             Signal::Up => {
                 *self.fails_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
                 self.connected.store(true, Ordering::Relaxed);

@@ -7,7 +7,7 @@
 //!
 //! For example, a plain command is rejected by a follower, and is sent again to the leader that the
 //! follower names. If that connection breaks, the command fails with an unknown outcome. A command
-//! in a session is sent once more, because the cluster recognises the duplicate.
+//! in a session is sent again, because the cluster recognises the duplicate.
 //!
 //! A *session* is replicated state in which the cluster remembers a client's commands and their
 //! responses. The *presumed leader* is the address that the client tries first. `redirect` and
@@ -61,8 +61,9 @@ pub(super) enum Policy<'a> {
 
 impl Cluster {
     /// Sends a request until the policy ends the loop. Returns the address and the result of the
-    /// last attempt. What earlier attempts may have done is recorded in the policy's
-    /// `maybe_applied` or `doubt`, and the caller must combine that with the result.
+    /// last attempt. If the policy has `maybe_applied` or `doubt`, that records what earlier
+    /// attempts may have done. For a request with an effect, the caller must combine it with the
+    /// result.
     pub(super) async fn retry(
         &self,
         ask: &Ask,
@@ -103,8 +104,8 @@ impl Cluster {
                     }
                     again
                 }
-                // The node is shutting down. Given `NO_LEADER`, `redirect` moves to the next
-                // address, pauses, and checks the deadline. This arm precedes the next, because a
+                // The node is shutting down. Given `NO_LEADER`, `redirect` rotates the presumed
+                // leader, pauses, and checks the deadline. This arm precedes the next, because a
                 // request that the node did not apply must not set `maybe_applied`.
                 (
                     Policy::Idempotent { .. },

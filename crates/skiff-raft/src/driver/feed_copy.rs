@@ -4,9 +4,9 @@
 //! node builds it from its log and its *history*, which records the items and the entries that
 //! executed no command.
 //!
-//! A feed *hold* makes every member keep the feed after a consumer's position. For example, with a
-//! hold at index 100, a member that joins from a snapshot at index 500 lacks the entries 101 to
-//! 500. It copies their commands from its peers.
+//! A feed *hold* makes every member keep the feed after a consumer's position, up to a size limit.
+//! For example, with a hold at index 100, a member that joins from a snapshot at index 500 lacks
+//! the entries 101 to 500. It copies their commands from its peers.
 //!
 //! The *replica*, the node's logic without I/O, decides what to copy, and from which peer. That
 //! peer reads the range like any consumer, so a [`Chunk`] has the executed commands with their
@@ -50,7 +50,7 @@ const SEND_TIME: Duration = Duration::from_millis(100);
 impl Driver {
     /// Starts a task of the replica in the background. Its result arrives as a notice, even after a
     /// failure, because the replica counts the task as in flight until then. All tasks run as
-    /// `workers`, for which `Node::stop` waits, so none uses the files after that.
+    /// `workers`, for which `Node::stop` waits, so none uses the files after a successful stop.
     pub(super) fn run_feed_task(&self, task: FeedTask) {
         match task {
             FeedTask::List { instance } => self.on_copies(move |store| {
@@ -73,8 +73,8 @@ impl Driver {
                 }
                 FeedResult::Removed
             }),
-            // On a full disk, the size of the history decides whether dropping a hold would free
-            // space. The history is in the feed's own store, and not among the copies.
+            // On a full disk, the history counts towards the space that dropping a hold would free.
+            // The history is in the feed's own store, and not among the copies.
             FeedTask::MeasureHistory => {
                 let mailbox = self.mailbox.clone();
                 let store = self.storage.feed();

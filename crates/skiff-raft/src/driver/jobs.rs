@@ -1,8 +1,9 @@
 //! Hands each of the replica's jobs to a component.
 //!
-//! The *replica* is the node's logic without I/O. It queues a `Job` for each action, and gets the
-//! result back as an `Input`. A `Task` is a job with flags that say how to run it. The driver also
-//! sends the heartbeats, so it waits for no job. It passes each to one of these:
+//! The *replica* is the node's logic without I/O. It queues a `Job` for each action, and gets
+//! results back as `Input`s. A `Task` is a job with flags that say how to run it. The driver also
+//! sends the heartbeats, so it waits for no job. It handles status requests, events and the stop
+//! itself, and passes the other jobs to these:
 //!
 //! - `network` has the connections, called *links*.
 //! - `storage` has the log and the snapshots. Its *disk lane* runs blocking jobs in order
@@ -93,7 +94,7 @@ impl Driver {
                 Some(Input::Identified { result })
             }),
             // The node has lost data, and rejoins with a new node ID. The store *quarantines* its
-            // files: it renames them instead of deleting them. The state machine's files may be
+            // files: it keeps their data, but no longer uses it. The state machine's files may be
             // among them, so the state machine is opened only afterwards, through `opener`.
             Job::BeginAnew(identity) => {
                 let opener = self.machine.take_opener();
