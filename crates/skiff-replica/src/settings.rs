@@ -1,9 +1,9 @@
 //! A replica's configuration and the persistent state that it starts from.
 //!
 //! An *instance* is one lifetime of a cluster: each bootstrap, restore or recovery creates a new
-//! instance ID. The *genesis* is an instance's initial snapshot, at index 1. It has the first state
-//! and the first members, the *founders*. A node is *lost* if its data is beyond repair, so that it
-//! must rejoin under a new node ID.
+//! instance ID. The *genesis* is a bootstrapped instance's initial snapshot, at index 1. It has the
+//! first state and the first members, the *founders*. A node is *lost* if its data is stale or
+//! beyond repair, so that it must rejoin under a new node ID.
 //!
 //! A *digest* is a hash of the state, which members compare to detect divergence. A *feed hold*
 //! keeps log entries for a consumer of the change feed. *Log time* is the clock that leaders record

@@ -10,8 +10,8 @@
 //!
 //! # The design
 //!
-//! Each part has one concern, and the parts do not know each other. This module coordinates them,
-//! together with `requests` for callers and `transfers` for peers.
+//! Each part has one concern. This module coordinates them, together with `requests` for callers
+//! and `transfers` for peers.
 //!
 //! - `schedule` decides when a snapshot is due, and knows the newest one.
 //! - `sender` and `receiver` transfer a snapshot in chunks, and `install` passes it to the core.
@@ -19,21 +19,22 @@
 //!   also *pins* the snapshots that backups are reading.
 //! - `stubs` and `demand` implement snapshots on demand. A durable state machine already has its
 //!   state on disk, so the node stores a *stub*, a snapshot without content, and writes a full
-//!   snapshot only while a peer or a caller needs one.
-//! - `rescue` forces a snapshot when stored data is found corrupt, or when the state machine's
-//!   files were deleted or replaced while it runs (`Rescue::is_displaced`).
+//!   snapshot only for a peer, a caller or a rescue.
+//! - `rescue` forces a snapshot when stored data is found corrupt, or when the files of the store
+//!   or the state machine were deleted or replaced while it runs.
 //!
-//! A *stream* is a snapshot that a backup reads straight from the state machine, because the disk
-//! cannot fit it. The *core* is the Raft algorithm, `member.raft`. The *driver* runs this crate's
-//! jobs, and reports their results. The *trailing window* is the entries that the log keeps before
-//! a snapshot, so that a follower that is slightly behind needs no snapshot.
+//! A *stream* is a snapshot that a backup reads straight from the state machine, because the node
+//! does not expect to be able to store it. The *core* is the Raft algorithm, `member.raft`. The
+//! *driver* runs this crate's jobs, and reports their results. The *trailing window* is the entries
+//! that the log keeps before a snapshot, so that a follower that is slightly behind needs no
+//! snapshot.
 //!
 //! One snapshot is taken at a time. It covers the *submitted* entries: those given to the state
 //! machine, which runs its jobs in order. A snapshot that cannot start is not queued. Its cause
-//! persists, and `take_if_due` checks again after each batch, tick and snapshot.
+//! persists, and `take_if_due` checks again after each batch, tick and stored snapshot.
 //!
-//! A new snapshot waits while a transfer or a backup reads an older one than the newest. A transfer
-//! is aborted if it retains too much log, or if the new snapshot is urgent.
+//! Unless it is a stream, a new snapshot waits while a transfer or a backup reads an older one than
+//! the newest. A transfer is aborted if it retains too much log, or if the new snapshot is urgent.
 //!
 //! # An example
 //!
@@ -257,7 +258,7 @@ impl Snapshots {
     }
 
     /// Handles the result of a snapshot, stub or stream that this node started. Fails only if the
-    /// store has failed permanently; after other failures the snapshot is retried.
+    /// store has failed permanently.
     pub(crate) fn taken(
         &mut self,
         position: Position,
@@ -304,8 +305,8 @@ impl Snapshots {
                 if has_shrunk && !is_stub && cx.space().is_low() {
                     // The disk is low on space, and the previous snapshot, more than twice as
                     // large, stays until a second small one displaces it. That needs a new entry,
-                    // so a leader appends a no-op; any other node's core rejects it. A zero token
-                    // asks for no response, and the core raises a zero time to that of its last
+                    // so a leader appends a no-op; any other node's core rejects it. The zero token
+                    // belongs to no request, and the core raises a zero time to that of its last
                     // entry.
                     let token = Token::ZERO;
                     let payload = Payload::Noop;
@@ -324,7 +325,7 @@ impl Snapshots {
                     self.schedule.failed(&cx.local);
                 }
                 // The waiters get the error. If the driver can serve a stream, backups keep waiting
-                // instead, and `serve_waiters` starts one for them.
+                // instead, and `serve_waiters` tries again for them.
                 self.backups.refuse_waiters(&reason, cx.local.policy.stream_backups, cx);
                 self.serve_waiters(false, member, cx);
                 cx.local.emit(Event::SnapshotAborted { position, reason });

@@ -6,8 +6,8 @@
 //! the lowest name then creates the cluster. See `bootstrap::agreement`.
 //!
 //! An *instance* is one lifetime of a cluster: each bootstrap, restore or recovery creates a new
-//! instance ID. A node that meets a present or former member of an instance bootstraps nothing,
-//! because that would create a second cluster beside the existing data.
+//! instance ID. A node agrees to no bootstrap while a peer belongs to an instance or is rejoining
+//! one, because that would create a second cluster beside the existing data.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -397,7 +397,7 @@ impl fmt::Display for Waiting {
                 f,
                 "log entries {first} to {last} are corrupt, and no member has supplied them yet"
             ),
-            // Here `lost` is true: repair from peers cannot succeed, so the operator must act.
+            // Here `lost` is true: every other voter lacks the entries too.
             Self::Entries { first, last, .. } => write!(
                 f,
                 "log entries {first} to {last} are corrupt, and every other voter has lost them \

@@ -263,8 +263,8 @@ impl Drop for Running<'_> {
 
 impl State {
     /// SQLite's authorizer, which it calls for each action of a statement while it compiles it. A
-    /// cached statement does not get here again. Applies the policy, and records the actions that
-    /// the caller must handle after the call.
+    /// cached statement gets here again only if SQLite recompiles it. Applies the policy, and
+    /// records the actions that the caller must handle after the call.
     fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
         let Some(call) = &mut self.call else { return Authorization::Allow };
         // Even without the rules, a command must not end the transaction that its batch shares.
@@ -315,7 +315,8 @@ impl State {
             Verdict::Allow => Authorization::Allow,
             Verdict::Ignore => Authorization::Ignore,
             Verdict::Forbid(what) => {
-                // SQLite's own error does not name what was denied, so the rejection uses this.
+                // SQLite's own error often does not name what was denied, so the rejection uses
+                // this.
                 call.observed.denied = Some(what);
                 if call.conditions.only_observes {
                     Authorization::Allow

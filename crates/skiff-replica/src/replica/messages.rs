@@ -1,20 +1,22 @@
 //! Dispatches the events of connections and the messages of peers.
 //!
-//! A *link* is one connection. Each end first sends a *hello*, which describes the node, and
-//! repeats it periodically and whenever it changes. Other messages count only once the peer's hello
-//! is accepted. Because hellos repeat, they also serve as retries: each one prompts the receiver to
-//! resend what the peer still lacks, such as its initial state or the news of its removal.
+//! A *link* is one connection. Each end first sends a *hello*, which describes it. A node repeats
+//! its hello periodically, and at once after some changes. Other messages count only once the
+//! peer's hello is accepted, except for the membership that a node of another instance shows.
+//! Because hellos repeat, they also serve as retries: each one prompts the receiver to resend what
+//! the peer still lacks, such as its initial state or the news of its removal.
 //!
 //! An *instance* is one lifetime of a cluster; a bootstrap, restore or recovery creates a new one.
-//! The *genesis* is its initial snapshot, and the *founders* are the members listed in it. A
-//! *profile* reports a node's fitness to lead, its priority, and its *lease promise*: how long
-//! after an Append it supports no election.
+//! The *genesis* is a bootstrapped instance's initial snapshot, and the *founders* are the members
+//! listed in it. A *profile* reports a node's fitness to lead, its priority, and its *lease
+//! promise*: how long after an Append it supports no election, except in a leadership transfer.
 //!
 //! The *log time* is the clock that leaders record in entries, and the state machine's *timer*
 //! fires by it. A *digest* is a hash of the state machine, by which members detect divergence. The
-//! *feed* is the stream of applied commands that consumers follow; a member copies from its peers
-//! the part that it must retain but lacks. An idle cluster may *sleep*, which stops its timers. An
-//! *invitation* is a request to add the node at an address, which waits for that node's hello.
+//! *feed* is the stream of applied commands that consumers follow; a member may copy from its peers
+//! the part that it must retain but lacks. An idle cluster may *sleep*, which stops its heartbeats
+//! and periodic hellos. An *invitation* is a request to add the node at an address, which waits for
+//! that node's hello.
 
 use skiff_core::{self as core, Membership, NodeId};
 use skiff_transport::{Admission, Body, Genesis, Offer, Signal};
@@ -346,7 +348,8 @@ impl Replica {
         }
         if let Some(member) = self.phase.member() {
             // A returning peer may have been removed while it was away, and must learn that. If it
-            // is still a voter, the leader cancels its pending automatic replacement.
+            // is still a voter, the leader cancels its pending replacement by a node of the same
+            // name.
             removal::notify(link, node, &mut member.raft, &mut self.cx);
             admission::voter_returned(node, &mut member.raft, &self.cx.local);
         }

@@ -1,9 +1,9 @@
 //! Dispatches each [`Notice`] to the component that it concerns.
 //!
-//! Some notices are only recorded, and others run as a *step*: they also advance the clock, and end
-//! with the checks that follow every input. The difference matters for the notices that describe a
-//! batch of the state machine, because they arrive before its `Input::Applied`. A step in between
-//! would, for example, compare the new timer with the old applied index.
+//! Some notices run as a *step*, and others do not. A step also advances the clock, and ends with
+//! the checks that follow every input. The difference matters for the notices that describe a batch
+//! of the state machine, because they arrive before its `Input::Applied`. A step in between would,
+//! for example, compare the new timer with the old applied index.
 //!
 //! The *timer* is a command that the state machine wants appended at a given time. The *feed* is
 //! the stream of applied commands, with the items that they *emit*. A *hold* is a consumer's
@@ -20,7 +20,7 @@ impl Replica {
     /// [deadline](Self::deadline).
     pub fn notify(&mut self, now: Instant, notice: Notice) {
         match notice {
-            // These notices are recorded, without a step.
+            // These notices are handled without a step.
             Notice::Timer(timer) => {
                 self.timer.set(timer.map_err(|error| error.reason), &mut self.cx.local);
             }
@@ -42,8 +42,8 @@ impl Replica {
             // The holds of other nodes on the same volume compete for its space.
             Notice::OtherHolds(others) => self.retention.set_others(others),
 
-            // These notices change the node's fitness to lead. `change_profile` runs a step, sends
-            // a changed profile to the peers at once, and lets a leader seek a successor.
+            // These notices may change the node's profile. `change_profile` runs a step, sends a
+            // changed profile to the peers at once, and lets a leader seek a successor.
             Notice::Priority(priority) => {
                 self.change_profile(now, |replica| replica.cx.local.policy.priority = priority);
             }
@@ -68,7 +68,7 @@ impl Replica {
                     member.checkpoint_postponed(index, &replica.cx.local);
                 }
             }),
-            // Stored data is corrupt or displaced, so the state is saved in a new snapshot.
+            // A new finding of corrupt or displaced data makes a snapshot due, to save the state.
             Notice::DataFault(fault) => self.step_with(now, |replica| {
                 replica.snapshots.fault_found(fault, replica.phase.member(), &mut replica.cx);
             }),

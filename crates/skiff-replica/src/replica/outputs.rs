@@ -73,8 +73,8 @@ impl Replica {
         let cx = &mut self.cx;
         match output {
             Output::Persist(write) => {
-                // A write takes whole pages on disk. That padding counts towards the next snapshot,
-                // or small writes could fill the disk before one is due.
+                // A write may be padded to whole pages. The padding counts towards the next
+                // snapshot, or small writes could fill the disk before one is due.
                 let padding =
                     cx.log.write_started(&write, entries, member.raft.last(), cx.local.now);
                 self.snapshots.count_padding(padding);
@@ -128,7 +128,7 @@ impl Replica {
                 Stage::BackupBarrier => {
                     self.snapshots.await_snapshot(token, index, true, member, cx)
                 }
-                // This node is about to tell a peer that it was removed.
+                // The read precedes a second, definite notice to a peer that it was removed.
                 Stage::RemovalCheck(node) => removal::confirm(token, node, &member.raft, cx),
                 // A removal has named no known member, and the membership might have been outdated.
                 Stage::AbsenceCheck(ref change) => {
@@ -170,7 +170,7 @@ impl Replica {
             }
             core::Event::State(state) => {
                 // If the node was leading, its snapshot transfers to followers end, and the
-                // requests to compare the members' states start again with the next leader.
+                // requests to compare the members' states wait for the next leader or are refused.
                 self.snapshots.stepped_down(member, cx);
                 self.retry_comparisons();
                 Event::State(state.into())
@@ -202,9 +202,9 @@ impl Replica {
                 Event::Reverted { node, matched, last }
             }
             core::Event::Removed { .. } => {
-                // The node stays for at most one election timeout, so that its commands in flight
-                // get their responses. `MemberLeft` is emitted later, once the store has recorded
-                // the removal.
+                // The core runs on for at most one election timeout, so that the commands in flight
+                // get their responses. `exit_recorded` emits `MemberLeft` once the store has
+                // recorded the removal.
                 self.removal = Some(cx.local.now.after(cx.local.timeouts.election));
                 self.continue_removal();
                 return None;

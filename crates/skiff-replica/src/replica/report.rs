@@ -51,7 +51,7 @@ pub(super) fn status(
         Phase::Exiting(Exit::Removed, _) => vec![Waiting::Removed],
         Phase::Joining(_) | Phase::Exiting(..) => Vec::new(),
     };
-    // In any phase, the node may need a snapshot that its state machine is too old to read.
+    // In any phase, the node may need a snapshot that its state machine cannot read.
     waiting_for.extend(snapshots.receiver.waits_for_upgrade(view.raft));
     Status {
         name: identity.name.clone(),
@@ -84,8 +84,9 @@ pub(super) fn status(
 
 /// The conditions that restrict what the node serves.
 ///
-/// `replaying` is set until a restarted node has applied its stored log again. `application` has
-/// the application's own report on whether it can serve. `retention` keeps the log after the *feed
+/// `replaying` is set until a restarted node has applied its stored log again. A node that joins an
+/// existing cluster may have it set too, until it has caught up. `application` has the
+/// application's own report on whether it can serve. `retention` keeps the log after the *feed
 /// holds*, the positions of the change feed's consumers.
 pub(super) fn health(
     phase: &Phase,
@@ -176,8 +177,9 @@ fn fault_tolerance(raft: &Raft, cx: &Context) -> usize {
 
 /// Builds the handshake message for `link`. `leaving` announces a graceful shutdown.
 ///
-/// Peers remember the term and the indexes, and reject a later process that reports less. The hello
-/// therefore reports only durable progress, which a crash cannot take back.
+/// Peers remember the term and the commit index, and reject a later process whose term is lower or
+/// whose log ends before that index. The hello therefore reports only durable progress, which a
+/// crash cannot take back.
 pub(super) fn hello(
     link: LinkId,
     leaving: bool,
@@ -197,7 +199,7 @@ pub(super) fn hello(
         standing: match identity.standing {
             // A node that lost its data asks for admission under a new ID, like any new node.
             Standing::Fresh | Standing::Lost => wire::Standing::Fresh,
-            // A diverged node stays a member until it stops, so that its peers get its digest.
+            // A diverged node reports itself as a member until it stops.
             Standing::Member | Standing::Differs => wire::Standing::Member,
             Standing::Removed => wire::Standing::Removed,
         },
@@ -227,7 +229,7 @@ pub(super) fn hello(
         // Members that changed their addresses at once find each other through these hints.
         hello.moved = addresses::moved(&member.raft, cx.links(), &cx.local);
     }
-    // A node outside a cluster asks to join, as a voter or as a learner.
+    // A node outside a cluster may ask to join, as a voter or as a learner.
     admission::request(&mut hello, link, matches!(phase, Phase::New), cx);
     hello
 }

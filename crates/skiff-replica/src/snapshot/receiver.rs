@@ -2,9 +2,9 @@
 //! whole snapshot.
 //!
 //! A sender first *offers* a snapshot, with its metadata, size and checksum, under a *transfer* ID
-//! of its choice. The receiver answers with the offset at which to start, and acknowledges each
-//! chunk once it is stored. The sender stays at most one *window* of bytes ahead of the
-//! acknowledgements. It repeats its offer after a reconnect, or if progress stops.
+//! of its choice. The receiver refuses it or answers with the offset at which to start, and
+//! acknowledges each chunk once it is stored. The sender pauses while a *window* of bytes is
+//! unacknowledged. It repeats its offer after a reconnect, or if progress stops.
 //!
 //! The sender need not be the leader: any member may supply a node that is joining or repairing its
 //! log, so several senders can compete. A *reception* is the one snapshot that is being received.

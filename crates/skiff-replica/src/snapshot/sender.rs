@@ -1,8 +1,8 @@
 //! Sends snapshots to other nodes: an offer, then chunks within the receiver's window. After an
 //! interruption, the transfer resumes at the offset that the receiver reports.
 //!
-//! The receiver answers each offer with the number of bytes that it has, and acknowledges each
-//! chunk once it is stored. The sender stays at most one window ahead of those acknowledgements.
+//! The receiver refuses an offer or answers with the number of bytes that it has, and acknowledges
+//! each chunk once it is stored. The sender pauses while a window of bytes is unacknowledged.
 //! Chunks have no timers of their own: the receiver reports a gap if a later chunk arrives, and the
 //! sender repeats its offer if progress stops. Both make the sender continue from the receiver's
 //! offset.
@@ -349,8 +349,8 @@ impl Sender {
                 // offset may come from a corrupt file on this node.
                 let is_unreadable =
                     ack.progress == Progress::Failed && ack.kept == transfer.info.size;
-                // The answer carries no reason. The receiver's hello, its handshake message, shows
-                // one that the operator can fix: its state machine is too old for this state.
+                // The answer carries no reason. The receiver's hello, its handshake message, may
+                // show one that the operator can fix: its state machine is too old for this state.
                 let version = transfer.info.meta.machine_version;
                 let reason = match cx.links().hello_of(node) {
                     Some(hello) if hello.machine_version < version => format!(

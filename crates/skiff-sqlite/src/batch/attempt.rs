@@ -2,8 +2,8 @@
 //!
 //! Every node applies the same command, and must reach the same result. So there are two kinds of
 //! error. A `Rejection` occurs on all nodes alike, and becomes the command's response. A `Failure`,
-//! the error of `Fallible`, concerns only this node, such as a full disk, and must never become a
-//! response.
+//! the error of `Fallible`, may concern only this node, such as a full disk, and must never become
+//! a response.
 //!
 //! The *sandbox* makes SQL deterministic, and reports in `Observed` what a command did. Its
 //! *rules*, such as a fixed clock, forbidden statements and a limit on the *steps* of SQLite's
