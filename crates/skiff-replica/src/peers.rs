@@ -6,8 +6,9 @@
 //! *peer* once a hello has passed the checks in `handshake`.
 //!
 //! An *instance* is one lifetime of a cluster; a bootstrap, restore or recovery creates a new one.
-//! A node's *boot* counter rises with each start, so its ID and that counter identify one process.
-//! A *host* is a process that runs nodes of many clusters, called *groups*, behind one port.
+//! A node's *boot* counter rises with each start, so its ID and that counter identify one process,
+//! unless its directory was copied or rolled back. A *host* is a process that runs nodes of many
+//! clusters, called *groups*, behind one port.
 
 pub(crate) mod addresses;
 mod handshake;
@@ -255,8 +256,8 @@ impl Peers {
 
     /// Checks an envelope against the connection's handshake. `None` if it is dropped.
     ///
-    /// A hello is returned unverified: the caller passes it to `verify_hello`, and then accepts or
-    /// rejects the peer.
+    /// A hello is returned unverified: the caller passes it to `verify_hello`, and acts on the
+    /// verdict.
     pub(crate) fn receive(
         &mut self,
         link: LinkId,
@@ -278,17 +279,16 @@ impl Peers {
         // A sender that has not seen this node's hello yet does not know its ID.
         let is_addressed = to == local.id() || to == NodeId::default();
         let received = match (body, sender) {
-            // Only a host sends this, to manage its groups' shares of a connection. A standalone
-            // node cannot talk to a host.
+            // Hosts and their clients send this, to manage the groups' shares of a connection. A
+            // standalone node cannot talk to a host.
             (Body::Channel(_), _) => Some(Received::Host),
             // A replica runs one group, and always sees it under this number.
             _ if group != GROUP => None,
             (Body::Hello(hello), _) => {
                 Some(Received::Hello(Box::new(Peer { node: from, boot, hello: *hello })))
             }
-            // These can arrive first even from a correct peer: they overtake the hello on another
-            // socket of the connection, or the hello was lost. They are only dropped, and their
-            // senders retry.
+            // These can arrive first even from a correct peer, if its hello was lost or overtaken,
+            // so they are only dropped.
             (
                 Body::Raft { .. }
                 | Body::Fetch(_)
@@ -305,7 +305,7 @@ impl Peers {
                 | Body::Profile(_),
                 None,
             ) => None,
-            // Any other message before the hello violates the protocol.
+            // The sender of any other message before the hello is rejected.
             (_, None) => Some(Received::BeforeHello),
             // The envelope must come from the node and the process that the handshake verified.
             (body, Some(sender)) => (sender == (from, boot)

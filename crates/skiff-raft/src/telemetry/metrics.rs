@@ -1,10 +1,10 @@
 //! A node's metrics, reported to the application's recorder through the `metrics` facade.
 //!
-//! Handles are registered once and kept. Counters and histograms are updated where something
-//! happens. Most gauges are set by `measure`, each time the node publishes its status.
+//! Handles are kept after their registration. Most counters and all histograms are updated where
+//! something happens. Most gauges are set by `measure`, each time the node publishes its status.
 //!
-//! A *host* runs up to thousands of nodes, its *groups*, in one process. `Scope` keeps the number
-//! of series from growing with them.
+//! A *host* can run thousands of nodes, its *groups*, in one process. By default they share its
+//! series (`Scope::Summed`), so that the number of series does not grow with them.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -495,8 +495,8 @@ impl NodeMetrics {
                 _ => continue,
             });
         }
-        // Only members get series. Any other peer can connect under a name of its choice, and a
-        // series is never freed, so such peers could exhaust the memory.
+        // Only members get series. Other peers can come and go under ever new names, and a series
+        // is never freed.
         let is_member = |peer: &&PeerStatus| {
             status.members.iter().any(|member| peer.id.as_ref() == Some(&member.name))
         };

@@ -6,10 +6,11 @@
 //! for an election timeout, which gives an unlisted member time to connect, the node with the
 //! lowest name creates the cluster. In every other case all nodes wait, without a timeout.
 //!
-//! A node's *peer list* has the addresses that the user gave it, and is *closed* once it will not
-//! grow. Each node sends its list in its *hello*, the handshake message that it repeats on every
-//! connection. A hello names an *instance*, the ID of one lifetime of a cluster, if its sender is a
-//! member or has lost its data and rejoins.
+//! A node's *peer list* has the addresses that the user gave it, and is *closed* once the user
+//! declares it complete, or while nothing has been added for some time. Each new node sends its
+//! list in its *hello*, the handshake message that it repeats on every connection. A hello names an
+//! *instance*, the ID of one lifetime of a cluster, if its sender is a member or has lost its data
+//! and rejoins.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,7 @@
 //!   demand*, a node compacts its log behind stubs, and writes a full snapshot only when one is
 //!   needed.
 //! - An *instance* is one lifetime of a cluster. Snapshots and checkpoints carry its ID.
-//! - The *genesis* is the instance's initial snapshot, which members keep for new nodes.
+//! - The *genesis* is the instance's initial snapshot.
 //! - The *log time* is the clock that leaders record in entries. A snapshot records it too, but a
 //!   checkpoint does not.
 
@@ -89,10 +89,10 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
     // replay waited for a leader's commit index, neither node could proceed. Any other node has a
     // full snapshot, and can wait for a leader.
     let replays_alone = local.policy.snapshots_on_demand || meta.is_stub();
-    // The core submits the entries after `applied` again. Those up to `stored` only update the
-    // sessions. A new snapshot needs the log time of the state, so a node that replays alone starts
-    // one entry early, to read the time from the checkpoint's entry. That entry is in the log if it
-    // is after the snapshot.
+    // The core submits the entries after `applied` again. Those up to `stored` are replayed, but
+    // execute no command. A new snapshot needs the log time of the state, so a node that replays
+    // alone starts one entry early, to read the time from the checkpoint's entry. That entry is in
+    // the log if it is after the snapshot.
     let applied =
         usable.map(
             |(Position { index, .. }, _)| {
@@ -100,7 +100,7 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
             },
         );
     let recovered = recovered(log, meta, follows, applied);
-    // An unusable checkpoint is checked too: a state machine that contradicts the log must not be
+    // An unusable checkpoint is checked too: a state machine that is ahead of the log must not be
     // overwritten.
     if let Some((checkpoint, stored)) = position {
         check_in_log(&recovered, checkpoint, stored)?;
@@ -121,8 +121,8 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
         raft.restore_commit_index(stored);
     }
     // A node that replays alone takes the log time from the snapshot if the checkpoint is at its
-    // position, since that entry may be compacted. In every other case, the next submitted entry
-    // supplies the time.
+    // position, since that entry may be compacted. Otherwise the time is unknown until an entry is
+    // submitted or a snapshot is loaded.
     let time = (replays_alone && checkpoint == meta.position).then_some(meta.time);
     let machine = MachineStart { checkpoint: checkpoint.index, stored, time };
     Ok(Resumed::Started(Box::new(Started { raft, genesis, newest, machine, is_new: false })))

@@ -7,9 +7,10 @@
 //! executes no command. Applying resumes at entry 121.
 //!
 //! *Sessions* are the replicated table that lets a client retry a command without executing it
-//! twice. A *session entry* changes that table, and may contain a command. A *token* identifies a
-//! request that waits on this node for an entry's response. *Items* are the values that a command
-//! emits for the change feed, the stream of applied commands that consumers follow.
+//! twice. A *session entry* has the payload `Session`. It may change that table, and may contain a
+//! command. A *token* identifies a request that waits on this node for an entry's response. *Items*
+//! are the values that a command emits for the change feed, the stream of applied commands that
+//! consumers follow.
 
 use std::{collections::BTreeMap, io::Read, mem};
 
@@ -296,7 +297,7 @@ impl<M: Snapshots> Applier<M> {
     /// applied.
     ///
     /// After an error, the state and the sessions may be partly updated. The caller then discards
-    /// the responses and blocks all further use.
+    /// the responses and records the failure in `failed`.
     fn apply_new(
         &mut self,
         run: &Run,

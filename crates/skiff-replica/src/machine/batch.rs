@@ -2,13 +2,14 @@
 //!
 //! The batch also applies the `Session` entries to the session table, so that the state machine
 //! sees only the commands that it must execute. In a *session*, a client numbers its commands, and
-//! the table caches the last response. A retry then gets that response instead of executing again.
-//! Sessions expire by *log time*, the clock that leaders record in entries, so all nodes decide
-//! alike.
+//! the table caches the last response if it fits. A retry never executes again, and gets that
+//! response if it is cached. Sessions expire by *log time*, the clock that leaders record in
+//! entries, so all nodes decide alike.
 //!
 //! Two other kinds of entry share that payload. One changes a *feed hold*, a named position after
-//! which all nodes keep their log for a consumer of the change feed. An *environment entry* carries
-//! the leader's wall clock and the members' lowest state machine version.
+//! which all nodes keep their log, within a size limit, for a consumer of the change feed. An
+//! *environment entry* carries the leader's wall clock and the members' lowest state machine
+//! version.
 
 mod steps;
 

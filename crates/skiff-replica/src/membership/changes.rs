@@ -7,8 +7,8 @@
 //! claim that the request had no effect.
 //!
 //! A *hello* is the handshake message in which a node states its name, its address and whether it
-//! belongs to a cluster. A *newcomer* is a connected node that belongs to none. A node's *feature
-//! level* is the set of protocol features that its release supports.
+//! belongs to a cluster. A *newcomer* is a connected node whose hello says that it belongs to none.
+//! A node's *feature level* is the set of protocol features that its release supports.
 
 use std::{fmt, sync::Arc};
 
@@ -406,7 +406,7 @@ pub(crate) fn rejected(
             ),
         ),
         Reject::FixedMembership => (ChangeRejection::Fixed, reason.to_string()),
-        // The request's stage decides whether the caller is told that the change may take effect.
+        // The request's stage, and any doubt, decide whether the outcome is reported as unknown.
         Reject::Stopped { .. } => return cx.refuse_stopped(token),
         // The other rejections concern commands and transfers, and are not expected here.
         reason => return cx.refuse(token, Refused::Unsupported { what: reason.to_string() }),

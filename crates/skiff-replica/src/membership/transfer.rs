@@ -7,7 +7,8 @@
 //!
 //! A *priority* is an operator's preference for a node as the leader. A *last resort* is a node
 //! that should lead only while no other voter can. A *host* is a process that runs nodes of many
-//! clusters, called *groups*, on one disk. An idle group may *sleep*, which stops its timers.
+//! clusters, called *groups*, on one disk. An idle group may *sleep*, which stops its heartbeats
+//! and election timers.
 
 use std::{collections::BTreeMap, mem};
 
@@ -106,9 +107,9 @@ impl Transfers {
     /// Starts, continues or ends the search for a successor, and starts the transfer once a voter
     /// is chosen.
     ///
-    /// Called on every timeout, and whenever a reason or a voter's progress may have changed.
-    /// `is_stopping` is set during a graceful shutdown. If `defers_commands` turns off here, the
-    /// caller routes the deferred commands again.
+    /// Called with each timeout, and with the events that should not wait for one. `is_stopping` is
+    /// set during a graceful shutdown. If `defers_commands` turns off here, the caller routes the
+    /// deferred commands again.
     pub(crate) fn advance(
         &mut self,
         member: &mut Member,
@@ -129,9 +130,9 @@ impl Transfers {
         let Some(reason) = self.reason(member, application, is_stopping, cx) else { return };
         let mut search = Search::resume(previous, reason, &member.raft, now);
         let mut candidates = successor::candidates(&member.raft, cx);
-        // The search is futile if no other voter can serve either. The disks of hosts often fill up
-        // together, and a search in each group would keep all of them awake. A node that never
-        // sleeps keeps searching.
+        // A search for a better disk is futile if no other voter can serve either. The disks of
+        // hosts often fill up together, and a search in each group would keep all of them awake. A
+        // node that never sleeps keeps searching.
         let is_futile = reason == Reason::Disk && !candidates.iter().any(Candidate::is_able);
         if is_futile && cx.local.policy.sleep {
             return;

@@ -1,9 +1,9 @@
 //! Verifies a peer's hello: its cluster, instance, feature level, boot counter and name.
 //!
 //! A *hello* is the handshake message, which a peer repeats on its connection, or *link*. An
-//! *instance* is one lifetime of a cluster; a bootstrap, restore or recovery creates a new one with
-//! its own log. A *feature level* is a set of protocol features. The operator chooses a node's
-//! *name*, whereas its *node ID* is generated with its data directory.
+//! *instance* is one lifetime of a cluster; a bootstrap, restore or recovery creates a new one. A
+//! *feature level* is a set of protocol features. The operator can choose a node's *name*, whereas
+//! its *node ID* is generated.
 //!
 //! A node that runs twice, or from an old copy of its directory, could vote twice in a term or lack
 //! entries that it has acknowledged. It cannot detect that itself, but its peers can. Each start
@@ -11,7 +11,7 @@
 //! with the durable term and log index, and each node remembers the latest values of its peers.
 //!
 //! For example, a peer was seen with boot counter 7. A hello with 7 and the same nonce is from the
-//! same process, and one with 8 is from a restart. A hello with 6, or with 7 and another nonce,
+//! same process, and one with 8 may be from a restart. A hello with 6, or with 7 and another nonce,
 //! comes from a stale or copied directory.
 
 use skiff_core::{Index, NodeId, Raft};

@@ -129,7 +129,7 @@ impl Peers {
             "the node at {address} has the name or address of member {name} of instance {ours}, \
              but belongs to instance {theirs}{origin}"
         );
-        // The peer may belong to a copy for tests, so the node keeps reporting itself as ready.
+        // The peer may belong to a copy for tests, so this conflict does not fail readiness.
         let conflict = Conflict { instance: theirs, description, fails_readiness: false };
         self.conflicts.record(conflict, local);
         false

@@ -3,15 +3,15 @@
 //! `dispatch` takes the inputs that mean the same in every phase. `complete` takes the results of
 //! jobs, whose meaning depends on the phase, and `tick` runs the timers.
 //!
-//! A *job* is I/O that the replica has asked its driver to perform. The *phases* are `New` (in no
-//! cluster), `Joining` (storing or loading a snapshot to start from), `Repairing` (fetching corrupt
-//! entries from peers), `Member` (the Raft core runs) and `Exiting` (the node takes no further
-//! part).
+//! A *job* is work that the replica has asked its driver to perform. The *phases* are `New` (in no
+//! cluster), `Joining` (storing or loading a snapshot to start from), `Repairing` (replacing
+//! corrupt entries or a lost state), `Member` (the Raft core runs), `Exiting` (the node takes no
+//! further part) and `Stopped`.
 //!
 //! A *hello* is the handshake message, which a node repeats to update its peers. Among other
 //! things, it says whether the node's disk is full, and carries its latest *digest*: a hash of the
 //! state machine, by which members detect divergence. *Retention* keeps the part of the log that
-//! consumers of the change feed still need.
+//! consumers of the change feed hold, within a size limit.
 
 use skiff_core::{self as core, Fault, Raft};
 
@@ -36,7 +36,7 @@ impl Replica {
                 if let Some(member) = self.phase.member() {
                     // The state machine's timer runs on log time, the clock that leaders record in
                     // entries. The time since the last entry would be lost if all nodes stopped, so
-                    // a leader with a timer appends one more.
+                    // a leader with a timer may append one more.
                     self.timer.record_before_stop(member, cx);
                 }
                 // A repeated request must not extend the shutdown's deadline.
@@ -76,8 +76,8 @@ impl Replica {
                     Ok(response) => cx.respond(token, response),
                     Err(refused) => cx.refuse(token, refused),
                 }
-                // If the request timed out or its connection was lost meanwhile, it has kept
-                // counting towards the memory limit until now.
+                // A request that was abandoned in `Stage::Responding`, for example at its timeout,
+                // has kept counting towards the memory limit until now.
                 cx.requests.served(token);
             }
             // The driver has measured the free disk space.
@@ -125,8 +125,7 @@ impl Replica {
                     self.cx.peers.send_to(stored.sender, stored.ack, &mut self.cx.local);
                 }
             }
-            // The store has quarantined the files of a node that rejoins under a new ID: it has
-            // renamed them, and started empty.
+            // The store has quarantined the files of a node that rejoins under a new ID.
             Input::BegunAnew { result } => {
                 let (remarks, machine) = result?;
                 if self.bootstrap.quarantined(remarks, machine, &mut cx.local)? {
@@ -175,8 +174,8 @@ impl Replica {
                 let has_failed = result == Err(core::LoadError::Failed);
                 let from = cx.log.read_done(load);
                 // The core retries a failed read. A second failure in a row counts as corruption,
-                // and `log_unreadable` then replaces the entry with a snapshot, or stops the node
-                // if none can cover it.
+                // unless the store's files are gone. `log_unreadable` then replaces the entry with
+                // a snapshot, or stops the node if none can cover it.
                 let unreadable = from.filter(|from| cx.log.is_unreadable(*from, has_failed));
                 member.raft.step(now, core::Input::Loaded { load, result });
                 if let Some(from) = unreadable {
@@ -234,7 +233,7 @@ impl Replica {
             }
             // The store has recorded why the node exits.
             (Phase::Exiting(..), Input::Identified { result }) => self.exit_recorded(result)?,
-            // The core began this write before the exit. Only the accounting is left to do.
+            // This write began before the exit. Only the accounting is left to do.
             (Phase::Exiting(..), Input::Persisted { .. }) => cx.log.write_done(&mut cx.local),
             // The job was started in an earlier phase, and its result is no longer needed.
             _ => {}
