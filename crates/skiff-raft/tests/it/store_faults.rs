@@ -89,7 +89,7 @@ struct SnapshotFaults {
 impl SnapshotFaults {
     /// Starts a node on this store, and applies one command.
     async fn start(&self) -> Node<Counter> {
-        let builder = Node::builder().state_machine(Counter::default()).id("a").bootstrap();
+        let builder = Node::builder().state_machine(Counter::default()).bootstrap();
         let node = builder.persistence(self.clone()).start().await.unwrap();
         soon("ready", node.ready()).await.unwrap();
         assert_eq!(soon("a response", node.command(1)).await.unwrap(), 1);
