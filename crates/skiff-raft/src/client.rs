@@ -212,7 +212,7 @@ impl<M: StateMachine> Client<M> {
         decode_response::<M>(&cluster.or_without_session(result, &command, deadline).await?)
     }
 
-    /// Sends a query to the leader's state machine.
+    /// Sends a query to the presumed leader's state machine. A follower answers it too.
     ///
     /// # Errors
     ///

@@ -90,6 +90,7 @@ mod guides {
         Guarantees: "guarantees.md",
         LargeState: "large-state.md",
         Leadership: "leadership.md",
+        Monitoring: "monitoring.md",
         Options: "options.md",
         Providers: "providers.md",
         Reads: "reads.md",

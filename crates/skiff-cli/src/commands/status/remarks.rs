@@ -63,7 +63,7 @@ fn feature_level(survey: &Survey) -> Option<String> {
     let members = survey.statuses().filter(|status| !is_foreign(survey, status));
     // The level only rises, so a lower one comes from a member that lags.
     let level = members.filter_map(|status| status.feature_level_in_use).max()?;
-    Some(format!("feature level in use: {level}; a rollback needs a release that supports it"))
+    Some(format!("feature level in use: {level}; a rollback needs a version that supports it"))
 }
 
 fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
