@@ -50,7 +50,6 @@ use self::{
 };
 use crate::{
     error::Failure,
-    help,
     logging::{Format, Logging},
     output,
 };
@@ -171,8 +170,11 @@ impl Flags {
 }
 
 /// Parses the command line, and exits if it is invalid or asks for help. The options of `serve` in
-/// the returned `Cli` are incomplete: pass the flags to [`Config::load`].
-pub(crate) fn parse_command_line<Cli: Parser>() -> Result<(Cli, Flags), Failure> {
+/// the returned `Cli` are incomplete: pass the flags to [`Config::load`]. `improve` gets
+/// the error and the program's definition, and returns what to print.
+pub(crate) fn parse_command_line<Cli: Parser>(
+    improve: fn(clap::Error, Command) -> clap::Error,
+) -> Result<(Cli, Flags), Failure> {
     // Variables are read later, and another source may provide a required option.
     let flags_only = with_serve_options(Cli::command(), |arg| {
         arg.env(None).required_unless_present(Resettable::Reset)
@@ -180,7 +182,7 @@ pub(crate) fn parse_command_line<Cli: Parser>() -> Result<(Cli, Flags), Failure>
     let parsed = first_member::with_defaults(flags_only)?.try_get_matches();
     let matches = parsed.unwrap_or_else(|mut error| {
         suggest_for_etcd_flag(&mut error);
-        help::improve(error, Cli::command()).exit()
+        improve(error, Cli::command()).exit()
     });
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     Ok((cli, matches.subcommand_matches("serve").map(Flags::new).unwrap_or_default()))

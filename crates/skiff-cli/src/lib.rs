@@ -57,7 +57,7 @@ fn run() -> Result<(), Failure> {
     // SIGHUP kills a process until it is caught, so do not wait for the command line to be parsed.
     let is_serve = env::args_os().nth(1).is_some_and(|word| word == "serve");
     let reloads = is_serve.then(ReloadRequests::catch);
-    let (cli, flags) = config::parse_command_line::<Cli>()?;
+    let (cli, flags) = config::parse_command_line::<Cli>(help::improve)?;
     match cli.command {
         // It starts the log once it has read its configuration.
         Command::Serve(_) => {}

@@ -119,6 +119,7 @@ const REPLICA_LAYERS: &[&[&str]] = &[
 const CLI_LAYERS: &[&[&str]] = &[
     &["args"],
     &["commands"],
+    &["help"],
     &["config", "local_cluster", "status_page"],
     &["diagnosis"],
     &["connect", "filesystem", "group_copy", "logging", "signals"],
