@@ -52,7 +52,8 @@ pub(crate) enum Received {
     Message(NodeId, Body),
     /// A rejected node of another instance sent its membership.
     OtherInstance(Box<Genesis>),
-    /// The peer sent a request before its hello, and must be rejected.
+    /// The link has no accepted hello, and the message is not of a kind that is merely dropped
+    /// then. The peer must be rejected.
     BeforeHello,
     /// The peer is a host of groups, and must be rejected.
     Host,
@@ -266,11 +267,12 @@ impl Peers {
         local: &Local,
     ) -> Option<Received> {
         let Envelope { group, from, to, boot, body } = envelope;
-        // An envelope can still arrive for a link that is down or was closed.
+        // An envelope can still arrive for a link that is down or was closed. That is no fault of
+        // the sender, and is not counted as a rejection.
         let connection = self.links.heard(link, local.now)?;
-        // The peer is rejected, and its link is about to close. One message still matters: a node
-        // of another instance sends its membership in a `Genesis`, which can show that this node
-        // created its own cluster by mistake.
+        // The peer is rejected already, and its link is about to close, so its messages are dropped
+        // uncounted. One still matters: a node of another instance sends its membership in a
+        // `Genesis`, which can show that this node created its own cluster by mistake.
         if connection.close_at.is_some() {
             let Body::Genesis(shown) = body else { return None };
             return Some(Received::OtherInstance(shown));
@@ -287,8 +289,9 @@ impl Peers {
             (Body::Hello(hello), _) => {
                 Some(Received::Hello(Box::new(Peer { node: from, boot, hello: *hello })))
             }
-            // These can arrive first even from a correct peer, if its hello was lost or overtaken,
-            // so they are only dropped.
+            // These can arrive first even from a correct peer, if its hello was lost or overtaken.
+            // They are only dropped, because closing the link would delay the peer until the link
+            // is dialled again.
             (
                 Body::Raft { .. }
                 | Body::Fetch(_)
@@ -305,7 +308,8 @@ impl Peers {
                 | Body::Profile(_),
                 None,
             ) => None,
-            // The sender of any other message before the hello is rejected.
+            // The other kinds, such as requests, answers and the messages of admission, get no such
+            // allowance: the link is closed, even if a correct peer's hello was merely lost.
             (_, None) => Some(Received::BeforeHello),
             // The envelope must come from the node and the process that the handshake verified.
             (body, Some(sender)) => (sender == (from, boot)

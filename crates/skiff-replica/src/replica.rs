@@ -208,7 +208,10 @@ impl Replica {
             Standing::Differs => return Err(StartError::Differs { name }),
         }
         // A node that learned before a restart that a recovered or restored instance has replaced
-        // its own must not serve again. It still starts, so that its status shows the reason.
+        // its own must not serve again. It still starts, so that its status shows the reason. The
+        // checks above apply to it too, and the exit takes the durable term and log index, for the
+        // node's handshakes, from the phase that the start has reached. `exit_superseded` drops the
+        // core and closes the connections that were dialled, but withdraws no queued job.
         if let Some(successor) = recorded_successor(&replica.cx.local) {
             replica.exit_superseded(successor);
         }

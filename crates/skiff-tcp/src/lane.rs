@@ -298,7 +298,11 @@ impl<R: Receiver> Reader<'_, R> {
             let decoded = wire::decode(payload);
             // The first message of another lane must not overtake the hello on the control lane.
             // After the timeout it is delivered anyway: a lane reads nothing while it waits, so a
-            // longer wait could end the link as silent.
+            // longer wait could end the link as silent. A first message of an unknown kind uses up
+            // the turn without a wait, so the next one can overtake the hello too.
+            //
+            // That costs time, but not safety. Before the hello, a node drops entries and snapshot
+            // chunks as if they were lost, and closes the link on a request or an answer.
             let turn = self.turn.take();
             if let (Ok(_), Some(Turn::Second(other, most))) = (&decoded, &turn) {
                 let _ = timeout(*most, other.cancelled()).await;

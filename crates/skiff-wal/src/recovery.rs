@@ -142,7 +142,8 @@ pub(crate) fn recover_to<D: Disk>(
             // If the batch at the end names another predecessor, the last replayed batch may be
             // stale, so the replay also discards that batch's entries. Its checksums do not rule
             // that out. For example, an earlier start misread it as torn and wrote another batch in
-            // its place, and the disk has since lost that write.
+            // its place, and the disk has since lost that write. A header names only its direct
+            // predecessor, so the mismatch is no evidence against earlier batches.
             replay.skip(Corruption::at(disk, &end, &later), end.reason == Reason::Unlinked);
             walk.resume(later.place);
             // Reading restarts there, so a read error that still matters is recorded again.
@@ -189,8 +190,11 @@ pub(crate) fn recover_to<D: Disk>(
     {
         return Err(log_files.corrupt(&end, torn.synced.index, "and the log ends before its base"));
     }
-    // A truncation has removed the end of a gap, and nothing follows it. The log's last position is
-    // then unknown, so the missing entries cannot be requested.
+    // This fails only if a Raft truncation has removed the end of a gap, and no entry or batch
+    // header follows it. For example, entries 11 to 14 are a gap, and the last record truncates the
+    // log from 13. Only the term of a gap's last entry is known, so that of entry 12 is not, and
+    // the missing entries cannot be requested by their last position. A truncation that removes the
+    // whole gap fails here too, although it leaves a known last entry.
     if let Some(Corruption { path, offset, reason }) = replay.take_tail_corruption() {
         let index = Some(replay.recovered.last.index.next());
         return Err(StoreError::Corrupt { path, offset, index, reason });

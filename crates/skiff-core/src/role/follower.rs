@@ -168,6 +168,9 @@ impl Follower {
                 // `known` is false only if the log has another term at this index. A conflict with
                 // a committed entry is left to `append_or_truncate`, which fails.
                 let known = local.log.term_at(entry.index).is_none_or(|term| term == entry.term);
+                // A verified entry may have been acknowledged, so it must not be replaced. Unlike a
+                // conflict with a committed entry, this does not prove that safety is lost, so the
+                // node only ignores the rest of the Append.
                 if !known && entry.index <= self.verified && entry.index > local.log.committed {
                     return Ok(()); // A correct leader never contradicts its earlier Appends.
                 }

@@ -85,6 +85,8 @@ impl Import {
         })?;
         let mut loader = Loader::new(compacted, read_auth(&mut database)?);
         // A lease is stored under its ID. The ID 0 means "no lease" in a key, so no lease has it.
+        // The third field, which is ignored, is the remaining TTL in etcd. The keys below do not
+        // depend on this step: a key attaches to a lease's ID even if that lease is missing.
         database.rows("lease", |key, value| match decode(value)? {
             StoredLease { id, ttl, .. } if id != 0 && *key == id.to_be_bytes() => {
                 loader.lease(id, ttl);

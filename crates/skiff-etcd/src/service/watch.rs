@@ -63,7 +63,8 @@ struct Watch {
     /// The `start_revision` of the request.
     requested: i64,
     wants_progress: bool,
-    /// Whether no event was sent since the last progress interval.
+    /// Whether no event was sent since the last progress interval. A large revision clears this
+    /// even if it yields no event, which delays a progress notification by one interval.
     is_quiet: bool,
     /// A compacted watch keeps its ID until the client cancels it.
     is_compacted: bool,
@@ -310,6 +311,8 @@ impl WatchStream {
         while !budget.is_spent()
             && let Some(id) = self.behind.pop_front()
         {
+            // The next two checks are only safeguards: `behind` lists existing watches with a
+            // cursor.
             let Some(watch) = self.watches.get_mut(&id) else { continue };
             // The watch gets its cursor back below, unless it has caught up or is compacted.
             let Some(position) = watch.cursor.take() else { continue };

@@ -228,6 +228,8 @@ pub(crate) fn log(event: &Event) {
         | Event::MendRefused { .. }
         | Event::LoadFailed { .. }
         | Event::MachineReplaced { .. } => warn!(target: TARGET, ?event),
+        // `Loaded`, `ElectionTimeout`, `SnapshotStarted` and `Superseded`. The last comes with an
+        // `InstanceConflict`, which is logged as an error.
         event => debug!(target: TARGET, ?event),
     }
 }

@@ -310,6 +310,9 @@ impl Replica {
     fn accept(&mut self, link: LinkId, peer: Peer) {
         let node = peer.node;
         let is_new_node = peer.is_new();
+        // `receive_digest` returns whether the hello brings a member's digest that this node did
+        // not have. It borrows `peer`, which `Peers::accept` takes below. If the check finds that
+        // this node has diverged, the node exits, and the later steps for a member are skipped.
         if self.phase.member().is_some_and(|member| member.receive_digest(&peer)) {
             self.check_digests();
         }
@@ -332,6 +335,9 @@ impl Replica {
             if members.contains(node) {
                 self.welcome(link, &members);
             } else {
+                // If an invitation makes this node, as the leader, add the peer here, `consider`
+                // finds the peer in the membership, and does not tell it that it lacks an
+                // invitation.
                 self.resume_invitations();
                 self.phase
                     .member()
@@ -341,7 +347,8 @@ impl Replica {
         }
         if starts_shutdown {
             // The peer has announced its graceful shutdown. Before it stops, it waits for a hello
-            // with `farewell`, which says that this node expects no more answers from it.
+            // with `farewell`, which says that this node expects no more answers from it. If this
+            // is also its first hello, it gets the profile with the next periodic hello.
             self.send_hello(link);
         } else if before.is_none() {
             self.send_profile(link);

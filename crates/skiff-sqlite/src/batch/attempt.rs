@@ -174,7 +174,9 @@ fn attempt<T>(
     // `changes()` and `last_insert_rowid()` must not show what this connection ran before.
     writer.forget_last_changes()?;
     let rules = writer.catalog.rules.as_ref();
-    // Without the rules, SQL sees the system's clock and has no step limit.
+    // Without the rules, SQL sees the system's clock and has no step limit, and `random()` is
+    // SQLite's own, which ignores the seed. `only_observes` would allow what the rules forbid, and
+    // is for code that is no command, such as the application's `timer`.
     let conditions = Conditions {
         time: rules.map(|rules| rules.time_of(at)),
         seed: at.random,
@@ -200,13 +202,19 @@ fn attempt<T>(
 
     if observed.defers_keys && !has_rules {
         // The command used `PRAGMA defer_foreign_keys`, which only the rules forbid. This turns it
-        // off, because it would otherwise last for the rest of the batch.
+        // off, because it would otherwise last for the rest of the batch. SQLite then also forgets
+        // the deferred violations so far, so they can be committed. Without the rules, `batch`
+        // accepts such violations anyway, because release 0.1.1 may have acknowledged them.
         writer.forget_key_violations()?;
     }
 
     // The first three findings override the application's result, even an error, because that
     // result could differ between nodes. `EXPLAIN` shows the layout of this node's file, and the
     // step limit interrupts a statement at a point that depends on caches.
+    //
+    // None of them needs a test of `has_rules`: the sandbox reports the first two only under the
+    // rules, and got no step limit without them. In `Mode::Shared`, `StepLimit` names the lowered
+    // limit, but the caller discards that result and runs the command alone.
     let result = if observed.explains {
         Err(Rejection::Forbidden("`EXPLAIN`".to_owned()))
     } else if observed.stores_largest_row_id {

@@ -89,9 +89,15 @@ pub(super) fn of_transaction(action: &AuthAction<'_>) -> Verdict {
 
 /// The verdict once the rules apply. The first matching arm decides, so each exception precedes the
 /// ban that it lifts.
+///
+/// SQLite reports functions, databases and the table of a column under their defined names, which
+/// can be matched exactly. It reports a module, and a table of which no column is read, as the
+/// statement spells them, so those bans ignore case.
 pub(super) fn of(context: &AuthContext<'_>, circumstances: Circumstances) -> Verdict {
     match context.action {
-        // `ALTER TABLE` runs this pragma on its table to check a new constraint.
+        // `ALTER TABLE` runs this pragma on its table to check a new constraint. The exception also
+        // admits the command's own `quick_check` after an `ALTER TABLE`, even one that failed. That
+        // check can read Skiff's tables, so the steps that it takes can differ between nodes.
         AuthAction::Pragma { pragma_name: "quick_check", pragma_value: Some(_) }
             if circumstances.has_altered_table =>
         {
@@ -117,7 +123,9 @@ pub(super) fn of(context: &AuthContext<'_>, circumstances: Circumstances) -> Ver
             Verdict::Forbid("a temporary table, index, view or trigger".to_owned())
         }
         // `rootpage` and `dbstat` show the layout of the file, which differs between nodes. `DROP`
-        // reads `rootpage` right after it updates that column, and is allowed to.
+        // reads `rootpage` right after it updates that column, and is allowed to. A command's own
+        // SQL cannot use this exception: SQLite refuses its update of `sqlite_schema` before it
+        // asks, and the read by `DROP` ends the exception.
         AuthAction::Read { table_name: "sqlite_master", column_name: "rootpage" }
             if !circumstances.moves_root_page =>
         {

@@ -240,8 +240,12 @@ fn genesis(genesis: &Genesis) -> pb::Genesis {
 }
 
 /// Converts a request to its protobuf form. Commands and queries are shared, not copied. `ask` is
-/// the operation. `hops` counts the nodes that have forwarded the request, but is set to the limit
-/// for an ordered command, so that the receiver does not forward it again.
+/// the operation.
+///
+/// `hops` counts the nodes that have forwarded the request; at a limit, the receiver forwards it no
+/// further. A replica that forwards an *ordered* command, which must keep its place among that
+/// replica's other ordered commands, has already set `hops` to the limit: on a second hop, a later
+/// command could overtake it.
 fn request(request: &Request) -> pb::Request {
     let ask = match &request.ask {
         Ask::Command(command) => pb::request::Ask::Command(command.clone()),
@@ -264,6 +268,7 @@ fn request(request: &Request) -> pb::Request {
             pb::request::Ask::Transfer(pb::Transfer { to: to.clone().unwrap_or_default() })
         }
         Ask::Snapshot => pb::request::Ask::Snapshot(pb::TakeSnapshot {}),
+        // Makes the members compare hashes of their state machines, to detect divergence.
         Ask::Compare => pb::request::Ask::Compare(pb::Compare {}),
         // The status of a process that runs many groups. It differs from `Status` only in its field
         // number.
