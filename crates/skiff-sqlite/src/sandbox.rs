@@ -269,7 +269,7 @@ impl State {
         let Some(call) = &mut self.call else { return Authorization::Allow };
         // Even without the rules, a command must not end the transaction that its batch shares.
         let verdict = if self.has_rules {
-            policy::of(context, call.circumstances)
+            policy::of(context, &call.circumstances)
         } else {
             policy::of_transaction(&context.action)
         };
@@ -291,6 +291,8 @@ impl State {
             AuthAction::Analyze { .. } | AuthAction::CreateIndex { .. } => {
                 call.observed.changes_statistics = true
             }
+            // Even one that fails allows `quick_check`, which must not stay in the statement cache.
+            AuthAction::AlterTable { .. } => call.observed.may_change_schema = true,
             AuthAction::Insert { table_name }
             | AuthAction::Update { table_name, .. }
             | AuthAction::Delete { table_name } => {

@@ -34,10 +34,11 @@ pub(super) enum Verdict {
 
 /// What the schema and a command's earlier actions tell about its next one. SQLite does not say
 /// whether an action is the command's own, or a step of `DROP` or `ALTER TABLE`.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Circumstances {
     moves_root_page: bool,
-    has_altered_table: bool,
+    /// The table of the latest `ALTER TABLE`.
+    altered_table: Option<String>,
     has_old_full_text: bool,
 }
 
@@ -52,7 +53,9 @@ impl Circumstances {
             action,
             AuthAction::Update { table_name: "sqlite_master", column_name: "rootpage" }
         );
-        self.has_altered_table |= matches!(action, AuthAction::AlterTable { .. });
+        if let AuthAction::AlterTable { table_name, .. } = action {
+            self.altered_table = Some((*table_name).to_owned());
+        }
         if let AuthAction::CreateVtable { module_name, .. } = action {
             let is_module = |name: &str| module_name.eq_ignore_ascii_case(name);
             self.has_old_full_text |= is_module("fts3") || is_module("fts4");
@@ -60,7 +63,7 @@ impl Circumstances {
     }
 
     /// Whether the last action was an update of `sqlite_schema.rootpage`, as `DROP` makes.
-    pub(super) const fn moves_root_page(self) -> bool {
+    pub(super) const fn moves_root_page(&self) -> bool {
         self.moves_root_page
     }
 }
@@ -93,13 +96,12 @@ pub(super) fn of_transaction(action: &AuthAction<'_>) -> Verdict {
 /// SQLite reports functions, databases and the table of a column under their defined names, which
 /// can be matched exactly. It reports a module, and a table of which no column is read, as the
 /// statement spells them, so those bans ignore case.
-pub(super) fn of(context: &AuthContext<'_>, circumstances: Circumstances) -> Verdict {
+pub(super) fn of(context: &AuthContext<'_>, circumstances: &Circumstances) -> Verdict {
     match context.action {
-        // `ALTER TABLE` runs this pragma on its table to check a new constraint. The exception also
-        // admits the command's own `quick_check` after an `ALTER TABLE`, even one that failed. That
-        // check can read Skiff's tables, so the steps that it takes can differ between nodes.
-        AuthAction::Pragma { pragma_name: "quick_check", pragma_value: Some(_) }
-            if circumstances.has_altered_table =>
+        // `ALTER TABLE` runs this pragma on its table to check a new constraint. A check of any other
+        // table, or of the whole file, could read Skiff's tables, whose sizes differ between nodes.
+        AuthAction::Pragma { pragma_name: "quick_check", pragma_value: Some(table) }
+            if circumstances.altered_table.as_deref() == Some(table) =>
         {
             Verdict::Allow
         }

@@ -162,6 +162,28 @@ fn a_change_of_the_schema_does_not_depend_on_an_earlier_command_that_prepared_it
 }
 
 #[test]
+fn altering_a_table_allows_no_check_of_other_tables() {
+    for target in ["1", "skiff_batches"] {
+        let sql = format!("ALTER TABLE t ADD w;\nPRAGMA main.quick_check({target})");
+        let mut log = Log::of(&[]);
+        log.push(sql.as_str());
+        let (responses, _) = agreed(&log);
+        assert!(matches!(responses[0], Err(Rejection::Forbidden(_))), "{responses:?}");
+    }
+}
+
+#[test]
+fn a_check_that_was_prepared_after_a_failed_change_does_not_reach_a_later_command() {
+    let check = "PRAGMA main.quick_check(t)";
+    let sql = format!("ALTER TABLE t RENAME COLUMN absent TO w;\n{ONLY_PREPARE}{check}");
+    let mut log = Log::of(&[]);
+    log.push(Command { ignores_errors: true, ..sql.as_str().into() });
+    log.push(check);
+    let (responses, _) = agreed(&log);
+    assert!(matches!(responses[1], Err(Rejection::Forbidden(_))), "{responses:?}");
+}
+
+#[test]
 fn an_index_that_failed_leaves_no_trace_in_later_query_plans() {
     let mut log = Log::of(&[
         "CREATE TABLE c (n, x, y)",
