@@ -221,7 +221,7 @@ fn large_requests_and_responses_never_delay_heartbeats() {
     a.wait("all", |recorded| (recorded.len() == 44).then_some(()));
 }
 
-/// If entries arrived before the hello that identifies their sender, the sender would be rejected.
+/// If entries arrived before the hello that identifies their sender, they would be dropped.
 #[test]
 fn first_control_message_is_delivered_before_later_bulk_messages() {
     let a = node();
