@@ -136,8 +136,11 @@ impl<D: Disk> Survivor<D> {
             _ if ended || result.is_err() => {}
             // A gap that the snapshot covers costs nothing.
             Part::Missing { last: Some(missing), .. } if missing <= last.index => {}
-            Part::Missing { reason, .. } => {
-                corruption.push(reason);
+            Part::Missing { first, reason, .. } => {
+                // The survey's reason for a lost end includes the advice.
+                let is_lost_end = first > self.survey.last().index;
+                let log_error = self.log_error.clone().filter(|_| is_lost_end);
+                corruption.push(log_error.unwrap_or(reason));
                 ended = true;
             }
             // The snapshot covers these entries. One with the snapshot's index but another term

@@ -42,7 +42,7 @@ pub struct Survey<D: Disk> {
     /// Entries salvaged from an incomplete batch at the end of the log.
     salvaged_tail: Salvaged,
     torn: Option<Torn>,
-    lost_end: Option<StoreError>,
+    lost_end: Option<String>,
 }
 
 /// An incomplete last write. The next start discards it, because there is no evidence that it was
@@ -130,7 +130,7 @@ impl<D: Disk> Survey<D> {
             salvaged_tail,
             // If the log cannot be opened, no start would discard the last batch as a torn write.
             torn: torn.filter(|_| failure.is_none()),
-            lost_end: failure.cloned(),
+            lost_end: failure.map(ToString::to_string),
         }
     }
 
@@ -164,7 +164,8 @@ impl<D: Disk> Survey<D> {
         self.parts_described(StoreError::to_string, visit);
     }
 
-    /// Like [`parts`](Self::parts). `describe` turns an error into the reason for a missing range.
+    /// Like [`parts`](Self::parts). `describe` turns an error into the reason for a missing range,
+    /// except for a lost end of the log, whose error is kept only as text.
     pub(crate) fn parts_described(&self, describe: Describe, mut visit: impl FnMut(Part)) {
         let mut visit = Merger { missing: None, visit: &mut visit };
         let mut next = self.recovered.base.index.next();
@@ -175,13 +176,14 @@ impl<D: Disk> Survey<D> {
             next = gap.last.index.next();
         }
         self.report_range(next, self.recovered.last.index.next(), describe, &mut visit);
-        if let Some(reason) = self.lost_end.as_ref().map(describe) {
+        if let Some(reason) = &self.lost_end {
             let mut first = self.recovered.last.index.next();
             if let Some(last) = self.salvaged_tail.last().filter(|last| last.index >= first) {
-                self.report_gap(&self.salvaged_tail, first, last, &reason, &mut visit);
+                self.report_gap(&self.salvaged_tail, first, last, reason, &mut visit);
                 first = last.index.next();
             }
             visit.flush();
+            let reason = reason.clone();
             visit.missing = Some(Part::Missing { first, last: None, last_term: None, reason });
         }
         visit.flush();
