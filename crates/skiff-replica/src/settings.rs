@@ -292,9 +292,12 @@ impl Start {
                     return Ok(None);
                 }
                 // The founders are kept even if the content is too large or corrupt. They tell a
-                // founder that has yet to join from a voter that has lost its data.
+                // founder that has yet to join from a voter that has lost its data. `open` has
+                // verified the metadata, and `read_whole` verifies the content.
                 start.founders = Some(meta.membership.clone());
                 // The content stays in memory and is sent in one message, so its size is limited.
+                // This function has no `Settings`, and uses the default limit. `Bootstrap::finish`
+                // later drops content above a lower `genesis_bytes`.
                 let is_small = source.info().size <= GENESIS_BYTES as u64;
                 let content = if is_small { Some(source.read_whole()?) } else { None };
                 Ok(content.map(|content| (source.info().meta.clone(), content)))

@@ -180,7 +180,7 @@ impl Snapshots {
 
     /// Starts a snapshot or a stub if there is a reason for one.
     ///
-    /// Called for submitted entries, but also on every tick and after every snapshot: a due
+    /// Called for submitted entries, but also on every tick and after every stored snapshot: a due
     /// snapshot may have had to wait, and an idle node applies no entry that would trigger it.
     fn take_if_due(&mut self, member: &mut Member, cx: &mut Context) {
         // A new snapshot waits for the readers of older ones, whose files it would remove. A slow
@@ -271,19 +271,24 @@ impl Snapshots {
         let Some(bytes) = self.schedule.finish(position) else { return Ok(()) };
         let now = cx.local.now;
         let is_stub = self.schedule.is_stubbing();
-        // The demand for a full snapshot ends even after a failure: a peer that still needs one
-        // asks again. A stub is of no use to a peer, so it leaves the demand in place.
+        // The demand for a full snapshot ends even after a failure or a stream: a peer that still
+        // needs one asks again. A stub is of no use to a peer, so it leaves the demand in place.
         if !is_stub {
             self.demand.set_wanted(false);
         }
-        // If this snapshot was to save the state and has failed, the rescue is due again.
+        // This ends the rescue, or after a failure makes it due again, but only if the rescue was
+        // told of this snapshot's start. `take` does not tell it of a stream, which therefore never
+        // counts. A stub does count: none starts while the state machine's files are displaced.
         self.rescue.snapshot_ended(result.is_ok());
         match result {
-            // A stream is not stored, so the core must not compact its log for it.
+            // A stream is not stored, so the core must not compact its log for it. Its error only
+            // refuses the waiters, because the store had no part in it. A snapshot that became due
+            // meanwhile starts with the next batch or tick.
             result if self.backups.is_streaming() => {
                 self.backups.stream_ready(result, cx);
                 // A stream serves only one backup, so other waiters need a further snapshot. Here
-                // and below, `false` tells a waiter that its snapshot did not exist before.
+                // and below, `false` becomes `was_there` in the response to a snapshot request: the
+                // snapshot is new.
                 self.serve_waiters(false, member, cx);
             }
             Ok(info) => {
@@ -307,7 +312,8 @@ impl Snapshots {
                     // large, stays until a second small one displaces it. That needs a new entry,
                     // so a leader appends a no-op; any other node's core rejects it. The zero token
                     // belongs to no request, and the core raises a zero time to that of its last
-                    // entry.
+                    // entry. After the no-op, `should_reclaim_space` makes the second snapshot due,
+                    // if snapshots are automatic.
                     let token = Token::ZERO;
                     let payload = Payload::Noop;
                     let time = LogTime::ZERO;

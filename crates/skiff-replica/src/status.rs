@@ -411,6 +411,7 @@ impl fmt::Display for Waiting {
                 )?;
                 if reason.is_empty() { Ok(()) } else { write!(f, ": {reason}") }
             }
+            // A further voter can enlarge the quorum, which a leader avoids while a voter is down.
             Self::Voters { learner, silent } => {
                 let names = silent.join(", ");
                 // The first unreachable voter serves as the example in the commands. This condition

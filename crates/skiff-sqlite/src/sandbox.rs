@@ -16,8 +16,9 @@
 //! and do nothing while Skiff runs its own statements.
 //!
 //! Work is counted in *steps* of SQLite's virtual machine. A command that exceeds its limit is
-//! rejected. Caches change the count a little, so `batch` runs a command that comes near its limit
-//! again, on a connection that was reset.
+//! rejected. Caches, which differ between nodes, change the count. So `batch` first allows a
+//! command less than half of its limit, and if that is exceeded runs it again with the whole limit,
+//! on a connection that was reset.
 
 mod policy;
 
@@ -44,7 +45,8 @@ use crate::{
 const TICK_STEPS: u16 = 1_000;
 
 /// The steps charged for each query or write that the authorizer sees. SQLite starts each new
-/// statement's count at zero, so one that ends before its first tick would otherwise be free.
+/// statement's count at zero, so one that ends before its first tick would otherwise be free. A
+/// cached statement is not charged again, but its count continues across runs, so it reaches ticks.
 const STATEMENT_STEPS: u64 = 50;
 
 /// This many of a command's steps are not counted in statements whose work depends on the layout of
@@ -291,7 +293,9 @@ impl State {
             AuthAction::Analyze { .. } | AuthAction::CreateIndex { .. } => {
                 call.observed.changes_statistics = true
             }
-            // Even one that fails allows `quick_check`, which must not stay in the statement cache.
+            // Even after one that fails, the policy allows `quick_check` on its table. This flag
+            // makes the caller empty the statement cache, where a later command could find that
+            // pragma and run it unchecked.
             AuthAction::AlterTable { .. } => call.observed.may_change_schema = true,
             AuthAction::Insert { table_name }
             | AuthAction::Update { table_name, .. }
@@ -315,6 +319,8 @@ impl State {
         }
         match verdict {
             Verdict::Allow => Authorization::Allow,
+            // SQLite skips the action, where a denial would fail a legitimate statement: `ANALYZE`
+            // visits Skiff's tables too, and FTS5 runs `PRAGMA data_version`.
             Verdict::Ignore => Authorization::Ignore,
             Verdict::Forbid(what) => {
                 // SQLite's own error often does not name what was denied, so the rejection uses

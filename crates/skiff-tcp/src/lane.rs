@@ -301,8 +301,9 @@ impl<R: Receiver> Reader<'_, R> {
             // longer wait could end the link as silent. A first message of an unknown kind uses up
             // the turn without a wait, so the next one can overtake the hello too.
             //
-            // That costs time, but not safety. Before the hello, a node drops entries and snapshot
-            // chunks as if they were lost, and closes the link on a request or an answer.
+            // Overtaking is never needed, only tolerated: it costs time, but not safety. Before the
+            // hello, a node drops entries and snapshot chunks as if they were lost, and closes the
+            // link on a request or an answer.
             let turn = self.turn.take();
             if let (Ok(_), Some(Turn::Second(other, most))) = (&decoded, &turn) {
                 let _ = timeout(*most, other.cancelled()).await;

@@ -79,6 +79,7 @@ impl Replica {
                     cx.log.write_started(&write, entries, member.raft.last(), cx.local.now);
                 self.snapshots.count_padding(padding);
                 // Retention keeps log for consumers of the change feed, within a bound on its size.
+                // Each write adds to that size, and may take the kept log over the bound.
                 self.retention.write_started(entries, member, cx);
                 return Some(Job::Write(write));
             }
@@ -125,10 +126,13 @@ impl Replica {
             // has expired or was cancelled.
             Output::ReadReady { token, index } => match *cx.requests.stage(token)? {
                 // A snapshot that includes `index` has every write acknowledged before the backup.
+                // `true` is `is_backup`: the caller will read the snapshot.
                 Stage::BackupBarrier => {
                     self.snapshots.await_snapshot(token, index, true, member, cx)
                 }
-                // The read precedes a second, definite notice to a peer that it was removed.
+                // A peer was told that it is removed, but ignores that if its log ends before its
+                // admission. The read shows that this node's membership is current, so it can now
+                // send a notice that is definite.
                 Stage::RemovalCheck(node) => removal::confirm(token, node, &member.raft, cx),
                 // A removal has named no known member, and the membership might have been outdated.
                 Stage::AbsenceCheck(ref change) => {

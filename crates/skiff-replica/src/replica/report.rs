@@ -82,7 +82,12 @@ pub(super) fn status(
     }
 }
 
-/// The conditions that restrict what the node serves.
+/// What `status` leaves out: the conditions that restrict what the node serves, its peers' versions
+/// and addresses, and some of its settings.
+///
+/// Of those settings, `priority` and `last_resort` rank the node as a candidate for leadership.
+/// `quota_bytes` is the size of the state at which a leader accepts only commands that free space.
+/// The admission policy says whether a new node needs an invitation to join.
 ///
 /// `replaying` is set until a restarted node has applied its stored log again. A node that joins an
 /// existing cluster may have it set too, until it has caught up. `application` has the
@@ -114,7 +119,8 @@ pub(super) fn health(
         last_resort: cx.local.policy.last_resort,
         unavailable: application.is_unavailable(),
         // The time left in which this leader can serve reads alone. A sole voter's lease has no
-        // end, so the value is capped.
+        // end, so the value is capped. The cap is the longest election timeout, which no other
+        // lease exceeds if the members have the same timeouts.
         lease: lease.filter(|left| *left > 0).map(|left| left.min(cx.local.timeouts.election)),
         // `refuses(0)` is the reason why even an empty command would be refused. A detached store
         // is reported as neither full nor hung: its missing files matter more, since a restart
@@ -199,7 +205,8 @@ pub(super) fn hello(
         standing: match identity.standing {
             // A node that lost its data asks for admission under a new ID, like any new node.
             Standing::Fresh | Standing::Lost => wire::Standing::Fresh,
-            // A diverged node reports itself as a member until it stops.
+            // The protocol has no standing for a diverged node, which is still in the membership.
+            // It stops soon.
             Standing::Member | Standing::Differs => wire::Standing::Member,
             Standing::Removed => wire::Standing::Removed,
         },
@@ -216,9 +223,11 @@ pub(super) fn hello(
         // A peer that shuts down waits for this confirmation before it stops.
         farewell: is_done_with(link, cx),
         full: cx.space().refuses(0).is_some(),
-        // Whether the name was configured rather than generated.
+        // Whether the name was configured rather than generated. A new node with a generated name
+        // may be taken for the replacement of the member at its address.
         named: settings.named,
         // The protocol features that the cluster uses; `feature_level` is what this node supports.
+        // The peer only checks that it supports this level, so 0 need not be raised to 1.
         level_in_use: view.members.map_or(0, |members| members.level),
         machine_version: settings.machine.version,
         // These fields are a new node's peer list, and the former ID of a node that rejoins.
@@ -229,7 +238,8 @@ pub(super) fn hello(
         // Members that changed their addresses at once find each other through these hints.
         hello.moved = addresses::moved(&member.raft, cx.links(), &cx.local);
     }
-    // A node outside a cluster may ask to join, as a voter or as a learner.
+    // Only a node in `Phase::New` may ask to join, as a voter or as a learner. A node that declines
+    // to replace a member says so only if the peer on `link` is recent enough to understand it.
     admission::request(&mut hello, link, matches!(phase, Phase::New), cx);
     hello
 }

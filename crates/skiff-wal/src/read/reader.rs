@@ -84,7 +84,8 @@ impl<D: Disk> fmt::Debug for Reader<D> {
     }
 }
 
-/// Maximum number of extents per lookup. A longer read takes several lookups.
+/// Maximum number of extents per lookup. A longer read takes several lookups. This bounds what is
+/// copied under the lock, which the writer needs too.
 const EXTENTS: usize = 256;
 
 impl<D: Disk> LogReader for Reader<D> {

@@ -102,6 +102,7 @@ impl<D: Disk> Log<D> {
         let (stored, format) =
             found?.map_or((None, FORMAT), |(stored, format)| (Some(stored), format));
         // An interrupted quarantine comes first, because the remaining files are not this node's.
+        // This return and the next skip the remarks on foreign files; the next start makes them.
         if let Some(pending) = stored.as_ref().filter(|stored| stored.aside > 0) {
             return quarantine_and_create(
                 setup,
@@ -133,7 +134,8 @@ impl<D: Disk> Log<D> {
                 create(setup, resumed_identity(opening, &stored)?, &files)
             }
             // The directory is new, or a node without an instance was interrupted while it created
-            // its log. That includes a removed or diverged node that rejoins.
+            // its log. That includes a removed or diverged node that rejoins: it starts like a new
+            // node, and no peer has seen its new ID yet, so it can take another.
             _ => create(setup, opening.fresh(), &files),
         }?;
         for name in &files.foreign {
@@ -372,6 +374,7 @@ fn start<D: Disk>(
     // batches in it, so the next batch begins on a new page.
     let offset = Alignment::Page.round_up(end.offset);
     // Readers scan an extent, a run of adjacent batches, and could not step over that padding.
+    // Without padding, the split only costs one more extent in the index.
     extents.split();
     let name = segment::name(end.segment);
     let Some(size) = recovery.segments.get(&end.segment).copied() else {
@@ -388,6 +391,11 @@ fn start<D: Disk>(
     let visible = Visible { span, extents, segments, version: 0, free_bytes, step };
     let shared = Arc::new(Shared::new(visible));
     let next_repair = recovery.next_repair;
+    // `highest` is the highest batch number ever used. Each batch header names the oldest segment
+    // that the log needs, so the last one gives `first_segment`, and `starts` has the segments that
+    // can take that role after a compaction. The other fields start empty: no next segment
+    // `is_requested`, there is no `mean_batch` size yet and no `spare` file to recycle, and the
+    // `places` of appended entries are not collected.
     let mut log = Log {
         allocator,
         next_repair,
@@ -416,10 +424,13 @@ fn start<D: Disk>(
     };
     directory.cache_identity(stored);
     // The watch detects that these files are deleted or replaced while they are open. Writes would
-    // still succeed then, but a restart would not find them.
+    // still succeed then, but a restart would not find them. `shared` tells it which segments the
+    // log needs at any time.
     directory.watch().watch_log(&log.shared, &synced_file.file);
     directory.watch().watch_segment(&log.current);
     directory.set_synced_file(synced_file);
+    // These are segments that were freed or never used, and unused repair files. Removing them need
+    // not wait for the marker: the last batch is already durable, and its log needs none of them.
     log.allocator.remove(recovery.obsolete);
     if recovery.needs_time {
         log.find_time(&mut recovered)?;

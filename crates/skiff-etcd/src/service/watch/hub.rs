@@ -144,7 +144,8 @@ impl Hub {
                 }
             });
         }
-        // A single watch would gain nothing from a shared encoding.
+        // A single watch would gain nothing from a shared encoding. A jump gets none either: its
+        // first changes are gone, or it has far more than the shared events can hold.
         let events = (matches > 1).then(|| Arc::new(SharedEvents::new(history, from)));
         let history = history.clone();
         let revision = newer.0;
