@@ -1,0 +1,83 @@
+//! A plan: the machines, their settings, and every call and fault with its time.
+//!
+//! A seed expands into a plan, which is plain JSON. Each step has a seed of its own for its details,
+//! so removing one step does not change what the others do.
+
+mod generate;
+mod settings;
+mod steps;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::{
+    generate::generate,
+    settings::{Hardware, Settings},
+    steps::{
+        Action, ClientCall, Corrupted, DiskOperation, Fault, HostCall, NodeCall, Partition,
+        Procedure, Restart, Step, Who,
+    },
+};
+
+/// The number of a group. A standalone cluster counts as the group 1.
+pub(crate) type GroupId = u64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+pub(crate) enum Topology {
+    /// Each server runs one standalone `Node`.
+    Nodes,
+    /// Each server runs a `Host`.
+    Hosts,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+pub(crate) enum Engine {
+    Memory,
+    Redb,
+    Etcd,
+}
+
+/// How all servers go down before the last reads, which must find every acknowledged write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Ending {
+    PowerCut,
+    Stop,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Plan {
+    pub(crate) seed: u64,
+    pub(crate) topology: Topology,
+    pub(crate) engine: Engine,
+    /// The servers beyond the number of voters are spares for new replicas.
+    pub(crate) servers: usize,
+    pub(crate) voters: usize,
+    pub(crate) groups: GroupId,
+    pub(crate) clients: usize,
+    /// The only server that may lose its data. More could legitimately lose writes.
+    pub(crate) victim: usize,
+    pub(crate) hardware: Hardware,
+    pub(crate) settings: Settings,
+    pub(crate) ending: Ending,
+    /// In the order of their times.
+    pub(crate) steps: Vec<Step>,
+}
+
+impl Plan {
+    /// Rejects a plan that was edited into one that cannot run.
+    pub(crate) fn validate(&self) -> anyhow::Result<()> {
+        use anyhow::ensure;
+
+        ensure!((1..=26).contains(&self.servers), "a plan has 1 to 26 servers");
+        ensure!((1..=self.servers).contains(&self.voters), "a group has 1 to `servers` voters");
+        ensure!((1..=100).contains(&self.clients), "a plan has 1 to 100 clients");
+        ensure!(self.victim < self.servers, "`victim` must be less than `servers`");
+        let groups_max = if self.topology == Topology::Hosts { 1_000 } else { 1 };
+        ensure!((1..=groups_max).contains(&self.groups), "this plan has 1 to {groups_max} groups");
+        for step in &self.steps {
+            let is_known = (1..=self.groups).contains(&step.group);
+            ensure!(is_known, "the step at {} ms names no group of the plan", step.at_ms);
+        }
+        Ok(())
+    }
+}
