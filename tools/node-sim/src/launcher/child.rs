@@ -5,6 +5,7 @@ use std::{
     env,
     io::{self, Read, Write},
     process::{self, Command, Stdio},
+    sync::mpsc,
     thread,
     time::Duration,
 };
@@ -26,11 +27,15 @@ pub(super) fn main(core: usize, trace: Trace) -> Result<()> {
     let mut text = String::new();
     io::stdin().read_to_string(&mut text)?;
     let plan = serde_json::from_str(&text)?;
+    // The start of a thread takes a static lock, for which no simulated thread should have to wait.
+    let (started, start) = mpsc::channel::<()>();
     thread::spawn(|| {
+        drop(started);
         thread::sleep(REAL_TIME_MAX);
         eprintln!("no result within {REAL_TIME_MAX:?} of real time");
         process::abort();
     });
+    let _disconnected = start.recv();
     skiff_sim_kernel::pin_to_core(core);
     let report = run(plan, trace);
     eprintln!("{}", serde_json::to_string(&report)?);

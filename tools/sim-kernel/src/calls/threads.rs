@@ -18,6 +18,8 @@ use crate::{
     types::{Errno, Nanos, SysResult, nanos},
 };
 
+const STATIC_POLL: Nanos = 10_000;
+
 type Routine = extern "C" fn(*mut c_void) -> *mut c_void;
 
 struct Start {
@@ -56,6 +58,17 @@ pub(super) fn duration_of(time: &timespec) -> Nanos {
     nanos(seconds).saturating_add(time.tv_nsec.cast_unsigned())
 }
 
+/// Whether a word is in a static variable, which threads outside the simulation can reach too. The
+/// standard library has such locks, and a test harness has such threads.
+fn is_static(word: *mut u32) -> bool {
+    unsafe extern "C" {
+        /// The linker places these at the ends of the program's code and of its variables.
+        static etext: u8;
+        static end: u8;
+    }
+    ((&raw const etext).addr()..(&raw const end).addr()).contains(&word.addr())
+}
+
 /// The operations of `SYS_futex` that Rust's standard library uses.
 pub(super) unsafe fn futex(
     call: &mut Call,
@@ -68,6 +81,10 @@ pub(super) unsafe fn futex(
     let timeout = || unsafe { timeout.as_ref() }.map(duration_of);
     let until = match operation & !libc::FUTEX_PRIVATE_FLAG {
         libc::FUTEX_WAKE => {
+            if is_static(word) {
+                // SAFETY: the arguments are the caller's.
+                unsafe { libc::syscall(libc::SYS_futex, word, operation, value) };
+            }
             let woken = call.scheduler.wake_futex(word.addr(), value as usize);
             call.preempt();
             return Ok(woken as c_long);
@@ -82,6 +99,13 @@ pub(super) unsafe fn futex(
     // SAFETY: a futex is an aligned, live word.
     if unsafe { AtomicU32::from_ptr(word) }.load(Ordering::Relaxed) != value {
         return Err(Errno(libc::EAGAIN));
+    }
+    if is_static(word) {
+        // A real thread may hold this lock, and its wake-up would not arrive here. A futex may
+        // return without one, and its caller then looks at the word again.
+        let until = call.now() + STATIC_POLL;
+        call.sleep_until(until);
+        return Ok(0);
     }
     let thread = call.context.thread;
     call.scheduler.enqueue_at_futex(word.addr(), thread);
