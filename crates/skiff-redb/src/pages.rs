@@ -67,8 +67,11 @@ impl Pages {
         self.hashes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Retries once, as the log does. Some failures are transient, and a report of corruption has
+    /// the operator discard the file.
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), MachineError> {
-        self.file.read(offset, out).map_err(|error| {
+        let read = self.file.read(offset, out).or_else(|_| self.file.read(offset, out));
+        read.map_err(|error| {
             self.health.corrupt(format_args!("the page at byte {offset} cannot be read ({error})"))
         })
     }
