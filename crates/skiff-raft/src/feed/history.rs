@@ -87,8 +87,8 @@ struct State {
     /// Whether a segment is complete, or the log was compacted, since the last save.
     is_save_due: bool,
     has_save_failed: bool,
-    /// Whether the last save failed because the disk is full.
-    lacks_space: bool,
+    /// Whether the last save failed for lack of space or file descriptors, which may return.
+    lacks_resources: bool,
 }
 
 /// How far the oldest segment in memory has been saved.
@@ -209,9 +209,14 @@ impl History {
         self.state().is_save_due = false;
         // Trim first, because that may free the space for the write. Its failure prevents no write.
         let trimmed = self.trim(store, &mut writer);
-        let result = self.write(store, &mut writer).and(trimmed);
+        let mut written = self.write(store, &mut writer);
+        // No checkpoint waits for the end of an I/O error, so a transient one is retried at once.
+        if written.as_ref().is_err_and(|error| !is_shortage(error)) {
+            written = self.write(store, &mut writer);
+        }
         let mut state = self.state();
-        state.lacks_space = matches!(result, Err(StoreError::Full { .. }));
+        state.lacks_resources = written.as_ref().is_err_and(is_shortage);
+        let result = written.and(trimmed);
         let was_failing = mem::replace(&mut state.has_save_failed, result.is_err());
         drop(state);
         let Err(error) = result else { return };
@@ -233,10 +238,10 @@ impl History {
         self.state().has_save_failed
     }
 
-    /// Whether a small part of the history is only in memory, because the disk is full.
-    pub(crate) fn awaits_space(&self) -> bool {
+    /// Whether a small part of the history is only in memory, for lack of space or descriptors.
+    pub(crate) fn awaits_resources(&self) -> bool {
         let state = self.state();
-        state.lacks_space && state.bytes() <= AWAITED_BYTES_MAX
+        state.lacks_resources && state.bytes() <= AWAITED_BYTES_MAX
     }
 
     /// Whether a save is due or has failed, and no other is running.
@@ -302,10 +307,7 @@ impl History {
                         // The next attempt normally writes at the same offset, over what this one
                         // has left. If the stored segment has disappeared, it must write the
                         // segment from its start.
-                        //
-                        // If the listing fails too, its error replaces that of the append. The save
-                        // still counts as failed, but `save` then cannot tell a full disk.
-                        if !store.list()?.contains(&first) {
+                        if store.list().is_ok_and(|stored| !stored.contains(&first)) {
                             writer.offset = 0;
                         }
                         return Err(error);
@@ -353,6 +355,10 @@ impl History {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+const fn is_shortage(error: &StoreError) -> bool {
+    matches!(error, StoreError::Full { .. } | StoreError::TooManyFiles { .. })
 }
 
 impl State {
