@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use skiff_replica::{
-    CommandError, Consistency, FeedHold, HoldChange, Outcome, Sessions, Snapshots,
+    CommandError, Consistency, FeedHold, HoldChange, Outcome, ReadError, Sessions, Snapshots,
 };
+use tokio::time::timeout;
 
-use super::{Cursor, FeedError, reader::GENESIS};
+use super::{Cursor, FeedError, Halt, Reader, reader::GENESIS};
 use crate::{
     Node,
     driver::{mailbox::Request, reply},
@@ -16,7 +17,8 @@ impl<M: Snapshots> Node<M> {
     /// Makes every member, also a future one, keep the feed after `cursor`, up to
     /// [`max_feed_hold_bytes`](crate::Builder::max_feed_hold_bytes). It creates or advances the hold
     /// called `name`, which is replicated and lasts until it is [released](Self::release_feed).
-    /// It works on any member, costs a linearizable read and a log entry, and is safe to retry.
+    /// It works on any member, costs a linearizable read and a log entry, and is safe to retry. A
+    /// new hold costs a second read.
     ///
     /// A hold never moves back, except that one from before a restore or a recovery is replaced. It
     /// also stays, without an entry, if only changes of holds lie before `cursor`.
@@ -24,35 +26,61 @@ impl<M: Snapshots> Node<M> {
     ///
     /// # Errors
     ///
-    /// [`FeedError::ForeignCursor`], and [`FeedError::Compacted`] for a new hold that this node
-    /// cannot serve. [`FeedError::InvalidHold`] for a 257th hold, a cursor beyond the log, or a
+    /// [`FeedError::ForeignCursor`], and [`FeedError::Compacted`] if this node cannot serve a hold
+    /// that is new or at `cursor` already. If the compaction happened during the call, the hold
+    /// exists nevertheless: advance or release it.
+    ///
+    /// [`FeedError::InvalidHold`] for a 257th hold, a cursor beyond the log, or a
     /// name that is empty, over 128 bytes long or has a control character. [`FeedError::Read`] or
     /// [`FeedError::Write`] without a quorum; the latter also while a member is too old.
     pub async fn hold_feed(&self, name: &str, cursor: Cursor) -> Result<(), FeedError> {
         // One linearizable read shows whether the hold exists, and whether it needs to move. It
         // also brings this node up to date, so a cursor beyond its applied index is invalid.
-        let (hold, is_new, is_covered) = self
+        let (hold, existing, is_covered) = self
             .read_holds(|table| {
                 let index = cursor.index().max(GENESIS);
                 let hold = FeedHold::new(name.to_owned(), self.cursor().instance(), index);
-                let is_same = |one: &FeedHold| one.name == name && one.instance == hold.instance;
-                let is_new = !table.feed_holds().iter().any(is_same);
+                let is_same = |one: &&FeedHold| one.name == name && one.instance == hold.instance;
+                let existing = table.feed_holds().iter().find(is_same).map(|one| one.index);
                 let is_covered = table.covers_hold(&hold);
-                (hold, is_new, is_covered)
+                (hold, existing, is_covered)
             })
             .await?;
         if cursor != Cursor::START && cursor.instance() != hold.instance {
             return Err(FeedError::ForeignCursor { cursor, instance: hold.instance });
-        } else if is_covered {
-            return Ok(());
-        } else if hold.index > self.applied() {
+        }
+        if !is_covered && hold.index > self.applied() {
             let reason = format!("cursor {cursor} is beyond the log: use the cursor of a feed");
             return Err(FeedError::InvalidHold { reason });
-        } else if is_new {
-            // Opening a feed fails if this node has lost the commands after the cursor.
+        }
+        // Opening a feed fails if this node has lost the commands after the cursor. A hold that is
+        // at the cursor already may be from an earlier attempt to create it.
+        if existing.is_none_or(|index| index == hold.index) {
             self.feed_from(cursor).await?;
         }
-        self.change_hold(HoldChange::Hold(hold)).await
+        if is_covered {
+            return Ok(());
+        }
+        self.change_hold(HoldChange::Hold(hold)).await?;
+        if existing.is_none() {
+            self.confirm_hold(cursor).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that no compaction has passed a new hold before its entry was applied.
+    async fn confirm_hold(&self, cursor: Cursor) -> Result<(), FeedError> {
+        // After this read, the node has applied the hold, and compacts no further.
+        self.read_holds(|_| ()).await?;
+        let from = cursor.index().next();
+        let mut reader = Reader::open(&self.shared, from, Some(cursor)).await?;
+        // At least the hold's entry follows the cursor, so this waits only for a copy from a peer.
+        match timeout(self.options().command_timeout, reader.peek()).await {
+            Ok(Err(Halt::Failed(error @ FeedError::Compacted { .. }))) => Err(error),
+            Ok(Err(Halt::Stopped)) => Err(FeedError::Read(ReadError::Stopped)),
+            Ok(_) => Ok(()),
+            Err(_) => Err(FeedError::Read(ReadError::Timeout)),
+        }
     }
 
     /// Removes a [hold](Self::hold_feed), if it exists. It works on any member.
