@@ -61,6 +61,9 @@ struct Arguments {
     /// End the campaign at its first failure
     #[arg(long, conflicts_with = "single")]
     fail_fast: bool,
+    /// Print each failure of a campaign as one line of JSON, and the summary to standard error
+    #[arg(long, conflicts_with = "single")]
+    json: bool,
     /// The number of simulations that run at once [default: the number of cores]
     #[arg(long)]
     jobs: Option<NonZero<usize>>,
@@ -98,9 +101,10 @@ fn execute(arguments: &Arguments) -> Result<bool> {
         (None, None) => {
             let end =
                 arguments.first.checked_add(arguments.seeds).context("--first is too large")?;
-            let Arguments { first, topology, engine, repeat_every, fail_fast, .. } = *arguments;
+            let Arguments { first, topology, engine, repeat_every, fail_fast, json, .. } =
+                *arguments;
             let seeds = first..end;
-            return Campaign { seeds, topology, engine, repeat_every, fail_fast, jobs }.run();
+            return Campaign { seeds, topology, engine, repeat_every, fail_fast, json, jobs }.run();
         }
     };
     if arguments.shrink {

@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::Result;
+use serde_json::json;
 
 use super::child::Child;
 use crate::{
@@ -27,6 +28,7 @@ pub(super) struct Campaign {
     pub(super) engine: Option<Engine>,
     pub(super) repeat_every: NonZero<u64>,
     pub(super) fail_fast: bool,
+    pub(super) json: bool,
     pub(super) jobs: usize,
 }
 
@@ -66,12 +68,17 @@ impl Campaign {
         })?;
         let Totals { seeds, repeated, failed, simulated_ms, hash } = *lock(&totals);
         let rate = f64::from(seeds) * 60.0 / began.elapsed().as_secs_f64();
-        println!(
+        let summary = format!(
             "{seeds} seeds from {}, {failed} failed, {repeated} run twice, {} s simulated, \
              hash {hash:016x}, {rate:.0} seeds per minute",
             self.seeds.start,
             simulated_ms / 1_000,
         );
+        if self.json {
+            eprintln!("{summary}");
+            return Ok(failed == 0);
+        }
+        println!("{summary}");
         if failed > 0 {
             println!("to examine a failure, use: --seed SEED --shrink --trace");
         }
@@ -101,8 +108,12 @@ impl Campaign {
                     report.failure = Some(Failure { check: Check::Determinism, message });
                 }
             }
-            if report.failure.is_some() {
-                println!("{}", describe(&plan, &report));
+            match &report.failure {
+                Some(Failure { check, message }) if self.json => {
+                    println!("{}", json!({ "seed": seed, "check": check, "message": message }));
+                }
+                Some(_) => println!("{}", describe(&plan, &report)),
+                None => {}
             }
             let mut totals = lock(totals);
             totals.seeds += 1;
