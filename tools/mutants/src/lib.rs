@@ -1,5 +1,7 @@
 #![doc = include_str!("../README.md")]
 
+mod node_mutant;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -8,6 +10,8 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use toml::de::{DeTable, DeValue};
+
+pub use self::node_mutant::{NODE_MUTANT_VARIABLE, NodeMutant, node_mutants};
 
 /// The files that define the workspace. They stay at the root of the copy.
 const WORKSPACE_FILES: [&str; 2] = ["Cargo.toml", "Cargo.lock"];
@@ -25,7 +29,7 @@ const SOURCES_DIR: &str = "mutated";
 pub struct Record {
     /// The overlay file and line of the record.
     pub location: String,
-    /// The `Mutant` variants that need this record. Empty for the records that set up the copy.
+    /// The `Mutant` variants that need this record. Empty if no variant does.
     pub mutants: Vec<String>,
     /// The file to change, relative to the root of the checkout.
     pub file: String,
@@ -65,6 +69,12 @@ impl Record {
         calls.filter_map(|rest| rest.split('"').next())
     }
 
+    /// The names of the node simulator's mutants whose switches the replacement contains.
+    pub fn node_switches(&self) -> impl Iterator<Item = &str> {
+        let calls = self.replacement.split("node_mutant(\"").skip(1);
+        calls.filter_map(|rest| rest.split('"').next())
+    }
+
     fn error(&self, problem: &str) -> anyhow::Error {
         let Self { location, mutants, file, original, .. } = self;
         anyhow!(
@@ -88,7 +98,12 @@ pub fn root() -> &'static Path {
 ///
 /// If a file is unreadable or a record is malformed.
 pub fn records(root: &Path) -> Result<Vec<Record>> {
-    let mut records = Vec::new();
+    tables(root, "record", Record::parse)
+}
+
+/// Parses the `[[key]]` tables of `mutants/*.toml`, each with its location.
+fn tables<T>(root: &Path, key: &str, parse: fn(&DeValue<'_>, &str) -> Result<T>) -> Result<Vec<T>> {
+    let mut parsed = Vec::new();
     for path in files(root, Path::new("mutants"))? {
         if path.extension().is_none_or(|extension| extension != "toml") {
             continue;
@@ -96,14 +111,16 @@ pub fn records(root: &Path) -> Result<Vec<Record>> {
         let name = path.display();
         let text = read_text(&root.join(&path))?;
         let table = DeTable::parse(&text).map_err(|error| anyhow!("{name}: {error}"))?;
-        let list = table.get_ref().get("record").and_then(|list| list.get_ref().as_array());
-        for value in list.with_context(|| format!("{name} has no [[record]]"))?.iter() {
+        ensure!(table.get_ref().contains_key("record"), "{name} has no [[record]]");
+        let Some(list) = table.get_ref().get(key) else { continue };
+        let list = list.get_ref().as_array();
+        for value in list.with_context(|| format!("{name}: write `{key}` as [[{key}]]"))?.iter() {
             let line = text[..value.span().start].matches('\n').count() + 1;
             let location = format!("{name}:{line}");
-            records.push(Record::parse(value.get_ref(), &location).context(location)?);
+            parsed.push(parse(value.get_ref(), &location).context(location)?);
         }
     }
-    Ok(records)
+    Ok(parsed)
 }
 
 /// Applies the records in memory, and returns the content of each changed file.
@@ -155,6 +172,9 @@ fn patch(source: &str, records: &[&Record], errors: &mut Vec<anyhow::Error>) -> 
         let is_core = records.iter().any(|record| record.file.starts_with("crates/skiff-core/"));
         let core = if is_core { "crate" } else { "skiff_core" };
         patched += &format!("\nuse {core}::mutants::{{Mutant, planted}};\n");
+    }
+    if records.iter().any(|record| record.node_switches().next().is_some()) {
+        patched += &node_mutant::switch_source();
     }
     patched
 }
@@ -256,6 +276,12 @@ mod tests {
     #[test]
     fn records_match_the_source_and_not_other_replacements() {
         assert_eq!(patched("a b c", &[("c", "a"), ("a", "c")]), ("c b a".into(), String::new()));
+    }
+
+    #[test]
+    fn a_file_with_node_switches_gets_one_function() {
+        let (text, _) = patched("a b", &[("a", "node_mutant(\"x\")"), ("b", "node_mutant(\"y\")")]);
+        assert_eq!(text.matches("fn node_mutant(").count(), 1);
     }
 
     #[test]

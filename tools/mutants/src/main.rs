@@ -1,7 +1,10 @@
 //! Updates the copy of the workspace that contains the mutants, and runs Cargo in it.
 
+mod nodes;
+
 use std::{
     env,
+    path::{self, PathBuf},
     process::{Command, ExitCode},
 };
 
@@ -14,6 +17,7 @@ Commands:
   run      Run the copy's simulator with ARGS, such as `sim --mutants`
   test     Run the tests that need mutants; ARGS go to `cargo test`
   journal  Check that the journal's tests detect each of its mutants
+  nodes    Search for the node simulator's mutants: [--part K/N] [--seeds N] [NAME...]
   clippy   Lint the code that only the copy compiles; ARGS go to `cargo clippy`";
 
 const RUN: &str = "run --release --package skiff-console";
@@ -24,6 +28,9 @@ const TEST: &str = "test --release --package skiff-console --package skiff-sim -
 const CLIPPY: &str =
     "clippy --release --package skiff-console --package skiff-sim --no-deps --all-targets";
 const JOURNAL: &str = "test --package skiff-wal --lib journal::";
+
+/// The copy's target directory, within that of the checkout.
+const COPY_TARGET: &str = "mutants/target";
 
 fn main() -> ExitCode {
     run().unwrap_or_else(|error| {
@@ -39,6 +46,7 @@ fn run() -> Result<ExitCode> {
         Some(command) if command == "test" => (TEST, None),
         Some(command) if command == "clippy" => (CLIPPY, None),
         Some(command) if command == "journal" => return check_journal(),
+        Some(command) if command == "nodes" => return nodes::search(),
         _ => {
             eprintln!("{USAGE}");
             return Ok(ExitCode::from(2));
@@ -66,11 +74,16 @@ fn check_journal() -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// The checkout's target directory.
+fn target_dir() -> Result<PathBuf> {
+    let default = || skiff_mutants::root().join("target");
+    Ok(path::absolute(env::var_os("CARGO_TARGET_DIR").map_or_else(default, Into::into))?)
+}
+
 /// Updates the copy, and returns a Cargo command that runs `action` in it.
 fn cargo(action: &str) -> Result<Command> {
     let root = skiff_mutants::root();
-    let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), Into::into);
-    let target = std::path::absolute(target)?;
+    let target = target_dir()?;
     let copy = target.join("mutants/workspace");
     skiff_mutants::sync(root, &copy)?;
 
@@ -79,7 +92,7 @@ fn cargo(action: &str) -> Result<Command> {
     cargo.arg("--manifest-path").arg(copy.join("Cargo.toml"));
     // The copy's executable must not replace the normal one. Only intermediate artifacts are shared,
     // which saves compiling third-party crates again (with Cargo 1.91 or later).
-    cargo.arg("--target-dir").arg(target.join("mutants/target"));
+    cargo.arg("--target-dir").arg(target.join(COPY_TARGET));
     if env::var_os("CARGO_BUILD_BUILD_DIR").is_none() {
         cargo.env("CARGO_BUILD_BUILD_DIR", &target);
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
-use skiff_mutants::{Record, apply, records, root};
+use skiff_mutants::{NodeMutant, Record, apply, node_mutants, records, root};
 use skiff_sim::mutants::{Ground, Mutant, TABLE, named};
 
 const TABLE_FILE: &str = "skiff-sim/src/mutants/table.rs";
@@ -84,6 +84,39 @@ fn each_mutant_has_exactly_one_switch() {
         }
         for name in mutants {
             assert!(table.contains(name), "{location}: add {name} to mutants/added.toml");
+        }
+    }
+}
+
+#[test]
+fn node_switches_and_their_descriptions_match() {
+    let records = records(root()).unwrap();
+    let mutants = node_mutants(root()).unwrap();
+    let mut names = BTreeSet::new();
+    for NodeMutant { location, name, effect, .. } in &mutants {
+        assert!(names.insert(name.as_str()), "{location}: {name} is described twice");
+        assert!(effect.ends_with('.'), "{location}: {name} needs a full sentence");
+        let has_switch = records.iter().flat_map(Record::node_switches).any(|one| one == name);
+        assert!(has_switch, "{location}: no record contains `node_mutant(\"{name}\")`");
+    }
+    for record @ Record { location, file, .. } in &records {
+        for name in record.node_switches() {
+            assert!(names.contains(name), "{location}: add a [[mutant]] for {name}");
+            assert!(!file.starts_with("crates/skiff-core/"), "{location}: the core has no `std`");
+        }
+    }
+}
+
+#[test]
+fn node_mutants_refer_to_existing_checks() {
+    let source = fs::read_to_string(root().join("tools/node-sim/src/failure.rs")).unwrap();
+    for NodeMutant { location, caught_by, uncaught, .. } in node_mutants(root()).unwrap() {
+        assert!(!caught_by.is_empty() || uncaught.is_some(), "{location}: `caught_by` is empty");
+        for check in caught_by {
+            let capitalise = |word: &str| word[..1].to_uppercase() + &word[1..];
+            let variant = check.split('_').map(capitalise).collect::<String>() + ",";
+            let exists = source.lines().any(|line| line.trim() == variant);
+            assert!(exists, "{location}: no check is called {check}");
         }
     }
 }
