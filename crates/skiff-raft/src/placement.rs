@@ -34,7 +34,7 @@ pub(crate) struct Placement {
 enum Kind {
     Inline,
     Isolated(NodeThread),
-    Hosted(Reservation),
+    Hosted(Arc<Reservation>),
 }
 
 /// A driver that is ready to run, and the steps that follow its end.
@@ -51,7 +51,7 @@ impl Placement {
     /// Places a group on the host of its `reservation`, and any other node as `is_isolated` says.
     pub(crate) fn new(
         application: Handle,
-        reservation: Option<Reservation>,
+        reservation: Option<Arc<Reservation>>,
         is_isolated: bool,
     ) -> Result<Self, StartError> {
         let kind = match reservation {
@@ -142,7 +142,7 @@ impl Placement {
 
 impl DriverTask {
     /// Runs the driver, and returns once its background workers have ended too.
-    async fn run(self, reservation: Option<Reservation>) {
+    async fn run(self, reservation: Option<Arc<Reservation>>) {
         let result = match &reservation {
             Some(reservation) => reservation.thread().clone().run(self.driver).await,
             None => self.driver.await,

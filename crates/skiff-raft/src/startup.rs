@@ -169,7 +169,9 @@ impl Startup {
     /// Starts the node. It returns once the driver is spawned, without waiting for a leader.
     async fn run(mut self) -> Result<RunningNode, StartError> {
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        let reservation = self.reserve_group().await?;
+        // Each blocking job of the start gets a share of the reservation, because the job continues
+        // if this future is dropped. The group must not be started or deleted until it has ended.
+        let reservation = self.reserve_group().await?.map(Arc::new);
         // Declared before the store and the state machine, so that a start that fails closes those
         // before it frees the group's number.
         let placement;
@@ -183,7 +185,8 @@ impl Startup {
             Some(dir) => Provider::new(DiskPersistence::new(dir)),
             None => Provider::new(MemoryPersistence::new()),
         });
-        let (store, mut start) = self.open_store(provider.persistence).await?;
+        let (mut store, mut start) =
+            self.open_store(provider.persistence, reservation.clone()).await?;
         let options = self.options;
         let machine_type = self.machine.machine_type;
         // Open the state machine after the store. Until the directory is locked, its files may
@@ -198,7 +201,9 @@ impl Startup {
             settings.has_peers |= reservation.is_some() && options.forbid_bootstrap;
             Initial::Deferred(self.machine)
         } else {
-            let (machine, opened) = self.machine.open().await?;
+            let (machine, opened, (locked, _share)) =
+                self.machine.open_holding((store, reservation.clone())).await?;
+            store = locked;
             start.machine = opened;
             Initial::Open(machine, machine_type)
         };
@@ -302,6 +307,7 @@ impl Startup {
     async fn open_store(
         &mut self,
         persistence: Arc<dyn Persistence>,
+        reservation: Option<Arc<Reservation>>,
     ) -> Result<(Store, Start), StartError> {
         let options = &self.options;
         if options.has_tls() && options.listen.is_none() && !self.is_init {
@@ -311,7 +317,7 @@ impl Startup {
         if options.data_dir.as_ref().is_some_and(|dir| !dir.join("IDENTITY").exists()) {
             options.check_new_names()?;
         }
-        let (store, start, successor) = open(options, persistence).await?;
+        let (store, start, successor) = open(options, persistence, reservation).await?;
         self.policy.successor = successor;
         // With another provider, only the opened store shows whether the node is new.
         if start.identity.standing == Standing::Fresh && start.identity.instance.is_none() {
@@ -486,6 +492,7 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
 async fn open(
     options: &Options,
     persistence: Arc<dyn Persistence>,
+    reservation: Option<Arc<Reservation>>,
 ) -> Result<(Store, Start, Option<Successor>), StartError> {
     let opening = Opening {
         cluster: options.cluster.clone(),
@@ -498,7 +505,7 @@ async fn open(
     };
     let dir = options.data_dir.clone();
     let uses_stubs = options.snapshots_on_demand;
-    let opened = tokio::task::spawn_blocking(move || {
+    let open = move || {
         // A half-recovered directory must not be opened: only the recovery can complete it.
         if let Some(dir) = dir.filter(|dir| is_recovery_interrupted(&FileDisk::new(dir))) {
             return Err(StoreError::Other(RecoverError::Interrupted(dir).to_string()));
@@ -519,10 +526,13 @@ async fn open(
         }
         let successor = store.log.successor()?;
         Ok::<_, StoreError>((store, start.or_lost(opening.on_lost_data), successor))
-    });
-    Ok(opened.await.map_err(|error| {
-        StoreError::Other(format!("the store panicked while opening: {error}"))
-    })??)
+    };
+    // A result that no caller awaits is dropped in order, so the store closes first.
+    let job = tokio::task::spawn_blocking(move || (open(), reservation));
+    let (opened, _share) = job
+        .await
+        .map_err(|error| StoreError::Other(format!("the store panicked while opening: {error}")))?;
+    Ok(opened?)
 }
 
 /// TCP if the options have a listen address, and otherwise an in-process transport.

@@ -273,6 +273,9 @@ impl<M: Snapshots> Idle<M> {
     /// Opens the storage, starts listening, and starts the node. Returns as soon as it
     /// runs. Use [`Node::ready`] to wait until the node is a member of a cluster.
     ///
+    /// If the future is dropped, the data directory or the group stays in use until the storage and
+    /// the state machine have finished opening.
+    ///
     /// # Errors
     ///
     /// If the storage cannot be opened or belongs to another node, the address cannot be bound, or

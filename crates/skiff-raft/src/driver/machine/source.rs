@@ -45,12 +45,24 @@ impl MachineSource {
 
     /// Returns the state machine and the log position that its data reflects.
     pub(crate) async fn open(self) -> Result<(SharedMachine, Opened), StartError> {
+        let (machine, opened, ()) = self.open_holding(()).await?;
+        Ok((machine, opened))
+    }
+
+    /// Like [`open`](Self::open), and returns `locks`. If this future is dropped, the opening
+    /// continues, and `locks` is dropped only after the state machine has closed its files again.
+    pub(crate) async fn open_holding<L: Send + 'static>(
+        self,
+        locks: L,
+    ) -> Result<(SharedMachine, Opened, L), StartError> {
         let failed = |reason: String| StartError::Machine { reason };
-        let opened =
-            if self.may_block { spawn_blocking(self.open).await } else { Ok((self.open)()) };
-        let opened =
-            opened.map_err(|error| failed(format!("the open function panicked: {error}")))?;
-        opened.map_err(|error| failed(error.reason))
+        let open = self.open;
+        let job = move || (open(), locks);
+        let done = if self.may_block { spawn_blocking(job).await } else { Ok(job()) };
+        let (result, locks) =
+            done.map_err(|error| failed(format!("the open function panicked: {error}")))?;
+        let (machine, opened) = result.map_err(|error| failed(error.reason))?;
+        Ok((machine, opened, locks))
     }
 }
 
