@@ -151,7 +151,7 @@ impl<M: Snapshots> Node<M> {
         if ready {
             return Ok(());
         }
-        Err(self.stopped().await.err().unwrap_or(NodeError::Gone))
+        Err(self.stop_error().await)
     }
 
     /// Like [`ready`](Self::ready), with a timeout.

@@ -5,6 +5,7 @@
 
 mod engines;
 mod holds;
+mod lifecycle;
 
 use std::{sync::mpsc, thread, time::Duration};
 
