@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use crate::{
     client::ClientProgram,
     engine::{AnyNode, KEYS, KvMachine, TIMER_KEY, with_node},
-    operator::{files_below, hold, on_server, persist, readmit, release},
+    operator::{files_below, hold, on_server, persist, persist_within, readmit, release},
     plan::{Action, ClientCall, Ending, Engine, Fault},
     server::ServerProgram,
     workload::{self, Caller, Freshness, feed, host::FIRST_SCRATCH},
@@ -25,6 +25,8 @@ use crate::{
 
 /// Longer than any timeout of a call, including those of the calls that it is made of.
 const CALLS_END_WITHIN: Duration = Duration::from_secs(120);
+/// Enough for several elections on a host.
+const SERVES_WITHIN: Duration = Duration::from_secs(30);
 const LINEARIZABLE: Freshness =
     Freshness { consistency: Consistency::Linearizable, staleness: Duration::ZERO };
 
@@ -65,7 +67,12 @@ async fn serve_clients(
     };
     for client in clients {
         let attempt = || async { client.program.run(read_and_write).await.expect("it never ends") };
-        persist(&format!("serve {} from group {}", client.name, group.id), attempt).await;
+        persist_within(
+            SERVES_WITHIN,
+            &format!("serve {} from group {}", client.name, group.id),
+            attempt,
+        )
+        .await;
     }
 }
 

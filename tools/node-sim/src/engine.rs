@@ -123,12 +123,19 @@ impl KvMachine for RedbKv {}
 pub(crate) struct Ledger {
     pairs: Kv,
     #[serde(skip)]
-    observer: Option<Arc<Instance>>,
+    observer: Option<Observer>,
+}
+
+/// The record that a ledger reports to, and the server that the ledger runs on.
+#[derive(Clone)]
+struct Observer {
+    instance: Arc<Instance>,
+    server: usize,
 }
 
 impl Ledger {
-    pub(crate) fn observed_by(instance: Arc<Instance>) -> Self {
-        Self { pairs: Kv::new(), observer: Some(instance) }
+    pub(crate) fn observed_by(instance: Arc<Instance>, server: usize) -> Self {
+        Self { pairs: Kv::new(), observer: Some(Observer { instance, server }) }
     }
 
     fn due(&self) -> Option<LogTime> {
@@ -171,8 +178,8 @@ impl StateMachine for Ledger {
         let value = Value::of_command(&command);
         let response = self.pairs.apply(command, at);
         feed.emit(&at.random);
-        if let Some(instance) = &self.observer {
-            let applied = Applied { value, term: Some(at.term.0), digest: self.digest() };
+        if let Some(Observer { instance, .. }) = &self.observer {
+            let applied = Applied { value, term: Some(at.term.0), digest: self.pairs.digest() };
             lock(&instance.log).record(at.index.0, applied);
         }
         response
@@ -193,7 +200,9 @@ impl StateMachine for Ledger {
     }
 
     fn digest(&self) -> Option<u64> {
-        self.pairs.digest()
+        let diverges = |it: &Observer| *lock(&it.instance.diverging) == Some(it.server);
+        let error = u64::from(self.observer.as_ref().is_some_and(diverges));
+        self.pairs.digest().map(|digest| digest ^ error)
     }
 
     fn keep_local(&mut self, previous: Self) {

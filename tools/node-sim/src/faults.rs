@@ -97,9 +97,13 @@ fn record(server: &Server, fault: Fault) {
     state.faults_until = state.faults_until.max(end);
     match fault {
         Fault::Kill { .. } | Fault::PowerCut { .. } => state.down_until = state.down_until.max(end),
-        Fault::FailDisk(_) | Fault::ExhaustDescriptors { .. } | Fault::FillDisk { .. } => {
+        Fault::FailDisk(_) => state.has_had_errors = true,
+        // A write that needs a new segment fails for good if a part of it is stored already.
+        Fault::ExhaustDescriptors { .. } => {
             state.has_had_errors = true;
+            state.has_had_shortage = true;
         }
+        Fault::FillDisk { .. } => state.has_had_shortage = true,
         Fault::DisplaceEngineFile { .. } | Fault::DeleteSnapshots => state.has_lost_files = true,
         _ => {}
     }

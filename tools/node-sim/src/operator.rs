@@ -32,7 +32,19 @@ pub(crate) struct Operator {
 }
 
 /// Repeats a step until it succeeds.
-pub(crate) async fn persist<T, E: Debug, F>(step: &str, mut attempt: impl FnMut() -> F) -> T
+pub(crate) async fn persist<T, E: Debug, F>(step: &str, attempt: impl FnMut() -> F) -> T
+where
+    F: Future<Output = Result<T, E>>,
+{
+    persist_within(STEP_TIMEOUT, step, attempt).await
+}
+
+/// Fails the run unless the step succeeds within `limit` of its first failure.
+pub(crate) async fn persist_within<T, E: Debug, F>(
+    limit: Duration,
+    step: &str,
+    mut attempt: impl FnMut() -> F,
+) -> T
 where
     F: Future<Output = Result<T, E>>,
 {
@@ -46,7 +58,7 @@ where
         if error != previous {
             note!("cannot {step} yet: {error}");
         }
-        let deadline = *deadline.get_or_insert_with(|| now() + STEP_TIMEOUT);
+        let deadline = *deadline.get_or_insert_with(|| now() + limit);
         require!(now() < deadline, Liveness, "cannot {step}: {error}");
         previous = error;
         sleep(RETRY_DELAY).await;
@@ -104,7 +116,10 @@ impl Operator {
 
     pub(crate) async fn follow(mut self, procedure: Procedure) {
         let procedures = &self.world.procedures;
-        if matches!(procedure, Procedure::Wipe | Procedure::Corrupt { .. } | Procedure::Recover) {
+        if matches!(
+            procedure,
+            Procedure::Wipe | Procedure::Corrupt { .. } | Procedure::Diverge | Procedure::Recover
+        ) {
             let _exclusive = procedures.write().await;
             return self.perform(procedure).await;
         }
@@ -122,6 +137,7 @@ impl Operator {
             Procedure::Recreate => self.recreate().await,
             Procedure::Restore => self.restore().await,
             Procedure::Recover => self.recover().await,
+            Procedure::Diverge => self.diverge().await,
             Procedure::Wipe => self.wipe().await,
             Procedure::Corrupt { file, is_running } => self.corrupt(file, is_running).await,
         }
@@ -151,7 +167,8 @@ impl Operator {
         let delete = move |program: Arc<ServerProgram>| async move {
             program.wait_until_stopped(group).await;
             let Some(host) = &program.host else { return Ok(program.is_directory_free()) };
-            let mut deleted = host.delete(group).await;
+            let deletion = program.sometimes_cancelled(host.delete(group));
+            let mut deleted = deletion.await.ok_or("the deletion was cancelled")?;
             // The group is deleted as a whole, or this replica has not learned of its removal.
             if matches!(deleted, Err(HostError::Member { .. })) {
                 deleted = host.force_delete(group).await;

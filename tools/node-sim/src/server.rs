@@ -12,13 +12,14 @@ use std::{
     time::Duration,
 };
 
+use fastrand::Rng;
 use futures_util::{FutureExt, future::join_all};
 use rustix::fs::{FlockOperation, flock};
 use skiff::{Host, HostError, NodeError, StartError};
 use skiff_sim_kernel::now;
 use tokio::{
     sync::{Notify, watch},
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 pub(crate) use self::replica::Replica;
@@ -133,6 +134,15 @@ async fn serve(world: &'static World, server: &'static Server) -> bool {
     is_graceful
 }
 
+async fn sometimes_cancelled<F: Future>(world: &World, call: F) -> Option<F::Output> {
+    let mut rng = Rng::with_seed(world.plan.seed ^ u64::from(world.unique())).fork();
+    if rng.u32(..8) > 0 {
+        return Some(call.await);
+    }
+    let result = timeout(Duration::from_micros(1 << rng.u32(..17)), call).await;
+    result.inspect_err(|_| note!("a call of the program is cancelled")).ok()
+}
+
 async fn start_host(world: &World, server: &Server) -> Result<Host, StartError> {
     let mut builder = Host::builder()
         .id(&server.name)
@@ -213,12 +223,18 @@ impl ServerProgram {
         }
     }
 
+    /// Drops one future in eight after a short time, and returns `None` then.
+    pub(crate) async fn sometimes_cancelled<F: Future>(&self, call: F) -> Option<F::Output> {
+        sometimes_cancelled(self.world, call).await
+    }
+
     fn is_exiting(&self) -> bool {
         self.exit.borrow().is_some()
     }
 
     async fn stop(&self) {
         if let Some(host) = &self.host {
+            self.sometimes_cancelled(host.stop()).await;
             // The manual says to call `stop` again after a timeout.
             while let Err(NodeError::StopTimeout(_)) = host.stop().await {}
         }

@@ -53,8 +53,10 @@ pub(crate) struct ServerState {
     pub(crate) down_until: Duration,
     /// The operator keeps the program stopped.
     pub(crate) is_held: bool,
-    /// A disk or a limit has failed here, which excuses a node that stops or does not start.
+    /// The disk has returned an I/O error, which excuses a node that stops.
     pub(crate) has_had_errors: bool,
+    /// Space or descriptors have run out, which excuses a start that fails.
+    pub(crate) has_had_shortage: bool,
     /// A file was corrupted, deleted or replaced here, which excuses a report of lost data.
     pub(crate) has_lost_files: bool,
     /// The host starts with `rejoin`, as the manual advises for a journal that does not open.

@@ -28,7 +28,8 @@ impl Operator {
     pub(super) async fn create(&mut self, servers: &[usize]) {
         if self.world.plan.settings.bootstraps_alone {
             let first = self.server(servers[0]);
-            self.place(first, Start::Bootstrap).await;
+            let start = if self.rng.bool() { Start::Bootstrap } else { Start::Init };
+            self.place(first, start).await;
             return self.grow_from(first, servers).await;
         }
         let peers: Vec<String> =
@@ -199,7 +200,8 @@ async fn install(
 
 async fn import(program: &ServerProgram, group: u64, directory: PathBuf) -> Result<(), String> {
     let Some(host) = &program.host else { return Ok(()) };
-    match host.import(group, directory).await {
+    let import = program.sometimes_cancelled(host.import(group, directory));
+    match import.await.ok_or("the import was cancelled")? {
         // The old replica is deleted, so an earlier attempt has imported this one.
         Ok(()) | Err(skiff::HostError::Member { .. }) => Ok(()),
         Err(error) => Err(error.to_string()),

@@ -14,7 +14,7 @@ use crate::{
 
 /// A change of the membership. Each names the server that it is about.
 #[derive(Clone, Copy)]
-pub(super) enum Change {
+pub(crate) enum Change {
     AddLearner(&'static Server),
     AddVoter(&'static Server),
     Promote(&'static Server),
@@ -35,14 +35,14 @@ impl Change {
         }
     }
 
-    /// Whether this rejection shows that nothing is left to do.
-    const fn is_made_despite(self, rejection: ChangeRejection) -> bool {
+    /// Whether this rejection shows that the membership has changed in another way.
+    const fn is_obsolete(self, rejection: ChangeRejection) -> bool {
         matches!(
             (self, rejection),
             // An earlier attempt has removed the member.
             (Self::Remove(_), ChangeRejection::UnknownMember)
             // With open admission, the new replica has joined by itself.
-            | (Self::AddLearner(_), ChangeRejection::AlreadyVoter)
+            | (Self::AddLearner(_) | Self::Replace { .. }, ChangeRejection::AlreadyVoter)
         )
     }
 
@@ -76,19 +76,20 @@ impl Change {
 
 impl Operator {
     /// Requests a change until it succeeds, each time through the console or a random replica.
-    pub(super) async fn change(&mut self, change: Change) {
+    /// Returns `false` if the change has become obsolete instead.
+    pub(crate) async fn change(&mut self, change: Change) -> bool {
         let Self { world, group, .. } = *self;
         let attempt = || {
             let through = self.rng.bool().then(|| self.any_member());
             async move {
                 let result = request(world, group, through, change).await;
                 match result.ok_or("the replica is down")? {
-                    Err(ChangeError::Refused { why, .. }) if change.is_made_despite(why) => Ok(()),
-                    result => result.map_err(|error| error.to_string()),
+                    Err(ChangeError::Refused { why, .. }) if change.is_obsolete(why) => Ok(false),
+                    result => result.map(|()| true).map_err(|error| error.to_string()),
                 }
             }
         };
-        persist(&format!("{} in group {}", change.describe(), group.id), attempt).await;
+        persist(&format!("{} in group {}", change.describe(), group.id), attempt).await
     }
 
     fn spare(&mut self) -> Option<&'static Server> {
@@ -98,21 +99,26 @@ impl Operator {
 
     /// Starts an empty replica, and makes it a voter.
     pub(super) async fn add(&mut self, server: &'static Server) {
-        self.place(server, Start::Existing).await;
         if self.rng.bool() {
+            self.place(server, Start::Existing).await;
             self.change(Change::AddVoter(server)).await;
         } else {
+            let start = if self.rng.bool() { Start::Learner } else { Start::Existing };
+            self.place(server, start).await;
             self.change(Change::AddLearner(server)).await;
             self.change(Change::Promote(server)).await;
         }
         self.wait_until_joined(server).await;
+        self.group.set_start(server.index, Some(Start::Existing));
     }
 
     pub(super) async fn move_replica(&mut self) {
         let Some(new) = self.spare() else { return };
         let old = self.any_member();
         self.place(new, Start::Existing).await;
-        self.change(Change::Replace { old, new }).await;
+        if !self.change(Change::Replace { old, new }).await {
+            self.change(Change::Remove(old)).await;
+        }
         self.delete_replica(old).await;
     }
 

@@ -20,8 +20,9 @@ use super::{
     on_server, persist, release, remove_data_dir,
 };
 use crate::{
+    client::ClientProgram,
     engine::with_node,
-    plan::Corrupted,
+    plan::{Corrupted, Engine},
     server::ServerProgram,
     world::{DATA_DIR, Group, Server, World, lock},
 };
@@ -68,6 +69,28 @@ impl Operator {
         remove_data_dir(victim);
         release(victim);
         self.readmit_all(victim).await;
+    }
+
+    /// The victim must stop. Its program then starts it with `rejoin`.
+    pub(super) async fn diverge(&self) {
+        let Self { world, group, .. } = *self;
+        if world.plan.engine != Engine::Memory || group.placement(world.plan.victim).is_none() {
+            return;
+        }
+        let victim = self.victim();
+        let instance = group.instance();
+        *lock(&instance.diverging) = Some(victim.index);
+        let compare = move |program: Arc<ClientProgram>| async move {
+            drop(program.of(group.id).compare().await);
+        };
+        let attempt = || async {
+            world.console.program.run(compare).await;
+            // The program clears this when the replica refuses to start.
+            let has_stopped = lock(&instance.diverging).is_none();
+            if has_stopped { Ok(()) } else { Err("it still runs") }
+        };
+        persist(&format!("stop the diverged replica of group {}", group.id), attempt).await;
+        readmit(world, group, victim).await;
     }
 
     pub(super) async fn corrupt(&mut self, kind: Corrupted, is_running: bool) {

@@ -243,7 +243,10 @@ impl Generator {
                     use Corrupted::{Any, Engine, Log, Snapshot};
                     let file = pick(rng, &[Log, Log, Snapshot, Engine, Any]);
                     let corrupt = Procedure::Corrupt { file, is_running: rng.bool() };
-                    pick(rng, &[Move, AddAndRemove, Wipe, corrupt, corrupt, corrupt])
+                    pick(
+                        rng,
+                        &[Move, AddAndRemove, Wipe, Procedure::Diverge, corrupt, corrupt, corrupt],
+                    )
                 }
                 Risk::Displacement => pick(rng, &[Move, DemoteAndPromote]),
             };

@@ -217,6 +217,8 @@ pub(crate) enum Procedure {
     Restore,
     /// Deletes all replicas but one, and recovers from that.
     Recover,
+    /// Makes the victim's state machine report a wrong digest, until the group has noticed.
+    Diverge,
     /// Empties the victim's directory, and replaces its replicas.
     Wipe,
     /// Changes a byte in a file of the victim, while it is stopped or while it runs.

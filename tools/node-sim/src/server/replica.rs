@@ -27,14 +27,20 @@ pub(crate) struct Replica {
 pub(super) async fn supervise(program: &ServerProgram, group: &Group, supervised: &Supervised) {
     let mut interrupt = supervised.interrupt.subscribe();
     let mut failures = 0;
+    let mut rejoins = false;
     while !program.is_exiting()
         && let Some(placement) = group.placement(program.server.index)
     {
         interrupt.mark_unchanged();
-        let node = match start(program, group.id, &placement).await {
+        let starting = Box::pin(start(program, group.id, &placement, rejoins));
+        let Some(started) = program.sometimes_cancelled(starting).await else { continue };
+        let node = match started {
             Ok(node) => node,
             Err(error) => {
-                if handle_start_error(program, group.id, &error) {
+                if matches!(error, StartError::Replica(ReplicaStartError::Differs { .. })) {
+                    *lock(&placement.instance.diverging) = None;
+                    rejoins = true;
+                } else if handle_start_error(program, group.id, &error) {
                     failures += 1;
                     exit_if_failing(program, group.id, failures);
                 }
@@ -42,6 +48,7 @@ pub(super) async fn supervise(program: &ServerProgram, group: &Group, supervised
                 continue;
             }
         };
+        rejoins = false;
         let replica = Replica { node, instance: placement.instance };
         *lock(&supervised.replica) = Some(replica.clone());
         let how = tokio::select! {
@@ -54,9 +61,12 @@ pub(super) async fn supervise(program: &ServerProgram, group: &Group, supervised
             // The node stops in the background, once the workload has dropped its handles too.
             continue;
         }
-        if let Err(error) = with_node!(&replica.node, node => stop(node).await) {
+        if let Err(error) = with_node!(&replica.node, node => stop(program, node).await) {
             note!("group {} has stopped: {error}", group.id);
-            check_stop_error(program.server, &error);
+            // A new node that cannot store its first state has failed to start.
+            let has_joined = lock(&replica.instance.has_joined).contains(&program.server.index);
+            let is_start_or_stop = !has_joined || how.is_some() || program.is_exiting();
+            check_stop_error(program.server, &error, is_start_or_stop);
             failures += 1;
             exit_if_failing(program, group.id, failures);
             drop(replica);
@@ -72,7 +82,8 @@ fn exit_if_failing(program: &ServerProgram, group: GroupId, failures: u32) {
     }
 }
 
-async fn stop<M: Snapshots>(node: &Node<M>) -> Result<(), NodeError> {
+async fn stop<M: Snapshots>(program: &ServerProgram, node: &Node<M>) -> Result<(), NodeError> {
+    program.sometimes_cancelled(node.stop()).await;
     loop {
         match node.stop().await {
             Err(NodeError::StopTimeout(_)) => {}
@@ -111,6 +122,8 @@ fn builder(program: &ServerProgram, group: GroupId, start: &Start) -> Builder {
     match start {
         Start::WithPeers(peers) => builder.peers(peers.clone()),
         Start::Bootstrap => builder.bootstrap(),
+        Start::Init => builder,
+        Start::Learner => builder.forbid_bootstrap().peers(world.addresses()).learner(),
         Start::Existing => builder.forbid_bootstrap().peers(world.addresses()),
     }
 }
@@ -119,25 +132,60 @@ async fn start(
     program: &ServerProgram,
     group: GroupId,
     placement: &Placement,
+    rejoins: bool,
 ) -> Result<AnyNode, StartError> {
-    let builder = builder(program, group, &placement.start);
-    let settings = &program.world.plan.settings;
-    let server = program.server.index;
+    let launch = Launch { program, group, start: &placement.start, rejoins };
     match program.world.plan.engine {
         Engine::Memory => {
-            let builder =
-                builder.state_machine(Ledger::observed_by(Arc::clone(&placement.instance)));
-            settings.configure(builder.answer_queries(), server).start().await.map(AnyNode::Memory)
+            let ledger = Ledger::observed_by(Arc::clone(&placement.instance), program.server.index);
+            let add = |builder: Builder| builder.state_machine(ledger.clone()).answer_queries();
+            launch.run(add).await.map(AnyNode::Memory)
         }
         Engine::Redb => {
-            let file = program.directory(group).join(REDB_FILE);
-            let builder = builder.state_machine_with(|| RedbKv::open_with_cache(file, 256 << 10));
-            settings.configure(builder.answer_queries(), server).start().await.map(AnyNode::Redb)
+            let add = |builder: Builder| {
+                let file = program.directory(group).join(REDB_FILE);
+                let open = || RedbKv::open_with_cache(file, 256 << 10);
+                builder.state_machine_with(open).answer_queries()
+            };
+            launch.run(add).await.map(AnyNode::Redb)
         }
         Engine::Etcd => {
-            let builder = builder.state_machine(skiff_etcd::Store::new());
-            settings.configure(builder, server).start().await.map(AnyNode::Etcd)
+            let add = |builder: Builder| builder.state_machine(skiff_etcd::Store::new());
+            launch.run(add).await.map(AnyNode::Etcd)
         }
+    }
+}
+
+/// One attempt to start a replica.
+struct Launch<'a> {
+    program: &'a ServerProgram,
+    group: GroupId,
+    start: &'a Start,
+    rejoins: bool,
+}
+
+impl Launch<'_> {
+    async fn run<M: Snapshots>(
+        &self,
+        add_state_machine: impl Fn(Builder) -> Builder<M>,
+    ) -> Result<Node<M>, StartError> {
+        let ServerProgram { world, server, .. } = self.program;
+        let configured = |start| {
+            let builder = add_state_machine(builder(self.program, self.group, start));
+            world.plan.settings.configure(builder, server.index)
+        };
+        let mut start = self.start;
+        if *start == Start::Init {
+            match configured(start).init().await {
+                Ok(_) | Err(StartError::AlreadyInitialised { .. }) => start = &Start::Existing,
+                Err(error) => return Err(error),
+            }
+        }
+        let mut builder = configured(start);
+        if self.rejoins {
+            builder = builder.rejoin();
+        }
+        builder.build()?.start().await
     }
 }
 
@@ -156,32 +204,37 @@ fn handle_start_error(program: &ServerProgram, group: GroupId, error: &StartErro
             | StartError::Store(skiff::storage::StoreError::Locked { .. })
             | StartError::Transport(_)
     );
-    if is_expected || is_still_running {
+    let is_interrupted =
+        matches!(error, StartError::Init(cause) if matches!(**cause, NodeError::Stopped));
+    if is_expected || is_interrupted || is_still_running {
         note!("group {group} does not start: {error}");
         return false;
     }
     check_start_error(program.server, error);
     if matches!(error, StartError::Machine { .. }) && error.is_damage() {
-        let _tried_again = fs::remove_file(program.directory(group).join(REDB_FILE));
+        let file = program.directory(group).join(REDB_FILE);
+        let _tried_again = program.server.machine.operate(|| fs::remove_file(file));
     }
     true
 }
 
 pub(super) fn check_start_error(server: &Server, error: &StartError) {
     note!("the start has failed: {error}");
-    let is_excused = is_excused(server, error.is_damage());
+    let is_excused = is_excused(server, error.is_damage(), true);
     require!(is_excused, NoStop, "{} does not start on a sound disk: {error}", server.name);
 }
 
-fn check_stop_error(server: &Server, error: &NodeError) {
-    let is_excused = is_excused(server, error.is_damage());
+fn check_stop_error(server: &Server, error: &NodeError, is_start_or_stop: bool) {
+    let is_excused = is_excused(server, error.is_damage(), is_start_or_stop);
     require!(is_excused, NoStop, "{} has stopped on a sound disk: {error}", server.name);
 }
 
-/// An I/O error may stop a node, but only a lost file may make it report corruption.
-fn is_excused(server: &Server, reports_corruption: bool) -> bool {
+/// Only a lost file may make a node report corruption, and only that or an I/O error may stop it.
+/// A shortage may fail a start, or the last checkpoint of a stop that the program has requested.
+fn is_excused(server: &Server, reports_corruption: bool, is_start_or_stop: bool) -> bool {
     let state = lock(&server.state);
-    state.has_lost_files || (state.has_had_errors && !reports_corruption)
+    let may_fail = state.has_had_errors || (state.has_had_shortage && is_start_or_stop);
+    state.has_lost_files || (may_fail && !reports_corruption)
 }
 
 /// Runs the application's tasks until the node stops.

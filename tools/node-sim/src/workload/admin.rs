@@ -10,15 +10,27 @@ use skiff::{
 use tokio::time::{sleep, timeout};
 
 use super::Caller;
-use crate::{server::ServerProgram, world::CLUSTER};
+use crate::{
+    plan::{Action, Procedure},
+    server::ServerProgram,
+    world::{CLUSTER, DATA_DIR},
+};
 
 pub(super) async fn snapshot<M: Snapshots>(caller: &Caller, node: &Node<M>) {
     let taken = caller.timely(node.options().change_timeout, node.snapshot()).await;
     note!("group {}: snapshot: {taken:?}", caller.group.id);
 }
 
-pub(super) fn check_comparison(result: Result<Comparison, CommandError>) {
-    if let Ok(Comparison { index, different, .. }) = result {
+pub(super) fn check_comparison(caller: &Caller, result: Result<Comparison, CommandError>) {
+    let plan = &caller.world.plan;
+    if let Ok(Comparison { index, mut different, .. }) = result {
+        if plan
+            .steps
+            .iter()
+            .any(|step| matches!(step.action, Action::Procedure(Procedure::Diverge)))
+        {
+            different.retain(|name| *name != caller.world.servers[plan.victim].name);
+        }
         require!(different.is_empty(), EqualStates, "{different:?} have diverged at {index}");
     }
 }
@@ -93,8 +105,12 @@ pub(super) async fn panicking_task<M: Snapshots>(node: &Node<M>) {
 }
 
 /// Makes a request that cannot succeed.
-pub(super) async fn mistake<M: Snapshots>(caller: &mut Caller, node: &Node<M>) {
-    let kind = caller.rng.u32(..11);
+pub(super) async fn mistake<M: Snapshots>(
+    caller: &mut Caller,
+    program: &ServerProgram,
+    node: &Node<M>,
+) {
+    let kind = caller.rng.u32(..13);
     let foreign = Cursor::new(InstanceId(7), Index(3));
     let request = async {
         match kind {
@@ -108,6 +124,10 @@ pub(super) async fn mistake<M: Snapshots>(caller: &mut Caller, node: &Node<M>) {
             7 => node.hold_feed("", Cursor::START).await.is_ok(),
             8 => node.hold_feed("foreign", foreign).await.is_ok(),
             9 => node.read(Consistency::AtLeast(Index(u64::MAX)), |_| ()).await.is_ok(),
+            10 => node.remove("stranger").await.is_ok(),
+            11 if program.host.is_some() => {
+                Node::builder().id("second").data_dir(DATA_DIR).start().await.is_ok()
+            }
             _ => node.backup("/tmp".as_ref()).await.is_ok(),
         }
     };

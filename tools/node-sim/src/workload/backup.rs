@@ -82,7 +82,7 @@ impl Backup {
             }
             Err(error) => {
                 let server = caller.world.servers.iter().find(|server| Some(server.machine) == on);
-                let is_excused = server.is_some_and(|server| lock(&server.state).has_had_errors);
+                let is_excused = server.is_some_and(|server| lock(&server.state).has_had_shortage);
                 require!(is_excused, Backups, "a backup cannot be restored: {error}");
             }
         }

@@ -136,7 +136,7 @@ async fn administer(caller: &mut Caller, program: &ClientProgram, client: &KvCli
                 }
             }
             1 => drop(client.snapshot(address).await),
-            2 => check_comparison(client.compare().await),
+            2 => check_comparison(caller, client.compare().await),
             3 => drop(client.transfer_leadership(to).await),
             _ => {
                 let client = program.root();

@@ -4,6 +4,7 @@ use std::{fs, time::Duration};
 
 use skiff::{Consistency, Host, HostError, Node};
 use skiff_kv::Command;
+use skiff_sim_kernel::Machine;
 use tokio::time::sleep;
 
 use super::Caller;
@@ -28,7 +29,7 @@ pub(crate) async fn call(mut caller: Caller, program: &ServerProgram, call: Host
             require!(groups.is_sorted(), Mistakes, "a host lists the groups {groups:?}");
         }
         HostCall::Mistake => mistake(&mut caller, host).await,
-        HostCall::Scratch => scratch(&mut caller, host).await,
+        HostCall::Scratch => scratch(&mut caller, program.server.machine, host).await,
     }
 }
 
@@ -46,17 +47,17 @@ async fn mistake(caller: &mut Caller, host: &Host) {
 
 /// Lives through two instances of a group of one replica. Any step may fail under a fault, and the
 /// call may be cancelled, so the ending deletes the groups that are left.
-async fn scratch(caller: &mut Caller, host: &Host) {
+async fn scratch(caller: &mut Caller, machine: Machine, host: &Host) {
     let group = FIRST_SCRATCH + u64::from(caller.world.unique());
     let Some(directory) = host.group_dir(group) else { return };
     let own_file = directory.join("machine-own");
     for is_reused in [false, true] {
         // An application may put its files in place before it starts the group.
-        let has_file =
-            fs::create_dir_all(&directory).and_then(|()| fs::write(&own_file, "x")).is_ok();
+        let create = || fs::create_dir_all(&directory).and_then(|()| fs::write(&own_file, "x"));
+        let has_file = machine.operate(create).is_ok();
         let builder = host.group(group).state_machine(Ledger::default()).bootstrap();
         let Ok(node) = builder.start().await else { return };
-        let is_kept = !has_file || own_file.exists();
+        let is_kept = !has_file || machine.operate(|| own_file.exists());
         require!(is_kept, Instances, "the start of group {group} has deleted a new file");
         let has_written = use_scratch(caller, host, group, &node).await;
         note!("scratch group {group}, reused: {is_reused}, written: {has_written}");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use skiff::{CommandError, Consistency, Node, Outcome, ReadError};
-use skiff_kv::Command;
+use skiff_kv::{Answer, Command, Query};
 use tokio::time::{sleep, timeout};
 
 use super::{Caller, Freshness, admin, backup, feed};
@@ -21,12 +21,14 @@ pub(crate) async fn call(mut caller: Caller, program: &ServerProgram, call: Node
     let any = &replica.node;
     match call {
         NodeCall::Snapshot => with_node!(any, node => admin::snapshot(caller, node).await),
-        NodeCall::Compare => with_node!(any, node => admin::check_comparison(node.compare().await)),
+        NodeCall::Compare => {
+            with_node!(any, node => admin::check_comparison(caller, node.compare().await))
+        }
         NodeCall::Transfer => with_node!(any, node => admin::transfer(caller, node).await),
         NodeCall::Prefer => with_node!(any, node => admin::prefer(caller, node).await),
         NodeCall::Inspect => with_node!(any, node => admin::inspect(caller, program, node).await),
         NodeCall::PanickingTask => with_node!(any, node => admin::panicking_task(node).await),
-        NodeCall::Mistake => with_node!(any, node => admin::mistake(caller, node).await),
+        NodeCall::Mistake => with_node!(any, node => admin::mistake(caller, program, node).await),
         _ => match any {
             AnyNode::Memory(node) => kv_call(caller, program, node, &replica.instance, call).await,
             AnyNode::Redb(node) => kv_call(caller, program, node, &replica.instance, call).await,
@@ -97,12 +99,9 @@ pub(crate) async fn read<M: KvMachine>(
         }
         // Only the ledger reports every command, and so the state at each index.
         let expected = lock(&instance.log).digest_at(applied.0);
-        if M::EMITS && expected.is_some() {
-            require!(
-                machine.digest() == expected,
-                Reads,
-                "a read saw another state than {applied}"
-            );
+        if let Some(expected) = expected {
+            let is_equal = machine.query(Query::Digest) == Answer::Digest(expected);
+            require!(is_equal, Reads, "a read saw another state than that at {applied}");
         }
         machine.value(key_name(key))
     };

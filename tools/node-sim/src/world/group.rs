@@ -27,6 +27,8 @@ pub(crate) struct Instance {
     pub(crate) outbox: Mutex<Outbox>,
     /// The servers whose replica has been ready.
     pub(crate) has_joined: Mutex<BTreeSet<usize>>,
+    /// The server whose state machine reports a wrong digest.
+    pub(crate) diverging: Mutex<Option<usize>>,
     /// The servers that run the leader task now.
     pub(crate) leader_tasks: Mutex<BTreeSet<usize>>,
 }
@@ -49,6 +51,10 @@ pub(crate) enum Start {
     WithPeers(Vec<String>),
     /// Creates the group alone.
     Bootstrap,
+    /// Stores a new group with `init`, and then starts that.
+    Init,
+    /// Like `Existing`, but a new replica asks to be a learner.
+    Learner,
     /// Runs a stored replica, or waits for an invitation.
     Existing,
 }
