@@ -55,7 +55,7 @@ impl Clients {
         let client = Client::new(CLUSTER, world.addresses()).expect("the addresses are valid");
         let plain = client.with_timeout(settings.command_timeout());
         let session_timeout = Duration::from_millis(settings.session_timeout_ms.unwrap_or(30_000));
-        let in_sessions = plain.clone().exactly_once(session_timeout);
+        let in_sessions = Client::exactly_once(plain.clone(), session_timeout);
         Self { plain, in_sessions, instance: world.groups[&1].instance().number }
     }
 }

@@ -49,7 +49,7 @@ pub(crate) async fn inject(
 ) {
     let machine = server.machine;
     let duration = fault.duration();
-    record(server, fault);
+    record(world, server, fault);
     match fault {
         Fault::Kill { .. } => {
             if let Some(process) = server.program.process() {
@@ -91,7 +91,7 @@ pub(crate) async fn inject(
 }
 
 /// Notes what the fault excuses.
-fn record(server: &Server, fault: Fault) {
+fn record(world: &World, server: &Server, fault: Fault) {
     let end = now() + fault.duration();
     let mut state = lock(&server.state);
     state.faults_until = state.faults_until.max(end);
@@ -103,7 +103,11 @@ fn record(server: &Server, fault: Fault) {
             state.has_had_errors = true;
             state.has_had_shortage = true;
         }
-        Fault::FillDisk { .. } => state.has_had_shortage = true,
+        // With small segments, ordinary commands make such writes.
+        Fault::FillDisk { .. } => {
+            state.has_had_errors |= world.plan.settings.segment_bytes.is_some();
+            state.has_had_shortage = true;
+        }
         Fault::DisplaceEngineFile { .. } | Fault::DeleteSnapshots => state.has_lost_files = true,
         _ => {}
     }

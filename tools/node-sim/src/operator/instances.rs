@@ -98,6 +98,8 @@ impl Operator {
     pub(super) async fn recover(&mut self) {
         let servers = self.group.servers();
         let survivor = self.any_member();
+        // A recovery needs space for a copy of the log.
+        survivor.machine.set_capacity(4 * self.world.plan.hardware.volume_bytes);
         let mut lost = servers.clone();
         lost.retain(|index| *index != survivor.index);
         self.delete_replicas(&lost).await;

@@ -255,3 +255,25 @@ impl Generator {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A call in the workload's source proves nothing unless some plan has its step.
+    #[test]
+    fn plans_are_valid_and_have_every_kind_of_step() {
+        let mut actions = String::new();
+        for plan in (0..300).map(generate) {
+            plan.validate().unwrap();
+            actions.extend(plan.steps.iter().map(|step| format!("{:?}\n", step.action)));
+        }
+        let declarations = include_str!("steps.rs").lines().map(str::trim);
+        // The names of the weighted enums look like variants.
+        let declarations = declarations.filter(|line| !line.ends_with("Call {"));
+        let variants = declarations.filter(|line| line.starts_with(char::is_uppercase));
+        let mut names =
+            variants.filter_map(|line| line.split(|it: char| !it.is_alphabetic()).next());
+        assert_eq!(names.find(|name| !actions.contains(name)), None);
+    }
+}

@@ -177,7 +177,9 @@ impl Settings {
             let builder = builder.heartbeat_interval(millis(ms / 3));
             builder.min_election_timeout(millis(ms)).max_election_timeout(millis(2 * ms))
         });
-        if self.offloads {
+        if self.offloads && server == 0 {
+            builder = builder.offload(|_| true);
+        } else if self.offloads {
             builder = builder.offload_encoded(|command| command.len() % 2 == 0);
         }
         if self.has_leases {

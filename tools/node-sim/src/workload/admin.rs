@@ -23,13 +23,15 @@ pub(super) async fn snapshot<M: Snapshots>(caller: &Caller, node: &Node<M>) {
 
 pub(super) fn check_comparison(caller: &Caller, result: Result<Comparison, CommandError>) {
     let plan = &caller.world.plan;
-    if let Ok(Comparison { index, mut different, .. }) = result {
+    if let Ok(Comparison { index, equal, mut different, .. }) = result {
         if plan
             .steps
             .iter()
             .any(|step| matches!(step.action, Action::Procedure(Procedure::Diverge)))
         {
-            different.retain(|name| *name != caller.world.servers[plan.victim].name);
+            // Without a majority, the comparison cannot tell which side has diverged.
+            let victim = &caller.world.servers[plan.victim].name;
+            different.retain(|name| name != victim && !equal.is_empty());
         }
         require!(different.is_empty(), EqualStates, "{different:?} have diverged at {index}");
     }

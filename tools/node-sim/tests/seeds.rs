@@ -1,0 +1,40 @@
+//! Runs the program on a few seeds. The slice `node-sim` of CI runs more.
+
+#![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
+
+use std::{fs, process::Command};
+
+struct Finished {
+    code: Option<i32>,
+    output: String,
+}
+
+fn simulate(arguments: &[&str]) -> Finished {
+    let program = Command::new(env!("CARGO_BIN_EXE_skiff-node-sim")).args(arguments).output();
+    let program = program.expect("the program starts");
+    let output = String::from_utf8_lossy(&[program.stdout, program.stderr].concat()).into_owned();
+    Finished { code: program.status.code(), output }
+}
+
+#[test]
+fn a_few_seeds_pass_and_repeat() {
+    let Finished { code, output } = simulate(&["--seeds", "10", "--repeat-every", "2"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("10 seeds from 1, 0 failed, 5 run twice"), "{output}");
+}
+
+#[test]
+fn neither_a_trace_nor_a_saved_plan_changes_a_run() {
+    let file = format!("{}/plan-{}.json", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let plain = simulate(&["--seed", "1", "--save", &file]);
+    let traced = simulate(&["--plan", &file, "--trace", "calls"]);
+    assert!(plain.output.contains("passed"), "{}", plain.output);
+    assert!(traced.output.contains("the ending begins") && traced.output.ends_with(&plain.output));
+
+    let plan = fs::read_to_string(&file).unwrap();
+    fs::write(&file, plan.replace("\"clients\": ", "\"clients\": 100")).unwrap();
+    let invalid = simulate(&["--plan", &file]);
+    fs::remove_file(&file).unwrap();
+    assert_eq!(invalid.code, Some(2));
+    assert!(invalid.output.contains("1 to 100 clients"), "{}", invalid.output);
+}
