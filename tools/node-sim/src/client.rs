@@ -21,6 +21,7 @@ pub(crate) type KvClient = Client<Ledger>;
 pub(crate) struct ClientProgram {
     pub(crate) world: &'static World,
     clients: Mutex<Clients>,
+    pub(crate) etcd: crate::etcd::Channels,
     /// The first handle of each group that has completed a write.
     pub(crate) old_handles: Mutex<BTreeMap<GroupId, OldHandle>>,
 }
@@ -42,7 +43,8 @@ pub(crate) struct OldHandle {
 pub(crate) fn spawn(world: &'static World, client: &'static ClientMachine) {
     let main = async move {
         let clients = Mutex::new(Clients::new(world));
-        let program = ClientProgram { world, clients, old_handles: Mutex::default() };
+        let etcd = crate::etcd::Channels::default();
+        let program = ClientProgram { world, clients, etcd, old_handles: Mutex::default() };
         client.program.publish(Some(&Arc::new(program)));
         pending::<()>().await;
     };

@@ -39,6 +39,7 @@ pub(crate) async fn check(world: &'static World) {
 
     restart_all(world).await;
     for_each_group(world, |group| serve_clients(world, group, &world.clients[..1])).await;
+    crate::etcd::check(world).await;
     for group in world.groups.values() {
         check_records(world, group);
     }
@@ -53,6 +54,9 @@ async fn serve_clients(
     group: &'static Group,
     clients: &'static [ClientMachine],
 ) {
+    if world.plan.engine == Engine::Etcd {
+        return crate::etcd::serve_clients(world, clients).await;
+    }
     let read_and_write = move |program: Arc<ClientProgram>| async move {
         let mut caller = Caller { world, group, rng: Rng::with_seed(world.unique().into()) };
         let client = program.of(group.id);

@@ -8,6 +8,7 @@ mod checks;
 mod client;
 mod ending;
 mod engine;
+mod etcd;
 mod faults;
 mod launcher;
 mod operator;

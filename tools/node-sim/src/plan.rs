@@ -58,6 +58,8 @@ pub(crate) struct Plan {
     pub(crate) victim: usize,
     pub(crate) hardware: Hardware,
     pub(crate) settings: Settings,
+    #[serde(default)]
+    pub(crate) etcd: crate::etcd::Options,
     pub(crate) ending: Ending,
     /// In the order of their times.
     pub(crate) steps: Vec<Step>,

@@ -88,6 +88,7 @@ async fn direct(world: &'static World) {
         long_tasks.push(tokio::spawn(operator.create_first_instance()));
     }
     tokio::spawn(manage_services(world));
+    tokio::spawn(crate::etcd::audit(world));
 
     let mut faults = Vec::new();
     for (number, step) in world.plan.steps.iter().enumerate() {
@@ -145,6 +146,11 @@ async fn perform(world: &'static World, number: usize, step: &'static Step) {
             let call = move |program: Arc<ClientProgram>| async move {
                 cancellable(step, workload::client::call(caller, &program, call)).await;
             };
+            client.program.run(call).await;
+        }
+        Action::Etcd(call) => {
+            let client = &world.clients[rng.usize(..world.clients.len())];
+            let call = move |program| cancellable(step, crate::etcd::call(program, rng, call));
             client.program.run(call).await;
         }
         Action::Fault(who, fault) => {

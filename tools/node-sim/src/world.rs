@@ -79,6 +79,7 @@ pub(crate) struct World {
     pub(crate) console: ClientMachine,
     pub(crate) groups: BTreeMap<GroupId, Group>,
     pub(crate) calls: Calls,
+    pub(crate) etcd: Mutex<crate::etcd::Record>,
     /// Procedures on one group share this, and those on a whole server exclude all others.
     pub(crate) procedures: tokio::sync::RwLock<()>,
     numbers: AtomicU32,
@@ -107,6 +108,7 @@ impl World {
             console: client("console".to_owned()),
             groups: (1..=plan.groups).map(|id| (id, Group::new(id))).collect(),
             calls: Calls::default(),
+            etcd: Mutex::default(),
             procedures: tokio::sync::RwLock::default(),
             numbers: AtomicU32::new(1),
             plan,

@@ -36,6 +36,7 @@ pub(crate) fn generate(seed: u64) -> Plan {
     generator.add_calls();
     generator.add_faults();
     generator.add_procedures();
+    crate::etcd::adapt(&mut generator.plan, &mut generator.rng);
     generator.plan.steps.sort_by_key(|step| step.at_ms);
     generator.plan
 }
@@ -43,7 +44,8 @@ pub(crate) fn generate(seed: u64) -> Plan {
 impl Generator {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed).fork();
-        let (topology, engine) = match rng.u32(..20) {
+        let (topology, engine) = match rng.u32(..25) {
+            20.. => (Topology::Nodes, Engine::Etcd),
             0..7 => (Topology::Nodes, Engine::Memory),
             7..10 => (Topology::Nodes, Engine::Redb),
             10..15 => (Topology::Hosts, Engine::Memory),
@@ -79,6 +81,7 @@ impl Generator {
             victim: rng.usize(..voters),
             hardware: Hardware::generate(&mut rng, volume_mib * MIB),
             settings: Settings::generate(&mut rng, topology, engine),
+            etcd: crate::etcd::Options::default(),
             ending: pick(&mut rng, &[Ending::PowerCut, Ending::PowerCut, Ending::Stop]),
             steps: Vec::new(),
         };

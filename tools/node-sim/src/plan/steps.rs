@@ -22,6 +22,7 @@ pub(crate) enum Action {
     Node(Who, NodeCall),
     Host(Who, HostCall),
     Client(ClientCall),
+    Etcd(crate::etcd::Call),
     Fault(Who, Fault),
     Procedure(Procedure),
 }

@@ -51,10 +51,13 @@ pub(super) async fn supervise(program: &ServerProgram, group: &Group, supervised
         rejoins = false;
         let replica = Replica { node, instance: placement.instance };
         *lock(&supervised.replica) = Some(replica.clone());
-        let how = tokio::select! {
-            () = observe(program, group, &replica) => None,
-            _ = interrupt.changed() => *interrupt.borrow(),
+        let running = async {
+            tokio::select! {
+                () = observe(program, group, &replica) => None,
+                _ = interrupt.changed() => *interrupt.borrow(),
+            }
         };
+        let how = crate::etcd::serve_during(program, &replica.node, running).await;
         let published = lock(&supervised.replica).take();
         drop(published);
         if how == Some(Restart::DropHandles) {
@@ -150,8 +153,7 @@ async fn start(
             launch.run(add).await.map(AnyNode::Redb)
         }
         Engine::Etcd => {
-            let add = |builder: Builder| builder.state_machine(skiff_etcd::Store::new());
-            launch.run(add).await.map(AnyNode::Etcd)
+            launch.run(crate::etcd::with_store).await.map(AnyNode::Etcd)
         }
     }
 }
