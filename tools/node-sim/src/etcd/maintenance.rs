@@ -90,20 +90,32 @@ async fn request_alarm(
 
 /// Raises an alarm for a short time. A write meanwhile must be refused.
 pub(super) async fn alarm(etcd: &mut Connection) -> Result {
+    let result = write_during_alarm(etcd).await;
+    // An alarm that stays raised would make the rest of the run a series of refusals.
+    for _ in 0..8 {
+        if disarm(etcd).await.is_ok() {
+            break;
+        }
+        etcd.switch_server();
+        etcd.pause(1_000).await;
+    }
+    result
+}
+
+async fn write_during_alarm(etcd: &mut Connection) -> Result {
     let alarm = if etcd.rng.bool() { AlarmType::Nospace } else { AlarmType::Corrupt };
     let member = etcd.world.unique().into();
     request_alarm(etcd, AlarmAction::Activate, member, alarm.into()).await?;
     let put = etcd.new_put("d/a");
     let is_written = etcd.put(put).await.is_ok();
-    // The ending clears all alarms, and could have cleared this one before the write.
+    // Another client may have cleared the alarm before the write.
     let raised = request_alarm(etcd, AlarmAction::Get, 0, 0).await?.alarms;
     let is_raised = raised.iter().any(|it| it.member_id == member);
     require!(!(is_written && is_raised), Mistakes, "a put has passed the alarm {alarm:?}");
-    etcd.pause(200).await;
-    request_alarm(etcd, AlarmAction::Deactivate, member, alarm.into()).await.map(drop)
+    Ok(())
 }
 
-/// Clears the alarms that failed or cancelled scenarios have left.
+/// Clears all alarms.
 pub(super) async fn disarm(etcd: &Connection) -> Result {
     for raised in request_alarm(etcd, AlarmAction::Get, 0, 0).await?.alarms {
         request_alarm(etcd, AlarmAction::Deactivate, raised.member_id, raised.alarm).await?;

@@ -51,7 +51,6 @@ const WEIGHTS: &[(Call, usize)] = &[
     (Call::Elect, 2),
     (Call::Observe, 1),
     (Call::Maintain, 6),
-    (Call::Alarm, 1),
     (Call::Http, 8),
     (Call::Mistake, 5),
 ];
@@ -129,6 +128,11 @@ pub(crate) fn adapt(plan: &mut Plan, rng: &mut Rng) {
     if rng.u32(..6) == 0 {
         let at_ms = rng.u64(last_ms / 4..=last_ms);
         add(rng, at_ms, Call::Bulk);
+    }
+    // An alarm refuses the other clients' requests, so it is rare, and its step is never cancelled.
+    if rng.u32(..3) == 0 {
+        let at_ms = rng.u64(..=last_ms);
+        add(rng, at_ms, Call::Alarm);
     }
     for step in &mut plan.steps {
         match step.action {
