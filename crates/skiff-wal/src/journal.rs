@@ -179,6 +179,8 @@ impl Journal {
             tracing::warn!(host = host.name, "{remark}");
         }
         layout::create(&layout.groups())?;
+        // An interrupted start may have created that directory without making it durable.
+        root.disk().sync_dir().map_err(|error| StoreError::io("sync", dir, error))?;
         let mut writer = Writer::open(log, &recovered)?;
         reconcile_directories(&layout, &mut writer)?;
 

@@ -130,6 +130,10 @@ impl Disk for FileDisk {
 
     fn lock(&self) -> Result<FileLock, LockError> {
         create_dir(&self.path)?;
+        // The lock file is created after this, so it shows that the path is durable.
+        if !self.path.join(LOCK).exists() {
+            sync_ancestors(&self.path)?;
+        }
         let dir = Arc::new(OpenDir::open(&self.path)?);
         *self.locked() = Some(Arc::clone(&dir));
         let Some(lock) = dir.directory.try_lock(LOCK)? else {
@@ -235,6 +239,23 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
     // The new name is stored in the parent. Without this sync, a power cut could lose the directory
     // with all the synced files in it.
     Directory::open(parent.unwrap_or_else(|| Path::new(".")))?.sync()
+}
+
+/// Makes the path of an existing directory durable. An operator or an interrupted start may have
+/// created any part of the path moments ago, without a sync.
+fn sync_ancestors(dir: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+
+    for ancestor in path::absolute(dir)?.ancestors().skip(1) {
+        let Err(error) = Directory::open(ancestor).and_then(|open| open.sync()) else { continue };
+        // A service may be unable to read an outer directory, and not every file system syncs one.
+        if ![PermissionDenied, ReadOnlyFilesystem, InvalidInput, Unsupported]
+            .contains(&error.kind())
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
 }
 
 /// Describes the lock holder, using the process ID in the lock file.

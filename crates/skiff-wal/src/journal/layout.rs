@@ -96,8 +96,12 @@ impl Layout {
     }
 
     /// Creates a group's directory, or removes the files of interrupted writes from it.
-    pub(super) fn prepare(&self, group: u64) -> Result<(), StoreError> {
+    pub(super) fn prepare(&self, group: u64, is_new: bool) -> Result<(), StoreError> {
         let dir = self.group(group);
+        // The application or an interrupted start may have created the directory without a sync.
+        if is_new && dir.is_dir() {
+            self.sync_groups(Ok(())).map_err(|error| disk::failed("sync", self.groups(), error))?;
+        }
         for name in list(&dir)?.iter().filter(|name| files::is_unfinished(name)) {
             let _harmless_if_left = fs::remove_file(dir.join(name));
         }

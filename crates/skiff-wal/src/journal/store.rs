@@ -55,7 +55,8 @@ pub(super) fn open(claim: Claim, opening: &Opening) -> Result<Store, StoreError>
         // Peers detect the restart of a replica by its boot counter.
         shared.edit(group, |state| State { boot: state.boot.saturating_add(1), ..state })?;
     }
-    shared.layout.prepare(group)?;
+    let is_new = state.phase == Phase::Deleted || state.standing == Standing::Fresh;
+    shared.layout.prepare(group, is_new)?;
 
     let dir = shared.layout.group(group);
     let disk = FileDisk::within(shared.layout.root(), &dir)
