@@ -11,6 +11,7 @@ pub(crate) mod header;
 
 use std::{
     collections::BTreeSet,
+    io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -131,7 +132,7 @@ impl<D: Disk> Snapshots<D> {
         let created = sink.disk().create(&sink.unfinished());
         let file = created.map_err(|error| match error.kind() {
             // This must not stop the node, whose state machine may now be the only copy.
-            std::io::ErrorKind::NotFound => {
+            io::ErrorKind::NotFound => {
                 let path = sink.disk().path("");
                 self.directory.watch().probe().err().unwrap_or_else(|| StoreError::Detached {
                     path,
@@ -190,7 +191,7 @@ impl<D: Disk> Sink<D> {
 
     /// Converts a write error. A resource shortage loses nothing; after any other error the state
     /// on disk is unknown.
-    fn failed(&self, action: &'static str, error: std::io::Error) -> StoreError {
+    fn failed(&self, action: &'static str, error: io::Error) -> StoreError {
         let file = self.unfinished();
         exhaustion_error(&error, self.disk().path(&file)).unwrap_or_else(|| {
             self.directory.failed(StoreError::io(action, self.disk().path(&file), error))
@@ -226,6 +227,12 @@ impl<D: Disk> Sink<D> {
         let disk = self.directory.disk();
         let moved = disk.rename(&unfinished, &file).and_then(|()| disk.sync_dir());
         moved.map_err(|error| {
+            // Nothing was renamed, so the node can try again. It must not stop: the files that were
+            // deleted may include its only other snapshot.
+            if error.kind() == io::ErrorKind::NotFound {
+                let reason = format!("{unfinished} was deleted while it was being written");
+                return StoreError::Detached { path: disk.path(""), reason };
+            }
             // The new name may be visible yet never become durable. Remove it, so that the next
             // process does not rely on it.
             if !existed {

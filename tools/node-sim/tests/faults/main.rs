@@ -3,6 +3,7 @@
 
 #![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
 
+mod directories;
 mod engines;
 mod holds;
 mod lifecycle;

@@ -1,0 +1,89 @@
+//! The directories and snapshot files that a node depends on.
+
+use std::{fs, path::PathBuf};
+
+use skiff::{Consistency, Host, Node};
+use skiff_kv::{Command, Kv};
+use skiff_sim_kernel::Machine;
+use tokio::time::sleep;
+
+use crate::{DATA_DIR, SECOND, simulate, single, until_power_cut};
+
+/// The directory of the group 7 on a host.
+const GROUP_DIR: &str = "/data/node/groups/7";
+
+async fn start(is_hosted: bool) -> Node<Kv> {
+    let mut builder = single();
+    if is_hosted {
+        let host = Host::builder().id("a").listen("127.0.0.1:7000").data_dir(DATA_DIR);
+        builder = host.start().await.expect("the host starts").group(7).bootstrap();
+    }
+    builder.state_machine(Kv::new()).start().await.expect("the node starts")
+}
+
+async fn stored_keys(is_hosted: bool) -> usize {
+    let node = start(is_hosted).await;
+    node.ready().await.expect("the node runs");
+    node.read(Consistency::Linearizable, Kv::len).await.expect("a quorum")
+}
+
+/// Creates `directory` without a sync, as `mkdir -p` or an interrupted start would. A write that is
+/// acknowledged afterwards must survive every outcome of a power cut.
+fn assert_survives_unsynced(directory: &'static str, is_hosted: bool, has_run_before: bool) {
+    for seed in 0..12 {
+        let test = move |machine: Machine| {
+            if has_run_before {
+                let host = Host::builder().id("a").listen("127.0.0.1:7000").data_dir(DATA_DIR);
+                until_power_cut(machine, async { host.start().await.is_ok() });
+            }
+            machine.operate(|| fs::create_dir_all(directory)).expect("space");
+            until_power_cut(machine, async move {
+                let node = start(is_hosted).await;
+                node.command(Command::put("key", "value")).await.expect("a quorum");
+                std::mem::forget(node);
+            });
+            until_power_cut(machine, stored_keys(is_hosted))
+        };
+        assert_eq!(simulate(seed, test), 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_data_directory_that_exists_but_is_not_durable_is_synced() {
+    assert_survives_unsynced(DATA_DIR, false, false);
+    assert_survives_unsynced(GROUP_DIR, true, false);
+}
+
+#[test]
+fn a_group_directory_that_exists_but_is_not_durable_is_synced() {
+    assert_survives_unsynced(GROUP_DIR, true, true);
+}
+
+fn snapshot_files() -> Vec<PathBuf> {
+    let entries = fs::read_dir(DATA_DIR).expect("the directory").flatten();
+    let snapshots = entries.filter(|it| it.file_name().to_string_lossy().starts_with("snapshot-"));
+    snapshots.map(|entry| entry.path()).collect()
+}
+
+#[test]
+fn deleting_the_snapshots_while_one_is_written_loses_nothing() {
+    let test = |machine: Machine| {
+        until_power_cut(machine, async move {
+            let node = start(false).await;
+            node.command(Command::put("key", "value")).await.unwrap();
+            machine.slow_disk(5 * SECOND, SECOND);
+            let delete = async {
+                while machine.operate(snapshot_files).len() < 2 {
+                    sleep(SECOND / 100).await;
+                }
+                machine.operate(|| snapshot_files().iter().try_for_each(fs::remove_file)).unwrap();
+            };
+            let (taken, ()) = tokio::join!(node.snapshot(), delete);
+            assert!(taken.is_err(), "the deletion has missed the unfinished file");
+            sleep(20 * SECOND).await;
+            node.stop().await.unwrap();
+        });
+        until_power_cut(machine, stored_keys(false))
+    };
+    assert_eq!(simulate(1, test), 1);
+}
