@@ -44,8 +44,8 @@ pub(crate) fn generate(seed: u64) -> Plan {
 impl Generator {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed).fork();
-        let (topology, engine) = match rng.u32(..25) {
-            20.. => (Topology::Nodes, Engine::Etcd),
+        let (topology, engine) = match rng.u32(..20) {
+            _ if seed.is_multiple_of(5) => (Topology::Nodes, Engine::Etcd),
             0..7 => (Topology::Nodes, Engine::Memory),
             7..10 => (Topology::Nodes, Engine::Redb),
             10..15 => (Topology::Hosts, Engine::Memory),

@@ -152,9 +152,7 @@ async fn start(
             };
             launch.run(add).await.map(AnyNode::Redb)
         }
-        Engine::Etcd => {
-            launch.run(crate::etcd::with_store).await.map(AnyNode::Etcd)
-        }
+        Engine::Etcd => launch.run(crate::etcd::with_store).await.map(AnyNode::Etcd),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use skiff::{Client, Consistency, Outcome, ReadError};
+use skiff::{Consistency, Outcome, ReadError};
 use skiff_kv::{Command, Query};
 use tokio::time::sleep;
 
@@ -13,7 +13,7 @@ use crate::{
     client::{ClientProgram, KvClient, OldHandle},
     engine::{Key, Value, key_name},
     plan::{ClientCall, Settings, Topology},
-    world::lock,
+    world::{CLUSTER, lock},
 };
 
 pub(crate) async fn call(mut caller: Caller, program: &ClientProgram, call: ClientCall) {
@@ -49,7 +49,7 @@ pub(crate) async fn call(mut caller: Caller, program: &ClientProgram, call: Clie
             let client = program.root();
             client.forget_group(caller.group.id);
         }
-        ClientCall::Mistake => mistake(caller, program, &client).await,
+        ClientCall::Mistake => mistake(caller, &client).await,
     }
 }
 
@@ -152,22 +152,26 @@ async fn administer(caller: &mut Caller, program: &ClientProgram, client: &KvCli
 }
 
 /// Makes a request that cannot succeed.
-async fn mistake(caller: &mut Caller, program: &ClientProgram, client: &KvClient) {
+async fn mistake(caller: &mut Caller, client: &KvClient) {
     let world = caller.world;
     let put = |length| Command::put("mistake", world.new_value(length).encode());
     let kind = caller.rng.u32(..6);
-    let other_cluster = || Client::new("other", world.addresses()).expect("valid addresses");
+    // A client keeps trying to connect, so these mistakes use one that is dropped afterwards.
+    let new_client = |cluster| KvClient::new(cluster, world.addresses()).expect("valid addresses");
     let result = match kind {
         0 => client.command(put(Settings::MAX_COMMAND_BYTES + 1)).await,
-        1 => program.root().group(9_999).command(put(4)).await,
-        2 => KvClient::command(&other_cluster(), put(4)).await,
-        3 => client.clone().with_timeout(Duration::ZERO).group(9_999).command_once(put(4)).await,
+        1 => new_client(CLUSTER).group(9_999).command(put(4)).await,
+        2 => new_client("other").command(put(4)).await,
+        3 => {
+            new_client(CLUSTER).with_timeout(Duration::ZERO).group(9_999).command_once(put(4)).await
+        }
         4 => {
             let is_accepted =
                 client.add_voter("").await.is_ok() || client.promote("").await.is_ok();
             return require!(!is_accepted, Mistakes, "a change with an empty name succeeded");
         }
         _ => {
+            let client = new_client(CLUSTER);
             let query = client.query_at(Some("10.0.9.9:7000"), Consistency::Local, Query::Len);
             return require!(query.await.is_err(), Mistakes, "a missing machine has answered");
         }
