@@ -182,7 +182,7 @@ async fn check_space(world: &'static World, server: &'static Server) {
                 if group >= FIRST_SCRATCH {
                     match host.force_delete(group).await {
                         Ok(()) | Err(HostError::UnknownGroup { .. }) => {}
-                        Err(error) => return Err(error.to_string()),
+                        Err(error) => return Err(program.handle_host_error(&error)),
                     }
                 } else if world.groups[&group].placement(server.index).is_none() {
                     fail!(Space, "{} stores the deleted group {group}", server.name);

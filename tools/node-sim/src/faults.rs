@@ -157,7 +157,10 @@ async fn in_directory(
     change: impl FnOnce(&Path) + Send + 'static,
 ) {
     let work = move |program: std::sync::Arc<crate::server::ServerProgram>| async move {
-        if program.is_serving(group) {
+        // Until the group is complete, it may depend on this replica's data.
+        let instance = program.world.groups[&group].instance();
+        let is_complete = lock(&instance.has_joined).len() >= program.world.plan.voters;
+        if is_complete && program.is_serving(group) {
             let directory = program.directory(group);
             server.machine.operate(|| change(&directory));
         }

@@ -175,7 +175,7 @@ impl Operator {
             }
             match deleted {
                 Ok(()) | Err(HostError::UnknownGroup { .. }) => Ok(true),
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(program.handle_host_error(&error)),
             }
         };
         let attempt = || async {

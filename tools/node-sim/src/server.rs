@@ -228,6 +228,15 @@ impl ServerProgram {
         sometimes_cancelled(self.world, call).await
     }
 
+    /// Describes an error of the host. One of its store, such as a failed journal or an unfinished
+    /// import, ends only with a restart, as its message says.
+    pub(crate) fn handle_host_error(&self, error: &HostError) -> String {
+        if matches!(error, HostError::Store(error) if !error.is_recoverable()) {
+            self.restart(1, Restart::StopProcess);
+        }
+        error.to_string()
+    }
+
     fn is_exiting(&self) -> bool {
         self.exit.borrow().is_some()
     }

@@ -59,6 +59,8 @@ pub(crate) struct ServerState {
     pub(crate) has_had_shortage: bool,
     /// A file was corrupted, deleted or replaced here, which excuses a report of lost data.
     pub(crate) has_lost_files: bool,
+    /// The file with its node ID was corrupted.
+    pub(crate) may_lack_identity: bool,
     /// The host starts with `rejoin`, as the manual advises for a journal that does not open.
     pub(crate) rejoins: bool,
     /// The time at which the last fault of this server ends.

@@ -206,6 +206,6 @@ async fn import(program: &ServerProgram, group: u64, directory: PathBuf) -> Resu
     match import.await.ok_or("the import was cancelled")? {
         // The old replica is deleted, so an earlier attempt has imported this one.
         Ok(()) | Err(skiff::HostError::Member { .. }) => Ok(()),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(program.handle_host_error(&error)),
     }
 }

@@ -30,18 +30,29 @@ use crate::{
 /// Corruption of newer data cannot be told from a torn write, if the node crashes at once.
 const DETECTION_DELAY: Duration = Duration::from_secs(1);
 
+/// A replica that knows its identity has rejoined by itself after this time.
+const REJOINS_WITHIN: Duration = Duration::from_secs(60);
+
 /// Waits until a replica is ready. One that has lost its identity is replaced under its own name.
 pub(crate) async fn readmit(world: &'static World, group: &'static Group, server: &'static Server) {
     let status = move |program: Arc<ServerProgram>| async move {
         let replica = program.replica(group.id).ok_or("its node is down")?;
         Ok(with_node!(&replica.node, node => node.status().await))
     };
+    let began = now();
     let attempt = || async {
         let status = on_server(server, status).await?;
         if status.is_ready() && status.voter {
             return Ok(());
         }
-        if status.standing() == NodeStanding::Fresh && lock(&server.state).has_lost_files {
+        let needs_invitation = match status.standing() {
+            NodeStanding::Fresh => true,
+            NodeStanding::Lost => {
+                now() > began + REJOINS_WITHIN && lock(&server.state).may_lack_identity
+            }
+            _ => false,
+        };
+        if needs_invitation && lock(&server.state).has_lost_files {
             let change = Change::Replace { old: server, new: server };
             let replaced = request(world, group, None, change).await;
             note!("group {}: {} is replaced: {replaced:?}", group.id, server.name);
@@ -109,6 +120,7 @@ impl Operator {
         if !is_running {
             hold(victim).await;
         }
+        lock(&victim.state).may_lack_identity |= target.path.ends_with("IDENTITY");
         victim.machine.operate(|| target.flip());
         release(victim);
         self.readmit_all(victim).await;

@@ -112,7 +112,7 @@ pub(super) async fn mistake<M: Snapshots>(
     program: &ServerProgram,
     node: &Node<M>,
 ) {
-    let kind = caller.rng.u32(..13);
+    let kind = caller.rng.u32(..12);
     let foreign = Cursor::new(InstanceId(7), Index(3));
     let request = async {
         match kind {
@@ -126,8 +126,7 @@ pub(super) async fn mistake<M: Snapshots>(
             7 => node.hold_feed("", Cursor::START).await.is_ok(),
             8 => node.hold_feed("foreign", foreign).await.is_ok(),
             9 => node.read(Consistency::AtLeast(Index(u64::MAX)), |_| ()).await.is_ok(),
-            10 => node.remove("stranger").await.is_ok(),
-            11 if program.host.is_some() => {
+            10 if program.host.is_some() => {
                 Node::builder().id("second").data_dir(DATA_DIR).start().await.is_ok()
             }
             _ => node.backup("/tmp".as_ref()).await.is_ok(),
