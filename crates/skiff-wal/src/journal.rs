@@ -179,8 +179,10 @@ impl Journal {
             tracing::warn!(host = host.name, "{remark}");
         }
         layout::create(&layout.groups())?;
-        // An interrupted start may have created that directory without making it durable.
-        root.disk().sync_dir().map_err(|error| StoreError::io("sync", dir, error))?;
+        // An interrupted start may have created that directory, or one in it, without a sync.
+        let synced =
+            root.disk().sync_dir().and_then(|()| FileDisk::new(layout.groups()).sync_dir());
+        synced.map_err(|error| crate::disk::failed("sync", dir.to_owned(), error))?;
         let mut writer = Writer::open(log, &recovered)?;
         reconcile_directories(&layout, &mut writer)?;
 

@@ -130,10 +130,7 @@ impl Disk for FileDisk {
 
     fn lock(&self) -> Result<FileLock, LockError> {
         create_dir(&self.path)?;
-        // The lock file is created after this, so it shows that the path is durable.
-        if !self.path.join(LOCK).exists() {
-            sync_ancestors(&self.path)?;
-        }
+        sync_ancestors(&self.path, !self.path.join(LOCK).exists())?;
         let dir = Arc::new(OpenDir::open(&self.path)?);
         *self.locked() = Some(Arc::clone(&dir));
         let Some(lock) = dir.directory.try_lock(LOCK)? else {
@@ -242,16 +239,20 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Makes the path of an existing directory durable. An operator or an interrupted start may have
-/// created any part of the path moments ago, without a sync.
-fn sync_ancestors(dir: &Path) -> io::Result<()> {
+/// created it, or moved it there, moments ago and without a sync.
+///
+/// A service may be unable to read an outer directory, and not every file system can sync one. So
+/// only the parent of a new directory must be synced, and only if that is possible at all.
+fn sync_ancestors(dir: &Path, is_new: bool) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    const IMPOSSIBLE: [io::ErrorKind; 4] =
+        [InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported];
 
-    for ancestor in path::absolute(dir)?.ancestors().skip(1) {
+    let real = fs::canonicalize(dir).or_else(|_| path::absolute(dir))?;
+    let depth = if is_new { usize::MAX } else { 1 };
+    for (level, ancestor) in real.ancestors().skip(1).take(depth).enumerate() {
         let Err(error) = Directory::open(ancestor).and_then(|open| open.sync()) else { continue };
-        // A service may be unable to read an outer directory, and not every file system syncs one.
-        if ![PermissionDenied, ReadOnlyFilesystem, InvalidInput, Unsupported]
-            .contains(&error.kind())
-        {
+        if is_new && level == 0 && !IMPOSSIBLE.contains(&error.kind()) {
             return Err(error);
         }
     }

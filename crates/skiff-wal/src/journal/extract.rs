@@ -179,6 +179,10 @@ impl Journal {
         let imports = self.shared.layout.imports();
         let mut dir = imports.join(name);
         if let Ok(group) = name.parse() {
+            // After a kill, the staged name may not be durable yet. A power cut would then discard
+            // the import after the old replica is gone.
+            let synced = FileDisk::new(&imports).sync_dir();
+            synced.map_err(|error| disk::failed("sync", imports.clone(), error))?;
             self.replace(group, &dir)?;
             // A partly removed directory must not be imported again.
             let done = imports.join(format!("{name}.done"));

@@ -211,6 +211,8 @@ pub(super) fn transfer(from: &Path, to: &Path, how: Transfer) -> Result<(), Stor
     let mut names = list(from)?;
     names.retain(|name| files::is_outside_log(name));
     let done = || {
+        // An interrupted transfer may have created the target without making it durable.
+        FileDisk::new(to.parent().unwrap_or(to)).sync_dir()?;
         for name in &names {
             match how {
                 Transfer::Move => fs::rename(from.join(name), to.join(name))?,

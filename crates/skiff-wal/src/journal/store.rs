@@ -55,7 +55,8 @@ pub(super) fn open(claim: Claim, opening: &Opening) -> Result<Store, StoreError>
         // Peers detect the restart of a replica by its boot counter.
         shared.edit(group, |state| State { boot: state.boot.saturating_add(1), ..state })?;
     }
-    let is_new = state.phase == Phase::Deleted || state.standing == Standing::Fresh;
+    let is_new =
+        state.phase == Phase::Deleted || matches!(state.standing, Standing::Fresh | Standing::Lost);
     shared.layout.prepare(group, is_new)?;
 
     let dir = shared.layout.group(group);

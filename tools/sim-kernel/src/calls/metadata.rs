@@ -87,6 +87,15 @@ intercept! {
         Ok(0)
     }
 
+    /// There are no symbolic links, so an absolute path is returned as it is.
+    fn realpath(call, path: *const c_char, buffer: *mut c_char) -> *mut c_char {
+        if !buffer.is_null() || !text(path)?.starts_with('/') {
+            call.unsupported(format_args!("realpath with a buffer or a relative path"));
+        }
+        find(call, AT_FDCWD, text(path)?)?;
+        Ok(libc::strdup(path))
+    }
+
     /// Permissions are not modelled.
     fn fchmod(call, descriptor: c_int, _mode: c_uint) -> c_int {
         file_of(call, descriptor).map(|_| 0)
