@@ -53,30 +53,32 @@ impl<M: Snapshots> Node<M> {
             let reason = format!("cursor {cursor} is beyond the log: use the cursor of a feed");
             return Err(FeedError::InvalidHold { reason });
         }
-        // Opening a feed fails if this node has lost the commands after the cursor. A hold that is
-        // at the cursor already may be from an earlier attempt to create it.
-        if existing.is_none_or(|index| index == hold.index) {
-            self.feed_from(cursor).await?;
-        }
-        if is_covered {
-            return Ok(());
-        }
-        self.change_hold(HoldChange::Hold(hold)).await?;
         if existing.is_none() {
-            self.confirm_hold(cursor).await?;
+            // Opening a feed fails if this node has lost the commands after the cursor.
+            self.feed_from(cursor).await?;
+            self.change_hold(HoldChange::Hold(hold)).await?;
+            // After this read, the node has applied the hold, and compacts no further.
+            self.read_holds(|_| ()).await?;
+            self.confirm_hold(cursor).await
+        } else if existing == Some(hold.index) {
+            // An earlier attempt may have created the hold, and failed before confirming it.
+            self.confirm_hold(cursor).await
+        } else if is_covered {
+            Ok(())
+        } else {
+            self.change_hold(HoldChange::Hold(hold)).await
         }
-        Ok(())
     }
 
-    /// Checks that no compaction has passed a new hold before its entry was applied.
+    /// Checks that no compaction had passed a hold before this node applied the hold's entry.
     async fn confirm_hold(&self, cursor: Cursor) -> Result<(), FeedError> {
-        // After this read, the node has applied the hold, and compacts no further.
-        self.read_holds(|_| ()).await?;
         let from = cursor.index().next();
         let mut reader = Reader::open(&self.shared, from, Some(cursor)).await?;
         // At least the hold's entry follows the cursor, so this waits only for a copy from a peer.
         match timeout(self.options().command_timeout, reader.peek()).await {
-            Ok(Err(Halt::Failed(error @ FeedError::Compacted { .. }))) => Err(error),
+            Ok(Err(Halt::Failed(error @ (FeedError::Compacted { .. } | FeedError::Store(_))))) => {
+                Err(error)
+            }
             Ok(Err(Halt::Stopped)) => Err(FeedError::Read(ReadError::Stopped)),
             Ok(_) => Ok(()),
             Err(_) => Err(FeedError::Read(ReadError::Timeout)),
