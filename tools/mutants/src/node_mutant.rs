@@ -8,8 +8,8 @@ use toml::de::DeValue;
 /// The environment variable that names the active mutant.
 pub const NODE_MUTANT_VARIABLE: &str = "SKIFF_NODE_MUTANT";
 
-const KEYS: [&str; 7] =
-    ["name", "effect", "caught_by", "topology", "engine", "first_seed", "uncaught"];
+const KEYS: [&str; 8] =
+    ["name", "effect", "caught_by", "topology", "engine", "trial", "first_seed", "uncaught"];
 
 /// A `[[mutant]]` table.
 #[derive(Clone, Debug)]
@@ -26,6 +26,8 @@ pub struct NodeMutant {
     pub topology: Option<String>,
     /// The only engine that can reach it.
     pub engine: Option<String>,
+    /// The trial that exposes it.
+    pub trial: Option<String>,
     /// The seed at which the search starts.
     pub first_seed: u64,
     /// Why no seed catches it. Such a mutant is compiled, but not searched.
@@ -59,6 +61,7 @@ impl NodeMutant {
             caught_by: checks.collect::<Option<_>>().context("a check is not a string")?,
             topology: optional_text("topology")?,
             engine: optional_text("engine")?,
+            trial: optional_text("trial")?,
             first_seed,
             uncaught: optional_text("uncaught")?,
         })

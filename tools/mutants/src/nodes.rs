@@ -66,6 +66,9 @@ fn search_for(mutant: &NodeMutant, simulator: &Path, seeds: u64) -> Result<bool>
     if let Some(engine) = &mutant.engine {
         planted.args(["--engine", engine]);
     }
+    if let Some(trial) = &mutant.trial {
+        planted.args(["--trial", trial]);
+    }
     let failure = first_failure(planted).with_context(|| format!("cannot search for {name}"))?;
     let Some(Failure { seed, check, message }) = failure else {
         println!("{name}: NOT DETECTED in {seeds} seeds from {first_seed}");

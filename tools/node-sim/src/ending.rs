@@ -80,7 +80,7 @@ async fn serve_clients(
     }
 }
 
-async fn wait_for_calls(world: &World) {
+pub(crate) async fn wait_for_calls(world: &World) {
     let poll = Duration::from_millis(250);
     let mut waited = Duration::ZERO;
     while let Some(call) = world.calls.oldest() {

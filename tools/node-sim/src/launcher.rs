@@ -58,6 +58,9 @@ struct Arguments {
     /// Skip the seeds whose plans have another state machine
     #[arg(long, conflicts_with = "single")]
     engine: Option<Engine>,
+    /// Skip the seeds whose plans do not have this trial
+    #[arg(long, conflicts_with = "single")]
+    trial: Option<crate::trials::Trial>,
     /// End the campaign at its first failure
     #[arg(long, conflicts_with = "single")]
     fail_fast: bool,
@@ -101,10 +104,20 @@ fn execute(arguments: &Arguments) -> Result<bool> {
         (None, None) => {
             let end =
                 arguments.first.checked_add(arguments.seeds).context("--first is too large")?;
-            let Arguments { first, topology, engine, repeat_every, fail_fast, json, .. } =
+            let Arguments { first, topology, engine, trial, repeat_every, fail_fast, json, .. } =
                 *arguments;
             let seeds = first..end;
-            return Campaign { seeds, topology, engine, repeat_every, fail_fast, json, jobs }.run();
+            return Campaign {
+                seeds,
+                topology,
+                engine,
+                trial,
+                repeat_every,
+                fail_fast,
+                json,
+                jobs,
+            }
+            .run();
         }
     };
     if arguments.shrink {

@@ -15,6 +15,7 @@ mod operator;
 mod plan;
 mod run;
 mod server;
+mod trials;
 mod workload;
 mod world;
 

@@ -61,6 +61,8 @@ pub(crate) struct Plan {
     #[serde(default)]
     pub(crate) etcd: crate::etcd::Options,
     pub(crate) ending: Ending,
+    #[serde(default)]
+    pub(crate) trial: Option<crate::trials::Trial>,
     /// In the order of their times.
     pub(crate) steps: Vec<Step>,
 }

@@ -109,6 +109,7 @@ async fn direct(world: &'static World) {
     }
     note!("all faults have ended");
     join_all(long_tasks).await;
+    crate::trials::run(world).await;
     ending::check(world).await;
     // Returning would shut the runtime down, which is of no interest.
     kernel::stop();

@@ -26,6 +26,7 @@ pub(super) struct Campaign {
     pub(super) seeds: Range<u64>,
     pub(super) topology: Option<Topology>,
     pub(super) engine: Option<Engine>,
+    pub(super) trial: Option<crate::trials::Trial>,
     pub(super) repeat_every: NonZero<u64>,
     pub(super) fail_fast: bool,
     pub(super) json: bool,
@@ -95,6 +96,7 @@ impl Campaign {
             }
             let plan = generate(seed);
             let is_skipped = self.topology.is_some_and(|wanted| wanted != plan.topology)
+                || self.trial.is_some_and(|wanted| Some(wanted) != plan.trial)
                 || self.engine.is_some_and(|wanted| wanted != plan.engine);
             if is_skipped {
                 continue;

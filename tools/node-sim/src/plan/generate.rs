@@ -38,6 +38,7 @@ pub(crate) fn generate(seed: u64) -> Plan {
     generator.add_procedures();
     crate::etcd::adapt(&mut generator.plan, &mut generator.rng);
     generator.plan.steps.sort_by_key(|step| step.at_ms);
+    generator.plan.trial = crate::trials::choose(&generator.plan);
     generator.plan
 }
 
@@ -83,6 +84,7 @@ impl Generator {
             settings: Settings::generate(&mut rng, topology, engine),
             etcd: crate::etcd::Options::default(),
             ending: pick(&mut rng, &[Ending::PowerCut, Ending::PowerCut, Ending::Stop]),
+            trial: None,
             steps: Vec::new(),
         };
         // The groups of a host elect more slowly, and need pauses to fall asleep.

@@ -88,7 +88,7 @@ pub(crate) struct Settings {
     needs_invitation: Option<bool>,
     pub(crate) snapshots_on_demand: bool,
     snapshot_after: Option<u64>,
-    snapshot_rate: Option<u64>,
+    pub(crate) snapshot_rate: Option<u64>,
     log_keep: Option<u64>,
     max_retained_log_bytes: Option<u64>,
     compare_after: Option<u64>,

@@ -1,0 +1,156 @@
+//! Trials, which check a promise of the manual while one fault lasts.
+//!
+//! The random faults of a plan overlap and end by themselves, so a run can only require that the
+//! groups recover afterwards. Many promises hold *during* a fault, and only if nothing else is
+//! wrong. A trial therefore runs alone, after all steps and before the [ending](crate::ending), on
+//! the state that the steps have left.
+//!
+//! For example, [`Trial::HungDisk`] blocks the disk of one host, and requires that all groups of
+//! that host become unready and get leaders elsewhere before the disk recovers.
+//!
+//! A plan has at most one trial. A trial ends its fault before it returns, and its writes are in
+//! the groups' histories, so the ending finds any write that the trial has lost.
+
+#[macro_use]
+mod site;
+
+mod directory;
+mod files;
+mod full;
+mod hung;
+mod reclaim;
+mod replace;
+mod rescue;
+mod stop;
+
+use fastrand::Rng;
+use serde::{Deserialize, Serialize};
+
+use self::site::Site;
+use crate::{
+    ending::wait_for_calls,
+    operator::readmit,
+    plan::{Action, ClientCall, Engine, Fault, Plan, Procedure, Topology},
+    world::World,
+};
+
+/// Separates the trials' random numbers from those of the steps.
+const SEED_MASK: u64 = 0x7472_6961_6c73;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+pub(crate) enum Trial {
+    /// The volumes of all members stay full
+    FullVolume,
+    /// A follower's volume fills, and the group then depends on that follower
+    FullMember,
+    /// The disk of a host hangs
+    HungDisk,
+    /// All members lose a file, and later their power
+    LostFiles,
+    /// A sole voter loses its snapshots during a backup that makes no progress
+    StalledBackup,
+    /// An applied entry of a sole voter becomes corrupt
+    CorruptEntry,
+    /// A member loses files just before it stops
+    LossBeforeStop,
+    /// Another directory takes the place of a node's, a group's or a host's
+    OtherDirectory,
+    /// A host writes more than its volume holds
+    Reclaim,
+    /// A sole voter with a feed hold is replaced
+    ReplaceSoleVoter,
+}
+
+impl Trial {
+    /// The relative frequency among the trials that a plan permits. A trial that few plans permit
+    /// has a higher weight.
+    const fn weight(self) -> usize {
+        match self {
+            Self::FullMember | Self::LossBeforeStop | Self::OtherDirectory => 1,
+            Self::FullVolume | Self::LostFiles | Self::HungDisk => 2,
+            Self::StalledBackup | Self::CorruptEntry => 3,
+            Self::ReplaceSoleVoter => 8,
+            Self::Reclaim => 24,
+        }
+    }
+
+    /// Whether the manual makes the trial's promise for this plan.
+    fn applies_to(self, plan: &Plan) -> bool {
+        if plan.engine == Engine::Etcd || plan.steps.iter().any(|it| leaves_doubt(&it.action)) {
+            return false;
+        }
+        let is_host = plan.topology == Topology::Hosts;
+        let is_memory = plan.engine == Engine::Memory;
+        let is_sole_voter = plan.voters == 1;
+        let keeps_holds = plan.settings.max_feed_hold_bytes.is_none();
+        match self {
+            // The space for starts and holds is a part of a segment.
+            Self::FullVolume => keeps_holds && plan.settings.segment_bytes.is_none(),
+            Self::FullMember => plan.voters == 3,
+            Self::HungDisk => is_host && plan.voters >= 3,
+            Self::LostFiles | Self::LossBeforeStop => true,
+            Self::StalledBackup => is_sole_voter && plan.settings.snapshot_rate.is_none(),
+            Self::CorruptEntry => is_sole_voter && keeps_holds,
+            Self::OtherDirectory => is_memory,
+            Self::Reclaim => {
+                is_host && is_memory && is_sole_voter && plan.hardware.volume_bytes <= 64 << 20
+            }
+            Self::ReplaceSoleVoter => is_sole_voter && plan.servers > 1 && keeps_holds,
+        }
+    }
+}
+
+/// Whether a step may leave a fault behind: corruption that nothing has read yet, a file that is
+/// still displaced, or a volume that is full of logs.
+const fn leaves_doubt(action: &Action) -> bool {
+    matches!(
+        action,
+        Action::Fault(_, Fault::DisplaceEngineFile { .. } | Fault::DeleteSnapshots)
+            | Action::Procedure(Procedure::Corrupt { .. })
+            | Action::Client(ClientCall::Flood)
+    )
+}
+
+/// Chooses the trial of a plan whose steps are complete.
+pub(crate) fn choose(plan: &Plan) -> Option<Trial> {
+    /// The weight of having no trial.
+    const NONE_WEIGHT: usize = 9;
+
+    let mut choices = vec![None; NONE_WEIGHT];
+    for trial in <Trial as clap::ValueEnum>::value_variants() {
+        if trial.applies_to(plan) {
+            choices.extend(vec![Some(*trial); trial.weight()]);
+        }
+    }
+    Rng::with_seed(plan.seed ^ SEED_MASK).fork().choice(choices).flatten()
+}
+
+/// Runs the plan's trial on a member of the first group.
+pub(crate) async fn run(world: &'static World) {
+    // An edited plan may no longer permit its trial.
+    let Some(trial) = world.plan.trial.filter(|it| it.applies_to(&world.plan)) else { return };
+    wait_for_calls(world).await;
+    for group in world.groups.values() {
+        for index in group.servers() {
+            readmit(world, group, &world.servers[index]).await;
+        }
+    }
+    let rng = &mut Rng::with_seed(!world.plan.seed ^ SEED_MASK).fork();
+    let group = &world.groups[&1];
+    let index = rng.choice(group.servers()).expect("a group has a replica");
+    let site = Site { world, group, server: &world.servers[index] };
+    site.write(1).await;
+    note!("the trial {trial:?} begins on {}", site.server.name);
+    match trial {
+        Trial::FullVolume => Box::pin(full::volume(site, rng)).await,
+        Trial::FullMember => Box::pin(full::member(site)).await,
+        Trial::HungDisk => Box::pin(hung::disk(site)).await,
+        Trial::LostFiles => Box::pin(rescue::lost_files(site, rng)).await,
+        Trial::StalledBackup => Box::pin(rescue::stalled_backup(site, rng)).await,
+        Trial::CorruptEntry => Box::pin(rescue::corrupt_entry(site)).await,
+        Trial::LossBeforeStop => Box::pin(stop::after_loss(site)).await,
+        Trial::OtherDirectory => Box::pin(directory::replaced(site, rng)).await,
+        Trial::Reclaim => Box::pin(reclaim::overwrite_volume(site, rng)).await,
+        Trial::ReplaceSoleVoter => Box::pin(replace::sole_voter(site, rng)).await,
+    }
+}
