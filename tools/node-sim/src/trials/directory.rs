@@ -64,6 +64,8 @@ pub(super) async fn replaced(site: Site, rng: &mut Rng) {
 /// Creates a tree with the same names as `original`, but other contents.
 fn imitate(original: &Path, copy: &Path) {
     fs::create_dir(copy).expect("the path is free");
+    // The deletion of an empty directory would not show in the contents.
+    fs::write(copy.join("machine-foreign"), FOREIGN_CONTENT).expect("the volume has space");
     for entry in fs::read_dir(original).expect("the directory exists").flatten() {
         let target = copy.join(entry.file_name());
         if entry.path().is_dir() {

@@ -22,6 +22,7 @@ const NOTICE_DELAY: Duration = Duration::from_secs(2);
 const RESTARTS: usize = 8;
 /// A journal that is short of space refuses a write of this size.
 const LARGE_WRITE: usize = 60_000;
+const SMALL_WRITE: usize = 100;
 
 fn fill(sites: &[Site]) {
     for site in sites {
@@ -43,7 +44,8 @@ async fn keep_full(sites: &[Site]) {
 pub(super) async fn volume(site: Site, rng: &mut Rng) {
     let plan = &site.world.plan;
     let members = site.members();
-    if plan.topology == Topology::Hosts {
+    let is_host = plan.topology == Topology::Hosts;
+    if is_host {
         site.create_spare_group("spare", false).await;
     }
     site.hold_feed().await;
@@ -55,18 +57,24 @@ pub(super) async fn volume(site: Site, rng: &mut Rng) {
     site.snapshot().await;
 
     // These writes arrive before the nodes have noticed, so the state machines run out of space.
+    // A large write that a journal refuses blocks its group's log, and each retry counts towards
+    // the size of the hold.
+    let length = if is_host { SMALL_WRITE } else { LARGE_WRITE };
     fill(&members);
     for _ in 0..4 {
-        let _may_be_refused = site.try_write(LARGE_WRITE).await;
+        let _may_be_refused = site.try_write(length).await;
     }
     keep_full(&members).await;
     // A state machine with files may wait for space, and its node serves nothing meanwhile.
     if plan.engine == Engine::Memory {
-        site.promptly("advance a hold on a full volume", || site.try_move_hold(held)).await;
+        // A hold needs the disk reserve. A group's is free space, which the program has taken.
+        if !is_host {
+            site.promptly("advance a hold on a full volume", || site.try_move_hold(held)).await;
+        }
         if rng.bool() {
             restart_repeatedly(site).await;
         }
-        if plan.topology == Topology::Hosts {
+        if is_host {
             fill(&members);
             site.promptly("delete on a full volume", || site.try_delete_spare_group()).await;
         }

@@ -10,7 +10,7 @@ use crate::{
     checks::Op,
     client::ClientProgram,
     engine::Ledger,
-    operator::{hold, on_server, persist_within, release},
+    operator::{hold, on_server, persist, persist_within, release},
     server::ServerProgram,
     workload::{
         Caller,
@@ -121,8 +121,9 @@ impl Site {
         on_node!(self, node => node.snapshot().await.map(drop).map_err(text)).await
     }
 
+    /// This need not be prompt, because it waits until the pin of an earlier backup expires.
     pub(super) async fn snapshot(self) {
-        self.promptly("take a snapshot", || self.try_snapshot()).await;
+        persist(&format!("take a snapshot on {}", self.server.name), || self.try_snapshot()).await;
     }
 
     /// Holds the feed after all acknowledged writes.
