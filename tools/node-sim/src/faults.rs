@@ -157,9 +157,8 @@ async fn in_directory(
     change: impl FnOnce(&Path) + Send + 'static,
 ) {
     let work = move |program: std::sync::Arc<crate::server::ServerProgram>| async move {
-        // Until the group is complete, it may depend on this replica's data.
-        let instance = program.world.groups[&group].instance();
-        let is_complete = lock(&instance.has_joined).len() >= program.world.plan.voters;
+        // While the operator creates or changes the group, it may depend on this replica's data.
+        let is_complete = program.world.groups[&group].procedure.try_lock().is_ok();
         if is_complete && program.is_serving(group) {
             let directory = program.directory(group);
             server.machine.operate(|| change(&directory));
