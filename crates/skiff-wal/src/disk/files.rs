@@ -242,7 +242,7 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
 /// created it, or moved it there, moments ago and without a sync.
 ///
 /// A service may be unable to read an outer directory, and not every file system can sync one. So
-/// only the parent of a new directory must be synced, and only if that is possible at all.
+/// only a failure of the device counts, and any other error only for the parent of a new directory.
 fn sync_ancestors(dir: &Path, is_new: bool) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     const IMPOSSIBLE: [io::ErrorKind; 4] =
@@ -252,7 +252,8 @@ fn sync_ancestors(dir: &Path, is_new: bool) -> io::Result<()> {
     let depth = if is_new { usize::MAX } else { 1 };
     for (level, ancestor) in real.ancestors().skip(1).take(depth).enumerate() {
         let Err(error) = Directory::open(ancestor).and_then(|open| open.sync()) else { continue };
-        if is_new && level == 0 && !IMPOSSIBLE.contains(&error.kind()) {
+        let is_needed = is_new && level == 0 && !IMPOSSIBLE.contains(&error.kind());
+        if is_needed || platform::is_device_failure(&error) {
             return Err(error);
         }
     }

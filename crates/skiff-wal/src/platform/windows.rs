@@ -141,6 +141,11 @@ pub(crate) fn write_all_at(file: &File, bytes: &[u8], at: u64) -> io::Result<()>
     Ok(())
 }
 
+pub(crate) fn is_device_failure(error: &io::Error) -> bool {
+    const ERROR_IO_DEVICE: i32 = 1117;
+    error.raw_os_error() == Some(ERROR_IO_DEVICE)
+}
+
 pub(crate) fn is_too_many_files(error: &io::Error) -> bool {
     has_code(error, ERROR_TOO_MANY_OPEN_FILES)
 }
