@@ -1,7 +1,7 @@
 //! The trial of "Deleted directory" in `docs/storage-faults.md`.
 //!
 //! A directory is moved away, and a copy takes its path, as when another volume is mounted there.
-//! The copy belongs to somebody else, so it must stay unchanged. The node must resume without a
+//! The copy belongs to another node, so it must stay unchanged. The node must resume without a
 //! restart once its own directory is back.
 
 use std::{
