@@ -38,3 +38,10 @@ fn neither_a_trace_nor_a_saved_plan_changes_a_run() {
     assert_eq!(invalid.code, Some(2));
     assert!(invalid.output.contains("1 to 100 clients"), "{}", invalid.output);
 }
+
+#[test]
+fn a_campaign_that_runs_no_seed_does_not_pass() {
+    let Finished { code, output } = simulate(&["--topology", "hosts", "--engine", "etcd"]);
+    assert_eq!(code, Some(2), "{output}");
+    assert!(output.contains("no seed has run"), "{output}");
+}

@@ -11,7 +11,7 @@ use std::{
     time::Instant,
 };
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::json;
 
 use super::child::Child;
@@ -19,6 +19,7 @@ use crate::{
     failure::{Check, Failure},
     plan::{Engine, Plan, Topology, generate},
     run::{Report, Trace},
+    trials::Trial,
     world::lock,
 };
 
@@ -26,7 +27,7 @@ pub(super) struct Campaign {
     pub(super) seeds: Range<u64>,
     pub(super) topology: Option<Topology>,
     pub(super) engine: Option<Engine>,
-    pub(super) trial: Option<crate::trials::Trial>,
+    pub(super) trial: Option<Trial>,
     pub(super) repeat_every: NonZero<u64>,
     pub(super) fail_fast: bool,
     pub(super) json: bool,
@@ -62,12 +63,14 @@ impl Campaign {
         let next = AtomicU64::new(self.seeds.start);
         let totals = Mutex::new(Totals::default());
         thread::scope(|scope| {
-            let (next, totals) = (&next, &totals);
+            let next = &next;
+            let totals = &totals;
             let spawn = |core| scope.spawn(move || self.work(core, next, totals));
             let workers: Vec<_> = (0..self.jobs).map(spawn).collect();
             workers.into_iter().try_for_each(|worker| worker.join().expect("no worker panics"))
         })?;
         let Totals { seeds, repeated, failed, simulated_ms, hash } = *lock(&totals);
+        ensure!(seeds > 0, "no seed has run; raise --seeds, or remove a filter");
         let rate = f64::from(seeds) * 60.0 / began.elapsed().as_secs_f64();
         let summary = format!(
             "{seeds} seeds from {}, {failed} failed, {repeated} run twice, {} s simulated, \
