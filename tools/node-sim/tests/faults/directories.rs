@@ -60,16 +60,16 @@ fn a_group_directory_that_exists_but_is_not_durable_is_synced() {
 }
 
 fn snapshot_files() -> Vec<PathBuf> {
-    let entries = fs::read_dir(DATA_DIR).expect("the directory").flatten();
+    let entries = fs::read_dir(GROUP_DIR).expect("the directory").flatten();
     let snapshots = entries.filter(|it| it.file_name().to_string_lossy().starts_with("snapshot-"));
     snapshots.map(|entry| entry.path()).collect()
 }
 
 #[test]
-fn deleting_the_snapshots_while_one_is_written_loses_nothing() {
+fn deleting_the_snapshots_of_a_group_while_one_is_written_loses_nothing() {
     let test = |machine: Machine| {
         until_power_cut(machine, async move {
-            let node = start(false).await;
+            let node = start(true).await;
             node.command(Command::put("key", "value")).await.unwrap();
             machine.slow_disk(5 * SECOND, SECOND);
             let delete = async {
@@ -83,7 +83,7 @@ fn deleting_the_snapshots_while_one_is_written_loses_nothing() {
             sleep(20 * SECOND).await;
             node.stop().await.unwrap();
         });
-        until_power_cut(machine, stored_keys(false))
+        until_power_cut(machine, stored_keys(true))
     };
     assert_eq!(simulate(1, test), 1);
 }
