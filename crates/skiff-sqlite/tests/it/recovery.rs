@@ -1,6 +1,6 @@
 //! A recovery without the application's code, as `skiff recover` does it.
 
-use skiff::{Host, disk::journal::Inspection, recover::Recovery};
+use skiff::{Host, Index, NodeError, ReplicaError, disk::journal::Inspection, recover::Recovery};
 use skiff_sqlite::Sqlite;
 use skiff_test_support::{TIMEOUT, free_address};
 use tempfile::tempdir;
@@ -9,6 +9,14 @@ use crate::{
     cluster::{builder, run, view},
     harness::{FILE, Log, PANIC, Replica, Sql, query},
 };
+
+/// The entry need not be the last: a leader appends entries of its own, such as after a slow write.
+fn failed_index(error: &NodeError) -> Index {
+    match error {
+        NodeError::Fatal(ReplicaError::Machine { index, .. }) => *index,
+        other => panic!("no entry has failed: {other}"),
+    }
+}
 
 #[tokio::test]
 async fn an_entry_is_skipped_although_only_the_database_has_the_state() {
@@ -28,11 +36,11 @@ async fn an_entry_is_skipped_although_only_the_database_has_the_state() {
         assert_eq!(rows.len(), round * 10);
         let instance = node.instance();
         node.command(PANIC).await.unwrap_err();
-        let error = node.stop().await.unwrap_err();
+        let failed = failed_index(&node.stop().await.unwrap_err());
 
         let last = Recovery::new(dir.path()).plan().unwrap().last.index;
-        assert!(error.to_string().contains(&format!("index {last}")), "{error}");
-        Recovery::new(dir.path()).skip(last).plan().unwrap().execute().unwrap();
+        assert!(last >= failed, "the log ends at {last}, before the applied entry {failed}");
+        Recovery::new(dir.path()).skip(failed).plan().unwrap().execute().unwrap();
         node = start().await;
         node.ready_within(TIMEOUT).await.unwrap();
         assert_ne!(node.instance(), instance);
@@ -69,14 +77,13 @@ async fn an_entry_is_skipped_in_a_group_of_a_host() {
     node.watch().wait_for(|status| status.first > 5).await.unwrap();
     let rows = query(&*view(&node).await, "SELECT * FROM t");
     node.command(PANIC).await.unwrap_err();
-    node.stop().await.unwrap_err();
+    let failed = failed_index(&node.stop().await.unwrap_err());
     let _failed_with_its_group = host.stop().await;
 
     // `skiff recover --group` takes the same way through a copy.
     let copy = dir.path().join("copy");
     Inspection::of(&host_dir).unwrap().unwrap().extract(7, &copy).unwrap();
-    let last = Recovery::new(&copy).plan().unwrap().last.index;
-    Recovery::new(&copy).skip(last).plan().unwrap().execute().unwrap();
+    Recovery::new(&copy).skip(failed).plan().unwrap().execute().unwrap();
     let host = start_host().await;
     host.force_delete(7).await.unwrap();
     host.import(7, &copy).await.unwrap();
