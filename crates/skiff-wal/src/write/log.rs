@@ -23,8 +23,8 @@ use crate::{
     directory::Directory,
     disk::{Disk, DiskFile, exhaustion_error},
     format::{
-        batch::{BatchBuilder, BatchHeader},
-        location::{Alignment, LogId, Place, whole_pages},
+        batch::{self, BatchBuilder, BatchHeader},
+        location::{Alignment, LogId, PAGE, Place, whole_pages},
         record::{self, Record},
         segment::{self, FIRST_BATCH, RESERVE, SIZE_MIN, Segment, SegmentRequest},
     },
@@ -293,7 +293,7 @@ impl<D: Disk> Log<D> {
         // which can then no longer fail without effect; see `classify_failure`.
         let mut has_begun = write.begin_after.is_some() || write.truncate_from.is_some();
         let mut is_split = false;
-        for entry in &write.entries {
+        for (at, entry) in write.entries.iter().enumerate() {
             let encoded;
             let payload = match &entry.payload {
                 Payload::Command(bytes) | Payload::Session(bytes) => bytes,
@@ -306,7 +306,11 @@ impl<D: Disk> Log<D> {
             // An empty batch takes even an entry above the size limit: a record is never divided.
             let may_split = !mem::take(&mut follows_truncation) && !self.group.batch.is_empty();
             if length > self.options.batch_size() && may_split {
-                self.flush()?;
+                // The flush that splits the write secures the space for all of it. A shortage of
+                // space or descriptors thus refuses the whole write, which can be retried.
+                let splits = has_begun && !is_split;
+                let rest = if splits { self.span_bound(&write.entries[at..]) } else { 0 };
+                self.flush_before(rest)?;
                 is_split |= has_begun;
                 // The flush has cleared this flag.
                 self.group.is_split = is_split;
@@ -330,15 +334,29 @@ impl<D: Disk> Log<D> {
         self.flush()
     }
 
+    /// An upper bound of the space that these entries take in batches of their own.
+    fn span_bound(&self, entries: &[Entry]) -> u64 {
+        let length = |entry: &Entry| record::entry_len(entry.payload.body().len());
+        let bytes: usize = entries.iter().map(length).sum();
+        // Any two consecutive batches hold more than the limit of one.
+        let batches = (2 * (bytes / self.options.batch_size()) + 1).min(entries.len());
+        bytes as u64 + batches as u64 * (batch::HEADER as u64 + PAGE)
+    }
+
     /// Makes the batch durable.
     fn flush(&mut self) -> Result<(), StoreError> {
+        self.flush_before(0)
+    }
+
+    /// Makes the batch durable, in a segment that has `rest` more bytes after it.
+    fn flush_before(&mut self, rest: u64) -> Result<(), StoreError> {
         let span = self.group.batch.span();
         self.mean_batch = (15 * self.mean_batch + span) / 16;
-        let fits = self.offset + span + RESERVE <= self.current.size;
+        let fits = self.offset + span + rest + RESERVE <= self.current.size;
         // A reset starts a segment and names it as the log's first, which makes all older segments
         // obsolete in one step. A crash before its sync leaves the old log intact.
         if self.group.is_reset || !fits {
-            self.roll(span)?;
+            self.roll(whole_pages(span + rest))?;
         }
         let first = if self.group.is_reset { self.current.number } else { self.first_needed() };
         let header = self.header(self.group.hard_state, first);
