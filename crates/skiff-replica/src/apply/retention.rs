@@ -84,12 +84,15 @@ impl Retention {
     }
 
     pub(crate) fn write_started(&mut self, entries: &Run, member: &mut Member, cx: &mut Context) {
-        if let Some(last) = entries.last() {
-            self.size.add(last.index, cx.space().writing());
-        }
+        let last = entries.last().map(|entry| entry.index);
+        self.size.write_started(last, cx.space().writing());
         if self.kept.is_some() || self.base != member.raft.base().index {
             self.update(member, cx);
         }
+    }
+
+    pub(crate) fn write_refused(&mut self) {
+        self.size.write_refused();
     }
 
     /// Records the store's own measurement, before it is adjusted for a durable state machine.

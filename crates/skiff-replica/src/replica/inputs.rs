@@ -164,6 +164,7 @@ impl Replica {
                 // The core's fault carries no text, so the reason is kept for the later event or
                 // error.
                 cx.log.write_failed(reason);
+                self.retention.write_refused();
                 // The core retries a refused write, such as one on a full disk. Any other failure
                 // stops the node.
                 let fault =

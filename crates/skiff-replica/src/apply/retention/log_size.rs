@@ -21,6 +21,8 @@ pub(super) struct LogSize {
     inherited: Span,
     /// The log's base at the previous measurement.
     measured_base: Index,
+    /// The bytes that the write in flight has added to the last sample.
+    writing: u64,
 }
 
 /// The running total after a write.
@@ -43,7 +45,24 @@ struct Span {
 impl LogSize {
     pub(super) fn new(base: Index, last: Index) -> Self {
         let inherited = Span { after: base, last, bytes: 0 };
-        Self { samples: [Sample { last, total: 0 }].into(), inherited, measured_base: base }
+        let samples = [Sample { last, total: 0 }].into();
+        Self { samples, inherited, measured_base: base, writing: 0 }
+    }
+
+    /// Counts a write. `last` is its last index, if it has entries.
+    pub(super) fn write_started(&mut self, last: Option<Index>, bytes: u64) {
+        self.writing = 0;
+        if let Some(last) = last {
+            self.add(last, bytes);
+            self.writing = bytes;
+        }
+    }
+
+    /// A refused write takes no space. Otherwise its retries would grow a hold beyond its bound.
+    pub(super) fn write_refused(&mut self) {
+        if let Some(sample) = self.samples.back_mut() {
+            sample.total -= std::mem::take(&mut self.writing);
+        }
     }
 
     pub(super) fn add(&mut self, last: Index, bytes: u64) {
