@@ -3,7 +3,8 @@
 //!
 //! A backup first waits for a snapshot that is recent enough, and gets its description. That *pins*
 //! the snapshot, so that newer ones do not remove its file. Each chunk request renews the pin, and
-//! the pin of an abandoned backup expires.
+//! the pin of an abandoned backup expires. Once every backup has read its last chunk, the pin lasts
+//! only long enough for the retry of a lost response.
 
 use std::{collections::BTreeMap, mem};
 
@@ -55,6 +56,8 @@ struct Pin {
     chunk_at: Instant,
     /// The content comes from the driver's stream, not from a file.
     is_stream: bool,
+    /// The backups that have started and have not read their last chunk.
+    readers: u32,
 }
 
 /// The read of a backup's chunk, in flight.
@@ -64,6 +67,8 @@ struct ChunkRead {
     token: Token,
     /// The snapshot being read.
     position: Position,
+    /// The bytes from the chunk's offset to the end of the snapshot.
+    left: u64,
 }
 
 /// A request for a chunk that the rate limit does not allow yet.
@@ -191,16 +196,28 @@ impl Backups {
     ) {
         let mut response = BytesMut::new();
         wire::encode(&cx.local.envelope(NodeId::default(), offer(0, &info, None)), &mut response);
-        self.pin(info, is_stream, &cx.local);
+        let pin = self.pin(info, is_stream, &cx.local);
+        pin.readers = pin.readers.saturating_add(1);
         cx.respond(token, response.freeze());
     }
 
     fn pin(&mut self, info: SnapshotInfo, is_stream: bool, local: &Local) -> &mut Pin {
         let index = info.meta.position.index;
         let until = local.now.after(local.timeouts.backup_idle);
-        let chunk_at =
-            self.pins.remove(&index).map_or(local.now, |pin| pin.chunk_at.max(local.now));
-        self.pins.entry(index).or_insert(Pin { info, until, chunk_at, is_stream })
+        let previous = self.pins.remove(&index);
+        let readers = previous.as_ref().map_or(0, |pin| pin.readers);
+        let chunk_at = previous.map_or(local.now, |pin| pin.chunk_at.max(local.now));
+        self.pins.entry(index).or_insert(Pin { info, until, chunk_at, is_stream, readers })
+    }
+
+    /// Shortens a pin after its last reader, because a pin can delay the next snapshot.
+    fn finished(&mut self, position: Position, local: &Local) {
+        let Some(pin) = self.pins.get_mut(&position.index) else { return };
+        pin.readers = pin.readers.saturating_sub(1);
+        // A stream delays no snapshot.
+        if pin.readers == 0 && !pin.is_stream {
+            pin.until = local.now.after(local.timeouts.backup_finished);
+        }
     }
 
     /// Retries throttled requests and expires pins. Returns whether a pin expired. `newest` is
@@ -260,7 +277,7 @@ impl Backups {
                 pin.chunk_at.after(left.min(bytes_max as u64).saturating_mul(SECOND) / rate);
         }
         *last_id += 1;
-        self.reads.insert(*last_id, ChunkRead { token, position });
+        self.reads.insert(*last_id, ChunkRead { token, position, left });
         cx.requests.advance(token, Stage::Responding);
         cx.local.push(Job::ReadPiece { transfer: *last_id, position, offset, bytes_max });
     }
@@ -273,9 +290,12 @@ impl Backups {
         newest: Option<Position>,
         cx: &mut Context,
     ) -> Option<Position> {
-        let ChunkRead { token, position } = self.reads.remove(&id)?;
+        let ChunkRead { token, position, left } = self.reads.remove(&id)?;
         if let Some(bytes) = result.as_ref().ok().filter(|bytes| !bytes.is_empty()) {
             cx.respond(token, bytes.clone());
+            if bytes.len() as u64 >= left {
+                self.finished(position, &cx.local);
+            }
         } else {
             let reason =
                 result.as_ref().err().map_or("the snapshot file is truncated", String::as_str);
