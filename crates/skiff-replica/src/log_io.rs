@@ -135,6 +135,10 @@ impl LogIo {
         self.update_space(local, |space| space.set_detached(reason))
     }
 
+    pub(crate) const fn set_reserved_write_bytes(&mut self, bytes: usize) {
+        self.space.set_reserved_write_bytes(bytes);
+    }
+
     pub(crate) fn measuring_space(&mut self) {
         self.space.measuring();
     }

@@ -84,4 +84,7 @@ pub enum Notice {
     /// Internal. The holds that share the volume. They count from the next check of its space on.
     #[doc(hidden)]
     OtherHolds(OtherHolds),
+    /// Internal. The bytes of entries that the store accepts in one write without free space.
+    #[doc(hidden)]
+    ReservedWriteBytes(usize),
 }

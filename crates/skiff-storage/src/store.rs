@@ -238,6 +238,15 @@ pub trait LogReader: Send + Sync {
 
     /// Internal to Skiff; not a stable API.
     ///
+    /// Returns the size of the entries that the store would accept in one write without any free
+    /// space, from a reserve that [`room`](Self::room) does not report. Called together with `room`.
+    #[doc(hidden)]
+    fn reserved_write_bytes(&self) -> usize {
+        0
+    }
+
+    /// Internal to Skiff; not a stable API.
+    ///
     /// Like [`check_present`](Self::check_present), but never answers from an earlier check, and
     /// tells how much is missing. May block. Called when the node stops, with the log still open.
     #[doc(hidden)]

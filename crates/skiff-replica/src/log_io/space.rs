@@ -19,7 +19,8 @@
 //! Between measurements the node estimates. Each measurement gives a `Budget`: the bytes that the
 //! log can use, and the *reserve* among them. Every entry is deducted from the moment that it is
 //! appended, and ordinary commands are refused once they reach the reserve. Commands that free
-//! space may use all of the reserve but an eighth, which stays for elections.
+//! space may use all of the reserve but an eighth, which stays for elections. Another program can
+//! take the reserve of a host's group, so a few such commands may also use the journal's own.
 //!
 //! The estimate includes *padding*, since a write takes whole pages. A durable state machine shares
 //! the disk, so with one, each byte of log counts three times, and the watermark rises to fit the
@@ -77,6 +78,8 @@ pub(crate) struct Space {
     machine_cache: Option<u64>,
     /// The space that the log may take soon: a segment, less if it has spare ones.
     log_growth: u64,
+    /// The bytes of entries that the store accepts in one write, even without free space.
+    reserved_write_bytes: u64,
 }
 
 /// Sums over the writes to the log, in which older writes count less.
@@ -130,7 +133,19 @@ impl Space {
         // The state machine must still be able to write what it has cached.
         let cache = self.machine_cache.unwrap_or(0);
         let fits = |budget| self.left(budget).after(cache).fits_in_reserve(size as u64);
-        !self.is_unwritable() && self.budget.is_some_and(fits)
+        !self.is_unwritable() && (self.budget.is_some_and(fits) || self.fits_reserved_write(size))
+    }
+
+    /// Whether the store's own reserve takes a command of this size. All entries since the last
+    /// measurement count, because a follower may combine them into one write.
+    fn fits_reserved_write(&self, size: usize) -> bool {
+        let bytes = self.appended + self.writing + self.written + (size + Entry::OVERHEAD) as u64;
+        // That reserve has no space for the files of a durable state machine.
+        self.machine_cache.is_none() && bytes <= self.reserved_write_bytes
+    }
+
+    pub(super) const fn set_reserved_write_bytes(&mut self, bytes: usize) {
+        self.reserved_write_bytes = bytes as u64;
     }
 
     /// Whether a snapshot file of this size would leave the log its next segment and its reserve.

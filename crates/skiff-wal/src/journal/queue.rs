@@ -75,6 +75,8 @@ pub(super) struct PendingChanges {
     group_revocations: BTreeMap<u64, u64>,
     /// When the thread began its present work; `None` while it waits for a change.
     busy_since: Option<Instant>,
+    /// The writer's figure of that name, as of the end of its last work.
+    reserved_write_bytes: usize,
 }
 
 impl PendingChanges {
@@ -104,6 +106,11 @@ impl Queue {
             return Duration::ZERO;
         }
         waiting.pending.busy_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// The bytes of entries that a group may put into one write without any free space.
+    pub(super) fn reserved_write_bytes(&self) -> usize {
+        self.lock().pending.reserved_write_bytes
     }
 
     pub(super) fn push(
@@ -145,7 +152,7 @@ impl Queue {
         // How long the thread may wait for a change before upkeep is due.
         let mut delay = Duration::ZERO;
         let mut was_short = false;
-        while let Some(flush) = self.take(delay) {
+        while let Some(flush) = self.take(delay, writer.space().reserved_write_bytes()) {
             // Twice the flush, so that reclaiming gains on the writes even if half of what it frees
             // must be copied.
             let reclaim_bytes = (2 * flush.bytes).clamp(RECLAIM_BYTES, RECLAIM_BYTES_MAX);
@@ -190,8 +197,9 @@ impl Queue {
     }
 
     /// Waits up to `delay` for a flush's changes. `None` once the queue is closed and empty.
-    fn take(&self, delay: Duration) -> Option<Flush> {
+    fn take(&self, delay: Duration, reserved_write_bytes: usize) -> Option<Flush> {
         let mut waiting = self.lock();
+        waiting.pending.reserved_write_bytes = reserved_write_bytes;
         waiting.pending.busy_since = None;
         let mut waiting = self.wait(waiting, Some(delay))?;
         let pending = &mut waiting.pending;

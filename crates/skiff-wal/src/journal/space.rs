@@ -67,13 +67,21 @@ pub(super) struct Space<D> {
     is_short: bool,
     /// Whether the reserve has more than reclaiming needs.
     admits_small_writes: bool,
+    /// Whether at least half a segment remains for such writes.
+    invites_small_writes: bool,
     headroom: u64,
 }
 
 impl<D: Disk> Space<D> {
     pub(super) fn open(log: &mut Log<D>, live_bytes: u64) -> Self {
         let reserve = Reserve::open(log.directory.disk().clone(), log.options.segment_size());
-        let mut space = Self { reserve, is_short: false, admits_small_writes: true, headroom: 0 };
+        let mut space = Self {
+            reserve,
+            is_short: false,
+            admits_small_writes: true,
+            invites_small_writes: false,
+            headroom: 0,
+        };
         space.update(log, live_bytes);
         space
     }
@@ -85,6 +93,12 @@ impl<D: Disk> Space<D> {
     /// The free space beyond what the groups need to accept commands.
     pub(super) const fn headroom(&self) -> u64 {
         self.headroom
+    }
+
+    /// The bytes of entries that a group may put into one write without any free space. This falls
+    /// to zero well before the journal refuses such writes, because a refused write blocks its group.
+    pub(super) const fn reserved_write_bytes(&self) -> usize {
+        if self.invites_small_writes { SMALL_WRITE - Change::OVERHEAD } else { 0 }
     }
 
     /// Whether a change may be written now.
@@ -140,7 +154,10 @@ impl<D: Disk> Space<D> {
             self.reserve.create_ballast();
         }
 
-        self.admits_small_writes = self.reserve.len() + log.spare.len() + 1 >= wanted;
+        let unused = self.reserve.len() + log.spare.len();
+        self.admits_small_writes = unused + 1 >= wanted;
+        let is_half_free = log.offset <= log.current.size / 2;
+        self.invites_small_writes = unused >= wanted || (self.admits_small_writes && is_half_free);
         self.headroom = match self.is_short {
             true => 0,
             false => free.saturating_sub(HEALTHY_FLOORS * floor),

@@ -229,6 +229,10 @@ impl LogReader for GroupReader {
         lock(&self.shared.logs.table).corrupt_through(self.group)
     }
 
+    fn reserved_write_bytes(&self) -> usize {
+        self.shared.queue.reserved_write_bytes()
+    }
+
     fn check_present(&self) -> Result<(), StoreError> {
         self.watch.probe()?;
         match &lock(&self.shared.health).missing {

@@ -52,6 +52,9 @@ pub(super) enum Change {
 }
 
 impl Change {
+    /// The size of a change without entries.
+    pub(super) const OVERHEAD: usize = 3 * State::BYTES;
+
     pub(super) fn entries(&self) -> &[Entry] {
         match self {
             Self::Write(Write { entries, .. }) | Self::Repair(_, entries) => entries,
@@ -61,7 +64,7 @@ impl Change {
 
     /// An estimate of its bytes in the journal, where summaries repeat the state.
     pub(super) fn size(&self) -> usize {
-        3 * State::BYTES + self.entries().iter().map(Entry::size).sum::<usize>()
+        Self::OVERHEAD + self.entries().iter().map(Entry::size).sum::<usize>()
     }
 
     /// The record for this change of the group's durable state.
