@@ -47,6 +47,7 @@ impl Driver {
             Message::ClientTooFast(link) => self.network.cut_off(link, &self.replica),
             // A stopped replica would ignore the failure of the disk job that is still running.
             Message::Input(stop @ (Input::Stop | Input::Leave)) if self.storage.is_busy() => {
+                self.storage.stop_retrying();
                 self.deferred_stops.push(stop);
             }
             Message::Input(input) => self.step(input),

@@ -88,11 +88,10 @@ impl Driver {
                 let result = self.storage.save_snapshot(meta, content);
                 self.step_if(result);
             }
-            // The identity records which node this is, and its relation to the cluster.
-            Job::Identify(identity) => self.on_disk(move |log| {
-                let result = log.identify(&identity).map_err(|error| error.to_string());
-                Some(Input::Identified { result })
-            }),
+            Job::Identify(identity) => {
+                let result = self.storage.identify(identity);
+                self.step_if(result);
+            }
             // The node has lost data, and rejoins with a new node ID. The store *quarantines* its
             // files: it keeps their data, but no longer uses it. The state machine's files may be
             // among them, so the state machine is opened only afterwards, through `opener`.

@@ -37,8 +37,8 @@ use skiff_replica::{
     core::{LoadError, LoadId, Run, Write, WriteId},
     read_piece,
     storage::{
-        Done, FeedStore, LogReader, LogStore, SnapshotMeta, SnapshotStore, Store, StoreError,
-        Written,
+        Done, FeedStore, Identity, LogReader, LogStore, SnapshotMeta, SnapshotStore, Store,
+        StoreError, Written,
     },
 };
 use tokio::{
@@ -206,6 +206,11 @@ impl Storage {
         self.lane.run(job)
     }
 
+    /// Ends the wait of any job for free space or a descriptor, because the node stops.
+    pub(super) const fn stop_retrying(&mut self) {
+        self.lane.stop_retrying();
+    }
+
     /// Waits for the result of the running job. Cancel safe.
     pub(super) async fn completed(&mut self) -> Option<Input> {
         self.lane.completed().await
@@ -260,10 +265,14 @@ impl Storage {
         content: Bytes,
     ) -> Option<Input> {
         let store = Arc::clone(&self.snapshots);
-        self.lane.run(move |_| {
-            let result = store.save(&meta, &content).map_err(|error| error.to_string());
-            Some(Input::SnapshotSaved { result })
-        })
+        let save = move |_: &mut dyn LogStore| store.save(&meta, &content);
+        self.lane.run_when_possible(save, |result| Input::SnapshotSaved { result })
+    }
+
+    /// Stores the identity, which records which node this is, and its relation to the cluster.
+    pub(super) fn identify(&mut self, identity: Box<Identity>) -> Option<Input> {
+        let identify = move |log: &mut dyn LogStore| log.identify(&identity);
+        self.lane.run_when_possible(identify, |result| Input::Identified { result })
     }
 
     /// Reads entries in `from..to` for the replica in the background, and reports them as
@@ -400,6 +409,8 @@ impl Storage {
             {
                 mailbox.notify(Notice::DataFault(fault));
             }
+            let reserved = catch_unwind(AssertUnwindSafe(|| reader.reserved_write_bytes()));
+            mailbox.notify(Notice::ReservedWriteBytes(reserved.unwrap_or(0)));
             let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             if let Some((size, room)) = data_size.zip(room.as_ref()) {
                 size.measure(room);
@@ -432,6 +443,7 @@ impl Storage {
         drop(streams);
         let snapshot_task = snapshot_task.stop();
         let mut result = Ok(());
+        lane.stop_retrying();
         while lane.is_busy() {
             if let Some(Input::Identified { result: Err(reason) }) = lane.completed().await {
                 result = Err(ReplicaError::Store { reason, damaged: false });
