@@ -49,7 +49,7 @@ pub(crate) async fn inject(
 ) {
     let machine = server.machine;
     let duration = fault.duration();
-    record(world, server, fault);
+    record(server, fault);
     match fault {
         Fault::Kill { .. } => {
             if let Some(process) = server.program.process() {
@@ -91,23 +91,14 @@ pub(crate) async fn inject(
 }
 
 /// Notes what the fault excuses.
-fn record(world: &World, server: &Server, fault: Fault) {
+fn record(server: &Server, fault: Fault) {
     let end = now() + fault.duration();
     let mut state = lock(&server.state);
     state.faults_until = state.faults_until.max(end);
     match fault {
         Fault::Kill { .. } | Fault::PowerCut { .. } => state.down_until = state.down_until.max(end),
         Fault::FailDisk(_) => state.has_had_errors = true,
-        // A write that needs a new segment fails for good if a part of it is stored already.
-        Fault::ExhaustDescriptors { .. } => {
-            state.has_had_errors = true;
-            state.has_had_shortage = true;
-        }
-        // With small segments, ordinary commands make such writes.
-        Fault::FillDisk { .. } => {
-            state.has_had_errors |= world.plan.settings.segment_bytes.is_some();
-            state.has_had_shortage = true;
-        }
+        Fault::ExhaustDescriptors { .. } | Fault::FillDisk { .. } => state.has_had_shortage = true,
         Fault::DisplaceEngineFile { .. } | Fault::DeleteSnapshots => state.has_lost_files = true,
         _ => {}
     }

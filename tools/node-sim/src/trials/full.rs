@@ -57,9 +57,9 @@ pub(super) async fn volume(site: Site, rng: &mut Rng) {
     site.snapshot().await;
 
     // These writes arrive before the nodes have noticed, so the state machines run out of space.
-    // A large write that a journal refuses blocks its group's log, and each retry counts towards
-    // the size of the hold.
-    let length = if is_host { SMALL_WRITE } else { LARGE_WRITE };
+    let length = if is_host && rng.bool() { SMALL_WRITE } else { LARGE_WRITE };
+    // A journal refuses a large write that its group has accepted. The group's later entries wait.
+    let is_blocked = is_host && length == LARGE_WRITE;
     fill(&members);
     for _ in 0..4 {
         let _may_be_refused = site.try_write(length).await;
@@ -67,8 +67,7 @@ pub(super) async fn volume(site: Site, rng: &mut Rng) {
     keep_full(&members).await;
     // A state machine with files may wait for space, and its node serves nothing meanwhile.
     if plan.engine == Engine::Memory {
-        // A hold needs the disk reserve. A group's is free space, which the program has taken.
-        if !is_host {
+        if !is_blocked {
             site.promptly("advance a hold on a full volume", || site.try_move_hold(held)).await;
         }
         if rng.bool() {

@@ -121,7 +121,7 @@ impl Site {
         on_node!(self, node => node.snapshot().await.map(drop).map_err(text)).await
     }
 
-    /// This need not be prompt, because it waits until the pin of an earlier backup expires.
+    /// This need not be prompt, because a cancelled backup keeps its snapshot for a while.
     pub(super) async fn snapshot(self) {
         persist(&format!("take a snapshot on {}", self.server.name), || self.try_snapshot()).await;
     }

@@ -3,10 +3,12 @@
 
 #![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
 
+mod backups;
 mod directories;
 mod engines;
 mod holds;
 mod lifecycle;
+mod shortages;
 
 use std::{sync::mpsc, thread, time::Duration};
 

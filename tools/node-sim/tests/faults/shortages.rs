@@ -1,0 +1,151 @@
+//! A node without free space or descriptors waits until it has some.
+
+use std::{ops::Range, time::Duration};
+
+use skiff::{Cursor, Host, Node, disk::DiskPersistence};
+use skiff_sim_kernel::Machine;
+use tokio::time::{sleep, timeout};
+
+use crate::{DATA_DIR, SECOND, simulate, until_power_cut};
+
+const MEBI: usize = 1 << 20;
+const JOINER: &str = "127.0.0.1:7001";
+
+async fn runs_on(node: &Node) -> bool {
+    timeout(5 * SECOND, node.stopped()).await.is_err()
+}
+
+async fn joiner() -> Node {
+    Node::builder().id("b").listen(JOINER).data_dir(DATA_DIR).start().await.expect("it starts")
+}
+
+/// The leader of a cluster of one node, which needs no disk.
+async fn leader_in_memory() -> Node {
+    let builder = Node::builder().id("a").listen("127.0.0.1:7000").bootstrap();
+    let leader = builder.start().await.expect("it starts");
+    leader.ready().await.expect("it runs");
+    leader
+}
+
+#[test]
+fn a_new_member_waits_for_the_space_of_its_first_state() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let leader = leader_in_memory().await;
+            let joiner = joiner().await;
+            machine.fill(0);
+            let free_later = async {
+                assert!(runs_on(&joiner).await);
+                machine.unfill();
+            };
+            let (added, ()) = tokio::join!(leader.add_voter(JOINER), free_later);
+            added.unwrap();
+            leader.command("stored by both").await.unwrap();
+        });
+    });
+}
+
+/// Removes a member whose disk is full, so that the member cannot record its removal.
+async fn removed_without_space(machine: Machine) -> Node {
+    let leader = leader_in_memory().await;
+    let member = joiner().await;
+    leader.add_voter(JOINER).await.expect("the member is reachable");
+    machine.fill(0);
+    leader.remove("b").await.expect("a quorum");
+    assert!(runs_on(&member).await);
+    member
+}
+
+#[test]
+fn a_removed_member_waits_for_the_space_of_its_identity() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let member = removed_without_space(machine).await;
+            machine.unfill();
+            sleep(SECOND).await;
+            member.stop().await.unwrap();
+        });
+    });
+}
+
+#[test]
+fn a_stop_ends_the_wait_and_reports_the_identity_that_is_not_stored() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let member = removed_without_space(machine).await;
+            let stopped = timeout(5 * SECOND, member.stop()).await.expect("the stop is prompt");
+            assert!(stopped.unwrap_err().to_string().contains("IDENTITY"));
+        });
+    });
+}
+
+/// Submits the commands together, so that they share a write.
+async fn submit(node: &Node, numbers: Range<u8>, length: usize) {
+    let mut commands = tokio::task::JoinSet::new();
+    for number in numbers {
+        let node = node.clone();
+        commands.spawn(async move { node.command(vec![number; length]).await });
+    }
+    let _some_are_refused = timeout(2 * SECOND, commands.join_all()).await;
+}
+
+#[test]
+fn a_write_of_several_batches_waits_for_a_descriptor_for_its_segment() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let disk = DiskPersistence::new(DATA_DIR).segment_size(64 << 10);
+            let builder = Node::builder().id("a").listen("127.0.0.1:7000").bootstrap();
+            let node = builder.persistence(disk).start().await.unwrap();
+            node.command("first").await.unwrap();
+            machine.exhaust_descriptors(5 * SECOND);
+            submit(&node, 0..40, 5000).await;
+            assert!(runs_on(&node).await);
+            node.command("last").await.unwrap();
+        });
+    });
+}
+
+async fn group_with_hold(machine: Machine) -> (Host, Node) {
+    machine.set_capacity(64 * MEBI);
+    let builder = Host::builder().id("a").listen("127.0.0.1:7000").data_dir(DATA_DIR);
+    let host = builder.start().await.expect("the host starts");
+    let group = host.group(7).log_keep(0, 0).max_feed_hold_bytes(MEBI as u64);
+    let node = group.bootstrap().start().await.expect("the group starts");
+    node.command("first").await.expect("a quorum");
+    node.hold_feed("outbox", Cursor::START).await.expect("a quorum");
+    (host, node)
+}
+
+#[test]
+fn the_retries_of_a_refused_write_do_not_count_towards_a_hold() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let (_host, node) = group_with_hold(machine).await;
+            node.snapshot().await.unwrap();
+            machine.fill(0);
+            submit(&node, 0..1, 100_000).await;
+            sleep(Duration::from_secs(60)).await;
+            machine.unfill();
+            sleep(5 * SECOND).await;
+            node.command("last").await.unwrap();
+            node.feed_from(Cursor::START).await.unwrap();
+        });
+    });
+}
+
+#[test]
+fn a_hold_advances_on_a_host_without_free_space() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let (_host, node) = group_with_hold(machine).await;
+            let mut feed = node.feed_from(Cursor::START).await.unwrap();
+            feed.next().await.unwrap();
+            for _ in 0..3 {
+                machine.fill(0);
+                sleep(2 * SECOND).await;
+            }
+            node.command("ordinary").await.unwrap_err();
+            node.hold_feed("outbox", feed.cursor()).await.unwrap();
+        });
+    });
+}
