@@ -56,8 +56,6 @@ pub(crate) struct Timeouts {
     pub(crate) snapshot_receive: u64,
     /// A snapshot is kept this long after a backup last read it.
     pub(crate) backup_idle: u64,
-    /// The same, after the last chunk of every backup.
-    pub(crate) backup_finished: u64,
     /// The limit of a graceful shutdown.
     pub(crate) shutdown: u64,
 }
@@ -83,7 +81,6 @@ impl Timeouts {
             snapshot_send: election.saturating_mul(40),
             snapshot_receive: election.saturating_mul(20),
             backup_idle: election.saturating_mul(40),
-            backup_finished: election.saturating_mul(4),
             shutdown: election.saturating_mul(LEAVING_TIMEOUTS as u64),
         }
     }

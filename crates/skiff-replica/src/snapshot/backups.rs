@@ -3,8 +3,8 @@
 //!
 //! A backup first waits for a snapshot that is recent enough, and gets its description. That *pins*
 //! the snapshot, so that newer ones do not remove its file. Each chunk request renews the pin, and
-//! the pin of an abandoned backup expires. Once every backup has read its last chunk, the pin lasts
-//! only long enough for the retry of a lost response.
+//! the pin of an abandoned backup expires. After the last chunk of its only backup, a pin no longer
+//! keeps the file, but still serves the retry of that chunk while the file exists.
 
 use std::{collections::BTreeMap, mem};
 
@@ -56,8 +56,11 @@ struct Pin {
     chunk_at: Instant,
     /// The content comes from the driver's stream, not from a file.
     is_stream: bool,
-    /// The backups that have started and have not read their last chunk.
-    readers: u32,
+    /// A backup has started while another one was reading. Requests do not name their backup, so
+    /// the end of the last one is then unknown.
+    is_shared: bool,
+    /// The only backup has read its last chunk.
+    is_finished: bool,
 }
 
 /// The read of a backup's chunk, in flight.
@@ -83,7 +86,8 @@ struct Throttled {
 impl Backups {
     /// The snapshots whose files must stay.
     pub(super) fn positions(&self) -> impl Iterator<Item = Position> {
-        self.pins.values().filter(|pin| !pin.is_stream).map(|pin| pin.info.meta.position)
+        let files = self.pins.values().filter(|pin| !pin.is_stream && !pin.is_finished);
+        files.map(|pin| pin.info.meta.position)
     }
 
     /// Allows the files of snapshots before `index` to be removed.
@@ -196,8 +200,8 @@ impl Backups {
     ) {
         let mut response = BytesMut::new();
         wire::encode(&cx.local.envelope(NodeId::default(), offer(0, &info, None)), &mut response);
-        let pin = self.pin(info, is_stream, &cx.local);
-        pin.readers = pin.readers.saturating_add(1);
+        let is_read = self.pins.get(&info.meta.position.index).is_some_and(|pin| !pin.is_finished);
+        self.pin(info, is_stream, &cx.local).is_shared = is_read;
         cx.respond(token, response.freeze());
     }
 
@@ -205,19 +209,10 @@ impl Backups {
         let index = info.meta.position.index;
         let until = local.now.after(local.timeouts.backup_idle);
         let previous = self.pins.remove(&index);
-        let readers = previous.as_ref().map_or(0, |pin| pin.readers);
+        let is_shared = previous.as_ref().is_some_and(|pin| pin.is_shared);
         let chunk_at = previous.map_or(local.now, |pin| pin.chunk_at.max(local.now));
-        self.pins.entry(index).or_insert(Pin { info, until, chunk_at, is_stream, readers })
-    }
-
-    /// Shortens a pin after its last reader, because a pin can delay the next snapshot.
-    fn finished(&mut self, position: Position, local: &Local) {
-        let Some(pin) = self.pins.get_mut(&position.index) else { return };
-        pin.readers = pin.readers.saturating_sub(1);
-        // A stream delays no snapshot.
-        if pin.readers == 0 && !pin.is_stream {
-            pin.until = local.now.after(local.timeouts.backup_finished);
-        }
+        let pin = Pin { info, until, chunk_at, is_stream, is_shared, is_finished: false };
+        self.pins.entry(index).or_insert(pin)
     }
 
     /// Retries throttled requests and expires pins. Returns whether a pin expired. `newest` is
@@ -293,8 +288,8 @@ impl Backups {
         let ChunkRead { token, position, left } = self.reads.remove(&id)?;
         if let Some(bytes) = result.as_ref().ok().filter(|bytes| !bytes.is_empty()) {
             cx.respond(token, bytes.clone());
-            if bytes.len() as u64 >= left {
-                self.finished(position, &cx.local);
+            if let Some(pin) = self.pins.get_mut(&position.index) {
+                pin.is_finished = bytes.len() as u64 >= left && !pin.is_shared;
             }
         } else {
             let reason =

@@ -104,8 +104,12 @@ impl Snapshots {
     ) {
         let newest = member.as_ref().map(|_| self.newest().meta.position);
         if let Some(position) = self.backups.chunk_read(id, &result, newest, cx) {
-            if let Some(member) = member.filter(|_| result.is_err()) {
+            let Some(member) = member else { return };
+            if result.is_err() {
                 self.replace_unreadable(position, member, cx);
+            } else {
+                // A snapshot may have waited for the end of this backup.
+                self.serve_waiters(false, member, cx);
             }
         } else {
             let ended = self.sender.chunk_read(id, offset, result, cx);
