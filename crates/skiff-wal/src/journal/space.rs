@@ -156,8 +156,10 @@ impl<D: Disk> Space<D> {
 
         let unused = self.reserve.len() + log.spare.len();
         self.admits_small_writes = unused + 1 >= wanted;
-        let is_half_free = log.offset <= log.current.size / 2;
-        self.invites_small_writes = unused >= wanted || (self.admits_small_writes && is_half_free);
+        // The log takes a file in the middle of each segment. So the second term ends at the start
+        // of the last segment for small writes, and `admits_small_writes` ends half a segment later.
+        self.invites_small_writes =
+            unused >= wanted || (self.admits_small_writes && log.is_requested);
         self.headroom = match self.is_short {
             true => 0,
             false => free.saturating_sub(HEALTHY_FLOORS * floor),

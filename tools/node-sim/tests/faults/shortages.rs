@@ -2,7 +2,8 @@
 
 use std::{ops::Range, time::Duration};
 
-use skiff::{Cursor, Host, Node, disk::DiskPersistence};
+use skiff::{Consistency, Cursor, Host, Node, disk::DiskPersistence};
+use skiff_kv::{Command, Kv};
 use skiff_sim_kernel::Machine;
 use tokio::time::{sleep, timeout};
 
@@ -146,6 +147,29 @@ fn a_hold_advances_on_a_host_without_free_space() {
             }
             node.command("ordinary").await.unwrap_err();
             node.hold_feed("outbox", feed.cursor()).await.unwrap();
+        });
+    });
+}
+
+#[test]
+fn deletions_are_refused_before_they_use_up_the_reserve_of_a_host() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let (host, _other) = group_with_hold(machine).await;
+            let group = host.group(8).state_machine(Kv::new()).snapshot_after(None, None);
+            let node = group.bootstrap().start().await.unwrap();
+            node.ready().await.unwrap();
+            let mut accepted = 0;
+            for _ in 0..1000 {
+                machine.fill(0);
+                sleep(2 * SECOND).await;
+                match node.command(Command::delete("k".repeat(15_000))).await {
+                    Ok(_) => accepted += 1,
+                    Err(error) => assert_eq!(error.code(), "ENOSPC", "after {accepted}"),
+                }
+            }
+            assert!((100..1000).contains(&accepted), "{accepted} deletions were accepted");
+            node.read(Consistency::Linearizable, Kv::len).await.unwrap();
         });
     });
 }
