@@ -37,8 +37,8 @@ use skiff_replica::{
     core::{LoadError, LoadId, Run, Write, WriteId},
     read_piece,
     storage::{
-        Done, FeedStore, Identity, LogReader, LogStore, SnapshotMeta, SnapshotStore, Store,
-        StoreError, Written,
+        Done, FeedStore, Identity, LogReader, LogStore, SnapshotMeta, SnapshotStore, Standing,
+        Store, StoreError, Written,
     },
 };
 use tokio::{
@@ -271,8 +271,15 @@ impl Storage {
 
     /// Stores the identity, which records which node this is, and its relation to the cluster.
     pub(super) fn identify(&mut self, identity: Box<Identity>) -> Option<Input> {
+        // A stale or diverged node must not wait: only its exit tells the operator what is wrong.
+        let may_wait = matches!(identity.standing, Standing::Member | Standing::Removed);
         let identify = move |log: &mut dyn LogStore| log.identify(&identity);
-        self.lane.run_when_possible(identify, |result| Input::Identified { result })
+        let report = |result| Input::Identified { result };
+        if may_wait {
+            self.lane.run_when_possible(identify, report)
+        } else {
+            self.lane.run(move |log| Some(report(identify(log).map_err(|it| it.to_string()))))
+        }
     }
 
     /// Reads entries in `from..to` for the replica in the background, and reports them as
@@ -409,8 +416,7 @@ impl Storage {
             {
                 mailbox.notify(Notice::DataFault(fault));
             }
-            let reserved = catch_unwind(AssertUnwindSafe(|| reader.reserved_write_bytes()));
-            mailbox.notify(Notice::ReservedWriteBytes(reserved.unwrap_or(0)));
+            mailbox.notify(Notice::ReservedWriteBytes(reader.reserved_write_bytes()));
             let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             if let Some((size, room)) = data_size.zip(room.as_ref()) {
                 size.measure(room);
