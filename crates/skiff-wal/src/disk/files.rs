@@ -243,7 +243,7 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
 ///
 /// A service may be unable to read an outer directory, and not every file system can sync one. So
 /// only a failure of the device counts, and any other error only for the parent of a new directory.
-fn sync_ancestors(dir: &Path, is_new: bool) -> io::Result<()> {
+pub(crate) fn sync_ancestors(dir: &Path, is_new: bool) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     const IMPOSSIBLE: [io::ErrorKind; 4] =
         [InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported];

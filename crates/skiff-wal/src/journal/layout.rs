@@ -17,7 +17,7 @@ use crate::{
     directory::files,
     disk::{
         self, Disk, DiskFile,
-        files::{FileDisk, create_dir},
+        files::{FileDisk, create_dir, sync_ancestors},
     },
     snapshot,
 };
@@ -212,7 +212,7 @@ pub(super) fn transfer(from: &Path, to: &Path, how: Transfer) -> Result<(), Stor
     names.retain(|name| files::is_outside_log(name));
     let done = || {
         // An interrupted transfer may have created the target without making it durable.
-        FileDisk::new(to.parent().unwrap_or(to)).sync_dir()?;
+        sync_ancestors(to, true)?;
         for name in &names {
             match how {
                 Transfer::Move => fs::rename(from.join(name), to.join(name))?,
