@@ -322,7 +322,8 @@ impl<D: Disk> Log<D> {
         // prefix of the write's steps, and `LogStore::write` defines this step as the last.
         self.group.hard_state = write.hard_state;
         self.group.complete += 1;
-        Ok(())
+        // The secured space does not cover a further write in the last batch.
+        if is_split { self.flush() } else { Ok(()) }
     }
 
     /// Flushes unless there is nothing to persist. A write that only changes the term or vote has

@@ -19,8 +19,9 @@ use super::{model::Model, open, open_with};
 pub(crate) type Scenario = fn() -> Result<(), String>;
 
 /// All scenarios, with their names.
-pub(crate) const SCENARIOS: [(&str, Scenario); 5] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 6] = [
     ("disk full during a write", disk_full),
+    ("a copy-on-write disk full during a write", overwrite_refused),
     ("corruption of previously recovered data", corruption_after_recovery),
     ("corruption before a torn tail", corruption_before_torn_tail),
     ("truncation within a corrupt range", truncation_in_corrupt_range),
@@ -77,8 +78,7 @@ fn flip_bit(disk: &SimDisk, at: usize) {
     disk.put(FIRST_SEGMENT, content);
 }
 
-/// Fills the disk at each page of a write in turn. Either the log reports an unrecoverable error,
-/// or no part of the write takes effect.
+/// Fills the disk at each page of a write in turn. The write can be retried: no part takes effect.
 fn disk_full() -> Result<(), String> {
     for free in (0..ENTRIES * 3 * PAGE as u64).step_by(PAGE) {
         let (disk, mut opened, before) = log_with(2, SEGMENT)?;
@@ -88,23 +88,47 @@ fn disk_full() -> Result<(), String> {
             sizes.sum::<usize>() as u64
         };
         disk.limit(Some(used(&disk) + free));
-        // The truncation makes a partial write worse than none.
-        let write = before.overwrite(1, ENTRIES, ENTRY_BYTES);
-        let Some(error) = opened.log.append(std::slice::from_ref(&write)).error else { continue };
-        // After an unrecoverable error the node stops, so the log promises nothing about the write.
+        let Some(error) = write_several_batches(&mut opened, &before) else { continue };
         if !error.is_recoverable() {
-            continue;
+            return Err(format!("a write with {free} bytes free stopped the log: {error}"));
         }
-        drop(opened);
-        disk.kill();
-        let opened = open(&disk, SEGMENT).map_err(message)?;
-        let found = Model::of(&opened).map_err(message)?;
-        if found != before {
-            return Err(format!(
-                "a write rejected with {free} bytes free changed the log from {before:?} to \
-                 {found:?}"
-            ));
+        check_unchanged(&disk, opened, &before)
+            .map_err(|change| format!("a write rejected with {free} bytes free {change}"))?;
+    }
+    Ok(())
+}
+
+/// Refuses each disk write of one log write in turn, although its segment is allocated. Either the
+/// log reports an unrecoverable error, or no part of the write takes effect.
+fn overwrite_refused() -> Result<(), String> {
+    for nth in 1..=ENTRIES {
+        let (disk, mut opened, before) = log_with(2, SEGMENT)?;
+        disk.refuse_write(nth);
+        let Some(error) = write_several_batches(&mut opened, &before) else { continue };
+        // After an unrecoverable error the node stops, so the log promises nothing about the write.
+        if error.is_recoverable() {
+            check_unchanged(&disk, opened, &before)
+                .map_err(|change| format!("a write rejected at disk write {nth} {change}"))?;
         }
+    }
+    Ok(())
+}
+
+/// Returns the write's error, if any.
+fn write_several_batches(opened: &mut Opened<SimDisk>, before: &Model) -> Option<StoreError> {
+    // The truncation makes a partial write worse than none.
+    let write = before.overwrite(1, ENTRIES, ENTRY_BYTES);
+    opened.log.append(&[write]).error
+}
+
+/// Restarts the log, and compares it with its state before a rejected write.
+fn check_unchanged(disk: &SimDisk, opened: Opened<SimDisk>, before: &Model) -> Result<(), String> {
+    drop(opened);
+    disk.kill();
+    let opened = open(disk, SEGMENT).map_err(|error| format!("prevents a start: {error}"))?;
+    let found = Model::of(&opened).map_err(|error| format!("prevents a read: {error}"))?;
+    if found != *before {
+        return Err(format!("changed the log from {before:?} to {found:?}"));
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ pub(super) struct Faults {
     fail_sync: Option<u64>,
     lie_syncs: u64,
     fail_write: Option<u64>,
+    refuse_write: Option<u64>,
     misdirect: Option<Misdirect>,
     fail_reads: u64,
     fail_read: Option<u64>,
@@ -48,6 +49,13 @@ impl SimDisk {
     /// Fails the `nth` write from now, where 1 is the next, after writing its first half.
     pub fn fail_write(&self, nth: u64) {
         self.state().faults.fail_write = Some(nth);
+    }
+
+    /// Internal. Refuses the `nth` write from now for lack of space, where 1 is the next. A
+    /// copy-on-write file system can do that even within a preallocated file.
+    #[doc(hidden)]
+    pub fn refuse_write(&self, nth: u64) {
+        self.state().faults.refuse_write = Some(nth);
     }
 
     /// Misdirects the `nth` write from now, where 1 is the next. Until a power failure it is
@@ -114,6 +122,10 @@ impl Faults {
 
     pub(super) fn fails_write(&mut self) -> bool {
         count_down(&mut self.fail_write)
+    }
+
+    pub(super) fn refuses_write(&mut self) -> bool {
+        count_down(&mut self.refuse_write)
     }
 
     /// Returns the destination of this write if it is misdirected.

@@ -65,6 +65,9 @@ impl DiskFile for SimFile {
             self.write(&mut state, &bytes[..bytes.len() / 2], at);
             return Err(io::Error::other("the write failed"));
         }
+        if state.faults.refuses_write() {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         if let Some(capacity) = state.faults.capacity {
             let before = state.files.get(&self.file).map_or(0, Content::len);
             let growth = (at + bytes.len() as u64).saturating_sub(before);
