@@ -95,6 +95,10 @@ impl Replica {
                     // commands while its quorum needs a full member.
                     self.broadcast_hello();
                     self.report_space_in_group();
+                    // Unsaved state must not wait for the delay after a snapshot that lacked space.
+                    if !self.cx.space().is_full() {
+                        self.snapshots.retry_rescue();
+                    }
                 }
                 if let Some(member) = self.phase.member() {
                     // How much log may be retained depends on the free space.

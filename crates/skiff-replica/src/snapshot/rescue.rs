@@ -177,7 +177,7 @@ impl Snapshots {
         self.schedule.retry_now();
     }
 
-    /// The store's files are back, so a snapshot that could not be written may now succeed.
+    /// The store's files or its free space are back, so a failed snapshot may now succeed.
     pub(crate) fn retry_rescue(&mut self) {
         if self.rescue.is_due() {
             self.schedule.retry_now();

@@ -87,3 +87,24 @@ fn deleting_the_snapshots_of_a_group_while_one_is_written_loses_nothing() {
     };
     assert_eq!(simulate(1, test), 1);
 }
+
+#[test]
+fn a_state_that_could_not_be_saved_is_saved_as_soon_as_space_returns() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let node = start(true).await;
+            node.command(Command::put("key", "value")).await.unwrap();
+            for _ in 0..3 {
+                machine.fill(0);
+                sleep(2 * SECOND).await;
+            }
+            machine.operate(|| snapshot_files().iter().try_for_each(fs::remove_file)).unwrap();
+            machine.fill(0);
+            sleep(8 * SECOND).await;
+            assert!(machine.operate(snapshot_files).is_empty());
+            machine.unfill();
+            sleep(4 * SECOND).await;
+            assert_eq!(machine.operate(snapshot_files).len(), 1);
+        });
+    });
+}
