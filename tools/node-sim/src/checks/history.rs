@@ -42,6 +42,8 @@ pub(crate) struct History {
     entries: Vec<Entry>,
     /// The latest value that a caller has seen for each key, as a likely operand of a comparison.
     latest: [Option<Value>; KEYS],
+    /// The time of the last invocation or response.
+    last_event: Duration,
 }
 
 fn nanos(time: Duration) -> u64 {
@@ -49,9 +51,16 @@ fn nanos(time: Duration) -> u64 {
 }
 
 impl History {
+    /// A time after that of every earlier event. Computation takes no simulated time, so a call
+    /// would otherwise seem to overlap the one that has returned just before it.
+    fn next_event(&mut self) -> Duration {
+        self.last_event = now().max(self.last_event + Duration::from_nanos(1));
+        self.last_event
+    }
+
     /// Records a call. A read that may be stale counts as invoked that much earlier.
     pub(crate) fn invoke(&mut self, instance: usize, op: Op, staleness: Duration) -> Ticket {
-        let invoked = now().saturating_sub(staleness);
+        let invoked = self.next_event().saturating_sub(staleness);
         self.entries.push(Entry { op, instance, invoked, status: Status::Unknown });
         Ticket(self.entries.len() - 1)
     }
@@ -65,8 +74,9 @@ impl History {
     }
 
     pub(crate) fn complete(&mut self, ticket: Ticket, found: Option<Value>) {
+        let at = self.next_event();
         let entry = &mut self.entries[ticket.0];
-        entry.status = Status::Returned { at: now(), found };
+        entry.status = Status::Returned { at, found };
         match entry.op {
             Op::Set(key, value) => self.latest[key] = value,
             Op::Read(key) | Op::CompareAndSet { key, .. } => self.latest[key] = found,
