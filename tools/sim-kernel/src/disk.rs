@@ -34,6 +34,8 @@ pub(crate) struct Disk {
     pub(crate) slow_sync_max: Nanos,
     /// Until this time, no operation but a read completes. Reads are served from the page cache.
     pub(crate) hung_until: Nanos,
+    /// Until this time, no read completes either.
+    pub(crate) reads_hung_until: Nanos,
     /// The next operation of each of these kinds fails.
     pub(crate) failures: Vec<DiskOperation>,
     pub(crate) crash: Option<PlannedCrash>,
@@ -49,7 +51,7 @@ impl Disk {
     ) -> Option<Nanos> {
         let sync_max = if now < self.slow_until { self.slow_sync_max } else { self.sync_max };
         match operation {
-            DiskOperation::Read => None,
+            DiskOperation::Read => (now < self.reads_hung_until).then_some(self.reads_hung_until),
             DiskOperation::Sync => {
                 Some(now.max(self.hung_until) + rng.u64(sync_max / 4..=sync_max))
             }

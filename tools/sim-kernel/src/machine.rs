@@ -138,6 +138,11 @@ impl Machine {
         self.with(|machine| machine.disk.hung_until = machine.disk.hung_until.max(until));
     }
 
+    /// Blocks reads too, for the rest of the current [`hang_disk`](Self::hang_disk).
+    pub fn hang_reads(self) {
+        self.with(|machine| machine.disk.reads_hung_until = machine.disk.hung_until);
+    }
+
     /// Fails every attempt to open a file or a socket with `ENFILE`, for the next `duration`.
     pub fn exhaust_descriptors(self, duration: Duration) {
         let until = after(duration);

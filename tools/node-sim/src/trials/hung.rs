@@ -1,17 +1,20 @@
 //! The trial of "A hung disk" in `docs/groups.md`.
 //!
 //! Only the first group writes. The others sleep, so they depend on their host to notice the disk.
+//! Reads hang too, but only after the host has noticed, as when the page cache is evicted.
 
 use std::time::Duration;
 
 use skiff_sim_kernel::now;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::site::{FALL_ASLEEP, Site};
 
 const HANG: Duration = Duration::from_secs(60);
 /// The documented 4 s, and time for a transfer of the leadership.
 const REACTS_WITHIN: Duration = Duration::from_secs(10);
+/// On a sound disk, a host checks the files of all its groups in this time.
+const CHECKS_FILES_WITHIN: Duration = Duration::from_secs(12);
 
 /// All groups of the host must become unready, and the other hosts must take the writes.
 pub(super) async fn disk(site: Site) {
@@ -27,8 +30,14 @@ pub(super) async fn disk(site: Site) {
             replicas.push(Site { group, ..site });
         }
     }
+    site.server.machine.hang_reads();
+    sleep(CHECKS_FILES_WITHIN).await;
     // A write would wake a group, so all groups are examined first.
     for replica in &replicas {
+        // The groups share their threads, so one read would keep many from answering.
+        let status = on_node!(replica, node => Ok(node.status().await));
+        let is_answered = timeout(Duration::from_secs(1), status).await.is_ok();
+        require!(is_answered, NoHang, "group {} waits for a hung disk", replica.group.id);
         let is_serving = replica.is_serving().await;
         require!(!is_serving, Liveness, "group {} is ready on a hung disk", replica.group.id);
     }
