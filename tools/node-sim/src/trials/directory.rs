@@ -12,7 +12,7 @@ use std::{
 };
 
 use fastrand::Rng;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{
     files::{MOVED, rename},
@@ -41,18 +41,30 @@ pub(super) async fn replaced(site: Site, rng: &mut Rng) {
         imitate(MOVED.as_ref(), &directory);
         contents(&directory)
     });
+    let require_unchanged = || {
+        let after = machine.operate(|| contents(&directory));
+        let mut changed: Vec<&PathBuf> = before.keys().chain(after.keys()).collect();
+        changed.retain(|file| before.get(*file) != after.get(*file));
+        require!(changed.is_empty(), Instances, "files of another directory changed: {changed:?}");
+    };
     let _may_be_refused = site.try_write(100).await;
     let _may_fail = site.try_snapshot().await;
     if is_whole_host {
-        let deleted = site.try_delete_spare_group().await;
+        // A deletion that fails returns the files that it has renamed. Slow syncs let the trial
+        // see them meanwhile, as their owner could.
+        machine.slow_disk(Duration::from_secs(1), Duration::from_millis(100));
+        let mut deletion = Box::pin(site.try_delete_spare_group());
+        let deleted = loop {
+            match timeout(Duration::from_millis(10), &mut deletion).await {
+                Ok(deleted) => break deleted,
+                Err(_) => require_unchanged(),
+            }
+        };
         note!("the deletion in a displaced host: {deleted:?}");
     }
     sleep(Duration::from_secs(10)).await;
 
-    let after = machine.operate(|| contents(&directory));
-    let mut changed: Vec<&PathBuf> = before.keys().chain(after.keys()).collect();
-    changed.retain(|file| before.get(*file) != after.get(*file));
-    require!(changed.is_empty(), Instances, "files of another directory changed: {changed:?}");
+    require_unchanged();
     machine.operate(|| {
         fs::remove_dir_all(&directory).expect("the directory exists");
         rename(MOVED, &directory);
