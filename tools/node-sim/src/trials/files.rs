@@ -34,6 +34,12 @@ pub(super) fn segments() -> Vec<PathBuf> {
     files
 }
 
+/// The index of the newest snapshot's last entry.
+pub(super) fn newest_snapshot(directory: &Path) -> Option<u64> {
+    let index_of = |file: &Path| name_after("snapshot-", file)?.split_once('-')?.0.parse().ok();
+    files_below(directory).iter().filter_map(|file| index_of(file)).max()
+}
+
 /// A byte of a segment.
 pub(super) struct LogByte {
     segment: PathBuf,

@@ -3,14 +3,12 @@
 //! A standalone node loses its log's segment, or a group loses its directory, too shortly before
 //! the stop for any other check. The stop must then save the state in a snapshot, or fail.
 
-use std::path::Path;
-
 use super::{
-    files::{MOVED, name_after, rename, segments},
+    files::{MOVED, newest_snapshot, rename, segments},
     site::Site,
 };
 use crate::{
-    operator::{files_below, hold, release},
+    operator::{hold, release},
     plan::Topology,
     world::{Start, lock},
 };
@@ -51,10 +49,4 @@ pub(super) async fn after_loss(site: Site) {
     machine.operate(|| rename(MOVED, &lost));
     group.set_start(server.index, Some(Start::Existing));
     release(server);
-}
-
-/// The index of the newest snapshot's last entry.
-fn newest_snapshot(directory: &Path) -> Option<u64> {
-    let index_of = |file: &Path| name_after("snapshot-", file)?.split_once('-')?.0.parse().ok();
-    files_below(directory).iter().filter_map(|file| index_of(file)).max()
 }
