@@ -21,6 +21,7 @@
 
 mod auth;
 mod connection;
+mod delayed;
 mod ending;
 mod http;
 mod kv;
@@ -43,6 +44,7 @@ use fastrand::Rng;
 use self::connection::Connection;
 pub(crate) use self::{
     connection::Channels,
+    delayed::read_on_delayed_follower,
     ending::{check, serve_clients},
     plan::{Call, Options, adapt},
     record::Record,

@@ -14,13 +14,21 @@
 #[macro_use]
 mod site;
 
+mod demand;
+mod descriptors;
 mod directory;
 mod files;
 mod full;
+mod history;
+mod holds;
 mod hung;
+mod lease;
 mod reclaim;
+mod recovery;
 mod replace;
 mod rescue;
+mod roles;
+mod start;
 mod stop;
 
 use fastrand::Rng;
@@ -59,6 +67,26 @@ pub(crate) enum Trial {
     Reclaim,
     /// A sole voter with a feed hold is replaced
     ReplaceSoleVoter,
+    /// A follower serves etcd reads while its messages from the leader are delayed
+    DelayedFollower,
+    /// A leader serves lease reads while its state machine lags
+    LaggingLeader,
+    /// A node with a hold cannot save its feed's history, and loses power
+    UnsavedHistory,
+    /// A node with a hold beyond its limit cannot save its feed's history
+    ExceededHold,
+    /// A new member needs an entry that is corrupt on the sole voter
+    CorruptSource,
+    /// A member needs a snapshot on demand from members with stalled backups
+    DemandBehindBackups,
+    /// The holds of a host's groups together exceed its volume
+    ManyHolds,
+    /// A node restarts on a full volume while its next segment is due
+    SegmentDue,
+    /// A node restarts at the end of a segment, on a volume that barely fits the next
+    SegmentEnd,
+    /// A follower has space again while the leader needs that follower
+    SpaceReturns,
 }
 
 impl Trial {
@@ -67,35 +95,61 @@ impl Trial {
     const fn weight(self) -> usize {
         match self {
             Self::FullMember | Self::LossBeforeStop | Self::OtherDirectory => 1,
-            Self::FullVolume | Self::LostFiles | Self::HungDisk => 2,
-            Self::StalledBackup | Self::CorruptEntry => 3,
-            Self::ReplaceSoleVoter => 8,
+            Self::FullVolume | Self::LostFiles | Self::HungDisk | Self::LaggingLeader => 2,
+            Self::StalledBackup | Self::CorruptEntry | Self::DelayedFollower | Self::ManyHolds => 3,
+            Self::UnsavedHistory | Self::SpaceReturns | Self::SegmentEnd => 4,
+            Self::ReplaceSoleVoter | Self::CorruptSource | Self::SegmentDue => 8,
+            Self::ExceededHold | Self::DemandBehindBackups => 12,
             Self::Reclaim => 24,
         }
     }
 
     /// Whether the manual makes the trial's promise for this plan.
     fn applies_to(self, plan: &Plan) -> bool {
-        if plan.engine == Engine::Etcd || plan.steps.iter().any(|it| leaves_doubt(&it.action)) {
+        // Only this trial uses etcd's clients, and the others need a key-value state machine.
+        let has_its_engine = (self == Self::DelayedFollower) == (plan.engine == Engine::Etcd);
+        if !has_its_engine || plan.steps.iter().any(|it| leaves_doubt(&it.action)) {
             return false;
         }
+        let settings = &plan.settings;
         let is_host = plan.topology == Topology::Hosts;
         let is_memory = plan.engine == Engine::Memory;
         let is_sole_voter = plan.voters == 1;
-        let keeps_holds = plan.settings.max_feed_hold_bytes.is_none();
+        let keeps_holds = settings.max_feed_hold_bytes.is_none();
+        let has_spare = plan.servers > plan.voters;
+        let has_small_volume = plan.hardware.volume_bytes <= 64 << 20;
         match self {
             // The space for starts and holds is a part of a segment.
-            Self::FullVolume => keeps_holds && plan.settings.segment_bytes.is_none(),
+            Self::FullVolume => keeps_holds && settings.segment_bytes.is_none(),
             Self::FullMember => plan.voters == 3,
             Self::HungDisk => is_host && plan.voters >= 3,
             Self::LostFiles | Self::LossBeforeStop => true,
-            Self::StalledBackup => is_sole_voter && plan.settings.snapshot_rate.is_none(),
+            Self::StalledBackup => is_sole_voter && settings.snapshot_rate.is_none(),
             Self::CorruptEntry => is_sole_voter && keeps_holds,
             Self::OtherDirectory => is_memory,
-            Self::Reclaim => {
-                is_host && is_memory && is_sole_voter && plan.hardware.volume_bytes <= 64 << 20
+            Self::Reclaim => is_host && is_memory && is_sole_voter && has_small_volume,
+            Self::ReplaceSoleVoter => is_sole_voter && has_spare && keeps_holds,
+            Self::DelayedFollower => plan.voters >= 3,
+            Self::LaggingLeader => !is_sole_voter && settings.has_leases,
+            Self::UnsavedHistory => !is_memory && keeps_holds,
+            Self::ExceededHold => {
+                let checkpoints_soon = settings.checkpoint_when_idle_ms.is_none_or(|ms| ms < 1_000);
+                !is_memory && !keeps_holds && checkpoints_soon
             }
-            Self::ReplaceSoleVoter => is_sole_voter && plan.servers > 1 && keeps_holds,
+            // A host's journal would keep the corrupt byte after the replica is deleted.
+            Self::CorruptSource => !is_host && is_sole_voter && has_spare,
+            Self::DemandBehindBackups => {
+                let compacts_soon = settings.log_keep.is_some()
+                    && settings.snapshot_after.is_some_and(|entries| entries <= 20);
+                let is_fast = settings.snapshot_rate.is_none();
+                settings.snapshots_on_demand && plan.voters == 3 && compacts_soon && is_fast
+            }
+            Self::ManyHolds => is_host && is_memory && has_small_volume,
+            Self::SpaceReturns => is_host && is_memory && plan.voters == 3,
+            Self::SegmentEnd => settings.segment_bytes == Some(start::SMALL_SEGMENT_BYTES as u64),
+            Self::SegmentDue => {
+                !is_host && is_memory && is_sole_voter && settings.segment_bytes.is_none()
+            }
         }
     }
 }
@@ -139,7 +193,9 @@ pub(crate) async fn run(world: &'static World) {
     let group = &world.groups[&1];
     let index = rng.choice(group.servers()).expect("a group has a replica");
     let site = Site { world, group, server: &world.servers[index] };
-    site.write(1).await;
+    if world.plan.engine != Engine::Etcd {
+        site.write(1).await;
+    }
     note!("the trial {trial:?} begins on {}", site.server.name);
     match trial {
         Trial::FullVolume => Box::pin(full::volume(site, rng)).await,
@@ -152,5 +208,15 @@ pub(crate) async fn run(world: &'static World) {
         Trial::OtherDirectory => Box::pin(directory::replaced(site, rng)).await,
         Trial::Reclaim => Box::pin(reclaim::overwrite_volume(site, rng)).await,
         Trial::ReplaceSoleVoter => Box::pin(replace::sole_voter(site, rng)).await,
+        Trial::DelayedFollower => Box::pin(crate::etcd::read_on_delayed_follower(world)).await,
+        Trial::LaggingLeader => Box::pin(lease::lagging_leader(site, rng)).await,
+        Trial::UnsavedHistory => Box::pin(history::held(site, rng)).await,
+        Trial::ExceededHold => Box::pin(history::exceeded(site)).await,
+        Trial::CorruptSource => Box::pin(rescue::corrupt_source(site, rng)).await,
+        Trial::DemandBehindBackups => Box::pin(demand::behind_backups(site, rng)).await,
+        Trial::ManyHolds => Box::pin(holds::exceed_volume(site)).await,
+        Trial::SpaceReturns => Box::pin(recovery::needed_member(site, rng)).await,
+        Trial::SegmentEnd => Box::pin(start::at_end_of_segment(site)).await,
+        Trial::SegmentDue => Box::pin(start::without_next_segment(site)).await,
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     world::{ClientMachine, World, lock},
 };
 
-fn connect(program: Arc<ClientProgram>) -> Connection {
+pub(super) fn connect(program: Arc<ClientProgram>) -> Connection {
     let rng = Rng::with_seed(program.world.unique().into());
     Connection::new(program, rng)
 }

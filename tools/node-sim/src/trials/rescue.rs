@@ -9,12 +9,13 @@ use fastrand::Rng;
 use tokio::{io::duplex, time::sleep};
 
 use super::{
-    files::LogByte,
+    files::{LogByte, newest_snapshot},
     site::{FALL_ASLEEP, Site, text},
 };
 use crate::{
     faults::inject,
-    plan::{Engine, Fault},
+    operator::Operator,
+    plan::{Engine, Fault, Procedure},
     world::lock,
 };
 
@@ -53,9 +54,17 @@ pub(super) async fn lost_files(site: Site, rng: &mut Rng) {
             member.snapshot().await;
         }
     }
+    let written = site.cursor().await.index().0;
     sleep(FALL_ASLEEP).await;
     inject_everywhere(site, fault, rng).await;
     wait_for_rescue(site).await;
+    // The power cut alone would not show a missing snapshot while the log can rebuild the state.
+    for member in site.members() {
+        let directory = member.directory().await;
+        let saved = member.server.machine.operate(|| newest_snapshot(&directory));
+        let name = &member.server.name;
+        require!(saved >= Some(written), Liveness, "{name} saved {saved:?} of {written} entries");
+    }
     // The copy has the state so far, and lacks only later writes.
     if fault == (Fault::DisplaceEngineFile { is_replaced: true }) {
         site.write(WRITES).await;
@@ -110,4 +119,24 @@ pub(super) async fn corrupt_entry(site: Site) {
         cut_power(site);
     }
     site.release_feed().await;
+}
+
+/// A sole voter that cannot read an entry for its successor must keep running, and send a snapshot.
+pub(super) async fn corrupt_source(site: Site, rng: &mut Rng) {
+    let Site { world, group, server } = site;
+    site.release_outbox().await;
+    // The successor needs the entries after this snapshot.
+    site.snapshot().await;
+    site.put(MARKER, 100).await;
+    // After a restart, the entry is applied but in no cache.
+    site.restart().await;
+    site.write(1).await;
+
+    // A snapshot that was due anyway may have compacted the entry.
+    if let Some(byte) = server.machine.operate(|| LogByte::find(MARKER)) {
+        server.machine.operate(|| byte.flip());
+    }
+    // The leader must read the entry again before the snapshot that replaces it is durable.
+    server.machine.slow_disk(Duration::from_secs(10), Duration::from_millis(400));
+    Operator { world, group, rng: rng.fork() }.follow(Procedure::Move).await;
 }
