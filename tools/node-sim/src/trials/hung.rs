@@ -30,16 +30,18 @@ pub(super) async fn disk(site: Site) {
             replicas.push(Site { group, ..site });
         }
     }
+    // A write would wake a group, so all groups are examined first.
+    for replica in &replicas {
+        let is_serving = replica.is_serving().await;
+        require!(!is_serving, Liveness, "group {} is ready on a hung disk", replica.group.id);
+    }
     site.server.machine.hang_reads();
     sleep(CHECKS_FILES_WITHIN).await;
-    // A write would wake a group, so all groups are examined first.
     for replica in &replicas {
         // The groups share their threads, so one read would keep many from answering.
         let status = on_node!(replica, node => Ok(node.status().await));
         let is_answered = timeout(Duration::from_secs(1), status).await.is_ok();
         require!(is_answered, NoHang, "group {} waits for a hung disk", replica.group.id);
-        let is_serving = replica.is_serving().await;
-        require!(!is_serving, Liveness, "group {} is ready on a hung disk", replica.group.id);
     }
     for replica in &replicas {
         replica.write(1).await;
