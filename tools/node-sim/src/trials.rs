@@ -94,10 +94,10 @@ impl Trial {
     /// has a higher weight.
     const fn weight(self) -> usize {
         match self {
-            Self::FullMember | Self::LossBeforeStop | Self::OtherDirectory => 1,
-            Self::FullVolume | Self::LostFiles | Self::HungDisk | Self::LaggingLeader => 2,
+            Self::FullMember | Self::LossBeforeStop => 1,
+            Self::OtherDirectory | Self::LostFiles | Self::HungDisk | Self::LaggingLeader => 2,
             Self::StalledBackup | Self::CorruptEntry | Self::DelayedFollower | Self::ManyHolds => 3,
-            Self::UnsavedHistory | Self::SpaceReturns | Self::SegmentEnd => 4,
+            Self::FullVolume | Self::UnsavedHistory | Self::SpaceReturns | Self::SegmentEnd => 4,
             Self::ReplaceSoleVoter | Self::CorruptSource | Self::SegmentDue => 8,
             Self::ExceededHold | Self::DemandBehindBackups => 12,
             Self::Reclaim => 24,
