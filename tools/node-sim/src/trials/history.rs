@@ -71,7 +71,7 @@ async fn begin_shortage(site: Site) {
     site.exhaust_descriptors();
 }
 
-/// Only the history tells whether a session's entry has executed a command.
+/// Only the history records whether a session's entry has executed a command.
 async fn write_in_sessions(site: Site) {
     let write = |_| {
         let command = skiff_kv::Command::put("session", site.world.new_value(8).encode());
