@@ -319,8 +319,8 @@ impl Driver {
         }
         // Other groups may have used up the journal's reserve since this group's last check.
         if self.activity != Activity::Active {
-            let bytes = self.storage.reader().reserved_write_bytes();
-            self.replica.notify(self.now, Notice::ReservedWriteBytes(bytes));
+            let reserve = self.storage.reader().reserve();
+            self.replica.notify(self.now, Notice::StoreReserve(reserve));
         }
         // Traffic that does not wake the replica needs no tick. Anything else, such as a request or
         // a lost connection, may change the status, so the group ticks once more.

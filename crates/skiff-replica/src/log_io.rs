@@ -8,7 +8,7 @@ pub(crate) mod space_policy;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skiff_core::{Entry, Index, Instant, LoadId, Position, Run, Write, WriteId};
-use skiff_storage::DiskSpace;
+use skiff_storage::{DiskSpace, StoreReserve};
 
 pub(crate) use self::{lag::Growth, latency::Latency, space::Space};
 use crate::{error::ReplicaError, event::Event, local::Local};
@@ -135,8 +135,8 @@ impl LogIo {
         self.update_space(local, |space| space.set_detached(reason))
     }
 
-    pub(crate) const fn set_reserved_write_bytes(&mut self, bytes: usize) {
-        self.space.set_reserved_write_bytes(bytes);
+    pub(crate) const fn set_store_reserve(&mut self, reserve: StoreReserve) {
+        self.space.set_store_reserve(reserve);
     }
 
     pub(crate) fn measuring_space(&mut self) {

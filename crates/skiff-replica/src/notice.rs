@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use skiff_core::{Index, LogTime};
+use skiff_storage::StoreReserve;
 
 use crate::{
     apply::{FeedResult, OtherHolds},
@@ -84,7 +85,7 @@ pub enum Notice {
     /// Internal. The holds that share the volume. They count from the next check of its space on.
     #[doc(hidden)]
     OtherHolds(OtherHolds),
-    /// Internal. The bytes of entries that the store accepts in one write without free space.
+    /// Internal. The state of the store's own reserve. Send it before each [`Input::Room`].
     #[doc(hidden)]
-    ReservedWriteBytes(usize),
+    StoreReserve(StoreReserve),
 }

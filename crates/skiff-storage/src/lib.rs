@@ -24,4 +24,6 @@ pub use snapshot::{
     SnapshotStream, measure,
 };
 pub use span::Span;
-pub use store::{DiskSpace, Done, LogReader, LogStore, MissingData, Persistence, Store, Written};
+pub use store::{
+    DiskSpace, Done, LogReader, LogStore, MissingData, Persistence, Store, StoreReserve, Written,
+};

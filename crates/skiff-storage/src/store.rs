@@ -238,11 +238,11 @@ pub trait LogReader: Send + Sync {
 
     /// Internal to Skiff; not a stable API.
     ///
-    /// Returns the size of the entries that the store would accept in one write without any free
-    /// space, from a reserve that [`room`](Self::room) does not report. Called together with `room`.
+    /// Describes the space that the store has reserved, which [`room`](Self::room) does not report.
+    /// Must not block.
     #[doc(hidden)]
-    fn reserved_write_bytes(&self) -> usize {
-        0
+    fn reserve(&self) -> StoreReserve {
+        StoreReserve::default()
     }
 
     /// Internal to Skiff; not a stable API.
@@ -254,6 +254,17 @@ pub trait LogReader: Send + Sync {
         // A store that cannot tell must still let a program delete its data and then stop the node.
         self.check_present().err().map(MissingData::Directory)
     }
+}
+
+/// The state of a store's own reserve of disk space. Internal to Skiff; not a stable API.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreReserve {
+    /// The store has used a part of the reserve, and cannot replace it. Ordinary commands must
+    /// stop, however much space is free.
+    pub is_draining: bool,
+    /// The size of the entries that the store accepts in one write, even without free space.
+    pub write_bytes: usize,
 }
 
 /// What a restart would not find. Internal to Skiff; not a stable API.

@@ -57,7 +57,7 @@ use std::{
 
 use skiff_storage::{
     DiskSpace, Identity, LogReader, MissingData, OnLostData, Opening, Persistence, Standing,
-    StoreError,
+    StoreError, StoreReserve,
 };
 
 pub use self::extract::Inspection;
@@ -264,6 +264,13 @@ impl Journal {
     #[must_use]
     pub fn take_corrupt_groups(&self) -> BTreeSet<u64> {
         lock(&self.shared.logs.table).take_corrupt()
+    }
+
+    /// Internal. The state of the journal's reserve. Does not block.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reserve(&self) -> StoreReserve {
+        self.shared.queue.reserve()
     }
 
     /// Internal. For how long the journal has been waiting for its disk. Does not block.

@@ -416,7 +416,7 @@ impl Storage {
             {
                 mailbox.notify(Notice::DataFault(fault));
             }
-            mailbox.notify(Notice::ReservedWriteBytes(reader.reserved_write_bytes()));
+            mailbox.notify(Notice::StoreReserve(reader.reserve()));
             let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             if let Some((size, room)) = data_size.zip(room.as_ref()) {
                 size.measure(room);

@@ -38,6 +38,8 @@ struct SpaceMonitor {
     log_bytes: u64,
     /// The free space when the groups were last asked to check it.
     announced: Option<u64>,
+    /// Whether the journal's reserve was draining at that time.
+    was_draining: bool,
     /// The groups that have yet to be asked, in order.
     unchecked: Vec<u64>,
     /// Whether the groups in `unchecked` may have, or have had, too little space.
@@ -50,6 +52,7 @@ pub(super) fn spawn(host: &Arc<Hosting>) {
         trimmer: Trimmer::default(),
         log_bytes: 0,
         announced: None,
+        was_draining: false,
         unchecked: Vec::new(),
         is_urgent: false,
         asked_at: Instant::now(),
@@ -62,7 +65,7 @@ impl SpaceMonitor {
     fn check(&mut self, host: &Hosting) -> Duration {
         let Some(journal) = host.journal() else { return INTERVAL };
         match journal.check() {
-            Ok(Some(room)) => self.announce(host, &room),
+            Ok(Some(room)) => self.announce(host, &room, journal.reserve().is_draining),
             Ok(None) => {}
             Err(error) => fail(host, &error),
         }
@@ -80,9 +83,10 @@ impl SpaceMonitor {
         if is_busy { BUSY_INTERVAL } else { INTERVAL }
     }
 
-    fn announce(&mut self, host: &Hosting, room: &DiskSpace) {
+    fn announce(&mut self, host: &Hosting, room: &DiskSpace, is_draining: bool) {
         let free = room.free.saturating_sub(room.own);
-        let is_nearly_full = free < (room.total / NEARLY_FULL_DIVISOR).min(NEARLY_FULL_MAX);
+        let is_nearly_full =
+            is_draining || free < (room.total / NEARLY_FULL_DIVISOR).min(NEARLY_FULL_MAX);
         self.is_urgent |= is_nearly_full;
         if !self.is_urgent && self.asked_at.elapsed() < INTERVAL {
             return;
@@ -90,7 +94,9 @@ impl SpaceMonitor {
         self.asked_at = Instant::now();
 
         let announced = *self.announced.get_or_insert(free);
-        if announced.abs_diff(free) > announced / CHANGE_DIVISOR {
+        if announced.abs_diff(free) > announced / CHANGE_DIVISOR || is_draining != self.was_draining
+        {
+            self.was_draining = is_draining;
             self.announced = Some(free);
             // A group that was already asked is asked again after the others.
             let waiting: BTreeSet<_> = self.unchecked.iter().copied().collect();

@@ -42,7 +42,7 @@
 use std::fmt;
 
 use skiff_core::Entry;
-use skiff_storage::DiskSpace;
+use skiff_storage::{DiskSpace, StoreReserve};
 
 use super::space_policy::{self, Budget, MACHINE_AMPLIFICATION, PAGE};
 use crate::event::Event;
@@ -78,8 +78,7 @@ pub(crate) struct Space {
     machine_cache: Option<u64>,
     /// The space that the log may take soon: a segment, less if it has spare ones.
     log_growth: u64,
-    /// The bytes of entries that the store accepts in one write, even without free space.
-    reserved_write_bytes: u64,
+    store_reserve: StoreReserve,
 }
 
 /// Sums over the writes to the log, in which older writes count less.
@@ -141,11 +140,11 @@ impl Space {
     fn fits_reserved_write(&self, size: usize) -> bool {
         let bytes = self.appended + self.writing + self.written + (size + Entry::OVERHEAD) as u64;
         // That reserve has no space for the files of a durable state machine.
-        self.machine_cache.is_none() && bytes <= self.reserved_write_bytes
+        self.machine_cache.is_none() && bytes <= self.store_reserve.write_bytes as u64
     }
 
-    pub(super) const fn set_reserved_write_bytes(&mut self, bytes: usize) {
-        self.reserved_write_bytes = bytes as u64;
+    pub(super) const fn set_store_reserve(&mut self, reserve: StoreReserve) {
+        self.store_reserve = reserve;
     }
 
     /// Whether a snapshot file of this size would leave the log its next segment and its reserve.
@@ -266,7 +265,17 @@ impl Space {
     /// The reason to refuse commands, if this measurement makes or keeps the disk full.
     fn why_low(&self, room: &DiskSpace, reserve: u64) -> Option<String> {
         let watermark = self.watermark(room, reserve);
-        let needed = space_policy::needed_if_low(room, watermark, self.is_low())?;
+        let Some(needed) = space_policy::needed_if_low(room, watermark, self.is_low()) else {
+            // On a small volume, the free space can be above the watermark but below a segment.
+            return self.store_reserve.is_draining.then(|| {
+                format!(
+                    "no space left for the log in {} ({} are free, too little to refill its \
+                     reserve); free some disk space, and the node resumes automatically",
+                    room.path.display(),
+                    Bytes(room.free)
+                )
+            });
+        };
         Some(format!(
             "no space left for the log in {} ({} are free, {} are needed); \
              free some disk space, and the node resumes automatically",

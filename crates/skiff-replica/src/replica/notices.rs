@@ -37,7 +37,7 @@ impl Replica {
             Notice::Detached(reason) => self.files_detached(reason),
             // Writes that complete from now on may be missing from the coming measurement.
             Notice::MeasuringSpace => self.cx.log.measuring_space(),
-            Notice::ReservedWriteBytes(bytes) => self.cx.log.set_reserved_write_bytes(bytes),
+            Notice::StoreReserve(reserve) => self.cx.log.set_store_reserve(reserve),
             Notice::MemoryLimit(bytes) => self.limit_memory(bytes),
             Notice::WallClock(unix_time) => self.environment.set_wall_clock(now, unix_time),
             // The holds of other nodes on the same volume compete for its space.

@@ -19,7 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use skiff_storage::{Done, StoreError};
+use skiff_storage::{Done, StoreError, StoreReserve};
 
 use super::{
     reclaim::Reclaimer,
@@ -75,8 +75,8 @@ pub(super) struct PendingChanges {
     group_revocations: BTreeMap<u64, u64>,
     /// When the thread began its present work; `None` while it waits for a change.
     busy_since: Option<Instant>,
-    /// The writer's figure of that name, as of the end of its last work.
-    reserved_write_bytes: usize,
+    /// The writer's reserve, as of the end of its last work.
+    reserve: StoreReserve,
 }
 
 impl PendingChanges {
@@ -108,9 +108,8 @@ impl Queue {
         waiting.pending.busy_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// The bytes of entries that a group may put into one write without any free space.
-    pub(super) fn reserved_write_bytes(&self) -> usize {
-        self.lock().pending.reserved_write_bytes
+    pub(super) fn reserve(&self) -> StoreReserve {
+        self.lock().pending.reserve
     }
 
     pub(super) fn push(
@@ -152,7 +151,7 @@ impl Queue {
         // How long the thread may wait for a change before upkeep is due.
         let mut delay = Duration::ZERO;
         let mut was_short = false;
-        while let Some(flush) = self.take(delay, writer.space().reserved_write_bytes()) {
+        while let Some(flush) = self.take(delay, writer.space().for_groups()) {
             // Twice the flush, so that reclaiming gains on the writes even if half of what it frees
             // must be copied.
             let reclaim_bytes = (2 * flush.bytes).clamp(RECLAIM_BYTES, RECLAIM_BYTES_MAX);
@@ -197,9 +196,9 @@ impl Queue {
     }
 
     /// Waits up to `delay` for a flush's changes. `None` once the queue is closed and empty.
-    fn take(&self, delay: Duration, reserved_write_bytes: usize) -> Option<Flush> {
+    fn take(&self, delay: Duration, reserve: StoreReserve) -> Option<Flush> {
         let mut waiting = self.lock();
-        waiting.pending.reserved_write_bytes = reserved_write_bytes;
+        waiting.pending.reserve = reserve;
         waiting.pending.busy_since = None;
         let mut waiting = self.wait(waiting, Some(delay))?;
         let pending = &mut waiting.pending;

@@ -11,6 +11,8 @@
 //! 4. Below the floor, the journal is *short*. It refuses large writes, and takes its segments from
 //!    a [reserve](super::reserve) instead of the volume. Votes, compactions, deletions and
 //!    reclaiming go on.
+//! 5. Once the reserve has shrunk, the groups refuse new commands even if their own rule does not
+//!    apply, as on a small volume.
 //!
 //! For example, another program fills the volume, and the operator deletes a group. The tombstone
 //! goes into a reserve segment. Reclaiming then frees the group's segments: the first ones refill
@@ -19,7 +21,7 @@
 use std::mem;
 
 use skiff_core::Payload;
-use skiff_storage::DiskSpace;
+use skiff_storage::{DiskSpace, StoreReserve};
 
 use super::{reserve::Reserve, writer::Change};
 use crate::{
@@ -67,8 +69,7 @@ pub(super) struct Space<D> {
     is_short: bool,
     /// Whether the reserve has more than reclaiming needs.
     admits_small_writes: bool,
-    /// Whether at least half a segment remains for such writes.
-    invites_small_writes: bool,
+    for_groups: StoreReserve,
     headroom: u64,
 }
 
@@ -79,7 +80,7 @@ impl<D: Disk> Space<D> {
             reserve,
             is_short: false,
             admits_small_writes: true,
-            invites_small_writes: false,
+            for_groups: StoreReserve::default(),
             headroom: 0,
         };
         space.update(log, live_bytes);
@@ -95,10 +96,10 @@ impl<D: Disk> Space<D> {
         self.headroom
     }
 
-    /// The bytes of entries that a group may put into one write without any free space. This falls
-    /// to zero well before the journal refuses such writes, because a refused write blocks its group.
-    pub(super) const fn reserved_write_bytes(&self) -> usize {
-        if self.invites_small_writes { SMALL_WRITE - Change::OVERHEAD } else { 0 }
+    /// The state of the reserve, by which the groups refuse commands before the journal refuses
+    /// their writes. A refused write blocks its group.
+    pub(super) const fn for_groups(&self) -> StoreReserve {
+        self.for_groups
     }
 
     /// Whether a change may be written now.
@@ -158,8 +159,11 @@ impl<D: Disk> Space<D> {
         self.admits_small_writes = unused + 1 >= wanted;
         // The log takes a file in the middle of each segment. So the second term ends at the start
         // of the last segment for small writes, and `admits_small_writes` ends half a segment later.
-        self.invites_small_writes =
-            unused >= wanted || (self.admits_small_writes && log.is_requested);
+        let has_margin = unused >= wanted || (self.admits_small_writes && log.is_requested);
+        self.for_groups = StoreReserve {
+            is_draining: unused < wanted,
+            write_bytes: if has_margin { SMALL_WRITE - Change::OVERHEAD } else { 0 },
+        };
         self.headroom = match self.is_short {
             true => 0,
             false => free.saturating_sub(HEALTHY_FLOORS * floor),

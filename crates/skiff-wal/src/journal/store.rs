@@ -5,7 +5,7 @@ use std::{panic::AssertUnwindSafe, sync::Arc};
 use skiff_core::{Entry, Index, Position, Write};
 use skiff_storage::{
     DiskSpace, Done, FeedStore, Identity, LogReader, LogStore, MissingData, OnLostData, Opening,
-    Persistence, Recovered, Span, Standing, Store, StoreError, Successor, Written,
+    Persistence, Recovered, Span, Standing, Store, StoreError, StoreReserve, Successor, Written,
 };
 
 use super::{
@@ -229,8 +229,8 @@ impl LogReader for GroupReader {
         lock(&self.shared.logs.table).corrupt_through(self.group)
     }
 
-    fn reserved_write_bytes(&self) -> usize {
-        self.shared.queue.reserved_write_bytes()
+    fn reserve(&self) -> StoreReserve {
+        self.shared.queue.reserve()
     }
 
     fn check_present(&self) -> Result<(), StoreError> {

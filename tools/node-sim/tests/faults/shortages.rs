@@ -173,3 +173,32 @@ fn deletions_are_refused_before_they_use_up_the_reserve_of_a_host() {
         });
     });
 }
+
+#[test]
+fn ordinary_commands_are_refused_before_they_use_up_the_reserve_of_a_host() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let (host, _other) = group_with_hold(machine).await;
+            let node = host.group(8).snapshot_after(None, None).bootstrap().start().await.unwrap();
+            node.hold_feed("stalled", Cursor::START).await.unwrap();
+            machine.fill(0);
+            sleep(2 * SECOND).await;
+            // This is more than a group keeps free, but too little to end the journal's shortage.
+            machine.unfill();
+            machine.fill(5 * MEBI);
+            sleep(2 * SECOND).await;
+            node.command("accepted").await.unwrap();
+            let mut refusals = 0;
+            while refusals < 10 {
+                let Err(error) = node.command(vec![0; 15_000]).await else {
+                    sleep(SECOND / 50).await;
+                    continue;
+                };
+                assert_eq!(error.code(), "ENOSPC");
+                refusals += 1;
+                sleep(SECOND).await;
+            }
+            node.read(Consistency::Linearizable, |_| ()).await.unwrap();
+        });
+    });
+}

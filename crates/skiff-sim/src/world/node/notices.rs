@@ -1,6 +1,9 @@
 //! Turns the plan's restrictions into the notices that a real driver would send.
 
-use skiff_replica::{Input, Notice, OtherHolds, storage::DiskSpace};
+use skiff_replica::{
+    Input, Notice, OtherHolds,
+    storage::{DiskSpace, StoreReserve},
+};
 
 use super::Node;
 use crate::{
@@ -42,6 +45,10 @@ impl Node {
             }
             Restriction::CrowdedHost => {
                 self.notify(cx, Notice::OtherHolds(OtherHolds { groups: 1_000, bytes: u64::MAX }));
+                // The other groups may also have drained the journal's reserve.
+                let is_draining = last.0.is_multiple_of(2);
+                self.history.was_reported_full |= is_draining;
+                self.notify(cx, Notice::StoreReserve(StoreReserve { is_draining, write_bytes: 0 }));
             }
         }
         cx.trace(self.number, || format!("is restricted: {restriction:?}"));
@@ -73,7 +80,10 @@ impl Node {
             Restriction::MemoryLimit(_) => Notice::MemoryLimit(cx.plan.knobs.uncommitted_bytes),
             Restriction::KeptAwake => Notice::PreventSleep(false),
             Restriction::SlowMeasurement => return self.finish_measurement(cx),
-            Restriction::CrowdedHost => Notice::OtherHolds(OtherHolds::default()),
+            Restriction::CrowdedHost => {
+                self.notify(cx, Notice::StoreReserve(StoreReserve::default()));
+                Notice::OtherHolds(OtherHolds::default())
+            }
         };
         self.notify(cx, notice);
         Ok(())
