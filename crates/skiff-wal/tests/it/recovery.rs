@@ -353,7 +353,8 @@ fn restored_without_hard_state() {
     let disk = SimDisk::new();
     let mut opened = open(&disk, TINY);
     put(&mut opened.log, vote(5, 1));
-    disk.halt_after(total / 2);
+    // The last batch takes a write and a sync.
+    disk.halt_after(total - 2);
     assert!(try_put(&mut opened.log, append(7, 1, 30)).is_err());
     disk.crash(|_| CrashOutcome::Drop);
     let opened = open(&disk, TINY);

@@ -46,10 +46,31 @@ fn log_keeps_entries_on_a_full_disk_and_resumes_when_space_is_freed() {
 }
 
 #[test]
-fn partial_write_on_a_full_disk_poisons_the_log() {
+fn write_of_several_batches_is_refused_as_a_whole_on_a_full_disk() {
     let disk = SimDisk::new();
     let mut opened = open(&disk, TINY);
     disk.limit(Some(4 * SMALLEST));
+    let error = try_put(&mut opened.log, append(1, 1, 100)).unwrap_err();
+    assert!(matches!(error, StoreError::Full { .. }), "{error}");
+    disk.limit(None);
+    put(&mut opened.log, append(1, 1, 100));
+    drop(opened);
+    disk.crash(|_| CrashOutcome::Drop);
+    assert_recovers(&disk, TINY, &Model::default().after(&append(1, 1, 100)));
+}
+
+/// Only a copy-on-write file system refuses a batch within an allocated segment.
+#[test]
+fn partial_write_on_a_full_disk_poisons_the_log() {
+    let trial = SimDisk::new();
+    let mut opened = open(&trial, TINY);
+    let before = trial.counts().writes;
+    put(&mut opened.log, append(1, 1, 100));
+    let last_batch = trial.counts().writes - before;
+
+    let disk = SimDisk::new();
+    let mut opened = open(&disk, TINY);
+    disk.refuse_write(last_batch);
     let error = try_put(&mut opened.log, append(1, 1, 100)).unwrap_err();
     assert!(matches!(error, StoreError::Poisoned { .. }), "{error}");
     drop(opened);
