@@ -296,7 +296,7 @@ impl<D: Disk> Source<D> {
     /// Opens the snapshot and verifies its header.
     pub(crate) fn open(disk: &D, name: Name) -> Result<Self, StoreError> {
         let path = disk.path(&name.file());
-        let failed = |error| StoreError::io("read", &path, error);
+        let failed = |error| disk::failed("read", path.clone(), error);
         let file = disk.open(&name.file()).map_err(failed)?;
         let end = file.size().map_err(failed)?;
         let head = Header::read(&file, end, &path).map_err(|bad| match bad {

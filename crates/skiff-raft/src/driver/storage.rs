@@ -339,13 +339,16 @@ impl Storage {
         let mailbox = self.mailbox.clone();
         let streams = is_stream.then(|| self.streams.clone());
         let sent = self.bytes_out.clone();
-        self.workers.spawn_blocking(move || {
-            let read = || match streams {
-                Some(streams) => streams.read(position, offset, bytes_max),
-                None => read_piece(&*store, position, offset, bytes_max).map_err(|e| e.to_string()),
+        self.workers.spawn(async move {
+            let result = if let Some(streams) = streams {
+                let read = spawn_blocking(move || streams.read(position, offset, bytes_max)).await;
+                read.unwrap_or_else(|_| Err("the store panicked".to_owned()))
+            } else {
+                // The replica takes a failed read for corruption, which a shortage is not.
+                let read = move || read_piece(&*store, position, offset, bytes_max);
+                let result = loading::read_when_possible(read, || !mailbox.is_closed()).await;
+                result.map_err(|error| error.to_string())
             };
-            let result = catch_unwind(AssertUnwindSafe(read))
-                .unwrap_or_else(|_| Err("the store panicked".to_owned()));
             sent.increment(result.as_ref().map_or(0, |chunk| chunk.len() as u64));
             mailbox.input(Input::PieceRead { transfer, offset, result });
         });

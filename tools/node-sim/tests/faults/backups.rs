@@ -18,3 +18,17 @@ fn a_finished_backup_delays_no_snapshot() {
     };
     simulate(1, |machine| until_power_cut(machine, test));
 }
+
+#[test]
+fn a_backup_without_descriptors_waits_and_finds_no_corruption() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let node = single().start().await.unwrap();
+            node.command("backed up").await.unwrap();
+            node.snapshot().await.unwrap();
+            machine.exhaust_descriptors(SECOND);
+            node.backup_to(Vec::new()).await.unwrap();
+            node.stop().await.unwrap();
+        });
+    });
+}

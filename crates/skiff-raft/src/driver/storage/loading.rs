@@ -1,4 +1,4 @@
-//! Reads old log entries on a blocking thread.
+//! Reads old log entries and snapshot chunks on a blocking thread.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,8 +12,7 @@ use tokio::{task::spawn_blocking, time::sleep};
 /// The delay before a retry when the process is out of file descriptors.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Calls [`LogReader::read`]. Running out of file descriptors is transient, so that error is
-/// retried while `is_wanted` returns `true`.
+/// Calls [`LogReader::read`] through [`read_when_possible`].
 pub(crate) async fn load(
     reader: Arc<dyn LogReader>,
     from: Index,
@@ -21,16 +20,24 @@ pub(crate) async fn load(
     bytes_max: usize,
     is_wanted: impl Fn() -> bool,
 ) -> Result<Vec<Entry>, StoreError> {
+    read_when_possible(move || reader.read(from, to, bytes_max), is_wanted).await
+}
+
+/// Runs a read. Running out of file descriptors is transient, so that error is retried while
+/// `is_wanted` returns `true`.
+pub(super) async fn read_when_possible<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, StoreError> + Clone + Send + 'static,
+    is_wanted: impl Fn() -> bool,
+) -> Result<T, StoreError> {
     loop {
-        let reader = Arc::clone(&reader);
-        let read = spawn_blocking(move || reader.read(from, to, bytes_max)).await;
-        match read.unwrap_or_else(|_| Err(StoreError::Other("the store panicked".to_owned()))) {
+        let result = spawn_blocking(read.clone()).await;
+        match result.unwrap_or_else(|_| Err(StoreError::Other("the store panicked".to_owned()))) {
             Err(error @ StoreError::TooManyFiles { .. }) if is_wanted() => {
-                tracing::warn!(target: "skiff::loading", %error, %from,
-                    "out of file descriptors; retrying a log read");
+                tracing::warn!(target: "skiff::loading", %error,
+                    "out of file descriptors; retrying a read");
                 sleep(RETRY_DELAY).await;
             }
-            read => return read,
+            result => return result,
         }
     }
 }
