@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skiff_replica::{
-    CommandError, Consistency, FeedHold, HoldChange, Outcome, ReadError, Sessions, Snapshots,
+    CommandError, Consistency, FeedHold, HoldChange, Index, Outcome, ReadError, Sessions, Snapshots,
 };
 use tokio::time::timeout;
 
@@ -21,14 +21,15 @@ impl<M: Snapshots> Node<M> {
     /// new hold costs a second read.
     ///
     /// A hold never moves back, except that one from before a restore or a recovery is replaced. It
-    /// also stays, without an entry, if only changes of holds lie before `cursor`.
+    /// also stays, without an entry, if only changes of holds lie before `cursor`. A new hold moves
+    /// past any compacted entries after `cursor`, if those had no command.
     /// After the first hold, the cluster needs [feature level](crate::FEATURE_LEVEL) 5.
     ///
     /// # Errors
     ///
-    /// [`FeedError::ForeignCursor`], and [`FeedError::Compacted`] if this node cannot serve a hold
-    /// that is new or at `cursor` already. If the compaction happened during the call, the hold
-    /// exists nevertheless: advance or release it.
+    /// [`FeedError::ForeignCursor`], and [`FeedError::Compacted`] if this node cannot serve the feed
+    /// after `cursor`, unless the hold is further already. The hold may exist at `cursor`
+    /// nevertheless: advance or release it.
     ///
     /// [`FeedError::InvalidHold`] for a 257th hold, a cursor beyond the log, or a
     /// name that is empty, over 128 bytes long or has a control character. [`FeedError::Read`] or
@@ -56,33 +57,54 @@ impl<M: Snapshots> Node<M> {
         if existing.is_none() {
             // Opening a feed fails if this node has lost the commands after the cursor.
             self.feed_from(cursor).await?;
-            self.change_hold(HoldChange::Hold(hold)).await?;
+            self.change_hold(HoldChange::Hold(hold.clone())).await?;
             // After this read, the node has applied the hold, and compacts no further.
             self.read_holds(|_| ()).await?;
-            self.confirm_hold(cursor).await
+            self.confirm_hold(hold, cursor).await
         } else if existing == Some(hold.index) {
             // An earlier attempt may have created the hold, and failed before confirming it.
-            self.confirm_hold(cursor).await
-        } else if is_covered {
+            self.confirm_hold(hold, cursor).await
+        } else if existing > Some(hold.index) {
             Ok(())
         } else {
-            self.change_hold(HoldChange::Hold(hold)).await
+            if !is_covered {
+                self.change_hold(HoldChange::Hold(hold.clone())).await?;
+            }
+            // The hold may never have been confirmed, or may have exceeded its bound since.
+            if hold.index < self.log_base() {
+                self.confirm_hold(hold, cursor).await
+            } else {
+                Ok(())
+            }
         }
     }
 
+    /// The last entry that this node has compacted.
+    fn log_base(&self) -> Index {
+        self.shared.applied.history.bounds().first.prev()
+    }
+
     /// Checks that no compaction had passed a hold before this node applied the hold's entry.
-    async fn confirm_hold(&self, cursor: Cursor) -> Result<(), FeedError> {
+    async fn confirm_hold(&self, hold: FeedHold, cursor: Cursor) -> Result<(), FeedError> {
         let from = cursor.index().next();
         let mut reader = Reader::open(&self.shared, from, Some(cursor)).await?;
         // At least the hold's entry follows the cursor, so this waits only for a copy from a peer.
         match timeout(self.options().command_timeout, reader.peek()).await {
             Ok(Err(Halt::Failed(error @ (FeedError::Compacted { .. } | FeedError::Store(_))))) => {
-                Err(error)
+                return Err(error);
             }
-            Ok(Err(Halt::Stopped)) => Err(FeedError::Read(ReadError::Stopped)),
-            Ok(_) => Ok(()),
-            Err(_) => Err(FeedError::Read(ReadError::Timeout)),
+            Ok(Err(Halt::Stopped)) => return Err(FeedError::Read(ReadError::Stopped)),
+            Err(_) => return Err(FeedError::Read(ReadError::Timeout)),
+            Ok(_) => {}
         }
+        // The reader may have passed compacted entries that had no command. No member offers those
+        // for a copy, so a hold before them would be lost on every member that gets a snapshot.
+        let base = self.log_base();
+        if hold.index < base && reader.passed() >= base {
+            let moved = FeedHold::new(hold.name, hold.instance, base);
+            self.change_hold(HoldChange::Hold(moved)).await?;
+        }
+        Ok(())
     }
 
     /// Removes a [hold](Self::hold_feed), if it exists. It works on any member.

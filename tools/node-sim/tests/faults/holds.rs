@@ -17,6 +17,8 @@ fn a_new_hold_that_a_compaction_overtakes_is_not_acknowledged() {
         let race = move |machine: Machine| async move {
             let node = single().log_keep(0, 0).start().await.unwrap();
             node.command("first").await.unwrap();
+            let after_first = node.cursor();
+            node.command("second").await.unwrap();
             machine.slow_disk(SECOND, Duration::from_millis(100));
             let hold = async {
                 sleep(Duration::from_millis(delay_ms)).await;
@@ -25,8 +27,10 @@ fn a_new_hold_that_a_compaction_overtakes_is_not_acknowledged() {
             let (_, held) = tokio::join!(node.snapshot(), hold);
             sleep(SECOND).await;
             let repeated = node.hold_feed("outbox", Cursor::START).await;
+            let advanced = node.hold_feed("outbox", after_first).await;
             let can_deliver = node.feed_from(Cursor::START).await.is_ok();
-            assert_eq!([held.is_ok(), repeated.is_ok()], [can_deliver; 2], "after {delay_ms} ms");
+            let results = [held.is_ok(), repeated.is_ok(), advanced.is_ok()];
+            assert_eq!(results, [can_deliver; 3], "after {delay_ms} ms");
             can_deliver
         };
         refused +=
@@ -77,4 +81,27 @@ fn a_held_feed_survives_one_failed_write_of_its_history() {
         machine.crash_at(Crash::PowerCut, Some(DiskOperation::Name), 1);
     });
     assert_eq!(delivered.unwrap(), Command::put("key", "value"));
+}
+
+#[test]
+fn a_hold_before_compacted_entries_without_commands_is_copied_to_a_new_member() {
+    let test = async {
+        let node = single().log_keep(0, 0).start().await.unwrap();
+        // These entries have no command.
+        node.hold_feed("earlier", Cursor::START).await.unwrap();
+        node.release_feed("earlier").await.unwrap();
+        node.snapshot().await.unwrap();
+        sleep(SECOND).await;
+        node.hold_feed("outbox", Cursor::START).await.unwrap();
+        node.command("held").await.unwrap();
+        node.snapshot().await.unwrap();
+
+        let joiner = Node::builder().id("b").listen("127.0.0.1:7001").data_dir("/data/b");
+        let joiner = joiner.start().await.unwrap();
+        node.add_voter("127.0.0.1:7001").await.unwrap();
+        let held = node.feed_holds().await.unwrap()["outbox"];
+        let item = joiner.feed_from(held).await.unwrap().next().await.unwrap();
+        assert!(matches!(item, Some(FeedItem::Command { .. })), "{item:?}");
+    };
+    simulate(1, |machine| until_power_cut(machine, test));
 }
