@@ -20,7 +20,7 @@ pub(super) async fn behind_backups(site: Site, rng: &mut Rng) {
     site.release_outbox().await;
     // A backup reads ahead, so it would be done with a small snapshot at once.
     for key in ["large-1", "large-2", "large-3", "large-4", "large-5"] {
-        site.leader().put(key, 500_000).await;
+        site.put(key, 500_000).await;
     }
     let victim = site.any_follower(rng);
     // A full snapshot that the plan's steps have caused keeps the victim from storing stubs.

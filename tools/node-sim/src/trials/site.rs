@@ -102,7 +102,8 @@ impl Site {
             let mut value = vec![b'x'; length];
             value[..4].copy_from_slice(&self.world.unique().to_be_bytes());
             let command = Command::put(key, value);
-            on_node!(self, node => node.command(command).await.map(drop).map_err(text))
+            // The leader can change between two attempts.
+            on_node!(self.leader(), node => node.command(command).await.map(drop).map_err(text))
         };
         self.promptly("write a large value", attempt).await;
     }
