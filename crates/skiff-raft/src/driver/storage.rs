@@ -49,6 +49,7 @@ use tracing::{Span, warn};
 
 pub(super) use self::{
     backup_streams::BackupStreams,
+    loading::read_when_possible,
     snapshot_task::{SnapshotWork, catch_store_panic},
 };
 use self::{
@@ -346,7 +347,7 @@ impl Storage {
             } else {
                 // The replica takes a failed read for corruption, which a shortage is not.
                 let read = move || read_piece(&*store, position, offset, bytes_max);
-                let result = loading::read_when_possible(read, || !mailbox.is_closed()).await;
+                let result = read_when_possible(read, || !mailbox.is_closed()).await;
                 result.map_err(|error| error.to_string())
             };
             sent.increment(result.as_ref().map_or(0, |chunk| chunk.len() as u64));

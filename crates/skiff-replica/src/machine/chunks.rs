@@ -5,8 +5,8 @@ use std::io;
 use bytes::Bytes;
 use skiff_core::{NodeId, Position};
 use skiff_storage::{
-    SnapshotContent, SnapshotInfo, SnapshotMeta, SnapshotSink, SnapshotStore, SnapshotStream,
-    StoreError,
+    SnapshotContent, SnapshotInfo, SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore,
+    SnapshotStream, StoreError,
 };
 
 use super::{Applier, Checkpoint, SnapshotWriter, Snapshots};
@@ -171,10 +171,20 @@ pub fn restore_snapshot<M: Snapshots>(
     node: NodeId,
 ) -> Result<(), MachineError> {
     let source = store.open(position).map_err(MachineError::new)?;
+    restore_opened(applier, &*source, position, node)
+}
+
+/// Like [`restore_snapshot`], for a driver that opens the snapshot itself.
+pub(super) fn restore_opened<M: Snapshots>(
+    applier: &mut Applier<M>,
+    source: &dyn SnapshotSource,
+    position: Position,
+    node: NodeId,
+) -> Result<(), MachineError> {
     source.verify().map_err(MachineError::new)?;
     let SnapshotMeta { instance, membership, machine_version, .. } = source.info().meta.clone();
     let mark = Checkpoint::new(instance, node, position, membership).with_version(machine_version);
-    applier.restore_from(&mut SnapshotStream::new(&*source), mark)
+    applier.restore_from(&mut SnapshotStream::new(source), mark)
 }
 
 #[cfg(test)]

@@ -4,9 +4,12 @@ use std::any::Any;
 
 use bytes::Bytes;
 use skiff_core::{Index, LogTime, NodeId, Position};
-use skiff_storage::{SnapshotMeta, SnapshotStore};
+use skiff_storage::{SnapshotMeta, SnapshotSource, SnapshotStore};
 
-use super::{Answer, Applier, Checkpoint, Emitted, SnapshotWriter, Snapshots, restore_snapshot};
+use super::{
+    Answer, Applier, Checkpoint, Emitted, SnapshotWriter, Snapshots, chunks::restore_opened,
+    restore_snapshot,
+};
 use crate::{sessions::Sessions, types::MachineError};
 
 /// Declares the trait, and implements each listed method with the applier's own.
@@ -24,6 +27,13 @@ macro_rules! erased_applier {
                 position: Position,
                 node: NodeId,
             ) -> Result<(), MachineError>;
+
+            fn restore_opened(
+                &mut self,
+                source: &dyn SnapshotSource,
+                position: Position,
+                node: NodeId,
+            ) -> Result<(), MachineError>;
         }
 
         impl<M: Snapshots> ErasedApplier for Applier<M> {
@@ -38,6 +48,15 @@ macro_rules! erased_applier {
                 node: NodeId,
             ) -> Result<(), MachineError> {
                 restore_snapshot(self, store, position, node)
+            }
+
+            fn restore_opened(
+                &mut self,
+                source: &dyn SnapshotSource,
+                position: Position,
+                node: NodeId,
+            ) -> Result<(), MachineError> {
+                restore_opened(self, source, position, node)
             }
         }
     };

@@ -23,7 +23,7 @@ async fn joiner() -> Node {
 /// The leader of a cluster of one node, which needs no disk.
 async fn leader_in_memory() -> Node {
     let builder = Node::builder().id("a").listen("127.0.0.1:7000").bootstrap();
-    let leader = builder.start().await.expect("it starts");
+    let leader = builder.log_keep(0, 0).start().await.expect("it starts");
     leader.ready().await.expect("it runs");
     leader
 }
@@ -201,4 +201,32 @@ fn ordinary_commands_are_refused_before_they_use_up_the_reserve_of_a_host() {
             node.read(Consistency::Linearizable, |_| ()).await.unwrap();
         });
     });
+}
+
+#[test]
+fn a_member_waits_for_a_descriptor_to_restore_a_snapshot() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let leader = leader_in_memory().await;
+            leader.command("first").await.unwrap();
+            leader.snapshot().await.unwrap();
+            let joiner = joiner().await;
+            machine.slow_disk(5 * SECOND, SECOND / 200);
+            let exhaust = async {
+                // The log restarts in a new segment, between storing the snapshot and restoring it.
+                while machine.operate(segments) < 2 {
+                    sleep(Duration::from_millis(1)).await;
+                }
+                machine.exhaust_descriptors(3 * SECOND);
+            };
+            let (added, ()) = tokio::join!(leader.add_voter(JOINER), exhaust);
+            assert!(runs_on(&joiner).await);
+            added.unwrap();
+        });
+    });
+}
+
+fn segments() -> usize {
+    let files = std::fs::read_dir(DATA_DIR).expect("the directory").flatten();
+    files.filter(|file| file.file_name().to_string_lossy().starts_with("log-")).count()
 }

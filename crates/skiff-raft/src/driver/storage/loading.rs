@@ -25,7 +25,7 @@ pub(crate) async fn load(
 
 /// Runs a read. Running out of file descriptors is transient, so that error is retried while
 /// `is_wanted` returns `true`.
-pub(super) async fn read_when_possible<T: Send + 'static>(
+pub(crate) async fn read_when_possible<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, StoreError> + Clone + Send + 'static,
     is_wanted: impl Fn() -> bool,
 ) -> Result<T, StoreError> {

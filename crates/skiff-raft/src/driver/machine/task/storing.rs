@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use skiff_replica::{
-    Checkpoint, Input, NotKept, Notice, Position,
+    Checkpoint, Input, MachineError, NotKept, Notice, Position,
     core::NodeId,
     storage::{LogReader, SnapshotMeta},
 };
@@ -12,7 +12,7 @@ use skiff_replica::{
 use super::MachineTask;
 use crate::driver::{
     machine::space_guard::guarded,
-    storage::{BackupStreams, SnapshotWork},
+    storage::{BackupStreams, SnapshotWork, read_when_possible},
 };
 
 impl MachineTask {
@@ -38,9 +38,18 @@ impl MachineTask {
     pub(super) async fn restore_snapshot(&mut self, position: Position, node: NodeId) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let Some(store) = self.store.upgrade() else { return };
+        // A failed restore stops the node, so a lack of descriptors must not fail it.
+        let for_opening = Arc::clone(&store);
+        let open = move || for_opening.open(position);
+        let mailbox = self.mailbox.clone();
+        let opened = read_when_possible(open, move || !mailbox.is_closed()).await;
         let interrupt = self.interrupt.clone();
         let restored = tokio::task::spawn_blocking(move || {
-            (interrupt.during(|| machine.restore_snapshot(&*store, position, node)), machine)
+            let _keeps_the_directory_locked = store;
+            let result = opened.map_err(MachineError::new).and_then(|source| {
+                interrupt.during(|| machine.restore_opened(&*source, position, node))
+            });
+            (result, machine)
         });
         let result = match restored.await {
             Ok((result, machine)) => {
