@@ -45,3 +45,14 @@ fn a_campaign_that_runs_no_seed_does_not_pass() {
     assert_eq!(code, Some(2), "{output}");
     assert!(output.contains("no seed has run"), "{output}");
 }
+
+/// A compaction overtakes a new hold, and the only peer with its first entries then installs a
+/// snapshot. The hold must not be acknowledged on the strength of those first entries.
+#[test]
+fn a_hold_whose_feed_is_copied_only_in_part_is_not_acknowledged() {
+    let plan = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plans/hold-copied-in-part.json");
+    let Finished { code, output } = simulate(&["--plan", plan, "--trace"]);
+    assert_eq!(code, Some(0), "{output}");
+    let is_refusal = |line: &str| line.contains("the hold moves") && line.contains("Err(");
+    assert!(output.lines().any(is_refusal), "the plan no longer reaches this case: {output}");
+}

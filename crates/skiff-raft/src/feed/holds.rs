@@ -54,26 +54,27 @@ impl<M: Snapshots> Node<M> {
             let reason = format!("cursor {cursor} is beyond the log: use the cursor of a feed");
             return Err(FeedError::InvalidHold { reason });
         }
-        if existing.is_none() {
-            // Opening a feed fails if this node has lost the commands after the cursor.
-            self.feed_from(cursor).await?;
-            self.change_hold(HoldChange::Hold(hold.clone())).await?;
-            // After this read, the node has applied the hold, and compacts no further.
-            self.read_holds(|_| ()).await?;
-            self.confirm_hold(hold, cursor).await
-        } else if existing == Some(hold.index) {
-            // An earlier attempt may have created the hold, and failed before confirming it.
-            self.confirm_hold(hold, cursor).await
-        } else if existing > Some(hold.index) {
-            Ok(())
-        } else {
-            if !is_covered {
+        match existing {
+            None => {
+                // Opening a feed fails if this node has lost the commands after the cursor.
+                self.feed_from(cursor).await?;
                 self.change_hold(HoldChange::Hold(hold.clone())).await?;
-            }
-            // The hold may never have been confirmed, or may have exceeded its bound since.
-            if hold.index < self.log_base() {
+                // After this read, the node has applied the hold, and compacts no further.
+                self.read_holds(|_| ()).await?;
                 self.confirm_hold(hold, cursor).await
-            } else {
+            }
+            // An earlier attempt may have created the hold, and failed before confirming it.
+            Some(index) if index == hold.index => self.confirm_hold(hold, cursor).await,
+            Some(index) if index > hold.index => Ok(()),
+            Some(_) => {
+                if !is_covered {
+                    self.change_hold(HoldChange::Hold(hold.clone())).await?;
+                }
+                // The hold may never have been confirmed, or may have exceeded its bound since. A
+                // consumer that reads from a copy in progress must not wait for the rest of it.
+                if hold.index < self.log_base() {
+                    self.check_start(hold, cursor).await?;
+                }
                 Ok(())
             }
         }
@@ -84,8 +85,30 @@ impl<M: Snapshots> Node<M> {
         self.shared.applied.history.bounds().first.prev()
     }
 
-    /// Checks that no compaction had passed a hold before this node applied the hold's entry.
+    /// Checks that no compaction had passed a hold before this node applied the hold's entry, or
+    /// that the node has since copied all of the compacted part from its peers.
     async fn confirm_hold(&self, hold: FeedHold, cursor: Cursor) -> Result<(), FeedError> {
+        let name = hold.name.clone();
+        if self.check_start(hold, cursor).await? >= self.log_base() {
+            return Ok(());
+        }
+        let log = &self.shared.applied;
+        let copied = log.wait_for(|log| log.history.bounds().expected_from.is_none().then_some(()));
+        // The status decides in any case: the copy that is still expected may be another hold's.
+        let _may_time_out = timeout(self.options().command_timeout, copied).await;
+        match self.status().await.feed_holds.iter().find(|held| held.name == name) {
+            Some(held) if held.copying => Err(FeedError::Read(ReadError::Timeout)),
+            Some(held) if !held.available => {
+                let first = self.log_base().next();
+                Err(FeedError::Compacted { requested: cursor.index().next(), first })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that this node can deliver the first item after a hold. Returns the last entry before
+    /// that item.
+    async fn check_start(&self, hold: FeedHold, cursor: Cursor) -> Result<Index, FeedError> {
         let from = cursor.index().next();
         let mut reader = Reader::open(&self.shared, from, Some(cursor)).await?;
         // At least the hold's entry follows the cursor, so this waits only for a copy from a peer.
@@ -104,7 +127,7 @@ impl<M: Snapshots> Node<M> {
             let moved = FeedHold::new(hold.name, hold.instance, base);
             self.change_hold(HoldChange::Hold(moved)).await?;
         }
-        Ok(())
+        Ok(reader.passed())
     }
 
     /// Removes a [hold](Self::hold_feed), if it exists. It works on any member.
