@@ -40,10 +40,10 @@ struct Arguments {
     /// Remove the steps that the failure does not need
     #[arg(long, requires = "single")]
     shrink: bool,
-    /// Write the plan to this file
+    /// Write the plan to this file; with --shrink, the shrunk plan
     #[arg(long, requires = "single", value_name = "FILE")]
     save: Option<PathBuf>,
-    /// The number of seeds in a campaign
+    /// The number of seeds in a campaign, including those that a filter skips
     #[arg(long, conflicts_with = "single", default_value_t = 100)]
     seeds: u64,
     /// The first seed of a campaign

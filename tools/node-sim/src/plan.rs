@@ -81,6 +81,16 @@ impl Plan {
         for step in &self.steps {
             let is_known = (1..=self.groups).contains(&step.group);
             ensure!(is_known, "the step at {} ms names no group of the plan", step.at_ms);
+            let has_its_service =
+                self.engine == Engine::Etcd || !matches!(step.action, Action::Etcd(_));
+            ensure!(has_its_service, "the step at {} ms needs the engine `Etcd`", step.at_ms);
+        }
+        ensure!(self.steps.is_sorted_by_key(|step| step.at_ms), "sort the steps by `at_ms`");
+        if let Some(trial) = self.trial {
+            ensure!(
+                trial.applies_to(self),
+                "the trial {trial:?} does not apply to this plan; set `trial` to null"
+            );
         }
         Ok(())
     }

@@ -105,7 +105,7 @@ impl Trial {
     }
 
     /// Whether the manual makes the trial's promise for this plan.
-    fn applies_to(self, plan: &Plan) -> bool {
+    pub(crate) fn applies_to(self, plan: &Plan) -> bool {
         // Only this trial uses etcd's clients, and the others need a key-value state machine.
         let has_its_engine = (self == Self::DelayedFollower) == (plan.engine == Engine::Etcd);
         if !has_its_engine || plan.steps.iter().any(|it| leaves_doubt(&it.action)) {
@@ -181,8 +181,7 @@ pub(crate) fn choose(plan: &Plan) -> Option<Trial> {
 
 /// Runs the plan's trial on a member of the first group.
 pub(crate) async fn run(world: &'static World) {
-    // An edited plan may no longer permit its trial.
-    let Some(trial) = world.plan.trial.filter(|it| it.applies_to(&world.plan)) else { return };
+    let Some(trial) = world.plan.trial else { return };
     wait_for_calls(world).await;
     for group in world.groups.values() {
         for index in group.servers() {

@@ -40,6 +40,21 @@ fn neither_a_trace_nor_a_saved_plan_changes_a_run() {
 }
 
 #[test]
+fn an_edited_plan_that_would_not_run_as_written_is_refused() {
+    let file = format!("{}/edited-{}.json", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let plan = include_str!("plans/hold-copied-in-part.json");
+    for (original, edited, message) in [
+        ("\"trial\": null", "\"trial\": \"HungDisk\"", "does not apply"),
+        ("\"at_ms\":2031", "\"at_ms\":9000", "sort the steps"),
+    ] {
+        fs::write(&file, plan.replace(original, edited)).unwrap();
+        let Finished { code, output } = simulate(&["--plan", &file]);
+        assert!(code == Some(2) && output.contains(message), "{output}");
+    }
+    fs::remove_file(&file).unwrap();
+}
+
+#[test]
 fn a_campaign_that_runs_no_seed_does_not_pass() {
     let Finished { code, output } = simulate(&["--topology", "hosts", "--engine", "etcd"]);
     assert_eq!(code, Some(2), "{output}");
