@@ -9,9 +9,17 @@ use tokio::time::timeout;
 
 use super::{Cursor, FeedError, Halt, Reader, reader::GENESIS};
 use crate::{
-    Node,
+    FeedHoldStatus, Node,
     driver::{mailbox::Request, reply},
 };
+
+/// How a confirmation treats a copy of the held feed that is still in progress.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnCopy {
+    /// The peers may have only a part of it.
+    Wait,
+    Accept,
+}
 
 impl<M: Snapshots> Node<M> {
     /// Makes every member, also a future one, keep the feed after `cursor`, up to
@@ -21,8 +29,8 @@ impl<M: Snapshots> Node<M> {
     /// new hold costs a second read.
     ///
     /// A hold never moves back, except that one from before a restore or a recovery is replaced. It
-    /// also stays, without an entry, if only changes of holds lie before `cursor`. A new hold moves
-    /// past any compacted entries after `cursor`, if those had no command.
+    /// also stays, without an entry, if only changes of holds lie before `cursor`. The hold moves
+    /// past entries after `cursor` that had no command and that all members have compacted.
     /// After the first hold, the cluster needs [feature level](crate::FEATURE_LEVEL) 5.
     ///
     /// # Errors
@@ -61,10 +69,12 @@ impl<M: Snapshots> Node<M> {
                 self.change_hold(HoldChange::Hold(hold.clone())).await?;
                 // After this read, the node has applied the hold, and compacts no further.
                 self.read_holds(|_| ()).await?;
-                self.confirm_hold(hold, cursor).await
+                self.confirm_hold(hold, cursor, OnCopy::Wait).await
             }
             // An earlier attempt may have created the hold, and failed before confirming it.
-            Some(index) if index == hold.index => self.confirm_hold(hold, cursor).await,
+            Some(index) if index == hold.index => {
+                self.confirm_hold(hold, cursor, OnCopy::Wait).await
+            }
             Some(index) if index > hold.index => Ok(()),
             Some(_) => {
                 if !is_covered {
@@ -73,7 +83,7 @@ impl<M: Snapshots> Node<M> {
                 // The hold may never have been confirmed, or may have exceeded its bound since. A
                 // consumer that reads from a copy in progress must not wait for the rest of it.
                 if hold.index < self.log_base() {
-                    self.check_start(hold, cursor).await?;
+                    self.confirm_hold(hold, cursor, OnCopy::Accept).await?;
                 }
                 Ok(())
             }
@@ -85,49 +95,61 @@ impl<M: Snapshots> Node<M> {
         self.shared.applied.history.bounds().first.prev()
     }
 
-    /// Checks that no compaction had passed a hold before this node applied the hold's entry, or
-    /// that the node has since copied all of the compacted part from its peers.
-    async fn confirm_hold(&self, hold: FeedHold, cursor: Cursor) -> Result<(), FeedError> {
-        let name = hold.name.clone();
-        if self.check_start(hold, cursor).await? >= self.log_base() {
+    /// Checks that this node can deliver the feed after a hold that it has applied. A compaction may
+    /// have passed the hold before that.
+    async fn confirm_hold(
+        &self,
+        hold: FeedHold,
+        cursor: Cursor,
+        on_copy: OnCopy,
+    ) -> Result<(), FeedError> {
+        let passed = self.read_first_item(cursor).await?;
+        let base = self.log_base();
+        if hold.index >= base {
             return Ok(());
         }
-        let log = &self.shared.applied;
-        let copied = log.wait_for(|log| log.history.bounds().expected_from.is_none().then_some(()));
-        // The status decides in any case: the copy that is still expected may be another hold's.
-        let _may_time_out = timeout(self.options().command_timeout, copied).await;
-        match self.status().await.feed_holds.iter().find(|held| held.name == name) {
-            Some(held) if held.copying => Err(FeedError::Read(ReadError::Timeout)),
-            Some(held) if !held.available => {
-                let first = self.log_base().next();
-                Err(FeedError::Compacted { requested: cursor.index().next(), first })
-            }
-            _ => Ok(()),
+        let mut status = self.hold_status(&hold.name).await;
+        if on_copy == OnCopy::Wait && status.as_ref().is_some_and(|status| status.copying) {
+            let log = &self.shared.applied;
+            let ended =
+                log.wait_for(|log| log.history.bounds().expected_from.is_none().then_some(()));
+            let _decided_by_the_status = timeout(self.options().command_timeout, ended).await;
+            status = self.hold_status(&hold.name).await;
         }
+        // Another call may have released the hold.
+        let Some(FeedHoldStatus { available: false, copying, .. }) = status else { return Ok(()) };
+        if copying {
+            return match on_copy {
+                OnCopy::Wait => Err(FeedError::Read(ReadError::Timeout)),
+                OnCopy::Accept => Ok(()),
+            };
+        }
+        if passed < base {
+            let requested = cursor.index().next();
+            return Err(FeedError::Compacted { requested, first: base.next() });
+        }
+        // The compacted entries had no command, but no member offers them for a copy. A hold before
+        // them would therefore be lost on every member that gets a snapshot.
+        self.change_hold(HoldChange::Hold(FeedHold::new(hold.name, hold.instance, base))).await
     }
 
-    /// Checks that this node can deliver the first item after a hold. Returns the last entry before
-    /// that item.
-    async fn check_start(&self, hold: FeedHold, cursor: Cursor) -> Result<Index, FeedError> {
+    async fn hold_status(&self, name: &str) -> Option<FeedHoldStatus> {
+        self.status().await.feed_holds.into_iter().find(|hold| hold.name == name)
+    }
+
+    /// Reads the first item after `cursor`. Returns the last entry that the reader has passed.
+    async fn read_first_item(&self, cursor: Cursor) -> Result<Index, FeedError> {
         let from = cursor.index().next();
         let mut reader = Reader::open(&self.shared, from, Some(cursor)).await?;
         // At least the hold's entry follows the cursor, so this waits only for a copy from a peer.
         match timeout(self.options().command_timeout, reader.peek()).await {
             Ok(Err(Halt::Failed(error @ (FeedError::Compacted { .. } | FeedError::Store(_))))) => {
-                return Err(error);
+                Err(error)
             }
-            Ok(Err(Halt::Stopped)) => return Err(FeedError::Read(ReadError::Stopped)),
-            Err(_) => return Err(FeedError::Read(ReadError::Timeout)),
-            Ok(_) => {}
+            Ok(Err(Halt::Stopped)) => Err(FeedError::Read(ReadError::Stopped)),
+            Ok(_) => Ok(reader.passed()),
+            Err(_) => Err(FeedError::Read(ReadError::Timeout)),
         }
-        // The reader may have passed compacted entries that had no command. No member offers those
-        // for a copy, so a hold before them would be lost on every member that gets a snapshot.
-        let base = self.log_base();
-        if hold.index < base && reader.passed() >= base {
-            let moved = FeedHold::new(hold.name, hold.instance, base);
-            self.change_hold(HoldChange::Hold(moved)).await?;
-        }
-        Ok(reader.passed())
     }
 
     /// Removes a [hold](Self::hold_feed), if it exists. It works on any member.

@@ -105,3 +105,24 @@ fn a_hold_before_compacted_entries_without_commands_is_copied_to_a_new_member() 
     };
     simulate(1, |machine| until_power_cut(machine, test));
 }
+
+#[test]
+fn repeating_a_hold_on_a_member_with_a_copy_leaves_the_hold_in_place() {
+    let test = async {
+        let node = single().log_keep(0, 0).start().await.unwrap();
+        node.command("delivered").await.unwrap();
+        let cursor = node.cursor();
+        node.hold_feed("outbox", cursor).await.unwrap();
+        node.snapshot().await.unwrap();
+
+        let joiner = Node::builder().id("b").listen("127.0.0.1:7001").data_dir("/data/b");
+        let joiner = joiner.start().await.unwrap();
+        node.add_voter("127.0.0.1:7001").await.unwrap();
+        node.transfer_leadership(Some("b")).await.unwrap();
+        joiner.hold_feed("outbox", cursor).await.unwrap();
+        sleep(5 * SECOND).await;
+        assert_eq!(joiner.feed_holds().await.unwrap()["outbox"], cursor);
+        joiner.feed_from(cursor).await.unwrap();
+    };
+    simulate(1, |machine| until_power_cut(machine, test));
+}
