@@ -260,7 +260,7 @@ pub trait LogReader: Send + Sync {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreReserve {
-    /// The store has used a part of the reserve, and cannot replace it. Ordinary commands must
+    /// The store has nearly used up the part for writes, and cannot replace it. Ordinary commands must
     /// stop, however much space is free.
     pub is_draining: bool,
     /// The size of the entries that the store accepts in one write, even without free space.

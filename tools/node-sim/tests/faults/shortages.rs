@@ -230,3 +230,30 @@ fn segments() -> usize {
     let files = std::fs::read_dir(DATA_DIR).expect("the directory").flatten();
     files.filter(|file| file.file_name().to_string_lossy().starts_with("log-")).count()
 }
+
+#[test]
+fn a_host_without_space_for_a_further_segment_keeps_recycling_its_own() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let (host, other) = group_with_hold(machine).await;
+            other.release_feed("outbox").await.unwrap();
+            let group = host.group(8).snapshot_after(Some(10), None).log_keep(0, 0);
+            let node = group.bootstrap().start().await.unwrap();
+            machine.fill(0);
+            sleep(2 * SECOND).await;
+            machine.unfill();
+            machine.fill(5 * MEBI);
+            sleep(2 * SECOND).await;
+            // These take three segments, and no snapshot has to keep them.
+            for _ in 0..800 {
+                let mut refusals = 0;
+                while let Err(error) = node.command(vec![0; 15_000]).await {
+                    refusals += 1;
+                    assert!(refusals < 10, "{error}");
+                    sleep(SECOND).await;
+                }
+                sleep(SECOND / 50).await;
+            }
+        });
+    });
+}
