@@ -301,6 +301,10 @@ impl Backups {
                 let message = format!(
                     "snapshot {position} no longer exists ({reason}): start the backup again"
                 );
+                // The pin has no file left to keep.
+                if let Some(pin) = self.pins.get_mut(&position.index) {
+                    pin.is_finished = true;
+                }
                 (NoSnapshot::Gone, message)
             };
             cx.refuse(token, Refused::NoSnapshot { why, message });
