@@ -96,7 +96,10 @@ impl Replica {
                     self.broadcast_hello();
                     self.report_space_in_group();
                     // Unsaved state must not wait for the delay after a snapshot that lacked space.
-                    if !self.cx.space().is_full() {
+                    // One that does not fit would fill the disk again, and so cancel its own delay.
+                    if !self.cx.space().is_full()
+                        && self.snapshots.is_likely_to_fit(self.cx.space())
+                    {
                         self.snapshots.retry_rescue();
                     }
                 }

@@ -24,6 +24,7 @@ use crate::{
     apply::Member,
     context::Context,
     data_fault::{DataFault, FinalState, RescueStatus},
+    log_io::Space,
 };
 
 #[derive(Debug, Default)]
@@ -182,6 +183,10 @@ impl Snapshots {
         if self.rescue.is_due() {
             self.schedule.retry_now();
         }
+    }
+
+    pub(crate) fn is_likely_to_fit(&self, space: &Space) -> bool {
+        self.schedule.is_likely_to_fit(space)
     }
 
     pub(crate) fn final_state(&self, member: &Member, cx: &Context) -> FinalState {
