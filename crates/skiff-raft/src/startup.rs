@@ -15,17 +15,19 @@
 //! *host* with many others. The *identity* is the stored record of the node's name, node ID,
 //! cluster and *standing*, such as member or lost.
 
+mod configuration;
+mod parts;
+
 use std::{
     any::TypeId,
     pin::Pin,
     sync::{Arc, Weak},
-    time::Duration,
 };
 
 use skiff_replica::{
     Admission, Index, Input, Lineage, Opened, Outcome, Policy, Refused, Replica, Settings,
     Standing, Start, Term,
-    core::{Config, NodeId},
+    core::NodeId,
     storage::{
         MemoryPersistence, OnLostData, Opening, Persistence, SnapshotInfo, Store, StoreError,
         Successor,
@@ -36,42 +38,29 @@ use skiff_tcp::TcpTransport;
 use skiff_wal::{DiskPersistence, backup::is_recovery_interrupted, disk::files::FileDisk};
 use tokio::{runtime::Handle, sync::watch, time::timeout_at};
 
+use self::{
+    configuration::{configure, core_config, initial_inputs},
+    parts::Parts,
+};
 use crate::{
-    clock::{Clock, PauseProbe, nanos},
+    clock::PauseProbe,
     driver::{
-        Components, Driver,
         applied::AppliedLog,
-        callers::Callers,
-        machine::{Hooks, Initial, MachineLane, MachineSetup, MachineSlot, MachineSource},
-        mailbox::{Mailbox, Message, Receiver},
-        network::Network,
-        publisher::{Publisher, ReadPermits},
-        shutdown::{Stopper, stop_timeout},
-        storage::{Blocking, Storage},
-        wakeups::Wakeups,
+        machine::{Hooks, Initial, MachineSlot, MachineSource},
+        mailbox::{Mailbox, Message},
+        publisher::ReadPermits,
+        shutdown::Stopper,
+        storage::Blocking,
     },
     error::StartError,
-    host::{
-        hosting::{Group, Reservation, Running},
-        share::Share,
-    },
+    host::hosting::{Group, Reservation},
     options::{Options, OptionsError},
-    placement::{DriverTask, Placement},
+    placement::Placement,
     random::{random_u64, random_u128},
     recover::RecoverError,
     status::Status,
-    telemetry::{EventBus, NodeMetrics, RequestCounters, Telemetry},
+    telemetry::{EventBus, RequestCounters},
 };
-
-/// Intervals are capped at one year, because other timeouts are multiples of them.
-const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// A busy leader sends its commit index without entries at most this often, in nanoseconds.
-const COMMIT_INTERVAL: u64 = 2_000_000;
-
-/// The most bytes of entries that a group sends or writes at once, so that the other groups on its
-/// host get their turns.
-const GROUP_TURN_BYTES: usize = 128 << 10;
 
 /// The state that all handles of a node share. Dropping it stops the node.
 pub(crate) struct RunningNode {
@@ -329,164 +318,6 @@ impl Startup {
     }
 }
 
-/// The opened parts of a node, whose start can no longer fail.
-struct Parts {
-    replica: Replica,
-    store: Store,
-    blocking: Blocking,
-    machine: Initial,
-    hooks: Hooks,
-    transport: Arc<dyn Transport>,
-    clock: Clock,
-    mailbox: Mailbox,
-    inbox: Receiver,
-}
-
-impl Parts {
-    /// Builds the driver's components, and spawns the driver. Returns the state for the node's
-    /// handles.
-    fn spawn(self, options: Options, events: &Arc<EventBus>, placement: Placement) -> RunningNode {
-        let Self { replica, store, blocking, machine, hooks, transport, clock, mailbox, inbox } =
-            self;
-        let name = store.identity.name.clone();
-        // Timers are commands that the state machine schedules. Turning them off is meant as a
-        // temporary remedy for one that stops every node, so each start warns of it.
-        if !options.timers {
-            tracing::warn!(node = name, "timers are off: none fires while this node leads");
-        }
-        let metrics = NodeMetrics::scoped(&name, placement.metrics_scope());
-        // Only a group has budgets. It shares its host's permits for writing snapshots, the memory
-        // for queues, and the `intake` limit on clients' unprocessed messages.
-        let budgets = placement.budgets();
-        let snapshots = budgets.map(|it| Arc::clone(&it.snapshots));
-        let share = budgets.map(|it| Share::new(Arc::clone(it), options.max_queue_bytes));
-        let machine_type = machine.machine_type();
-        let timeout = stop_timeout(&options, machine_type.is_durable);
-        let (status, watched) = watch::channel(Status::of(&replica));
-        let calls = metrics.local.clone();
-        let intake = budgets.map(|it| it.intake.clone()).unwrap_or_default();
-        let network = Network::new(
-            transport,
-            options.max_client_queue_bytes,
-            intake,
-            mailbox.clone(),
-            &metrics,
-        );
-        let storage = Storage::new(store, blocking, snapshots, clock, mailbox.clone(), &metrics);
-        // The workers are the background jobs that hold the node's files or run the application's
-        // code. A stop waits for them, so that the directory can be reopened at once.
-        let workers = storage.workers().watch();
-        // The executor is where the state machine runs. If that is a thread of its own, a batch of
-        // responses can wake its callers through a relay task on the application's runtime.
-        let executor = placement.executor(machine_type.own_thread);
-        let callers = Callers::new(calls.clone(), Wakeups::new(executor.relay()));
-        let setup = MachineSetup { initial: machine, hooks, options: &options, executor };
-        let machine = MachineLane::new(setup, clock, &storage, &mailbox, events.clone(), &metrics);
-        // The components move into the driver below, so take what the node's handles use without
-        // asking the driver: the state machine, its applied index, the permits for lease reads and
-        // reads with bounded staleness, and the leadership.
-        let slot = machine.slot();
-        let telemetry = Telemetry::new(metrics, events.clone(), status);
-        let applied = machine.applied_log();
-        let publisher = Publisher::new(clock, Arc::clone(&applied));
-        let permits = publisher.permits();
-        let leadership = publisher.leadership();
-        let components =
-            Components { network, storage, machine, callers, telemetry, publisher, share };
-        // A tick reports a batch as slow if it has been running for more than
-        // `max_election_timeout`.
-        let driver =
-            Driver::new(replica, components, mailbox.clone(), clock, options.max_election_timeout);
-        let (end, ended) = watch::channel(None);
-        let driver = Box::pin(Box::new(driver).run(inbox));
-        let task = DriverTask { driver, clock, end, workers: workers.clone() };
-        let stopper = Stopper { mailbox: mailbox.clone(), ended, workers, timeout };
-        placement.spawn(task, Running { status: watched.clone(), stopper: stopper.clone() });
-        RunningNode {
-            name,
-            options,
-            mailbox,
-            calls,
-            machine: slot,
-            applied,
-            permits,
-            leadership,
-            // Weak, so that subscriptions end with the node's tasks, even if a handle remains.
-            events: Arc::downgrade(events),
-            status: watched,
-            stopper,
-        }
-    }
-}
-
-/// Copies the options into the replica's configuration. `payload_max` is the largest payload of one
-/// message on the transport. For a group, `reserve_group` must have set `policy.group`.
-///
-/// `Settings` and `Policy` are two parts of one configuration. `Settings` is a public struct that
-/// cannot gain fields without breaking its users, so further options are in `Policy`. The flags
-/// that are always set here are off by default, for other drivers of the replica.
-fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, payload_max: usize) {
-    // This driver can stream from the state machine: a backup that needs no snapshot file, and a
-    // *genesis*, the cluster's initial snapshot, that is too large for one message.
-    policy.stream_backups = true;
-    policy.stream_genesis = true;
-    policy.snapshots_on_demand = options.snapshots_on_demand;
-    policy.stall_timeout = options.stall_timeout.map(nanos);
-    // Under load, the next entries carry the commit index, which saves a message. The cap keeps
-    // that delay well below a heartbeat interval, however short that is.
-    policy.commit_interval = COMMIT_INTERVAL.min(settings.core.heartbeat_interval / 4);
-    policy.admission = options.admission;
-    policy.lease_drift_ppm = options.lease_drift_ppm();
-    policy.priority = options.priority;
-    policy.last_resort = options.last_resort;
-    // The node regularly confirms that its state is current, so that reads with a bound on
-    // staleness work for a while without a quorum. A group ignores this, so that it can sleep.
-    policy.track_staleness = true;
-    policy.forbid_bootstrap = options.forbid_bootstrap;
-    // A node with an empty directory normally asks to replace the member that has its name. If lost
-    // data is to be refused, it asks only with `rejoin`. An operator can still replace the member.
-    policy.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;
-    policy.quota_bytes = options.quota_bytes;
-    // A *feed hold* keeps the log for a consumer of the applied commands. This driver can copy held
-    // entries that the node lacks from another member.
-    policy.feed_hold_bytes = options.max_feed_hold_bytes;
-    policy.copy_held_feed = true;
-    policy.retained_log_bytes = options.max_retained_log_bytes;
-    settings.learner = options.learner;
-    // A node with a generated name gets another when its directory is wiped, so the cluster then
-    // finds the member that it replaces by its address.
-    settings.named = options.id.is_some();
-    settings.forward = options.forward_commands;
-    settings.adopt_state = options.adopt_state;
-    // A message above the transport's frame limit could never be delivered.
-    settings.genesis_bytes = settings.genesis_bytes.min(payload_max);
-    settings.core.append_bytes = settings.core.append_bytes.min(payload_max);
-    settings.snapshots.piece_bytes = settings.snapshots.piece_bytes.min(payload_max);
-    // A group's sizes are smaller, since thousands may share the host's memory and connections. A
-    // window limits the unacknowledged bytes in flight to one member. These sizes need no cap: a
-    // host always uses TCP with the default frame limit, which is far above them.
-    if policy.group.is_some() {
-        let core = &mut settings.core;
-        core.append_bytes = GROUP_TURN_BYTES;
-        core.write_bytes = GROUP_TURN_BYTES;
-        core.window_bytes = 4 * GROUP_TURN_BYTES;
-        settings.snapshots.window_bytes = 1 << 20;
-    }
-    settings.waiting_bytes = options.max_queue_bytes;
-    settings.reserve_bytes = options.disk_reserve_bytes;
-    settings.sessions_max = options.max_sessions;
-    settings.sessions_bytes = options.max_session_bytes;
-    settings.snapshots.entries = options.snapshot_after_entries;
-    settings.snapshots.bytes = options.snapshot_after_bytes;
-    settings.snapshots.rate = options.snapshot_rate;
-    // Members compare hashes of their states, to detect divergence.
-    settings.compare_every = options.compare_after_entries;
-    // `marks` are checkpoints, at which a durable state machine syncs its own data.
-    settings.marks.entries = options.checkpoint_after_entries;
-    settings.marks.bytes = options.checkpoint_after_bytes;
-    settings.marks.idle = nanos(options.checkpoint_when_idle);
-}
-
 /// Opens and loads the store on a blocking thread. Also returns the replica's starting point, and
 /// the record of an instance that has superseded this one, if there is any.
 async fn open(
@@ -576,34 +407,4 @@ fn listen(
     let mailbox = mailbox.clone();
     let accepted = Accepted::new(move |connection| mailbox.put(Message::Accepted(connection)));
     Ok(transport.open(local, accepted)?)
-}
-
-/// The inputs that pass the configured peers and the bootstrap option to the replica.
-fn initial_inputs(options: &Options, joined: Vec<String>) -> Vec<Input> {
-    let named = options.peers.clone().unwrap_or_default();
-    let mut inputs: Vec<Input> =
-        named.into_iter().chain(joined).map(|address| Input::Join { address }).collect();
-    if options.peers.is_some() {
-        inputs.push(Input::CloseList);
-    }
-    if options.bootstrap {
-        inputs.push(Input::Bootstrap);
-    }
-    inputs
-}
-
-fn core_config(options: &Options) -> Result<Config, StartError> {
-    // The replica replaces this node ID with the stored one.
-    let mut config = Config::new(NodeId(0));
-    let interval = |duration: Duration| nanos(duration.min(INTERVAL_MAX));
-    config.heartbeat_interval = interval(options.heartbeat_interval);
-    config.min_election_timeout = interval(options.min_election_timeout);
-    config.max_election_timeout = interval(options.max_election_timeout);
-    config.command_bytes = options.max_command_bytes;
-    config.uncommitted_bytes = options.max_queue_bytes;
-    config.keep_entries = options.log_keep_entries;
-    config.keep_bytes = options.log_keep_bytes;
-    // Read IDs derive from the seed, and must not repeat after a restart.
-    config.seed = random_u64()?;
-    Ok(config)
 }
