@@ -14,6 +14,8 @@
 //! Batches fill preallocated files, the *segments*. A *gap* is a range of entries that were lost to
 //! corruption and are not yet repaired.
 
+mod rolling;
+
 use std::{fmt, mem, sync::Arc};
 
 use skiff_core::{Entry, HardState, Index, Payload, Position, Write};
@@ -23,10 +25,10 @@ use crate::{
     directory::Directory,
     disk::{Disk, DiskFile, exhaustion_error},
     format::{
-        batch::{self, BatchBuilder, BatchHeader},
+        batch::{self, BatchHeader},
         location::{Alignment, LogId, PAGE, Place, whole_pages},
         record::{self, Record},
-        segment::{self, FIRST_BATCH, RESERVE, SIZE_MIN, Segment, SegmentRequest},
+        segment::{self, RESERVE, SIZE_MIN, Segment},
     },
     read::reader::{Reader, Shared},
     recovery::{lost::Lost, walk::Link},
@@ -383,71 +385,6 @@ impl<D: Disk> Log<D> {
         self.first_segment.max(first.unwrap_or_default())
     }
 
-    /// Switches to the next segment. Its number is first recorded in the current segment, so that
-    /// recovery detects its loss.
-    fn roll(&mut self, span: u64) -> Result<(), StoreError> {
-        // The segment is durable before the link to it. Otherwise a crash could leave a link to a
-        // missing file, which recovery reports as data loss.
-        let next = self.next_segment_for(span)?;
-        let mut batch = BatchBuilder::default();
-        batch.push(&Record::NextSegment(next.number));
-        // The link carries the durable state, because a crash may lose the pending batch after it.
-        let header = self.header(self.hard_state, self.first_segment);
-        let (bytes, header) = batch.seal(header);
-        let written = write_batch(&self.directory, &self.current, bytes, self.offset);
-        self.highest = header.number;
-        if let Err(error) = written {
-            self.spare.push(segment::name(next.number));
-            return Err(error);
-        }
-        self.link = Link::after(&header);
-        self.directory.set_synced(header.number);
-        let mut visible = self.shared.write();
-        visible.segments.insert(next.number, next.size);
-        visible.free_bytes = next.size;
-        drop(visible);
-        self.directory.watch().watch_segment(&next);
-        self.current = next;
-        self.is_segment_empty = true;
-        self.offset = FIRST_BATCH;
-        Ok(())
-    }
-
-    /// Returns a segment with enough space for a batch of `span` bytes.
-    fn next_segment_for(&mut self, span: u64) -> Result<Segment<D::File>, StoreError> {
-        let needed = FIRST_BATCH + span + RESERVE;
-        if self.is_requested {
-            match self.take_segment() {
-                // Writes to a deleted file would succeed, but a restart would not find them.
-                Ok(next) if self.is_deleted(&next) => {}
-                Ok(next) if next.size >= needed => return Ok(next),
-                Ok(next) => self.spare.push(segment::name(next.number)),
-                // The error dates from the earlier request; the shortage may have ended since.
-                Err(error) if error.is_recoverable() => {}
-                Err(error) => return Err(error),
-            }
-        }
-        self.request_segment(needed.max(self.options.segment_size()));
-        self.take_segment()
-    }
-
-    /// Whether a segment that was prepared in advance has been deleted or replaced since.
-    fn is_deleted(&self, next: &Segment<D::File>) -> bool {
-        let name = segment::name(next.number);
-        matches!(self.directory.disk().is_same_file(&name, &next.file), Ok(false))
-    }
-
-    /// Takes the requested segment from the allocator.
-    fn take_segment(&mut self) -> Result<Segment<D::File>, StoreError> {
-        self.is_requested = false;
-        let taken = self.allocator.take();
-        if taken.as_ref().is_err_and(StoreError::is_recoverable) {
-            // No segment was created. Reusing its number keeps retries from consuming numbers.
-            self.next_segment -= 1;
-        }
-        taken
-    }
-
     /// Returns the header for the next batch. Its `base` and `synced` describe the log before the
     /// batch, so that recovery knows which entries are missing if the preceding batches are
     /// corrupt.
@@ -502,36 +439,6 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Requests the next segment, so that it is ready when the current one is full.
-    fn request_segment(&mut self, size: u64) {
-        self.is_requested = true;
-        let request = self.next_segment_request(size);
-        self.allocator.request(request);
-        self.remove_spare();
-    }
-
-    /// Deletes the files beyond those that are kept for recycling.
-    fn remove_spare(&mut self) {
-        if self.spare.len() <= SPARE_MIN {
-            return;
-        }
-        let disk = self.directory.disk();
-        let is_ample = disk.space().ok().flatten().is_some_and(|space| space.free >= AMPLE_SPACE);
-        let kept = if is_ample && !disk.is_copy_on_write() { SPARE_MAX } else { SPARE_MIN };
-        let too_many = self.spare.split_off(self.spare.len().min(kept));
-        if !too_many.is_empty() {
-            self.allocator.remove(too_many);
-        }
-    }
-
-    fn next_segment_request(&mut self, size: u64) -> SegmentRequest {
-        let number = self.next_segment;
-        self.next_segment += 1;
-        // A spare file of the default size cannot be recycled as a larger segment.
-        let reuse = if size > self.options.segment_size() { None } else { self.spare.pop() };
-        SegmentRequest { log: self.log, number, size, reuse, batch_bytes: self.mean_batch }
-    }
-
     /// Writes the first batch after opening. It supersedes any torn write, and its number exceeds
     /// all numbers seen.
     pub(crate) fn write_open_marker(&mut self) -> Result<(), StoreError> {
@@ -541,14 +448,6 @@ impl<D: Disk> Log<D> {
         self.flush()
     }
 }
-
-/// The number of compacted segments that are always kept for recycling.
-const SPARE_MIN: usize = 2;
-/// The number that is kept while [`AMPLE_SPACE`] bytes are free. It covers the log between two
-/// snapshots at the default settings, so a node under steady load fills no segment with zeros.
-/// The longer log of large entries needs no zeros either.
-const SPARE_MAX: usize = 8;
-const AMPLE_SPACE: u64 = 4 << 30;
 
 impl<D: Disk> fmt::Debug for Log<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
