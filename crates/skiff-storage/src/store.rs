@@ -259,12 +259,18 @@ pub trait LogReader: Send + Sync {
 /// The state of a store's own reserve of disk space. Internal to Skiff; not a stable API.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StoreReserve {
-    /// The store has nearly used up the part for writes, and cannot replace it. Ordinary commands must
-    /// stop, however much space is free.
-    pub is_draining: bool,
-    /// The size of the entries that the store accepts in one write, even without free space.
-    pub write_bytes: usize,
+pub enum StoreReserve {
+    /// The store has no reserve.
+    #[default]
+    Absent,
+    /// The store accepts small writes even without free space.
+    Intact {
+        /// The size of the entries that one such write may have.
+        write_bytes: usize,
+    },
+    /// The store has nearly used up the part for writes, and cannot replace it. Ordinary commands
+    /// must stop, however much space is free.
+    Draining,
 }
 
 /// What a restart would not find. Internal to Skiff; not a stable API.

@@ -13,7 +13,7 @@ use std::{
 use skiff_replica::{
     Input,
     core::WriteId,
-    storage::{DiskSpace, StoreError},
+    storage::{DiskSpace, StoreError, StoreReserve},
 };
 
 use super::{hosting::Hosting, periodic, trim::Trimmer};
@@ -65,7 +65,9 @@ impl SpaceMonitor {
     fn check(&mut self, host: &Hosting) -> Duration {
         let Some(journal) = host.journal() else { return INTERVAL };
         match journal.check() {
-            Ok(Some(room)) => self.announce(host, &room, journal.reserve().is_draining),
+            Ok(Some(room)) => {
+                self.announce(host, &room, journal.reserve() == StoreReserve::Draining)
+            }
             Ok(None) => {}
             Err(error) => fail(host, &error),
         }

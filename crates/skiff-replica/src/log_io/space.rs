@@ -139,8 +139,9 @@ impl Space {
     /// measurement count, because a follower may combine them into one write.
     fn fits_reserved_write(&self, size: usize) -> bool {
         let bytes = self.appended + self.writing + self.written + (size + Entry::OVERHEAD) as u64;
+        let StoreReserve::Intact { write_bytes } = self.store_reserve else { return false };
         // That reserve has no space for the files of a durable state machine.
-        self.machine_cache.is_none() && bytes <= self.store_reserve.write_bytes as u64
+        self.machine_cache.is_none() && bytes <= write_bytes as u64
     }
 
     pub(super) const fn set_store_reserve(&mut self, reserve: StoreReserve) {
@@ -267,7 +268,7 @@ impl Space {
         let watermark = self.watermark(room, reserve);
         let Some(needed) = space_policy::needed_if_low(room, watermark, self.is_low()) else {
             // On a small volume, the free space can be above the watermark but below a segment.
-            return self.store_reserve.is_draining.then(|| {
+            return (self.store_reserve == StoreReserve::Draining).then(|| {
                 format!(
                     "no space left for the log in {} ({} are free, too little to refill its \
                      reserve); free some disk space, and the node resumes automatically",

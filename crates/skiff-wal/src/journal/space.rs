@@ -11,8 +11,8 @@
 //! 4. Below the floor, the journal is *short*. It refuses large writes, and takes its segments from
 //!    a [reserve](super::reserve) instead of the volume. Votes, compactions, deletions and
 //!    reclaiming go on.
-//! 5. Once one segment of it is used up, the groups refuse new commands even if their own rule does not
-//!    apply, as on a small volume.
+//! 5. Once one segment of it is used up, the groups refuse new commands even if their own rule does
+//!    not apply, as on a small volume.
 //!
 //! For example, another program fills the volume, and the operator deletes a group. The tombstone
 //! goes into a reserve segment. Reclaiming then frees the group's segments: the first ones refill
@@ -157,13 +157,14 @@ impl<D: Disk> Space<D> {
 
         let unused = self.reserve.len() + log.spare.len();
         self.admits_small_writes = unused + 1 >= wanted;
-        // The log takes a file in the middle of each segment. So the second term ends at the start
-        // of the last segment for small writes, and `admits_small_writes` ends half a segment later.
-        // The groups must not stop earlier: reclaiming can free a segment only after it is full.
+        // The log takes a file halfway through each segment. So the second term ends at the start
+        // of the last segment for small writes, and `admits_small_writes` ends half a segment
+        // later. The groups must not stop earlier: reclaiming can free a segment only after it is
+        // full.
         let has_margin = unused >= wanted || (self.admits_small_writes && log.is_requested);
-        self.for_groups = StoreReserve {
-            is_draining: !has_margin,
-            write_bytes: if has_margin { SMALL_WRITE - Change::OVERHEAD } else { 0 },
+        self.for_groups = match has_margin {
+            true => StoreReserve::Intact { write_bytes: SMALL_WRITE - Change::OVERHEAD },
+            false => StoreReserve::Draining,
         };
         self.headroom = match self.is_short {
             true => 0,

@@ -48,7 +48,9 @@ impl Node {
                 // The other groups may also have drained the journal's reserve.
                 let is_draining = last.0.is_multiple_of(2);
                 self.history.was_reported_full |= is_draining;
-                self.notify(cx, Notice::StoreReserve(StoreReserve { is_draining, write_bytes: 0 }));
+                let reserve =
+                    if is_draining { StoreReserve::Draining } else { StoreReserve::Absent };
+                self.notify(cx, Notice::StoreReserve(reserve));
             }
         }
         cx.trace(self.number, || format!("is restricted: {restriction:?}"));
