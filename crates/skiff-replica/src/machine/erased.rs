@@ -8,7 +8,6 @@ use skiff_storage::{SnapshotMeta, SnapshotSource, SnapshotStore};
 
 use super::{
     Answer, Applier, Checkpoint, Emitted, SnapshotWriter, Snapshots, chunks::restore_opened,
-    restore_snapshot,
 };
 use crate::{sessions::Sessions, types::MachineError};
 
@@ -26,7 +25,10 @@ macro_rules! erased_applier {
                 store: &dyn SnapshotStore,
                 position: Position,
                 node: NodeId,
-            ) -> Result<(), MachineError>;
+            ) -> Result<(), MachineError> {
+                let source = store.open(position).map_err(MachineError::new)?;
+                self.restore_opened(&*source, position, node)
+            }
 
             fn restore_opened(
                 &mut self,
@@ -40,15 +42,6 @@ macro_rules! erased_applier {
             $(fn $name(self: $self $(, $arg: $type)*) $(-> $result)? {
                 self.$name($($arg),*)
             })*
-
-            fn restore_snapshot(
-                &mut self,
-                store: &dyn SnapshotStore,
-                position: Position,
-                node: NodeId,
-            ) -> Result<(), MachineError> {
-                restore_snapshot(self, store, position, node)
-            }
 
             fn restore_opened(
                 &mut self,
