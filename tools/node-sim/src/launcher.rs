@@ -7,6 +7,7 @@ mod shrink;
 
 use std::{
     fs,
+    io::{Write, stdout},
     num::NonZero,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -129,9 +130,9 @@ fn execute(arguments: &Arguments) -> Result<bool> {
     }
     let report = Child::start(&plan, std::process::id() as usize, trace)?.report()?;
     if arguments.shrink && report.failure.is_some() {
-        println!("{}", format_plan(&plan)?);
+        writeln!(stdout(), "{}", format_plan(&plan)?)?;
     }
-    println!("{}", campaign::describe(&plan, &report));
+    writeln!(stdout(), "{}", campaign::describe(&plan, &report))?;
     Ok(report.failure.is_none())
 }
 

@@ -1,6 +1,7 @@
 //! Runs a range of seeds on several cores.
 
 use std::{
+    io::{Write, stdout},
     num::NonZero,
     ops::Range,
     sync::{
@@ -37,6 +38,7 @@ pub(super) struct Campaign {
 #[derive(Default)]
 struct Totals {
     seeds: u32,
+    skipped: u64,
     repeated: u32,
     failed: u32,
     simulated_ms: u128,
@@ -69,12 +71,12 @@ impl Campaign {
             let workers: Vec<_> = (0..self.jobs).map(spawn).collect();
             workers.into_iter().try_for_each(|worker| worker.join().expect("no worker panics"))
         })?;
-        let Totals { seeds, repeated, failed, simulated_ms, hash } = *lock(&totals);
+        let Totals { seeds, skipped, repeated, failed, simulated_ms, hash } = *lock(&totals);
         ensure!(seeds > 0, "no seed has run; raise --seeds, or remove a filter");
         let rate = f64::from(seeds) * 60.0 / began.elapsed().as_secs_f64();
         let summary = format!(
-            "{seeds} seeds from {}, {failed} failed, {repeated} run twice, {} s simulated, \
-             hash {hash:016x}, {rate:.0} seeds per minute",
+            "{seeds} seeds from {}, {failed} failed, {repeated} run twice, {skipped} skipped by a \
+             filter, {} s simulated, hash {hash:016x}, {rate:.0} seeds per minute",
             self.seeds.start,
             simulated_ms / 1_000,
         );
@@ -82,9 +84,9 @@ impl Campaign {
             eprintln!("{summary}");
             return Ok(failed == 0);
         }
-        println!("{summary}");
+        writeln!(stdout(), "{summary}")?;
         if failed > 0 {
-            println!("to examine a failure, use: --seed SEED --shrink --trace");
+            writeln!(stdout(), "to examine a failure, use: --seed SEED --shrink --trace")?;
         }
         Ok(failed == 0)
     }
@@ -102,6 +104,7 @@ impl Campaign {
                 || self.trial.is_some_and(|wanted| Some(wanted) != plan.trial)
                 || self.engine.is_some_and(|wanted| wanted != plan.engine);
             if is_skipped {
+                lock(totals).skipped += 1;
                 continue;
             }
             let mut report = Child::start(&plan, core, Trace::None)?.report()?;
@@ -115,9 +118,13 @@ impl Campaign {
             }
             match &report.failure {
                 Some(Failure { check, message }) if self.json => {
-                    println!("{}", json!({ "seed": seed, "check": check, "message": message }));
+                    writeln!(
+                        stdout(),
+                        "{}",
+                        json!({ "seed": seed, "check": check, "message": message })
+                    )?;
                 }
-                Some(_) => println!("{}", describe(&plan, &report)),
+                Some(_) => writeln!(stdout(), "{}", describe(&plan, &report))?,
                 None => {}
             }
             let mut totals = lock(totals);

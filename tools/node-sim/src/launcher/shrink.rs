@@ -1,8 +1,10 @@
 //! Removes the steps of a failing plan that its failure does not need.
 //!
-//! It tries to remove ever shorter runs of steps, and keeps a removal if the same check still fails.
-//! Any removal changes the schedule of the threads, so a failure that needs a rare schedule keeps
-//! steps that have nothing to do with it.
+//! It tries to remove ever shorter runs of steps, and keeps a removal if the same check still
+//! fails. Any removal changes the schedule of the threads, so a failure that needs a rare schedule
+//! keeps steps that have nothing to do with it.
+
+use std::io::{Write, stdout};
 
 use anyhow::Result;
 
@@ -34,7 +36,7 @@ pub(super) fn shrink(mut plan: Plan, jobs: usize) -> Result<Plan> {
         }
         length = (length / 2).min(plan.steps.len());
     }
-    println!("shrunk from {steps_before} to {} steps in {runs} runs", plan.steps.len());
+    writeln!(stdout(), "shrunk from {steps_before} to {} steps in {runs} runs", plan.steps.len())?;
     Ok(plan)
 }
 
