@@ -95,7 +95,8 @@ fn campaign(simulator: &Path, first: u64, seeds: u64) -> Command {
     command
 }
 
-/// Runs a campaign. Several seeds can fail at once, and only the lowest is the same on every machine.
+/// Runs a campaign. Several seeds can fail at once, and only the lowest is the same on every
+/// machine.
 fn first_failure(mut campaign: Command) -> Result<Option<Failure>> {
     let output = campaign.output().context("cannot run the node simulator")?;
     let lines = String::from_utf8_lossy(&output.stdout);

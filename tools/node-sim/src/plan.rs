@@ -1,7 +1,7 @@
 //! A plan: the machines, their settings, and every call and fault with its time.
 //!
-//! A seed expands into a plan, which is plain JSON. Each step has a seed of its own for its details,
-//! so removing one step does not change what the others do.
+//! A seed expands into a plan, which is plain JSON. Each step has a seed of its own for its
+//! details, so removing one step does not change what the others do.
 
 mod generate;
 mod settings;

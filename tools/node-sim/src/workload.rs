@@ -112,7 +112,8 @@ impl Caller {
         result
     }
 
-    /// The plan's pauses, and a margin for stalled threads and a slow `apply` on the caller's thread.
+    /// The plan's pauses, and a margin for stalled threads and a slow `apply` on the caller's
+    /// thread.
     fn longest_standstill(&self) -> Duration {
         let pauses = self.world.plan.steps.iter().map(|step| match step.action {
             Action::Fault(_, Fault::Pause { ms }) => ms,

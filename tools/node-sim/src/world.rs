@@ -88,7 +88,8 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// The world lasts as long as the process, like the threads of killed processes that refer to it.
+    /// The world lasts as long as the process, like the threads of killed processes that refer to
+    /// it.
     pub(crate) fn create(plan: Plan) -> &'static Self {
         let servers = ('a'..='z').take(plan.servers).enumerate().map(|(index, letter)| {
             let name = letter.to_string();

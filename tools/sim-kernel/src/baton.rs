@@ -49,7 +49,8 @@ pub fn pin_to_core(number: usize) {
         libc::CPU_ZERO(&mut set);
         libc::CPU_SET(allowed[number % allowed.len()], &mut set);
         libc::sched_setaffinity(0, size, &set);
-        // Under this policy, a thread that receives the baton does not preempt the one that gave it.
+        // Under this policy, a thread that receives the baton does not preempt the one that gave
+        // it.
         libc::sched_setscheduler(0, libc::SCHED_BATCH, &mem::zeroed());
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A simulated thread enters the kernel by beginning a [`Call`], which locks the [`Kernel`]. While
 //! it is inside, the thread counts as unsimulated, so the kernel's own code reaches the real C
-//! library. To block, the thread chooses its successor, gives that the baton, and waits for its own.
-//! There is no scheduler thread, and the lock is never contended.
+//! library. To block, the thread chooses its successor, gives that the baton, and waits for its
+//! own. There is no scheduler thread, and the lock is never contended.
 
 use std::{
     cell::Cell,
@@ -31,7 +31,8 @@ use crate::{
 
 /// The time that a system call takes. Without it, a loop that waits for the clock would not end.
 const CALL_COST: Nanos = 200;
-/// A thread gives way after this many calls, so that one that never blocks cannot starve the others.
+/// A thread gives way after this many calls, so that one that never blocks cannot starve the
+/// others.
 const TIME_SLICE_CALLS: u64 = 1_000;
 /// The most calls without a moment at which all threads are blocked.
 const BUSY_CALLS_MAX: u64 = 3_000_000;

@@ -20,7 +20,8 @@ pub enum Crash {
     PowerCut,
 }
 
-/// A simulated machine. Its directory `/data` is a volume with faults, and `/tmp` is on a healthy one.
+/// A simulated machine. Its directory `/data` is a volume with faults, and `/tmp` is on a healthy
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Machine(MachineId);
 
@@ -91,8 +92,8 @@ impl Machine {
         as_process(self.with(|machine| machine.operator), work)
     }
 
-    /// Kills all processes of the machine, which then answers no segment until a process is spawned.
-    /// Each unsynced change of a file or a directory is kept, dropped or torn.
+    /// Kills all processes of the machine, which then answers no segment until a process is
+    /// spawned. Each unsynced change of a file or a directory is kept, dropped or torn.
     pub fn cut_power(self) {
         let mut call = Call::expect();
         call.cut_power(self.0);

@@ -97,7 +97,8 @@ impl fmt::Display for RunError {
 
 impl std::error::Error for RunError {}
 
-/// Runs `main` on a simulated machine of its own, until it returns. Other threads then stop for good.
+/// Runs `main` on a simulated machine of its own, until it returns. Other threads then stop for
+/// good.
 pub fn run(config: Config, main: impl FnOnce() + Send + 'static) -> Summary {
     let (result, summary) = mpsc::channel();
     let mut kernel = Kernel::new(config, result);

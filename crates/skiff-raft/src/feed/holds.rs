@@ -35,8 +35,8 @@ impl<M: Snapshots> Node<M> {
     ///
     /// # Errors
     ///
-    /// [`FeedError::ForeignCursor`], and [`FeedError::Compacted`] if this node cannot serve the feed
-    /// after `cursor`, unless the hold is further already. The hold may exist at `cursor`
+    /// [`FeedError::ForeignCursor`], and [`FeedError::Compacted`] if this node cannot serve the
+    /// feed after `cursor`, unless the hold is further already. The hold may exist at `cursor`
     /// nevertheless: advance or release it.
     ///
     /// [`FeedError::InvalidHold`] for a 257th hold, a cursor beyond the log, or a
@@ -95,8 +95,8 @@ impl<M: Snapshots> Node<M> {
         self.shared.applied.history.bounds().first.prev()
     }
 
-    /// Checks that this node can deliver the feed after a hold that it has applied. A compaction may
-    /// have passed the hold before that.
+    /// Checks that this node can deliver the feed after a hold that it has applied. A compaction
+    /// may have passed the hold before that.
     async fn confirm_hold(
         &self,
         hold: FeedHold,

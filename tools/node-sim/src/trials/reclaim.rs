@@ -40,8 +40,8 @@ pub(super) async fn overwrite_volume(site: Site, rng: &mut Rng) {
     // A host checks its sleeping groups every few seconds.
     sleep(Duration::from_secs(15)).await;
     if is_corrupted {
-        // The snapshot can fail in a shortage too short for the group to measure. It is then retried
-        // after 20 s.
+        // The snapshot can fail in a shortage too short for the group to measure. It is then
+        // retried after 20 s.
         sleep(Duration::from_secs(20)).await;
     }
     machine.cut_power();

@@ -1,5 +1,5 @@
-//! Directed tests of faults that need exact control of a disk, a limit or a schedule. Each runs real
-//! nodes on the simulated kernel.
+//! Directed tests of faults that need exact control of a disk, a limit or a schedule. Each runs
+//! real nodes on the simulated kernel.
 
 #![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
 
