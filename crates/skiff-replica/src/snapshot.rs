@@ -245,7 +245,7 @@ impl Snapshots {
         if streams {
             return cx.local.push(Job::TakeSnapshot { meta });
         }
-        self.rescue.snapshot_started();
+        self.rescue.snapshot_started(cx.space());
         // A checkpoint syncs a durable state machine's own files. Without free space it stalls or
         // stops the node, so it runs before a snapshot that may fill the disk.
         if !self.schedule.can_store(cx.space()) {
@@ -329,6 +329,8 @@ impl Snapshots {
                 // state.
                 if !(is_stub && self.rescue.is_displaced()) {
                     self.schedule.failed(&cx.local);
+                    // The space may have returned already, and a sleeping group measures rarely.
+                    self.space_measured(cx.space());
                 }
                 // The waiters get the error. If the driver can serve a stream, backups keep waiting
                 // instead, and `serve_waiters` tries again for them.

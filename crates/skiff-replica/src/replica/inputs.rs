@@ -95,14 +95,8 @@ impl Replica {
                     // commands while its quorum needs a full member.
                     self.broadcast_hello();
                     self.report_space_in_group();
-                    // Unsaved state must not wait for the delay after a snapshot that lacked space.
-                    // One that does not fit would fill the disk again, and so cancel its own delay.
-                    if !self.cx.space().is_full()
-                        && self.snapshots.is_likely_to_fit(self.cx.space())
-                    {
-                        self.snapshots.retry_rescue();
-                    }
                 }
+                self.snapshots.space_measured(self.cx.space());
                 if let Some(member) = self.phase.member() {
                     // How much log may be retained depends on the free space.
                     self.retention.tick(member, &mut self.cx);

@@ -27,6 +27,9 @@ use crate::{
     log_io::Space,
 };
 
+/// A failed attempt is retried at once when the free space has grown by this fraction.
+const GROWTH_DIVISOR: u64 = 8;
+
 #[derive(Debug, Default)]
 pub(super) struct Rescue {
     save: Save,
@@ -42,6 +45,8 @@ pub(super) struct Rescue {
     continue_at: Option<Instant>,
     /// The entries that the last failed read has made this node compact.
     skipped: Option<Skipped>,
+    /// The [space](space_for_snapshot) when the last attempt to save the state began.
+    space_at_attempt: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -73,9 +78,10 @@ impl Rescue {
         self.continue_at
     }
 
-    pub(super) fn snapshot_started(&mut self) {
+    pub(super) fn snapshot_started(&mut self, space: &Space) {
         if self.save == Save::Due {
             self.save = Save::InProgress;
+            self.space_at_attempt = space_for_snapshot(space);
         }
     }
 
@@ -141,6 +147,14 @@ impl Rescue {
     }
 }
 
+/// The free space, or zero while the disk is full: under a quota, the measurement is misleading.
+fn space_for_snapshot(space: &Space) -> u64 {
+    if space.why_full().is_some() {
+        return 0;
+    }
+    space.room().map_or(u64::MAX, |room| room.free)
+}
+
 impl Snapshots {
     pub(crate) fn rescue_status(&self) -> RescueStatus<'_> {
         let rescue = &self.rescue;
@@ -178,15 +192,24 @@ impl Snapshots {
         self.schedule.retry_now();
     }
 
-    /// The store's files or its free space are back, so a failed snapshot may now succeed.
+    /// The store's files are back, so a failed snapshot may now succeed.
     pub(crate) fn retry_rescue(&mut self) {
         if self.rescue.is_due() {
             self.schedule.retry_now();
         }
     }
 
-    pub(crate) fn is_likely_to_fit(&self, space: &Space) -> bool {
-        self.schedule.is_likely_to_fit(space)
+    /// Unsaved state must not wait for the delay after a snapshot that lacked space.
+    ///
+    /// The comparison is with the start of that snapshot. One that fills the disk and is removed
+    /// therefore does not cancel its own delay.
+    pub(crate) fn space_measured(&mut self, space: &Space) {
+        let before = self.rescue.space_at_attempt;
+        if self.rescue.is_due()
+            && space_for_snapshot(space) > before.saturating_add(before / GROWTH_DIVISOR)
+        {
+            self.schedule.retry_now();
+        }
     }
 
     pub(crate) fn final_state(&self, member: &Member, cx: &Context) -> FinalState {
@@ -243,7 +266,42 @@ impl Snapshots {
 
 #[cfg(test)]
 mod tests {
+    use skiff_storage::DiskSpace;
+
     use super::*;
+    use crate::testing::context;
+
+    /// Measures the free space in MiB. Returns whether the next attempt may start at once.
+    fn retries_with(free: u64, snapshots: &mut Snapshots, cx: &mut Context) -> bool {
+        let room =
+            DiskSpace { free: free << 20, total: 1 << 40, step: 16 << 20, ..Default::default() };
+        cx.log.space_measured(Some(room), 0, &mut cx.local);
+        snapshots.space_measured(cx.space());
+        snapshots.schedule.may_start(false, cx.local.now)
+    }
+
+    fn fail_attempt(snapshots: &mut Snapshots, cx: &Context) {
+        snapshots.rescue.snapshot_started(cx.space());
+        snapshots.rescue.snapshot_ended(false);
+        snapshots.schedule.failed(&cx.local);
+    }
+
+    #[test]
+    fn a_failed_attempt_is_retried_whenever_clearly_more_space_is_free() {
+        let cx = &mut context();
+        let snapshots = &mut Snapshots::default();
+        snapshots.save_soon("a test".to_owned(), cx.local.now);
+        assert!(retries_with(0, snapshots, cx));
+        fail_attempt(snapshots, cx);
+        assert!(!retries_with(50, snapshots, cx), "the disk is still full");
+        assert!(retries_with(500, snapshots, cx));
+
+        // This attempt fills the disk, and its file is removed.
+        fail_attempt(snapshots, cx);
+        assert!(!retries_with(0, snapshots, cx));
+        assert!(!retries_with(510, snapshots, cx));
+        assert!(retries_with(1000, snapshots, cx));
+    }
 
     #[test]
     fn consecutive_failed_reads_skip_ever_more_entries() {

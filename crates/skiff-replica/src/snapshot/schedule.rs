@@ -166,12 +166,7 @@ impl Schedule {
 
     /// Whether the next snapshot can be expected to fit on the disk.
     pub(super) fn can_store(&self, space: &Space) -> bool {
-        self.failures == 0 && self.is_likely_to_fit(space)
-    }
-
-    /// Like [`can_store`](Self::can_store), but ignores earlier failures.
-    pub(super) fn is_likely_to_fit(&self, space: &Space) -> bool {
-        space.fits_snapshot(self.full_size.saturating_add(self.bytes))
+        self.failures == 0 && space.fits_snapshot(self.full_size.saturating_add(self.bytes))
     }
 
     pub(super) fn started(&mut self, position: Position, is_stored: bool, now: Instant) {

@@ -38,7 +38,7 @@ impl Snapshots {
         }
         let Some(meta) = next_meta(member, cx) else { return };
         self.schedule.stub_started(meta.position, cx.local.now);
-        self.rescue.snapshot_started();
+        self.rescue.snapshot_started(cx.space());
         // Always a new checkpoint: one that was restored, or found at start-up, may not be synced.
         let stub = Box::new(meta.to_stub());
         let mark = Checkpoint::new(meta.instance, cx.local.id(), meta.position, meta.membership);
