@@ -301,9 +301,9 @@ impl Backups {
                 let message = format!(
                     "snapshot {position} no longer exists ({reason}): start the backup again"
                 );
-                // The pin has no file left to keep.
+                // This backup has ended. Another one may still be able to read the file.
                 if let Some(pin) = self.pins.get_mut(&position.index) {
-                    pin.is_finished = true;
+                    pin.is_finished = !pin.is_shared;
                 }
                 (NoSnapshot::Gone, message)
             };

@@ -107,10 +107,9 @@ impl Snapshots {
             let Some(member) = member else { return };
             if result.is_err() {
                 self.replace_unreadable(position, member, cx);
-            } else {
-                // A snapshot may have waited for the end of this backup.
-                self.serve_waiters(false, member, cx);
             }
+            // A snapshot may have waited for the end of this backup.
+            self.serve_waiters(false, member, cx);
         } else {
             let ended = self.sender.chunk_read(id, offset, result, cx);
             self.transfer_ended(ended, member, cx);
