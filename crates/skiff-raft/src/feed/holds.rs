@@ -83,6 +83,8 @@ impl<M: Snapshots> Node<M> {
                 // The hold may never have been confirmed, or may have exceeded its bound since. A
                 // consumer that reads from a copy in progress must not wait for the rest of it.
                 if hold.index < self.log_base() {
+                    // After this read, the node's status describes the hold at its new index.
+                    self.read_holds(|_| ()).await?;
                     self.confirm_hold(hold, cursor, OnCopy::Accept).await?;
                 }
                 Ok(())
