@@ -97,16 +97,11 @@ pub(super) async fn exceeded(site: Site) {
     site.promptly("exceed the hold", || site.try_write(20_000)).await;
     begin_shortage(site).await;
     let leader = site.leader();
+    // A compaction may have shortened the log to below the limit, so that the hold counts again.
     for _ in 0..WRITES {
-        leader.put(KEY, 8).await;
+        leader.put(KEY, 10_000).await;
     }
     sleep(SETTLE).await;
-    // A compaction can shorten the log to below the limit. The holds then keep the rest of it
-    // again.
-    let holds = on_node!(site, node => Ok(node.status().await.feed_holds)).await;
-    let holds = holds.expect("the node runs");
-    note!("the holds: {holds:?}");
-    let is_held_again = holds.iter().any(|held| held.bytes < held.limit_bytes && !held.available);
 
     // A copy of the file has the state of the last checkpoint.
     let file = site.directory().await.join(REDB_FILE);
@@ -116,10 +111,6 @@ pub(super) async fn exceeded(site: Site) {
     fs::write(&copy, content).expect("no fault applies");
     let state = RedbKv::open_with_cache(copy, 256 << 10).expect("the file is intact");
     let is_saved = state.value(KEY.into()).is_some();
-    require!(
-        is_saved || is_held_again,
-        Liveness,
-        "a hold beyond its limit has postponed a checkpoint"
-    );
+    require!(is_saved, Liveness, "a hold beyond its limit has postponed a checkpoint");
     site.release_feed().await;
 }
