@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 
 use fastrand::Rng;
 use futures_util::future::join_all;
-use skiff::{Consistency, HostError, Node};
+use skiff::{Consistency, FeedError, HostError, Node};
 use tokio::time::sleep;
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     plan::{Action, ClientCall, Ending, Engine, Fault},
     server::ServerProgram,
     workload::{self, Caller, Freshness, feed, host::FIRST_SCRATCH},
-    world::{ClientMachine, Group, Instance, Server, World, lock},
+    world::{ClientMachine, Group, Instance, Outbox, Server, World, lock},
 };
 
 /// Longer than any timeout of a call, including those of the calls that it is made of.
@@ -143,10 +143,7 @@ async fn check_held_feed<M: KvMachine>(
     instance: &Instance,
 ) -> Result<(), String> {
     let name = &program.server.name;
-    let (held, may_be_released) = {
-        let outbox = lock(&instance.outbox);
-        (outbox.held, outbox.may_be_released)
-    };
+    let Outbox { held, created_by, may_be_released, .. } = *lock(&instance.outbox);
     if held.is_none() || may_be_released {
         return Ok(());
     }
@@ -156,10 +153,13 @@ async fn check_held_feed<M: KvMachine>(
     let delivered = async {
         let mut feed = node.feed_from(cursor).await?;
         feed::read_through(&mut feed, instance, end, Duration::from_secs(30)).await?;
-        Ok::<_, skiff::FeedError>(feed.cursor().index().0)
+        Ok::<_, FeedError>(feed.cursor().index().0)
     };
     match delivered.await {
         Ok(reached) if reached >= end => {}
+        // A checkpoint that precedes the hold does not wait for a history that cannot be saved.
+        Err(FeedError::HistoryLost { through, .. })
+            if through.0 < created_by && lock(&program.server.state).has_had_shortage => {}
         _ if may_lose_held_feed(program.world) => {}
         result => fail!(Holds, "{name} cannot deliver the feed from {cursor} to {end}: {result:?}"),
     }

@@ -19,7 +19,7 @@ use std::{
 use skiff_sim_kernel::Machine;
 
 pub(crate) use self::{
-    group::{Group, Instance, Placement, Start},
+    group::{Group, Instance, Outbox, Placement, Start},
     process::{Calls, Slot, block_on},
 };
 use crate::{

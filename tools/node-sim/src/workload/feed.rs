@@ -103,6 +103,9 @@ pub(super) async fn consume<M: KvMachine>(
         outbox.cursor = cursor;
     }
     if held.is_ok() {
+        if outbox.held.is_none() {
+            outbox.created_by = node.applied().0;
+        }
         outbox.held = outbox.held.max(Some(cursor.index().0));
     }
 }

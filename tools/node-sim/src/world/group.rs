@@ -40,6 +40,8 @@ pub(crate) struct Outbox {
     pub(crate) cursor: Cursor,
     /// The highest index at which a hold was acknowledged.
     pub(crate) held: Option<u64>,
+    /// An entry at or after the one that created the hold.
+    pub(crate) created_by: u64,
     /// Once a release has been attempted, the hold may be gone at any time.
     pub(crate) may_be_released: bool,
 }
