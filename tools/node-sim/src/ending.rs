@@ -17,7 +17,7 @@ use crate::{
     client::ClientProgram,
     engine::{AnyNode, KEYS, KvMachine, TIMER_KEY, with_node},
     operator::{files_below, hold, on_server, persist, persist_within, readmit, release},
-    plan::{Action, ClientCall, Ending, Engine, Fault},
+    plan::{Action, Ending, Engine, Fault},
     server::ServerProgram,
     workload::{self, Caller, Freshness, feed, host::FIRST_SCRATCH},
     world::{ClientMachine, Group, Instance, Outbox, Server, World, lock},
@@ -168,9 +168,8 @@ async fn check_held_feed<M: KvMachine>(
 
 /// A hold has limits of size, and corruption ends it.
 fn may_lose_held_feed(world: &World) -> bool {
-    let is_large = |action: &Action| matches!(action, Action::Client(ClientCall::Flood));
     world.plan.settings.max_feed_hold_bytes.is_some()
-        || world.plan.steps.iter().any(|step| is_large(&step.action))
+        || world.plan.has_flood()
         || world.servers.iter().any(|server| lock(&server.state).has_lost_files)
 }
 

@@ -68,6 +68,11 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// Whether a step writes enough to fill a small volume.
+    pub(crate) fn has_flood(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.action, Action::Client(ClientCall::Flood)))
+    }
+
     /// Rejects a plan that was edited into one that cannot run.
     pub(crate) fn validate(&self) -> anyhow::Result<()> {
         use anyhow::ensure;

@@ -7,10 +7,13 @@ use std::{
 };
 
 use skiff::{
+    HostError,
     backup::{Restore, restore_from},
     recover::{self, RecoverError, Recovery},
+    storage::StoreError,
 };
 use skiff_redb::RedbKv;
+use skiff_sim_kernel::now;
 
 use super::{Operator, hold, on_server, persist, release, remove_data_dir};
 use crate::{
@@ -20,7 +23,7 @@ use crate::{
     plan::{Engine, Topology},
     server::ServerProgram,
     workload::backup::{state_of, temporary_path},
-    world::{CLUSTER, DATA_DIR, Server, Start},
+    world::{CLUSTER, DATA_DIR, Server, Start, World, lock},
 };
 
 impl Operator {
@@ -99,7 +102,7 @@ impl Operator {
         let servers = self.group.servers();
         let survivor = self.any_member();
         // A recovery needs space for a copy of the log.
-        survivor.machine.set_capacity(4 * self.world.plan.hardware.volume_bytes);
+        enlarge_volume(self.world, survivor);
         let mut lost = servers.clone();
         lost.retain(|index| *index != survivor.index);
         self.delete_replicas(&lost).await;
@@ -200,12 +203,25 @@ async fn install(
     import(&program, group, directory).await
 }
 
+/// Whether a lack of space is due to the logs of other groups, and not to a fault.
+fn is_crowded(program: &ServerProgram) -> bool {
+    program.world.plan.has_flood() && lock(&program.server.state).faults_until < now()
+}
+
+fn enlarge_volume(world: &World, server: &Server) {
+    server.machine.set_capacity(4 * world.plan.hardware.volume_bytes);
+}
+
 async fn import(program: &ServerProgram, group: u64, directory: PathBuf) -> Result<(), String> {
     let Some(host) = &program.host else { return Ok(()) };
     let import = program.sometimes_cancelled(host.import(group, directory));
     match import.await.ok_or("the import was cancelled")? {
         // The old replica is deleted, so an earlier attempt has imported this one.
-        Ok(()) | Err(skiff::HostError::Member { .. }) => Ok(()),
+        Ok(()) | Err(HostError::Member { .. }) => Ok(()),
+        Err(HostError::Store(error @ StoreError::Full { .. })) if is_crowded(program) => {
+            enlarge_volume(program.world, program.server);
+            Err(error.to_string())
+        }
         Err(error) => Err(program.handle_host_error(&error)),
     }
 }
