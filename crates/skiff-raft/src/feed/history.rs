@@ -87,8 +87,8 @@ struct State {
     /// Whether a segment is complete, or the log was compacted, since the last save.
     is_save_due: bool,
     has_save_failed: bool,
-    /// Whether the last save failed for lack of space or file descriptors, which may return.
-    lacks_resources: bool,
+    /// Whether the last save failed for a reason that a checkpoint [can wait for](has_end).
+    awaits_store: bool,
 }
 
 /// How far the oldest segment in memory has been saved.
@@ -211,11 +211,11 @@ impl History {
         let trimmed = self.trim(store, &mut writer);
         let mut written = self.write(store, &mut writer);
         // No checkpoint waits for the end of an I/O error, so a transient one is retried at once.
-        if written.as_ref().is_err_and(|error| !is_shortage(error)) {
+        if written.as_ref().is_err_and(|error| !has_end(error)) {
             written = self.write(store, &mut writer);
         }
         let mut state = self.state();
-        state.lacks_resources = written.as_ref().is_err_and(is_shortage);
+        state.awaits_store = written.as_ref().is_err_and(has_end);
         let result = written.and(trimmed);
         let was_failing = mem::replace(&mut state.has_save_failed, result.is_err());
         drop(state);
@@ -238,10 +238,11 @@ impl History {
         self.state().has_save_failed
     }
 
-    /// Whether a small part of the history is only in memory, for lack of space or descriptors.
-    pub(crate) fn awaits_resources(&self) -> bool {
+    /// Whether a small part of the history is only in memory, until a shortage ends or until a
+    /// restart replaces a failed store.
+    pub(crate) fn awaits_store(&self) -> bool {
         let state = self.state();
-        state.lacks_resources && state.bytes() <= AWAITED_BYTES_MAX
+        state.awaits_store && state.bytes() <= AWAITED_BYTES_MAX
     }
 
     /// Whether a save is due or has failed, and no other is running.
@@ -357,8 +358,13 @@ impl History {
     }
 }
 
-const fn is_shortage(error: &StoreError) -> bool {
-    matches!(error, StoreError::Full { .. } | StoreError::TooManyFiles { .. })
+/// Whether a checkpoint can wait for the end of this error. Space and descriptors return, and a
+/// failed store stops the node. Any other error could last while the log grows without a limit.
+const fn has_end(error: &StoreError) -> bool {
+    matches!(
+        error,
+        StoreError::Full { .. } | StoreError::TooManyFiles { .. } | StoreError::Poisoned { .. }
+    )
 }
 
 impl State {

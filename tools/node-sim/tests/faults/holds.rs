@@ -50,8 +50,11 @@ async fn first_command(node: &Node<RedbKv>) -> Result<Command, FeedError> {
 
 /// Injects a fault before the idle checkpoint that follows a command in a session, and cuts the
 /// power after that checkpoint. Only the history shows that the command was no retry.
-fn first_command_after(fault: fn(Machine)) -> Result<Command, FeedError> {
-    simulate(1, move |machine| {
+fn first_command_after(
+    seed: u64,
+    fault: impl FnOnce(Machine) + Send + 'static,
+) -> Result<Command, FeedError> {
+    simulate(seed, move |machine| {
         let _may_crash = try_until_power_cut(machine, async move {
             let node = start_redb().await;
             node.hold_feed("outbox", Cursor::START).await.expect("a quorum");
@@ -69,18 +72,33 @@ fn first_command_after(fault: fn(Machine)) -> Result<Command, FeedError> {
 
 #[test]
 fn a_held_feed_survives_a_checkpoint_without_descriptors() {
-    let delivered = first_command_after(|machine| machine.exhaust_descriptors(5 * SECOND));
+    let delivered = first_command_after(1, |machine| machine.exhaust_descriptors(5 * SECOND));
     assert_eq!(delivered.unwrap(), Command::put("key", "value"));
 }
 
 #[test]
 fn a_held_feed_survives_one_failed_write_of_its_history() {
-    let delivered = first_command_after(|machine| {
+    let delivered = first_command_after(1, |machine| {
         machine.fail_next(DiskOperation::Name);
         // The power fails at the second attempt, which must therefore precede the checkpoint.
         machine.crash_at(Crash::PowerCut, Some(DiskOperation::Name), 1);
     });
     assert_eq!(delivered.unwrap(), Command::put("key", "value"));
+}
+
+#[test]
+fn a_held_feed_survives_a_checkpoint_after_the_store_has_failed() {
+    // Some delays hit the sync of the directory, which fails the whole store.
+    for delay_ms in (500..700).step_by(10) {
+        let delivered = first_command_after(delay_ms, move |machine| {
+            machine.slow_disk(SECOND, Duration::from_millis(100));
+            tokio::spawn(async move {
+                sleep(Duration::from_millis(delay_ms)).await;
+                machine.fail_next(DiskOperation::Sync);
+            });
+        });
+        assert!(delivered.is_ok(), "after {delay_ms} ms: {delivered:?}");
+    }
 }
 
 #[test]

@@ -65,8 +65,8 @@ impl MachineTask {
     ///
     /// A restart does not apply the entries before a checkpoint again, so their feed history is
     /// saved first. If that fails, the checkpoint may be left out: when it `is_final`, as the node
-    /// stops, or when a feed is held and the node lacks space or descriptors. `ignores_holds` says
-    /// that the replica knows of feed holds, and honours none of them.
+    /// stops, or when a feed is held and the store lacks space or descriptors, or has failed.
+    /// `ignores_holds` says that the replica knows of feed holds, and honours none of them.
     pub(super) async fn checkpoint(
         &mut self,
         mark: Checkpoint,
@@ -81,11 +81,11 @@ impl MachineTask {
             let reason = "the feed history cannot be saved; free disk space before the next start";
             return if self.emits { Ok(()) } else { Err(reason.to_owned()) };
         }
-        // For the same reason, a checkpoint during a shortage would cost a held feed its history at
-        // the next restart. The task's own list may have a hold that the replica does not know yet.
+        // For the same reason, any other checkpoint would cost a held feed its history at the next
+        // restart. The task's own list may have a hold that the replica does not know yet.
         let has_holds = self.holds.as_ref().is_some_and(|holds| !holds.is_empty());
         let is_held = has_holds && !ignores_holds;
-        self.is_checkpoint_postponed = is_held && self.applied.history.awaits_resources();
+        self.is_checkpoint_postponed = is_held && self.applied.history.awaits_store();
         if self.is_checkpoint_postponed {
             self.mailbox.notify(Notice::CheckpointPostponed(position.index));
             return Ok(());
@@ -141,8 +141,8 @@ impl MachineTask {
             }
             Err(error) => {
                 let reason = if meta.is_stub() && self.is_checkpoint_postponed {
-                    "the history of a held feed cannot be saved; free disk space, or raise the \
-                     limit of open files"
+                    "the history of a held feed cannot be saved; check the disk, its free space \
+                     and the limit of open files"
                         .to_owned()
                 } else {
                     error.to_string()
