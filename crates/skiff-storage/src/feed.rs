@@ -15,6 +15,9 @@ use crate::error::StoreError;
 /// that is named by an index.
 ///
 /// All methods may block. One thread writes at a time, while others read. No error stops the node.
+///
+/// Return [`StoreError::Poisoned`] only if the log has failed too. The node then omits the
+/// checkpoints that would leave a gap in a held feed, until its next write to the log stops it.
 pub trait FeedStore: Send + Sync {
     /// Returns the names of the segments, in any order.
     ///

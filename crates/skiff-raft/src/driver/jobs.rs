@@ -146,9 +146,9 @@ impl Driver {
             Job::RestoreSnapshot { position, node } => {
                 self.submit(Work::RestoreSnapshot { position, node });
             }
-            // A durable state machine syncs its data, together with the log position in `mark`. On
-            // a full disk, its task may postpone that for a feed hold, unless the replica honours
-            // none of the holds.
+            // A durable state machine syncs its data, together with the log position in `mark`.
+            // While the feed's history cannot be saved, its task may postpone that for a feed hold,
+            // unless the replica honours none of the holds.
             Job::Checkpoint { mark } => {
                 let ignores_holds = self.replica.ignores_feed_holds();
                 self.submit(Work::Checkpoint { mark, is_final: task.is_final, ignores_holds });
