@@ -25,6 +25,12 @@ const PAGE_BYTES: usize = 4 << 10;
 /// Each start requests the next segment, which must not take the space for the next start.
 pub(super) async fn without_next_segment(site: Site) {
     let machine = site.server.machine;
+    let file = Path::new(DATA_DIR).join("START-SPACE");
+    let start_space = || machine.operate(|| fs::metadata(&file).map_or(0, |it| it.len()));
+    // An earlier start on a full volume may have kept less. A start with free space restores it.
+    if start_space() < START_SPACE_BYTES {
+        site.restart().await;
+    }
     site.release_outbox().await;
     site.exhaust_descriptors();
     for _ in 0..WRITES {
@@ -39,8 +45,7 @@ pub(super) async fn without_next_segment(site: Site) {
         site.restart().await;
         // The node takes its start space back in the background.
         sleep(Duration::from_secs(2)).await;
-        let file = Path::new(DATA_DIR).join("START-SPACE");
-        let kept = machine.operate(|| fs::metadata(file).map_or(0, |it| it.len()));
+        let kept = start_space();
         require!(kept >= START_SPACE_BYTES, Space, "only {kept} bytes are kept for a start");
     }
     machine.unfill();
