@@ -59,7 +59,8 @@ pub struct Policy {
     pub snapshots_on_demand: bool,
     /// An initial state above [`genesis_bytes`](crate::Settings::genesis_bytes) is stored by a
     /// [`Job::TakeSnapshot`](crate::Job::TakeSnapshot), so the driver may truncate a capture beyond
-    /// that size. It must take its views with [`Applier::view_for`](crate::Applier::view_for).
+    /// that size. That job also replaces an initial snapshot that was deleted or is corrupt. The
+    /// driver must take its views with [`Applier::view_for`](crate::Applier::view_for).
     pub stream_genesis: bool,
     /// The driver guarantees that the commands of local calls decode, so the replica checks only
     /// those that arrive over a connection.

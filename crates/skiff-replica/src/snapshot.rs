@@ -221,8 +221,9 @@ impl Snapshots {
         let is_older = |position: Position| position.index < newest;
         let displaces = self.being_read().any(is_older);
         // If the disk cannot fit the snapshot, a backup reads it straight from the state machine.
-        // Such a stream writes no file, so it displaces none.
+        // Such a stream writes no file, so it displaces none. It cannot have the genesis's format.
         let streams = cx.local.policy.stream_backups
+            && member.submitted() > GENESIS.index
             && self.backups.awaits_backup()
             && !self.schedule.can_store(cx.space());
         let may_start = self.schedule.may_start(is_requested, cx.local.now);
@@ -238,7 +239,12 @@ impl Snapshots {
             let reason = "the log time of the state is unknown until a leader is elected";
             return self.backups.refuse_waiters(reason, false, cx);
         }
-        let Some(meta) = next_meta(member, cx).map(Box::new) else { return };
+        let mut meta = next_meta(member, cx);
+        // A node that has lost its genesis stores no entry, so it would never get past it.
+        if meta.is_none() && self.rescue.is_due() {
+            meta = member.raft.snapshot_point().and_then(|point| genesis_meta(point, cx));
+        }
+        let Some(meta) = meta.map(Box::new) else { return };
         let position = meta.position;
         self.schedule.started(position, !streams, cx.local.now);
         self.backups.set_streaming(streams);
@@ -403,8 +409,19 @@ fn meta_at(point: core::SnapshotPoint, member: &Member, cx: &Context) -> Option<
     if point.position == GENESIS {
         return None;
     }
+    Some(meta_with_time(point, time, cx))
+}
+
+/// The metadata for storing the genesis again, if that is still the state and the driver can write
+/// its format.
+fn genesis_meta(point: core::SnapshotPoint, cx: &Context) -> Option<SnapshotMeta> {
+    let can_store = point.position == GENESIS && cx.local.policy.stream_genesis;
+    can_store.then(|| meta_with_time(point, LogTime::ZERO, cx))
+}
+
+fn meta_with_time(point: core::SnapshotPoint, time: LogTime, cx: &Context) -> SnapshotMeta {
     let format = &cx.local.settings.machine;
-    Some(SnapshotMeta {
+    SnapshotMeta {
         instance: cx.local.instance(),
         position: point.position,
         time,
@@ -412,7 +429,7 @@ fn meta_at(point: core::SnapshotPoint, member: &Member, cx: &Context) -> Option<
         terms: point.terms,
         machine_version: format.version,
         codec: format.codec.clone(),
-    })
+    }
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@
 
 use skiff_core::{Index, Instant};
 
-use super::{Snapshots, meta_at};
+use super::{Snapshots, genesis_meta, meta_at};
 use crate::{
     apply::Member,
     context::Context,
@@ -192,7 +192,7 @@ impl Snapshots {
         self.schedule.retry_now();
     }
 
-    /// The store's files are back, so a failed snapshot may now succeed.
+    /// The store has its files or more space again, so a failed snapshot may now succeed.
     pub(crate) fn retry_rescue(&mut self) {
         if self.rescue.is_due() {
             self.schedule.retry_now();
@@ -205,10 +205,8 @@ impl Snapshots {
     /// therefore does not cancel its own delay.
     pub(crate) fn space_measured(&mut self, space: &Space) {
         let before = self.rescue.space_at_attempt;
-        if self.rescue.is_due()
-            && space_for_snapshot(space) > before.saturating_add(before / GROWTH_DIVISOR)
-        {
-            self.schedule.retry_now();
+        if space_for_snapshot(space) > before.saturating_add(before / GROWTH_DIVISOR) {
+            self.retry_rescue();
         }
     }
 
@@ -216,7 +214,9 @@ impl Snapshots {
         // A state machine that is ahead of the submitted entries does not match its sessions.
         let is_replayed = member.submitted() >= member.stored();
         let point = member.raft.snapshot_point_at(member.submitted()).filter(|_| is_replayed);
-        let meta = point.and_then(|point| meta_at(point, member, cx));
+        let meta = point.and_then(|point| {
+            genesis_meta(point.clone(), cx).or_else(|| meta_at(point, member, cx))
+        });
         let newest = &self.newest().meta;
         let rescue = &self.rescue;
         let is_uncovered = rescue.corrupt.is_some_and(|index| index > newest.position.index);

@@ -2,7 +2,7 @@
 //! for the durable state machine's checkpoint.
 
 use super::{Snapshots, next_meta};
-use crate::{apply::Member, context::Context, job::Job, machine::Checkpoint};
+use crate::{apply::Member, context::Context, job::Job, machine::Checkpoint, types::GENESIS};
 
 impl Snapshots {
     /// Starts a full snapshot if a peer waits for one, or a stub if that frees space.
@@ -10,7 +10,8 @@ impl Snapshots {
         if self.rescue.is_due() {
             // The state machine's files are in place, so a stub also saves the state. A state that
             // does not fit on the disk twice would otherwise block compaction for good.
-            if self.schedule.has_failed() && self.being_read().next().is_none() {
+            let can_stub = member.submitted() > GENESIS.index;
+            if can_stub && self.schedule.has_failed() && self.being_read().next().is_none() {
                 self.take_stub(member, cx);
             } else {
                 self.take(false, member, cx);

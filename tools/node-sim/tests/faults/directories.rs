@@ -2,10 +2,10 @@
 
 use std::{fs, path::PathBuf};
 
-use skiff::{Consistency, Host, Node};
+use skiff::{Builder, Consistency, Host, Node, Role};
 use skiff_kv::{Command, Kv};
 use skiff_sim_kernel::Machine;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{DATA_DIR, SECOND, simulate, single, until_power_cut};
 
@@ -86,6 +86,62 @@ fn deleting_the_snapshots_of_a_group_while_one_is_written_loses_nothing() {
         until_power_cut(machine, stored_keys(true))
     };
     assert_eq!(simulate(1, test), 1);
+}
+
+fn founder(name: &str, port: u16) -> Builder<Kv> {
+    let node = Node::builder().id(name).listen(format!("127.0.0.1:{port}"));
+    let node = node.data_dir(format!("/data/{name}")).state_machine(Kv::new());
+    node.peers(["127.0.0.1:7000", "127.0.0.1:7001"])
+}
+
+/// Creates a cluster of two, and deletes the initial snapshot of `b` long before the first
+/// election.
+async fn delete_initial_snapshot(machine: Machine) -> [Node<Kv>; 2] {
+    let slow = |name, port| {
+        founder(name, port).min_election_timeout(9 * SECOND).max_election_timeout(10 * SECOND)
+    };
+    let a = slow("a", 7000).start().await.expect("the node starts");
+    let b = slow("b", 7001).start().await.expect("the node starts");
+    while b.status().await.snapshot == 0 {
+        sleep(SECOND / 100).await;
+    }
+    let initial = format!("/data/b/snapshot-{:020}-{:020}", 1, 1);
+    machine.operate(|| fs::remove_file(initial)).expect("the file exists");
+    [a, b]
+}
+
+async fn keys_of_founders() -> usize {
+    let _a = founder("a", 7000).start().await.expect("the node starts");
+    let b = founder("b", 7001).start().await.expect("the node starts");
+    let ready = timeout(60 * SECOND, b.ready()).await;
+    ready.expect("both have their data").expect("the node runs");
+    b.read(Consistency::Linearizable, Kv::len).await.expect("a quorum")
+}
+
+#[test]
+fn a_deleted_initial_snapshot_is_replaced_before_any_entry_is_applied() {
+    let test = |machine: Machine| {
+        until_power_cut(machine, async move {
+            let [a, b] = delete_initial_snapshot(machine).await;
+            sleep(30 * SECOND).await;
+            let leader = if a.role() == Role::Leader { &a } else { &b };
+            leader.command(Command::put("key", "value")).await.unwrap();
+        });
+        until_power_cut(machine, keys_of_founders())
+    };
+    assert_eq!(simulate(1, test), 1);
+}
+
+#[test]
+fn a_deleted_initial_snapshot_is_replaced_at_a_stop() {
+    let test = |machine: Machine| {
+        until_power_cut(machine, async move {
+            let [_a, b] = delete_initial_snapshot(machine).await;
+            b.stop().await.unwrap();
+        });
+        until_power_cut(machine, keys_of_founders())
+    };
+    assert_eq!(simulate(1, test), 0);
 }
 
 #[test]
