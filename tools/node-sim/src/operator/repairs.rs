@@ -33,6 +33,9 @@ const DETECTION_DELAY: Duration = Duration::from_secs(1);
 /// A replica that knows its identity has rejoined by itself after this time.
 const REJOINS_WITHIN: Duration = Duration::from_secs(60);
 
+/// A replica that can load its snapshot has done so after this time.
+const LOADS_WITHIN: Duration = Duration::from_secs(10);
+
 /// Waits until a replica is ready. One that has lost its identity is replaced under its own name.
 pub(crate) async fn readmit(world: &'static World, group: &'static Group, server: &'static Server) {
     let status = move |program: Arc<ServerProgram>| async move {
@@ -44,6 +47,14 @@ pub(crate) async fn readmit(world: &'static World, group: &'static Group, server
         let status = on_server(server, status).await?;
         if status.is_ready() && status.voter {
             return Ok(());
+        }
+        // The state machine never loaded the snapshot that was deleted, so the node has no state
+        // from which it could replace that file. The manual prescribes a restart.
+        let is_data_missing = status.conditions.iter().any(|one| one.code == "data-missing");
+        if is_data_missing && status.applied < status.snapshot && now() > began + LOADS_WITHIN {
+            note!("group {}: {} has lost a snapshot before loading it", group.id, server.name);
+            hold(server).await;
+            release(server);
         }
         let needs_invitation = match status.standing() {
             NodeStanding::Fresh => true,
