@@ -143,7 +143,7 @@ async fn check_held_feed<M: KvMachine>(
     instance: &Instance,
 ) -> Result<(), String> {
     let name = &program.server.name;
-    let Outbox { held, created_by, may_be_released, .. } = *lock(&instance.outbox);
+    let Outbox { held, created_by, may_be_released, may_be_large, .. } = *lock(&instance.outbox);
     if held.is_none() || may_be_released {
         return Ok(());
     }
@@ -160,6 +160,9 @@ async fn check_held_feed<M: KvMachine>(
         // A checkpoint that precedes the hold does not wait for a history that cannot be saved.
         Err(FeedError::HistoryLost { through, .. })
             if through.0 < created_by && lock(&program.server.state).has_had_shortage => {}
+        // A full disk ends a hold that keeps more than the protected size.
+        Err(FeedError::Compacted { .. })
+            if may_be_large && lock(&program.server.state).has_had_shortage => {}
         _ if may_lose_held_feed(program.world) => {}
         result => fail!(Holds, "{name} cannot deliver the feed from {cursor} to {end}: {result:?}"),
     }

@@ -21,6 +21,9 @@ use crate::{
     world::{Group, World, lock},
 };
 
+/// The retries of a command of this size can add a mebibyte to the log.
+const LARGE_COMMAND_BYTES: usize = 16 << 10;
+
 /// The context of one call.
 pub(crate) struct Caller {
     pub(crate) world: &'static World,
@@ -97,6 +100,11 @@ impl Caller {
         match &result {
             Ok(_) => note!("group {}: {op:?} succeeded", self.group.id),
             Err(error) => note!("group {}: {op:?} failed: {error}", self.group.id),
+        }
+        // Only `apply` finds that the sessions are full, so the log keeps each retry of a command.
+        let is_large = matches!(op, Op::Set(_, Some(value)) if value.length >= LARGE_COMMAND_BYTES);
+        if is_large && result.is_err() && self.world.plan.settings.max_sessions.is_some() {
+            lock(&self.group.instance().outbox).may_be_large = true;
         }
         self.group.finish(ticket, &result);
         Completed { ticket, error: result.err() }

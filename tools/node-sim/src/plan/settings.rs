@@ -98,7 +98,7 @@ pub(crate) struct Settings {
     command_timeout_ms: Option<u64>,
     change_timeout_ms: Option<u64>,
     pub(crate) session_timeout_ms: Option<u64>,
-    max_sessions: Option<u64>,
+    pub(crate) max_sessions: Option<u64>,
     max_session_bytes: Option<u64>,
     max_queue_bytes: Option<usize>,
     max_client_queue_bytes: Option<usize>,
