@@ -51,6 +51,8 @@ struct Reception {
     /// The offset at which a gap was last reported to the sender.
     gap: Option<u64>,
     heard_at: Instant,
+    /// The sender abandoned an earlier snapshot for this one.
+    has_started_over: bool,
 }
 
 /// A snapshot that was refused because of its state machine version or codec.
@@ -120,15 +122,19 @@ impl Receiver {
             // The sender resumes at `submitted`, not `stored`: `chunk` accepts only that offset.
             return cx.send(link, ack(transfer, current.submitted, Progress::Going));
         }
-        // A different snapshot replaces the current one in two cases:
-        // - It is from the leader, unless the current one is a newer snapshot from that leader.
-        // - The current sender has fallen silent. Other senders do not know of each other, and
-        //   would otherwise keep discarding each other's progress.
         let replaces = |current: &Reception| {
-            let is_newer =
-                position.index >= current.info.meta.position.index || current.from != from;
-            (leader == Some(from) && is_newer)
-                || now.since(current.heard_at) > cx.local.timeouts.snapshot_receive
+            let has_precedence = if current.from == from {
+                // A sender has one transfer per receiver, so it has abandoned the current one. The
+                // offer of an older snapshot may merely have been delayed.
+                position.index >= current.info.meta.position.index
+            } else {
+                // Senders do not know of each other, and would keep discarding each other's
+                // progress, so only the leader may interrupt. A sender that has started over loses
+                // that protection: it may do so for ever, if it cannot retain enough of its log.
+                leader == Some(from) || current.has_started_over
+            };
+            let is_silent = now.since(current.heard_at) > cx.local.timeouts.snapshot_receive;
+            has_precedence || is_silent
         };
         if !is_needed || !self.current.as_ref().is_none_or(replaces) {
             return cx.send(link, ack(transfer, 0, Progress::Refused));
@@ -141,14 +147,23 @@ impl Receiver {
             cx.local.emit(Event::SnapshotAborted { position, reason });
             return cx.send(link, ack(transfer, 0, Progress::Refused));
         }
+        let has_started_over = self.current.as_ref().is_some_and(|current| current.from == from);
         self.abort("another snapshot replaces it", &mut cx.local);
         let size = info.size;
         let info = Arc::new(info);
         cx.local.emit(Event::SnapshotReceiving { from, position, size });
         self.id += 1;
         self.incompatible = None;
-        let new =
-            Reception { from, transfer, info, submitted: 0, stored: 0, gap: None, heard_at: now };
+        let new = Reception {
+            from,
+            transfer,
+            info,
+            submitted: 0,
+            stored: 0,
+            gap: None,
+            heard_at: now,
+            has_started_over,
+        };
         let current = self.current.insert(new);
         // No chunk will follow, so an empty one completes the snapshot. Its acknowledgement, from
         // `chunk_stored`, also answers the offer.
@@ -254,6 +269,10 @@ fn ack(transfer: u64, kept: u64, progress: Progress) -> Body {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use skiff_core::{Position, Term};
+
     use super::*;
     use crate::testing::{connect, context, sent};
 
@@ -277,5 +296,36 @@ mod tests {
         };
         let results = [is_complete(0, 4), is_complete(1, 2), is_complete(1, 4)];
         assert_eq!(results, [None, Some(false), Some(true)]);
+    }
+
+    /// Whether a node that knows no leader accepts the last of these offers, each a sender and the
+    /// index of its snapshot. All snapshots differ.
+    fn accepts_last(offers: &[(u64, u64)]) -> bool {
+        let mut cx = context();
+        let mut receiver = Receiver::default();
+        let links = BTreeMap::from([2, 3].map(|node| (node, connect(&mut cx, node))));
+        let mut transfer = 0;
+        for (sender, index) in offers {
+            transfer += 1;
+            let position = Position { term: Term(1), index: Index(*index) };
+            let codec = cx.local.settings.machine.codec.clone();
+            let offer = Offer { transfer, position, size: transfer, codec, ..Offer::default() };
+            receiver.offered(links[sender], NodeId((*sender).into()), offer, true, None, &mut cx);
+        }
+        sent(&mut cx).last() == Some(&ack(transfer, 0, Progress::Going))
+    }
+
+    #[test]
+    fn a_sender_replaces_its_own_snapshot_unless_the_offer_is_older() {
+        assert!(accepts_last(&[(2, 5), (2, 6)]));
+        assert!(accepts_last(&[(2, 5), (2, 5)]));
+        assert!(!accepts_last(&[(2, 5), (2, 4)]));
+    }
+
+    #[test]
+    fn another_follower_interrupts_only_a_sender_that_has_started_over() {
+        assert!(!accepts_last(&[(2, 5), (3, 6)]));
+        assert!(accepts_last(&[(2, 5), (2, 6), (3, 6)]));
+        assert!(!accepts_last(&[(2, 5), (2, 6), (3, 6), (2, 7)]));
     }
 }
