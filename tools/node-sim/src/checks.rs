@@ -9,6 +9,6 @@ mod model;
 
 pub(crate) use self::{
     history::{History, Ticket},
-    log::{Applied, Log},
+    log::{Applied, Log, Retried},
     model::{Op, State},
 };

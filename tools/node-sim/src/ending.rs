@@ -136,6 +136,10 @@ async fn check_replica<M: KvMachine>(
     check_held_feed(program, node, instance).await
 }
 
+/// Together with a plan's other commands, retries of this size can exceed the mebibyte of a hold
+/// that is protected on a full disk.
+const LARGE_RETRIES_BYTES: u64 = 512 << 10;
+
 /// An acknowledged hold must exist, and the replica must deliver everything after it.
 async fn check_held_feed<M: KvMachine>(
     program: &ServerProgram,
@@ -143,13 +147,14 @@ async fn check_held_feed<M: KvMachine>(
     instance: &Instance,
 ) -> Result<(), String> {
     let name = &program.server.name;
-    let Outbox { held, created_by, may_be_released, may_be_large, .. } = *lock(&instance.outbox);
+    let Outbox { held, created_by, may_be_released, .. } = *lock(&instance.outbox);
     if held.is_none() || may_be_released {
         return Ok(());
     }
     let holds = node.feed_holds().await.map_err(|error| error.to_string())?;
     let Some(&cursor) = holds.get(feed::HOLD) else { fail!(Holds, "{name} has lost the hold") };
     let end = node.applied().0;
+    let may_be_large = lock(&instance.log).retried_bytes(end) >= LARGE_RETRIES_BYTES;
     let delivered = async {
         let mut feed = node.feed_from(cursor).await?;
         feed::read_through(&mut feed, instance, end, Duration::from_secs(30)).await?;

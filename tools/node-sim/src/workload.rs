@@ -15,14 +15,11 @@ use skiff_kv::Response;
 use skiff_sim_kernel::now;
 
 use crate::{
-    checks::{Op, Ticket},
+    checks::{Op, Retried, Ticket},
     engine::{KEYS, Key},
     plan::{Action, Fault},
     world::{Group, World, lock},
 };
-
-/// The retries of a command of this size can add a mebibyte to the log.
-const LARGE_COMMAND_BYTES: usize = 16 << 10;
 
 /// The context of one call.
 pub(crate) struct Caller {
@@ -96,15 +93,21 @@ impl Caller {
         call: impl Future<Output = Result<Response, CommandError>>,
     ) -> Completed {
         let ticket = self.group.invoke(op);
+        let instance = self.group.instance();
+        let began_after = lock(&instance.log).last_index();
         let result = self.timely(timeout, call).await;
         match &result {
             Ok(_) => note!("group {}: {op:?} succeeded", self.group.id),
             Err(error) => note!("group {}: {op:?} failed: {error}", self.group.id),
         }
         // Only `apply` finds that the sessions are full, so the log keeps each retry of a command.
-        let is_large = matches!(op, Op::Set(_, Some(value)) if value.length >= LARGE_COMMAND_BYTES);
-        if is_large && result.is_err() && self.world.plan.settings.max_sessions.is_some() {
-            lock(&self.group.instance().outbox).may_be_large = true;
+        if let Op::Set(_, Some(value)) = op
+            && result.is_err()
+            && self.world.plan.settings.max_sessions.is_some()
+        {
+            let last_id = self.world.unique();
+            let bytes = value.length as u64;
+            lock(&instance.log).record_retried(Retried { began_after, last_id, bytes });
         }
         self.group.finish(ticket, &result);
         Completed { ticket, error: result.err() }

@@ -44,8 +44,6 @@ pub(crate) struct Outbox {
     pub(crate) created_by: u64,
     /// Once a release has been attempted, the hold may be gone at any time.
     pub(crate) may_be_released: bool,
-    /// The hold may keep more than the size that is protected on a full disk.
-    pub(crate) may_be_large: bool,
 }
 
 /// How a server starts a replica.
