@@ -147,7 +147,9 @@ impl Site {
 
     /// Releases the workload's hold, which would keep the log from being compacted.
     pub(super) async fn release_outbox(self) {
-        lock(&self.group.instance().outbox).may_be_released = true;
+        let instance = self.group.instance();
+        lock(&instance.outbox).may_be_released = true;
+        lock(&instance.outbox).is_closed = true;
         self.release(feed::HOLD).await;
     }
 

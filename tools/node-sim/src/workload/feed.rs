@@ -96,6 +96,9 @@ pub(super) async fn consume<M: KvMachine>(
         }
         Err(_) => return,
     };
+    if lock(&instance.outbox).is_closed {
+        return;
+    }
     let held = node.hold_feed(HOLD, cursor).await;
     note!("group {}: the hold moves to {cursor}: {held:?}", caller.group.id);
     let mut outbox = lock(&instance.outbox);

@@ -44,6 +44,8 @@ pub(crate) struct Outbox {
     pub(crate) created_by: u64,
     /// Once a release has been attempted, the hold may be gone at any time.
     pub(crate) may_be_released: bool,
+    /// A trial has released the hold, so a consumer that is still reading must not renew it.
+    pub(crate) is_closed: bool,
 }
 
 /// How a server starts a replica.
