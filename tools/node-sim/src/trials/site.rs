@@ -127,14 +127,22 @@ impl Site {
         persist(&format!("take a snapshot on {}", self.server.name), || self.try_snapshot()).await;
     }
 
-    /// Holds the feed after all acknowledged writes.
+    /// Holds the feed after all acknowledged writes. Returns the hold's own cursor.
     pub(super) async fn hold_feed(self) -> Cursor {
         // A compaction may pass the cursor before the hold exists, so each attempt reads a new one.
         let attempt = || async {
             let cursor = self.cursor().await;
             self.try_move_hold(cursor).await.map(|()| cursor)
         };
-        self.promptly("hold the feed", attempt).await
+        let requested = self.promptly("hold the feed", attempt).await;
+
+        let attempt = || on_node!(self, node => node.feed_holds().await.map_err(text));
+        let holds = self.promptly("read the holds", attempt).await;
+        let Some(&held) = holds.get(HOLD) else { fail!(Holds, "a new hold does not exist") };
+        // A new hold may be ahead of the requested cursor, but only by entries without a command.
+        let skipped = requested.index().0 + 1..held.index().0 + 1;
+        lock(&self.group.instance().log).record_passed(skipped);
+        held
     }
 
     pub(super) async fn try_move_hold(self, cursor: Cursor) -> Result<(), String> {
