@@ -11,6 +11,7 @@ use std::{sync::Arc, time::Duration};
 use fastrand::Rng;
 use futures_util::future::join_all;
 use skiff::{Consistency, FeedError, HostError, Node};
+use skiff_sim_kernel::now;
 use tokio::time::sleep;
 
 use crate::{
@@ -218,11 +219,32 @@ async fn check_space(world: &'static World, server: &'static Server) {
     persist(&format!("free the space of {}", server.name), is_all_visible).await;
 }
 
+/// A node looks for its files about once a second, and only then saves its state. An earlier power
+/// cut rightly loses the data of a sole voter.
+async fn let_nodes_notice_lost_files(world: &World) {
+    const NOTICED_WITHIN: Duration = Duration::from_secs(3);
+
+    let last_loss = world.plan.steps.iter().rfind(|step| {
+        matches!(
+            step.action,
+            Action::Fault(_, Fault::DisplaceEngineFile { .. } | Fault::DeleteSnapshots)
+        )
+    });
+    let Some(last_loss) = last_loss else { return };
+    let noticed_at = Duration::from_millis(last_loss.at_ms) + NOTICED_WITHIN;
+    if noticed_at > now() {
+        sleep(noticed_at.saturating_sub(now())).await;
+    }
+}
+
 async fn restart_all(world: &'static World) {
     note!("all servers go down: {:?}", world.plan.ending);
     let has_displaced_files =
         world.servers.iter().filter(|it| lock(&it.state).has_lost_files).count() > 1;
     if world.plan.ending == Ending::PowerCut && !has_displaced_files {
+        if world.plan.voters == 1 {
+            let_nodes_notice_lost_files(world).await;
+        }
         for server in &world.servers {
             server.machine.cut_power();
         }
