@@ -271,7 +271,9 @@ async fn a_running_host_imports_a_node_but_replaces_no_member() {
     assert!(other.import(1, dir).await.unwrap_err().to_string().contains("--id"));
     host.import(1, dir).await.unwrap();
     assert!(matches!(host.import(1, dir).await, Err(HostError::Member { group: 1 })));
-    assert_values(&[counter(&host, 1).forbid_bootstrap().start().await.unwrap()]).await;
+    // The group runs only as long as its handle exists.
+    let imported = [counter(&host, 1).forbid_bootstrap().start().await.unwrap()];
+    assert_values(&imported).await;
     assert!(matches!(host.import(1, dir).await, Err(HostError::Running { group: 1 })));
 }
 

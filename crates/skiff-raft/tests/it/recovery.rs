@@ -65,6 +65,8 @@ async fn an_entry_that_stops_every_node_is_skipped_on_all() {
     else {
         panic!("the command did not stop the node")
     };
+    // Only `stop` waits until the directory is free.
+    a.stop().await.unwrap_err();
     let _stopped_too = b.stop().await;
 
     let recovery = Recovery::new(dir.path().join("a"));

@@ -129,5 +129,7 @@ async fn an_undecodable_initial_state_is_not_stored() {
     let node = node.data_dir(dir.path().join("a")).start().await.unwrap();
     let error = soon("the failure", node.stopped()).await.unwrap_err();
     assert!(error.to_string().contains("missing field `tags`"), "{error}");
+    // Only `stop` waits until the directory is free.
+    node.stop().await.unwrap_err();
     assert_eq!(items(&start(dir.path(), &["a"]).await[0]).await, []);
 }
