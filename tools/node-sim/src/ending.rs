@@ -224,12 +224,9 @@ async fn check_space(world: &'static World, server: &'static Server) {
 async fn let_nodes_notice_lost_files(world: &World) {
     const NOTICED_WITHIN: Duration = Duration::from_secs(3);
 
-    let last_loss = world.plan.steps.iter().rfind(|step| {
-        matches!(
-            step.action,
-            Action::Fault(_, Fault::DisplaceEngineFile { .. } | Fault::DeleteSnapshots)
-        )
-    });
+    let is_loss =
+        |action: &Action| matches!(action, Action::Fault(_, fault) if fault.destroys_files());
+    let last_loss = world.plan.steps.iter().rfind(|step| is_loss(&step.action));
     let Some(last_loss) = last_loss else { return };
     let noticed_at = Duration::from_millis(last_loss.at_ms) + NOTICED_WITHIN;
     if noticed_at > now() {

@@ -24,6 +24,11 @@ impl From<DiskOperation> for kernel::DiskOperation {
 }
 
 impl Fault {
+    /// Whether the fault deletes or replaces files that hold a replica's state.
+    pub(crate) const fn destroys_files(self) -> bool {
+        matches!(self, Self::DisplaceEngineFile { .. } | Self::DeleteSnapshots)
+    }
+
     fn duration(self) -> Duration {
         Duration::from_millis(match self {
             Self::Kill { down_ms } | Self::PowerCut { down_ms } => down_ms,
@@ -99,9 +104,9 @@ fn record(server: &Server, fault: Fault) {
         Fault::Kill { .. } | Fault::PowerCut { .. } => state.down_until = state.down_until.max(end),
         Fault::FailDisk(_) => state.has_had_errors = true,
         Fault::ExhaustDescriptors { .. } | Fault::FillDisk { .. } => state.has_had_shortage = true,
-        Fault::DisplaceEngineFile { .. } | Fault::DeleteSnapshots => state.has_lost_files = true,
         _ => {}
     }
+    state.has_lost_files |= fault.destroys_files();
 }
 
 async fn partition(

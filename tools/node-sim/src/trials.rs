@@ -38,7 +38,7 @@ use self::site::Site;
 use crate::{
     ending::wait_for_calls,
     operator::readmit,
-    plan::{Action, ClientCall, Engine, Fault, Plan, Procedure, Topology},
+    plan::{Action, ClientCall, Engine, Plan, Procedure, Topology},
     world::World,
 };
 
@@ -157,12 +157,11 @@ impl Trial {
 /// Whether a step may leave a fault behind: corruption that nothing has read yet, a file that is
 /// still displaced, or a volume that is full of logs.
 const fn leaves_doubt(action: &Action) -> bool {
-    matches!(
-        action,
-        Action::Fault(_, Fault::DisplaceEngineFile { .. } | Fault::DeleteSnapshots)
-            | Action::Procedure(Procedure::Corrupt { .. })
-            | Action::Client(ClientCall::Flood)
-    )
+    match action {
+        Action::Fault(_, fault) => fault.destroys_files(),
+        Action::Procedure(Procedure::Corrupt { .. }) | Action::Client(ClientCall::Flood) => true,
+        _ => false,
+    }
 }
 
 /// Chooses the trial of a plan whose steps are complete.

@@ -215,8 +215,7 @@ impl Generator {
 
     /// The servers that may get this fault, if any.
     fn target(&mut self, fault: Fault) -> Option<Who> {
-        let destroys_files =
-            matches!(fault, Fault::DisplaceEngineFile { .. } | Fault::DeleteSnapshots);
+        let destroys_files = fault.destroys_files();
         // A node saves its state only if it keeps running, on a disk that works.
         let permits_saving = matches!(
             fault,
