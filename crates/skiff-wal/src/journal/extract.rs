@@ -141,7 +141,7 @@ impl Inspection {
         if lock(&self.logs.table).state(group).phase == Phase::Deleted {
             return Err(StoreError::Other(format!("{dir} holds no group {group}")));
         }
-        self.layout.require_no_import(group)?;
+        self.layout.require_no_partial_import(group)?;
         self.layout.require_no_deletion(group)?;
         let gap = write_log(&self.logs, &self.layout, &self.host, group, to)?;
         layout::transfer(&self.layout.group(group), to, Transfer::Copy)?;
@@ -164,7 +164,9 @@ impl Journal {
         self.shared.layout.require_no_import(group)?;
         let imports = self.shared.layout.imports();
         let staged = imports.join(format!("{group}.tmp"));
-        layout::copy(from, &staged, files::holds_node_data)
+        // A failed import may have left files of another source.
+        layout::remove_if_present(&staged)
+            .and_then(|()| layout::copy(from, &staged, files::holds_node_data))
             .and_then(|()| fs::rename(&staged, imports.join(group.to_string())))
             .and_then(|()| FileDisk::new(&imports).sync_dir())
             .inspect_err(|_| drop(fs::remove_dir_all(&staged)))

@@ -58,10 +58,21 @@ impl Layout {
         self.root.join("import")
     }
 
-    /// The import would later discard the group's votes and writes.
+    /// Allows changes to a group only if no start can repeat an import, which would discard them.
     pub(super) fn require_no_import(&self, group: u64) -> Result<(), StoreError> {
         // A crash can undo the renaming of a finished import that is not yet removed.
-        let names = [group.to_string(), format!("{group}.done")];
+        self.refuse_imports(group, &[group.to_string(), format!("{group}.done")])?;
+        // An operator who has moved an import away has not made that durable.
+        let imports = self.imports();
+        sync_if_present(&imports).map_err(|error| disk::failed("sync", imports, error))
+    }
+
+    /// Allows a copy of a group only if no import has left it partly written.
+    pub(super) fn require_no_partial_import(&self, group: u64) -> Result<(), StoreError> {
+        self.refuse_imports(group, &[group.to_string()])
+    }
+
+    fn refuse_imports(&self, group: u64, names: &[String]) -> Result<(), StoreError> {
         let found = list(&self.imports())?.into_iter().find(|name| names.contains(name));
         let Some(dir) = found.map(|name| self.imports().join(name)) else { return Ok(()) };
         Err(StoreError::Other(format!(
@@ -155,7 +166,8 @@ impl Layout {
     pub(super) fn end_deletion(&self, state: &State) -> Result<(), StoreError> {
         let marked = self.deleting(state.group);
         if state.phase == Phase::Deleted {
-            let removed = fs::remove_dir_all(&marked);
+            // Even if the files are gone, an earlier attempt may have failed before its sync.
+            let removed = remove_if_present(&marked);
             self.sync_groups(removed).map_err(|error| disk::failed("remove", marked, error))
         } else {
             let renamed = fs::rename(&marked, self.group(state.group));
@@ -183,12 +195,24 @@ impl Layout {
 
     /// Makes the change of a group's directory durable. A missing directory needed no change.
     fn sync_groups(&self, change: io::Result<()>) -> io::Result<()> {
-        match change {
-            Ok(()) => FileDisk::new(self.groups()).sync_dir(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(error),
-        }
+        ignore_missing(change.and_then(|()| FileDisk::new(self.groups()).sync_dir()))
     }
+}
+
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+fn sync_if_present(dir: &Path) -> io::Result<()> {
+    ignore_missing(FileDisk::new(dir).sync_dir())
+}
+
+/// Removes a directory with its files, without a sync.
+pub(super) fn remove_if_present(dir: &Path) -> io::Result<()> {
+    ignore_missing(fs::remove_dir_all(dir))
 }
 
 pub(super) fn list(dir: &Path) -> Result<Vec<String>, StoreError> {

@@ -131,13 +131,7 @@ impl Operator {
             let copy = temporary_path(world);
             let host = skiff::disk::journal::Inspection::of(DATA_DIR.as_ref());
             let host = host.map_err(|error| error.to_string())?.ok_or("it is no host")?;
-            if let Err(error) = host.extract(group.id, &copy) {
-                // A power cut can bring back the directory of a completed import. The error then
-                // says to move that directory away, and the next attempt succeeds.
-                let completed = format!("{DATA_DIR}/import/{}.done", group.id);
-                let _usually_absent = fs::remove_dir_all(completed);
-                return Err(error.to_string());
-            }
+            host.extract(group.id, &copy).map_err(|error| error.to_string())?;
             recover_directory(&copy, world.plan.engine).map_err(|error| error.to_string())?;
             Ok(copy)
         };

@@ -7,6 +7,7 @@ mod backups;
 mod directories;
 mod engines;
 mod holds;
+mod imports;
 mod lifecycle;
 mod shortages;
 
