@@ -166,6 +166,8 @@ impl Replica {
             self.send_hello(link);
             self.send_profile(link);
         }
+        // A follower that wakes only for single writes never reaches a tick.
+        self.snapshots.tick(self.phase.member(), &mut self.cx);
         if let Some(member) = self.phase.member() {
             self.retention.tick(member, &mut self.cx);
             member.raft.release_cache();

@@ -112,13 +112,12 @@ impl Backups {
         pin.is_some_and(|pin| pin.is_stream)
     }
 
-    /// When the next throttled chunk is due, or a pin expires that may block a waiter.
+    /// When the next throttled chunk is due, or a pin expires. A sleeping group has no other tick.
     pub(super) fn deadline(&self) -> Option<Instant> {
         if self.pins.is_empty() {
             return None;
         }
-        let pin =
-            self.pins.values().map(|pin| pin.until).min().filter(|_| !self.waiters.is_empty());
+        let pin = self.pins.values().map(|pin| pin.until).min();
         let chunk_at = |one: &Throttled| Some(self.pins.get(&one.read.position?.index)?.chunk_at);
         self.throttled.iter().filter_map(chunk_at).chain(pin).min()
     }

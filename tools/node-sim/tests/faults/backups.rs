@@ -1,6 +1,10 @@
 //! A backup keeps its snapshot only while it needs that snapshot.
 
-use tokio::time::timeout;
+use skiff::{Host, Node, Role};
+use tokio::{
+    io::duplex,
+    time::{sleep, timeout},
+};
 
 use crate::{SECOND, simulate, single, until_power_cut};
 
@@ -31,4 +35,36 @@ fn a_backup_without_descriptors_waits_and_finds_no_corruption() {
             node.stop().await.unwrap();
         });
     });
+}
+
+async fn hosted_member(name: &str, port: u16) -> Node {
+    let host = Host::builder().id(name).listen(format!("127.0.0.1:{port}"));
+    let host = host.data_dir(format!("/data/{name}")).start().await.expect("the host starts");
+    let node =
+        host.group(7).peers(["127.0.0.1:7000", "127.0.0.1:7001"]).snapshot_after(Some(5), None);
+    node.start().await.expect("the group starts")
+}
+
+#[test]
+fn an_abandoned_backup_expires_on_a_follower_that_is_never_awake_for_long() {
+    let test = async {
+        let members = [hosted_member("a", 7000).await, hosted_member("b", 7001).await];
+        // The leadership first moves to the member with the higher priority.
+        sleep(60 * SECOND).await;
+        let leader = members.iter().find(|it| it.role() == Role::Leader).unwrap();
+        let follower = members.iter().find(|it| it.role() != Role::Leader).unwrap();
+        leader.command("backed up").await.unwrap();
+        // A backup reads ahead, but a snapshot that two backups share is kept until it expires.
+        let [(first, _unread), (second, _also_unread)] = [duplex(1), duplex(1)];
+        let backups = async { tokio::join!(follower.backup_to(first), follower.backup_to(second)) };
+        timeout(SECOND / 2, backups).await.unwrap_err();
+
+        for _ in 0..100 {
+            leader.command("later").await.unwrap();
+            sleep(3 * SECOND / 2).await;
+        }
+        let status = follower.status().await;
+        assert!(status.snapshot + 20 > status.applied, "{status:?}");
+    };
+    simulate(1, |machine| until_power_cut(machine, test));
 }
