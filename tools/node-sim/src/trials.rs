@@ -38,7 +38,7 @@ use self::site::Site;
 use crate::{
     ending::wait_for_calls,
     operator::readmit,
-    plan::{Action, ClientCall, Engine, Plan, Procedure, Topology},
+    plan::{Action, ClientCall, Engine, Plan, Procedure, Step, Topology},
     world::World,
 };
 
@@ -117,7 +117,11 @@ impl Trial {
         let is_sole_voter = plan.voters == 1;
         let keeps_holds = settings.max_feed_hold_bytes.is_none();
         let has_spare = plan.servers > plan.voters;
-        let has_small_volume = plan.hardware.volume_bytes <= 64 << 20;
+        // The operator enlarges the volume for a recovery.
+        let is_recovery =
+            |step: &Step| matches!(step.action, Action::Procedure(Procedure::Recover));
+        let has_small_volume =
+            plan.hardware.volume_bytes <= 64 << 20 && !plan.steps.iter().any(is_recovery);
         match self {
             // The space for starts and holds is a part of a segment.
             Self::FullVolume => keeps_holds && settings.segment_bytes.is_none(),
