@@ -3,7 +3,7 @@
 //! A durable state machine need not sync each batch, because the log can replay it. A *checkpoint*
 //! (`mark` in the code) makes its data durable together with the log position and the sessions. The
 //! log is compacted only up to the last checkpoint. One is due after a number of entries or bytes,
-//! and when the node becomes idle.
+//! when the node becomes idle, and when it would let a full disk take commands again.
 
 use skiff_core::{self as core, Index, Instant, Position, Run};
 

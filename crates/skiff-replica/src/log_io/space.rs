@@ -182,6 +182,15 @@ impl Space {
         self.low.is_some()
     }
 
+    /// Whether the disk counts as full only for the space that is reserved for a durable state
+    /// machine's cache. A checkpoint releases that space, but can stall the node unless it fits.
+    pub(crate) fn needs_checkpoint(&self, reserve: u64) -> bool {
+        let Some((cache, room)) = self.machine_cache.zip(self.room.as_ref()) else { return false };
+        let without_cache = space_policy::watermark_with_machine(room, reserve, 0, self.log_growth);
+        let would_recover = space_policy::needed_if_low(room, without_cache, true).is_none();
+        self.is_low() && would_recover && (1..=room.free).contains(&cache)
+    }
+
     /// Whether the store takes no writes at all.
     pub(crate) const fn is_unwritable(&self) -> bool {
         self.refused.is_some() || self.detached.is_some()

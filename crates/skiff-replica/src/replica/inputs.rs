@@ -98,6 +98,9 @@ impl Replica {
                 }
                 self.snapshots.space_measured(self.cx.space());
                 if let Some(member) = self.phase.member() {
+                    if self.cx.space().needs_checkpoint(self.cx.local.settings.reserve_bytes) {
+                        member.checkpoint(&mut self.cx.local);
+                    }
                     // How much log may be retained depends on the free space.
                     self.retention.tick(member, &mut self.cx);
                 }
