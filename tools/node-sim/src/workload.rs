@@ -106,7 +106,8 @@ impl Caller {
             && self.world.plan.settings.max_sessions.is_some()
         {
             let last_id = self.world.unique();
-            let bytes = value.length as u64;
+            // The retries arrive one by one, so each takes whole pages of the log.
+            let bytes = (value.length as u64).next_multiple_of(4096);
             lock(&instance.log).record_retried(Retried { began_after, last_id, bytes });
         }
         self.group.finish(ticket, &result);
