@@ -14,7 +14,10 @@ use skiff::HostError;
 use skiff_sim_kernel::now;
 use tokio::time::sleep;
 
-pub(crate) use self::repairs::{files_below, readmit};
+pub(crate) use self::{
+    instances::make_room_for_copy,
+    repairs::{files_below, readmit},
+};
 use crate::{
     plan::{Procedure, Restart},
     server::ServerProgram,

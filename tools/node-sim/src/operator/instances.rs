@@ -203,12 +203,18 @@ async fn install(
     import(&program, group, directory).await
 }
 
-/// Whether a lack of space is due to the logs of other groups, and not to a fault.
-fn is_crowded(program: &ServerProgram) -> bool {
-    program.world.plan.has_flood() && lock(&program.server.state).faults_until < now()
+/// Makes space for a copy of a log, if logs have filled the volume. A fault that has filled it
+/// ends by itself.
+pub(crate) fn make_room_for_copy(program: &ServerProgram) {
+    let ServerProgram { world, server, .. } = program;
+    let is_crowded = world.plan.has_flood() && lock(&server.state).faults_until < now();
+    if is_crowded {
+        enlarge_volume(world, server);
+    }
 }
 
 fn enlarge_volume(world: &World, server: &Server) {
+    note!("the volume of {} is enlarged", server.name);
     server.machine.set_capacity(4 * world.plan.hardware.volume_bytes);
 }
 
@@ -218,8 +224,8 @@ async fn import(program: &ServerProgram, group: u64, directory: PathBuf) -> Resu
     match import.await.ok_or("the import was cancelled")? {
         // The old replica is deleted, so an earlier attempt has imported this one.
         Ok(()) | Err(HostError::Member { .. }) => Ok(()),
-        Err(HostError::Store(error @ StoreError::Full { .. })) if is_crowded(program) => {
-            enlarge_volume(program.world, program.server);
+        Err(HostError::Store(error @ StoreError::Full { .. })) => {
+            make_room_for_copy(program);
             Err(error.to_string())
         }
         Err(error) => Err(program.handle_host_error(&error)),

@@ -1,10 +1,15 @@
 //! Starts one replica, observes it, and starts it again when it stops.
 
-use std::{fs, future::pending, path::PathBuf, sync::Arc};
+use std::{
+    fs,
+    future::pending,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use skiff::{
     Builder, HostError, Node, NodeError, ReplicaStartError, Role, Snapshots, StartError,
-    disk::DiskPersistence,
+    disk::DiskPersistence, storage::StoreError,
 };
 use skiff_redb::RedbKv;
 use tokio::time::sleep;
@@ -12,6 +17,7 @@ use tokio::time::sleep;
 use super::{RESTART_DELAY, ServerProgram, Supervised};
 use crate::{
     engine::{AnyNode, Ledger, REDB_FILE, with_node},
+    operator::make_room_for_copy,
     plan::{Engine, GroupId, Restart},
     world::{CLUSTER, DATA_DIR, Group, Instance, PORT, Placement, Server, Start, lock},
 };
@@ -201,7 +207,7 @@ fn handle_start_error(program: &ServerProgram, group: GroupId, error: &StartErro
     let is_still_running = matches!(
         error,
         StartError::Host(HostError::Running { .. })
-            | StartError::Store(skiff::storage::StoreError::Locked { .. })
+            | StartError::Store(StoreError::Locked { .. })
             | StartError::Transport(_)
     );
     let is_interrupted =
@@ -214,6 +220,12 @@ fn handle_start_error(program: &ServerProgram, group: GroupId, error: &StartErro
     if matches!(error, StartError::Machine { .. }) && error.is_damage() {
         let file = program.directory(group).join(REDB_FILE);
         let _tried_again = program.server.machine.operate(|| fs::remove_file(file));
+    }
+    // A group that rejoins copies its log out of the journal. No other start may need more space.
+    if let StartError::Store(StoreError::Full { path }) = error
+        && path.starts_with(Path::new(DATA_DIR).join("aside"))
+    {
+        make_room_for_copy(program);
     }
     true
 }
