@@ -396,6 +396,21 @@ mod tests {
     }
 
     #[test]
+    fn a_checkpoint_is_needed_only_if_it_fits_and_ends_the_full_disk() {
+        let needs_checkpoint = |free: u64, cache: u64| {
+            let mut space = Space::default();
+            let mut room = room(free * MEBI, 1 << 40);
+            space.share_with_machine(&mut room, cache * MEBI / MACHINE_AMPLIFICATION);
+            space.measured(Some(&room), RESERVE);
+            assert!(space.is_low());
+            space.needs_checkpoint(RESERVE)
+        };
+        assert!(needs_checkpoint(200, 190));
+        assert!(!needs_checkpoint(200, 210), "the cache does not fit");
+        assert!(!needs_checkpoint(90, 80), "the disk is full without the cache too");
+    }
+
+    #[test]
     fn unknown_free_space_does_not_count_as_full() {
         let mut space = Space::default();
         assert_eq!((space.measured(None, RESERVE), space.why_full()), (None, None));

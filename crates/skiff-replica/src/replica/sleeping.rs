@@ -166,7 +166,8 @@ impl Replica {
             self.send_hello(link);
             self.send_profile(link);
         }
-        // A follower that wakes only for single writes never reaches a tick.
+        // A follower that wakes only for single writes never reaches the periodic work. These ticks
+        // expire abandoned backups, and limit the log that snapshots and holds retain.
         self.snapshots.tick(self.phase.member(), &mut self.cx);
         if let Some(member) = self.phase.member() {
             self.retention.tick(member, &mut self.cx);

@@ -316,3 +316,27 @@ impl Backups {
 fn is_waiting(token: Token, cx: &Context) -> bool {
     matches!(cx.requests.stage(token), Some(Stage::Snapshot))
 }
+
+#[cfg(test)]
+mod tests {
+    use skiff_storage::SnapshotMeta;
+
+    use super::*;
+
+    #[test]
+    fn the_pin_of_an_abandoned_backup_has_a_deadline() {
+        let until = Instant(60 * SECOND);
+        let pin = Pin {
+            info: SnapshotInfo { meta: SnapshotMeta::default(), size: 1, checksum: 0 },
+            until,
+            chunk_at: Instant::default(),
+            is_stream: false,
+            is_shared: false,
+            is_finished: false,
+        };
+        let mut backups = Backups::default();
+        assert_eq!(backups.deadline(), None);
+        backups.pins.insert(Index(5), pin);
+        assert_eq!(backups.deadline(), Some(until));
+    }
+}
