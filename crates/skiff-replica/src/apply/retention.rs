@@ -35,6 +35,9 @@ use crate::{
     context::Context, event::Event, sessions::FeedHold, settings::FEED_HOLDS, status::HeldLog,
 };
 
+/// The profile of a node that does not run as a member yet, and so serves no feed.
+const NOT_STARTED: FeedProfile = FeedProfile { first: Index(u64::MAX), complete_at: Index::ZERO };
+
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
     /// `None` until the driver reports them.
@@ -168,7 +171,7 @@ impl Retention {
             return None;
         }
         let Some(member) = member else {
-            return Some(FeedProfile { first: Index(u64::MAX), complete_at: Index::ZERO });
+            return Some(NOT_STARTED);
         };
         if self.copy.is_listing() {
             // Peers must not conclude that the node has no copy. It answers them that it is busy.

@@ -13,7 +13,7 @@
 use skiff_core::{Index, Instant, NodeId};
 use skiff_transport::{Body, FeedChunk, FeedFetch, Fitness};
 
-use super::{CopiedChunk, FeedTask, chunks::Chunks};
+use super::{CopiedChunk, FeedTask, NOT_STARTED, chunks::Chunks};
 use crate::{apply::Member, context::Context, log_io::space_policy::free_outside_log};
 
 /// The copy has stalled after this many requests without an answer, of eight election timeouts each.
@@ -30,6 +30,7 @@ pub(super) struct FeedCopy {
     /// Counts the timeouts, so that the next request goes to another peer.
     timeouts: usize,
     refusals: Vec<Refusal>,
+    missing: Option<Missing>,
     /// The store is not used before this time, because it has failed or lacks space.
     retry_at: Instant,
     /// The bytes stored since free space was last measured.
@@ -57,6 +58,13 @@ struct Request {
     peer: NodeId,
     range: FeedFetch,
     until: Instant,
+}
+
+/// The next entry to copy, and the time since which the node has needed it.
+#[derive(Clone, Copy, Debug)]
+struct Missing {
+    index: Index,
+    since: Instant,
 }
 
 /// A peer could not deliver the entry at `index`, for example because its history is lost.
@@ -117,13 +125,18 @@ impl FeedCopy {
 
         let Some(range) = self.next_range(held, member, cx) else {
             self.unanswered = 0;
+            self.missing = None;
             self.expected_from = None;
             return;
         };
+        self.missing.take_if(|missing| missing.index != range.first);
+        let missing = *self.missing.get_or_insert(Missing { index: range.first, since: now });
         let sources = self.sources(range.first, member, cx);
         // Either condition ends the wait for the copy, but not the attempts to make it.
         let is_stalled = self.unanswered >= UNANSWERED_MAX;
-        let is_lost = sources.is_empty() && knows_sources(member, cx);
+        let is_lost = sources.is_empty()
+            && knows_sources(member, cx)
+            && !awaits_next_profile(missing, member, cx);
         self.expected_from = (!is_stalled && !is_lost).then_some(range.first);
 
         if !sources.is_empty() && self.may_request(cx) {
@@ -254,6 +267,17 @@ impl FeedCopy {
 fn is_reachable(peer: NodeId, cx: &Context) -> bool {
     let silence = cx.local.timeouts.peer_silence;
     cx.links().of_node(peer).any(|(_, link)| cx.local.now.since(link.heard_at) < silence)
+}
+
+/// Whether a connected member had not started when it sent its last profile. Its next one may offer
+/// the entry. The wait is limited, since a full disk can delay a start for ever.
+fn awaits_next_profile(missing: Missing, member: &Member, cx: &Context) -> bool {
+    let was_starting = |peer| {
+        let feed = cx.links().path(peer).and_then(|link| cx.links().profile(link).feed);
+        feed == Some(NOT_STARTED)
+    };
+    let is_recent = cx.local.now.since(missing.since) < cx.local.timeouts.peer_silence;
+    is_recent && member.raft.membership().members().any(was_starting)
 }
 
 /// Whether the lack of a source is final. It is not while a connected member's profile is missing,

@@ -147,6 +147,24 @@ fn a_member_without_a_profile_may_have_a_copy() {
 }
 
 #[test]
+fn a_member_that_was_starting_may_have_the_range_by_now() {
+    let mut node = Node::copying(&[2]);
+    node.set_peer_feed(NOT_STARTED);
+    node.update();
+    assert!(!node.is_complete());
+    node.wait(true);
+    assert!(node.is_complete(), "the member may never start");
+}
+
+#[test]
+fn two_members_that_lack_a_range_do_not_wait_for_each_other() {
+    let mut node = Node::copying(&[2]);
+    node.set_peer_feed(FeedProfile { first: BASE, complete_at: Index::ZERO });
+    node.update();
+    assert!(node.is_complete());
+}
+
+#[test]
 fn a_failed_listing_is_repeated() {
     let mut node = Node::restarted(&[2]);
     node.replay();
