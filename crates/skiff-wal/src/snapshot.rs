@@ -29,6 +29,7 @@ use crate::{
     directory::{Directory, files::Files},
     disk::{self, Disk, DiskFile, exhaustion_error},
     format::identity::UNFINISHED,
+    platform,
 };
 
 const PREFIX: &str = "snapshot-";
@@ -225,8 +226,13 @@ impl<D: Disk> Sink<D> {
         // remove it.
         let existed = names(self.disk())?.contains(&self.name);
         let disk = self.directory.disk();
-        let moved = disk.rename(&unfinished, &file).and_then(|()| disk.sync_dir());
-        moved.map_err(|error| {
+        let renamed = disk.rename(&unfinished, &file);
+        if let Err(error) = &renamed
+            && let Some(shortage) = exhaustion_error(error, disk.path(&file))
+        {
+            return Err(shortage);
+        }
+        renamed.and_then(|()| disk.sync_dir()).map_err(|error| {
             // Nothing was renamed, so the node can try again. It must not stop: the files that were
             // deleted may include its only other snapshot.
             if error.kind() == io::ErrorKind::NotFound {
@@ -237,6 +243,10 @@ impl<D: Disk> Sink<D> {
             // process does not rely on it.
             if !existed {
                 let _ = disk.remove(&file);
+            }
+            // A group opens its directory for each sync. Without a descriptor, no sync has failed.
+            if platform::is_too_many_files(&error) {
+                return StoreError::TooManyFiles { path: disk.path(&file) };
             }
             self.directory.failed(StoreError::io("replace", disk.path(&file), error))
         })?;

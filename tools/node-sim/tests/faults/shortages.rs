@@ -257,3 +257,24 @@ fn a_host_without_space_for_a_further_segment_keeps_recycling_its_own() {
         });
     });
 }
+
+#[test]
+fn a_group_runs_on_without_a_descriptor_to_sync_the_name_of_a_snapshot() {
+    for delay_ms in (0..200).step_by(10) {
+        let test = move |machine: Machine| async move {
+            let (_host, node) = group_with_hold(machine).await;
+            machine.slow_disk(SECOND, SECOND / 10);
+            // A hang that begins during the sync of the file delays its rename.
+            let exhaust = async {
+                sleep(Duration::from_millis(delay_ms)).await;
+                machine.hang_disk(2 * SECOND);
+                sleep(SECOND).await;
+                machine.exhaust_descriptors(3 * SECOND);
+            };
+            let (_may_fail, ()) = tokio::join!(node.snapshot(), exhaust);
+            assert!(runs_on(&node).await, "after {delay_ms} ms");
+            node.snapshot().await.expect("the descriptors have returned");
+        };
+        simulate(delay_ms, move |machine| until_power_cut(machine, test(machine)));
+    }
+}
