@@ -106,7 +106,7 @@ impl Layout {
         Ok(orphans)
     }
 
-    /// Creates a group's directory, or removes the files of interrupted writes from it.
+    /// Creates a group's directory, or cleans up after the writes that were interrupted in it.
     pub(super) fn prepare(&self, group: u64, is_new: bool) -> Result<(), StoreError> {
         let dir = self.group(group);
         // The application or an interrupted start may have created the directory without a sync.
@@ -116,6 +116,9 @@ impl Layout {
         for name in list(&dir)?.iter().filter(|name| files::is_unfinished(name)) {
             let _harmless_if_left = fs::remove_file(dir.join(name));
         }
+        // A kill may have left a snapshot whose name is not durable. The start may discard the log
+        // for it.
+        sync_if_present(&dir).map_err(|error| disk::failed("sync", dir.clone(), error))?;
         create(&dir)
     }
 

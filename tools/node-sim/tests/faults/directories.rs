@@ -4,10 +4,10 @@ use std::{fs, path::PathBuf};
 
 use skiff::{Builder, Consistency, Host, Node, Role};
 use skiff_kv::{Command, Kv};
-use skiff_sim_kernel::Machine;
+use skiff_sim_kernel::{Crash, DiskOperation, Machine};
 use tokio::time::{sleep, timeout};
 
-use crate::{DATA_DIR, SECOND, simulate, single, until_power_cut};
+use crate::{DATA_DIR, SECOND, simulate, single, try_until_power_cut, until_power_cut};
 
 /// The directory of the group 7 on a host.
 const GROUP_DIR: &str = "/data/node/groups/7";
@@ -63,6 +63,29 @@ fn snapshot_files() -> Vec<PathBuf> {
     let entries = fs::read_dir(GROUP_DIR).expect("the directory").flatten();
     let snapshots = entries.filter(|it| it.file_name().to_string_lossy().starts_with("snapshot-"));
     snapshots.map(|entry| entry.path()).collect()
+}
+
+/// A start may discard the log for a snapshot that it finds, such as one from the leader.
+#[test]
+fn a_snapshot_that_a_kill_left_unsynced_is_durable_after_the_next_start() {
+    for seed in 0..24 {
+        let test = move |machine: Machine| {
+            let _killed = try_until_power_cut(machine, async move {
+                let node = start(true).await;
+                node.command(Command::put("key", "value")).await.expect("a quorum");
+                sleep(SECOND).await;
+                machine.crash_at(Crash::Kill, Some(DiskOperation::Sync), seed % 3);
+                let _may_finish = node.snapshot().await;
+            });
+            machine.cancel_disk_faults();
+            let found = until_power_cut(machine, async {
+                std::mem::forget(start(true).await);
+                snapshot_files()
+            });
+            machine.operate(|| found.iter().all(|file| file.exists()))
+        };
+        assert!(simulate(seed.into(), test), "seed {seed}");
+    }
 }
 
 #[test]
