@@ -18,7 +18,7 @@ use crate::{
     checks::{Op, Retried, Ticket},
     engine::{KEYS, Key},
     plan::{Action, Fault},
-    world::{Group, World, lock},
+    world::{Group, PAGE_BYTES, World, lock},
 };
 
 /// The context of one call.
@@ -107,7 +107,7 @@ impl Caller {
         {
             let last_id = self.world.unique();
             // The retries arrive one by one, so each takes whole pages of the log.
-            let bytes = (value.length as u64).next_multiple_of(4096);
+            let bytes = value.length.next_multiple_of(PAGE_BYTES) as u64;
             lock(&instance.log).record_retried(Retried { began_after, last_id, bytes });
         }
         self.group.finish(ticket, &result);
@@ -117,9 +117,11 @@ impl Caller {
     /// Checks that a call keeps its timeout, unless its process could not run.
     pub(crate) async fn timely<T>(&self, timeout: Duration, call: impl Future<Output = T>) -> T {
         let began = now();
+        let in_reads_before = *lock(&self.world.time_in_reads);
         let result = call.await;
         let took = now() - began;
-        let limit = timeout + self.longest_standstill();
+        let in_reads = *lock(&self.world.time_in_reads) - in_reads_before;
+        let limit = timeout + self.longest_standstill() + in_reads;
         require!(took <= limit, NoHang, "a call with a timeout of {timeout:?} took {took:?}");
         result
     }

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use skiff_sim_kernel::Machine;
+use skiff_sim_kernel::{Machine, now};
 
 pub(crate) use self::{
     group::{Group, Instance, Outbox, Placement, Start},
@@ -31,6 +31,8 @@ use crate::{
 
 pub(crate) const CLUSTER: &str = "sim";
 pub(crate) const DATA_DIR: &str = "/data/skiff";
+/// The unit in which a log grows.
+pub(crate) const PAGE_BYTES: usize = 4 << 10;
 pub(crate) const PORT: u16 = 7_000;
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -84,6 +86,8 @@ pub(crate) struct World {
     pub(crate) etcd: Mutex<crate::etcd::Record>,
     /// Procedures on one group share this, and those on a whole server exclude all others.
     pub(crate) procedures: tokio::sync::RwLock<()>,
+    /// The total time that read closures have taken. One that uses a hung disk blocks its thread.
+    pub(crate) time_in_reads: Mutex<Duration>,
     numbers: AtomicU32,
 }
 
@@ -113,6 +117,7 @@ impl World {
             calls: Calls::default(),
             etcd: Mutex::default(),
             procedures: tokio::sync::RwLock::default(),
+            time_in_reads: Mutex::default(),
             numbers: AtomicU32::new(1),
             plan,
         }))
@@ -129,6 +134,15 @@ impl World {
             Who::Server(index) => index % self.servers.len(),
         };
         &self.servers[index..=index]
+    }
+
+    /// Runs the body of a read closure, and counts its time. No timeout can interrupt it.
+    pub(crate) fn time_read<T>(&self, read: impl FnOnce() -> T) -> T {
+        let began = now();
+        let result = read();
+        let took = now() - began;
+        *lock(&self.time_in_reads) += took;
+        result
     }
 
     /// A number that no other call returns, for values and file names.

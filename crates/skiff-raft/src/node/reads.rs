@@ -19,8 +19,8 @@ use crate::{
 
 impl<M: Snapshots> Node<M> {
     /// Calls `read` with this node's state machine, between two batches of commands. Keep it short:
-    /// no command is applied while it runs. Takes at most the
-    /// [command timeout](crate::Options::command_timeout).
+    /// no command is applied while it runs. Waits at most the
+    /// [command timeout](crate::Options::command_timeout), which cannot interrupt `read` itself.
     ///
     /// | Consistency | The read sees |
     /// |---|---|

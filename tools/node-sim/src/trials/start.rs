@@ -10,7 +10,7 @@ use std::{fs, path::Path, time::Duration};
 use tokio::time::sleep;
 
 use super::Site;
-use crate::world::DATA_DIR;
+use crate::world::{DATA_DIR, PAGE_BYTES};
 
 /// Together over half of a default segment.
 const WRITES: usize = 10;
@@ -20,7 +20,6 @@ const RESTARTS: usize = 4;
 const START_SPACE_BYTES: u64 = 2 << 20;
 /// The size of the segments that [`at_end_of_segment`] needs.
 pub(super) const SMALL_SEGMENT_BYTES: usize = 1 << 20;
-const PAGE_BYTES: usize = 4 << 10;
 
 /// Each start requests the next segment, which must not take the space for the next start.
 pub(super) async fn without_next_segment(site: Site) {

@@ -92,6 +92,7 @@ pub(crate) async fn read<M: KvMachine>(
 ) -> Result<(), ReadError> {
     let key = caller.key();
     let ticket = caller.group.invoke_stale(Op::Read(key), staleness);
+    let world = caller.world;
     let look = |machine: &M| {
         let applied = node.applied();
         if let Consistency::AtLeast(index) = consistency {
@@ -103,7 +104,7 @@ pub(crate) async fn read<M: KvMachine>(
             let is_equal = machine.query(Query::Digest) == Answer::Digest(expected);
             require!(is_equal, Reads, "a read saw another state than that at {applied}");
         }
-        machine.value(key_name(key))
+        world.time_read(|| machine.value(key_name(key)))
     };
     let found = if caller.rng.u32(..4) == 0 {
         let limit = caller.duration(3_000);
