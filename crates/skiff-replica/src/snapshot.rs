@@ -377,7 +377,7 @@ impl Snapshots {
             // A stub is due, and the full snapshot that delays it retains too much log.
             self.demand.release();
         }
-        if cx.space().is_low() {
+        if cx.space().is_short() {
             self.backups.release_before(released);
         }
         // A follower could not continue from such a snapshot, because the entries after it may be

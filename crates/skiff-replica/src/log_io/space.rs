@@ -182,6 +182,12 @@ impl Space {
         self.low.is_some()
     }
 
+    /// Whether the log needs space. A store can refuse a write above the watermark, if its next
+    /// segment does not fit.
+    pub(crate) const fn is_short(&self) -> bool {
+        self.is_low() || self.refused.is_some()
+    }
+
     /// Whether the disk counts as full only for the space that is reserved for a durable state
     /// machine's cache. A checkpoint releases that space, but can stall the node unless it fits.
     pub(crate) fn needs_checkpoint(&self, reserve: u64) -> bool {

@@ -1,12 +1,13 @@
 //! A backup keeps its snapshot only while it needs that snapshot.
 
 use skiff::{Host, Node, Role};
+use skiff_sim_kernel::Machine;
 use tokio::{
     io::duplex,
     time::{sleep, timeout},
 };
 
-use crate::{SECOND, simulate, single, until_power_cut};
+use crate::{DATA_DIR, SECOND, simulate, single, until_power_cut};
 
 #[test]
 fn a_finished_backup_delays_no_snapshot() {
@@ -67,4 +68,31 @@ fn an_abandoned_backup_expires_on_a_follower_that_is_never_awake_for_long() {
         assert!(status.snapshot + 20 > status.applied, "{status:?}");
     };
     simulate(1, |machine| until_power_cut(machine, test));
+}
+
+#[test]
+fn an_abandoned_backup_gives_way_when_the_journal_refuses_a_write() {
+    let test = |machine: Machine, capacity: usize| async move {
+        machine.set_capacity(capacity);
+        let host = Host::builder().id("a").listen("127.0.0.1:7000").data_dir(DATA_DIR);
+        let node = host.start().await.unwrap().group(7).bootstrap().start().await.unwrap();
+        node.command("backed up").await.unwrap();
+        let [(first, _unread), (second, _also_unread)] = [duplex(1), duplex(1)];
+        let backups = async { tokio::join!(node.backup_to(first), node.backup_to(second)) };
+        timeout(SECOND / 2, backups).await.unwrap_err();
+
+        // The backups expire after 80 s.
+        let writes = async {
+            for _ in 0..100 {
+                while node.command(vec![0; 900_000]).await.is_err() {
+                    sleep(SECOND / 2).await;
+                }
+            }
+        };
+        timeout(60 * SECOND, writes).await.expect("no snapshot has freed the log");
+    };
+    // With some sizes, the free space ends above the watermark, but below a segment of 4 MiB.
+    for capacity in (64 << 20..68 << 20).step_by(256 << 10) {
+        simulate(1, move |machine| until_power_cut(machine, test(machine, capacity)));
+    }
 }
