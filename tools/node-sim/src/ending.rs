@@ -18,7 +18,7 @@ use crate::{
     client::ClientProgram,
     engine::{AnyNode, KEYS, KvMachine, TIMER_KEY, with_node},
     operator::{files_below, hold, on_server, persist, persist_within, readmit, release},
-    plan::{Action, Ending, Engine, Fault},
+    plan::{Action, Ending, Engine, Fault, Plan},
     server::ServerProgram,
     workload::{self, Caller, Freshness, feed, host::FIRST_SCRATCH},
     world::{ClientMachine, Group, Instance, Outbox, Server, World, lock},
@@ -73,12 +73,20 @@ async fn serve_clients(
     for client in clients {
         let attempt = || async { client.program.run(read_and_write).await.expect("it never ends") };
         persist_within(
-            SERVES_WITHIN,
+            SERVES_WITHIN + wait_for_checkpoint(&world.plan),
             &format!("serve {} from group {}", client.name, group.id),
             attempt,
         )
         .await;
     }
+}
+
+/// After floods, the space that redb's next checkpoint may need can exceed the free space. The node
+/// then refuses commands until that checkpoint is due, as the manual states.
+fn wait_for_checkpoint(plan: &Plan) -> Duration {
+    let may_wait = plan.engine == Engine::Redb && plan.has_flood();
+    let idle_ms = plan.settings.checkpoint_when_idle_ms.filter(|_| may_wait);
+    Duration::from_millis(idle_ms.unwrap_or(0))
 }
 
 pub(crate) async fn wait_for_calls(world: &World) {
