@@ -67,6 +67,13 @@ struct Missing {
     since: Instant,
 }
 
+impl Missing {
+    /// Whether the profiles of the peers may still be older than this need.
+    fn is_recent(self, cx: &Context) -> bool {
+        cx.local.now.since(self.since) < cx.local.timeouts.peer_silence
+    }
+}
+
 /// A peer could not deliver the entry at `index`, for example because its history is lost.
 #[derive(Clone, Copy, Debug)]
 struct Refusal {
@@ -163,7 +170,11 @@ impl FeedCopy {
             return;
         }
         if chunk.is_refusal() {
-            let until = cx.local.now.after(cx.local.timeouts.snapshot_retry);
+            // Right after a hold is created, the peer may be about to copy the range itself.
+            let is_early = self.missing.is_some_and(|missing| missing.is_recent(cx));
+            let timeouts = &cx.local.timeouts;
+            let delay = if is_early { timeouts.election } else { timeouts.snapshot_retry };
+            let until = cx.local.now.after(delay);
             self.refusals.push(Refusal { peer, index: chunk.first, until });
         } else if !self.has_space(chunk.content.len(), cx) {
             // The attempt to write it would fill the disk.
@@ -276,8 +287,7 @@ fn awaits_next_profile(missing: Missing, member: &Member, cx: &Context) -> bool 
         let feed = cx.links().path(peer).and_then(|link| cx.links().profile(link).feed);
         feed == Some(NOT_STARTED)
     };
-    let is_recent = cx.local.now.since(missing.since) < cx.local.timeouts.peer_silence;
-    is_recent && member.raft.membership().members().any(was_starting)
+    missing.is_recent(cx) && member.raft.membership().members().any(was_starting)
 }
 
 /// Whether the lack of a source is final. It is not while a connected member's profile is missing,

@@ -165,6 +165,21 @@ fn two_members_that_lack_a_range_do_not_wait_for_each_other() {
 }
 
 #[test]
+fn an_early_refusal_is_soon_forgotten_and_a_later_one_is_not() {
+    let mut node = Node::copying(&[2]);
+    let asks_again_soon = |node: &mut Node| {
+        node.receive(FeedChunk::refusal(Index(3)));
+        assert!(node.is_complete());
+        node.cx.local.now = node.cx.local.now.after(node.cx.local.timeouts.election);
+        node.update();
+        !node.is_complete()
+    };
+    assert!(asks_again_soon(&mut node));
+    node.wait(true);
+    assert!(!asks_again_soon(&mut node));
+}
+
+#[test]
 fn a_failed_listing_is_repeated() {
     let mut node = Node::restarted(&[2]);
     node.replay();
