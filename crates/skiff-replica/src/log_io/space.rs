@@ -183,9 +183,9 @@ impl Space {
     }
 
     /// Whether the log needs space. A store can refuse a write above the watermark, if its next
-    /// segment does not fit.
+    /// segment does not fit. A store without its files refuses writes too, but space would not help.
     pub(crate) const fn is_short(&self) -> bool {
-        self.is_low() || self.refused.is_some()
+        self.is_low() || (self.refused.is_some() && self.detached.is_none())
     }
 
     /// Whether the disk counts as full only for the space that is reserved for a durable state
