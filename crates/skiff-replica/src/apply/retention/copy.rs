@@ -10,6 +10,8 @@
 //! unanswered. The node then keeps trying, but nothing waits for it. Time alone never ends it: a
 //! node that is cut off, or whose disk is low, says nothing about the copies of its peers.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use skiff_core::{Index, Instant, NodeId};
 use skiff_transport::{Body, FeedChunk, FeedFetch, Fitness};
 
@@ -30,7 +32,8 @@ pub(super) struct FeedCopy {
     /// Counts the timeouts, so that the next request goes to another peer.
     timeouts: usize,
     refusals: Vec<Refusal>,
-    missing: Option<Missing>,
+    /// When the node first tried to copy the ranges that start at these indexes.
+    needed_since: BTreeMap<Index, Instant>,
     /// The store is not used before this time, because it has failed or lacks space.
     retry_at: Instant,
     /// The bytes stored since free space was last measured.
@@ -58,20 +61,6 @@ struct Request {
     peer: NodeId,
     range: FeedFetch,
     until: Instant,
-}
-
-/// The next entry to copy, and the time since which the node has needed it.
-#[derive(Clone, Copy, Debug)]
-struct Missing {
-    index: Index,
-    since: Instant,
-}
-
-impl Missing {
-    /// Whether the profiles of the peers may still be older than this need.
-    fn is_recent(self, cx: &Context) -> bool {
-        cx.local.now.since(self.since) < cx.local.timeouts.peer_silence
-    }
 }
 
 /// A peer could not deliver the entry at `index`, for example because its history is lost.
@@ -132,18 +121,19 @@ impl FeedCopy {
 
         let Some(range) = self.next_range(held, member, cx) else {
             self.unanswered = 0;
-            self.missing = None;
+            self.needed_since.clear();
             self.expected_from = None;
             return;
         };
-        self.missing.take_if(|missing| missing.index != range.first);
-        let missing = *self.missing.get_or_insert(Missing { index: range.first, since: now });
+        self.note_need(range.first, held, now);
         let sources = self.sources(range.first, member, cx);
+        // The next profile of such a member may offer the range. The wait for it is limited, since
+        // a full disk can delay a start for ever.
+        let awaits_profile =
+            self.is_recent_need(range.first, cx) && has_starting_member(member, cx);
         // Either condition ends the wait for the copy, but not the attempts to make it.
         let is_stalled = self.unanswered >= UNANSWERED_MAX;
-        let is_lost = sources.is_empty()
-            && knows_sources(member, cx)
-            && !awaits_next_profile(missing, member, cx);
+        let is_lost = sources.is_empty() && knows_sources(member, cx) && !awaits_profile;
         self.expected_from = (!is_stalled && !is_lost).then_some(range.first);
 
         if !sources.is_empty() && self.may_request(cx) {
@@ -171,7 +161,7 @@ impl FeedCopy {
         }
         if chunk.is_refusal() {
             // Right after a hold is created, the peer may be about to copy the range itself.
-            let is_early = self.missing.is_some_and(|missing| missing.is_recent(cx));
+            let is_early = self.is_recent_need(chunk.first, cx);
             let timeouts = &cx.local.timeouts;
             let delay = if is_early { timeouts.election } else { timeouts.snapshot_retry };
             let until = cx.local.now.after(delay);
@@ -227,6 +217,20 @@ impl FeedCopy {
         }
     }
 
+    /// Records when a range is first needed, and forgets the ranges that no hold needs any more.
+    fn note_need(&mut self, first: Index, held: &[Index], now: Instant) {
+        let first_missing = |hold: &Index| self.chunks.first_missing(hold.next());
+        let needed: BTreeSet<Index> = held.iter().map(first_missing).collect();
+        self.needed_since.retain(|index, _| needed.contains(index));
+        self.needed_since.entry(first).or_insert(now);
+    }
+
+    /// Whether the profiles of the peers may still be older than the need for a range.
+    fn is_recent_need(&self, first: Index, cx: &Context) -> bool {
+        let since = self.needed_since.get(&first);
+        since.is_some_and(|since| cx.local.now.since(*since) < cx.local.timeouts.peer_silence)
+    }
+
     /// The first missing range of the oldest hold that a peer can supply, or else of the oldest.
     fn next_range(&self, held: &[Index], member: &Member, cx: &Context) -> Option<FeedFetch> {
         let base = member.raft.base().index;
@@ -280,14 +284,13 @@ fn is_reachable(peer: NodeId, cx: &Context) -> bool {
     cx.links().of_node(peer).any(|(_, link)| cx.local.now.since(link.heard_at) < silence)
 }
 
-/// Whether a connected member had not started when it sent its last profile. Its next one may offer
-/// the entry. The wait is limited, since a full disk can delay a start for ever.
-fn awaits_next_profile(missing: Missing, member: &Member, cx: &Context) -> bool {
+/// Whether a connected member had not started when it sent its last profile.
+fn has_starting_member(member: &Member, cx: &Context) -> bool {
     let was_starting = |peer| {
         let feed = cx.links().path(peer).and_then(|link| cx.links().profile(link).feed);
         feed == Some(NOT_STARTED)
     };
-    missing.is_recent(cx) && member.raft.membership().members().any(was_starting)
+    member.raft.membership().members().any(was_starting)
 }
 
 /// Whether the lack of a source is final. It is not while a connected member's profile is missing,

@@ -180,6 +180,21 @@ fn an_early_refusal_is_soon_forgotten_and_a_later_one_is_not() {
 }
 
 #[test]
+fn refusals_that_alternate_between_two_holds_do_not_stay_early() {
+    let mut node = Node::copying(&[2, 5]);
+    let mut requests = 0;
+    for _ in 0..MANY {
+        for first in [Index(3), Index(6)] {
+            requests += usize::from(!node.is_complete());
+            node.receive(FeedChunk::refusal(first));
+        }
+        node.cx.local.now = node.cx.local.now.after(node.cx.local.timeouts.election);
+        node.update();
+    }
+    assert!(requests < MANY, "{requests}");
+}
+
+#[test]
 fn a_failed_listing_is_repeated() {
     let mut node = Node::restarted(&[2]);
     node.replay();
