@@ -9,7 +9,7 @@ use std::ops::Range;
 use skiff_replica::{Index, Position, Standing, storage::SnapshotStore};
 use skiff_wal::disk::{
     Disk,
-    sim::{SECTOR, SimDisk},
+    sim::{SECTOR, SimDisk, Unsynced},
 };
 
 use crate::{
@@ -45,6 +45,13 @@ pub(super) fn inject(cluster: &mut Cluster<'_>, number: usize, kind: Damage, see
     if cluster.cx.plan.mode == Mode::Recoverable && target.name.ends_with(".tmp") {
         return false;
     }
+    // An unsynced write is in the page cache, where corruption of the medium cannot reach it. If
+    // reads returned the corrupt bytes and the write later stored the intact ones, a batch that one
+    // recovery could not see would appear in the next.
+    let changes_segment = kind != Damage::LoseFile && target.name.starts_with(SEGMENT);
+    if changes_segment && is_being_written(disk.files(), &target) {
+        return false;
+    }
     let hits_tail = last.is_some_and(|last| last.overlaps(&target));
     // On an intact disk, the previous segment names the lost one. That batch becomes the last.
     let is_announced = kind == Damage::LoseFile && !disk.is_corrupt();
@@ -69,6 +76,17 @@ pub(super) fn inject(cluster: &mut Cluster<'_>, number: usize, kind: Damage, see
     cx.coverage.tails_corrupted += u64::from(hits_tail);
     cx.coverage.repeated_corruptions += u64::from(node.disk.corrupted(tail));
     true
+}
+
+/// Whether an unsynced write covers a part of `target`.
+fn is_being_written(disk: &SimDisk, target: &Region) -> bool {
+    let covers = |operation: &Unsynced| {
+        let Unsynced::Write { name, at, len } = operation else { return false };
+        let start = usize::try_from(*at).unwrap_or(usize::MAX);
+        let written = Region { name: name.to_string(), bytes: start..start.saturating_add(*len) };
+        written.overlaps(target)
+    };
+    disk.unsynced().iter().any(covers)
 }
 
 /// Whether no file shows that the directory ever belonged to a node.
@@ -172,4 +190,33 @@ fn corrupt(disk: &SimDisk, target: &Region, kind: Damage, seed: u64) {
         *byte = if kind == Damage::FlipBit { *byte ^ 1 << (seed % 8) } else { 0 };
     }
     disk.put(&target.name, content);
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_wal::disk::DiskFile;
+
+    use super::*;
+
+    #[test]
+    fn bytes_are_being_written_until_their_sync() {
+        let disk = SimDisk::new();
+        let file = disk.create("log-1").expect("the disk has no faults");
+        file.write_at(&[1; SECTOR], SECTOR as u64).expect("the disk has no faults");
+        let sector = |nth: usize| Region {
+            name: "log-1".to_owned(),
+            bytes: nth * SECTOR..(nth + 1) * SECTOR,
+        };
+        assert!(!is_being_written(&disk, &sector(0)));
+        assert!(is_being_written(&disk, &sector(1)));
+        assert!(!is_being_written(&disk, &sector(2)));
+
+        // The page cache outlives the process.
+        let killed = disk.fork();
+        killed.kill();
+        assert!(is_being_written(&killed, &sector(1)));
+
+        file.sync().expect("the disk has no faults");
+        assert!(!is_being_written(&disk, &sector(1)));
+    }
 }
