@@ -4,6 +4,8 @@
 mod linux;
 #[cfg(not(target_os = "linux"))]
 mod portable;
+#[cfg(target_os = "linux")]
+mod systemd;
 #[cfg(unix)]
 mod unix;
 #[cfg(windows)]
@@ -15,6 +17,8 @@ use std::{fs, path::Path};
 pub(crate) use self::linux::*;
 #[cfg(not(target_os = "linux"))]
 pub(crate) use self::portable::*;
+#[cfg(target_os = "linux")]
+pub(crate) use self::systemd::*;
 #[cfg(unix)]
 pub(crate) use self::unix::*;
 #[cfg(windows)]
@@ -25,6 +29,13 @@ pub(crate) struct MemoryLimit {
     pub(crate) name: &'static str,
     pub(crate) used: u64,
     pub(crate) limit: u64,
+}
+
+/// What the process reports to its service manager.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ServiceState {
+    Ready,
+    Stopping,
 }
 
 /// The ID of the process that has the directory open.

@@ -22,6 +22,7 @@ mod changes;
 pub(crate) mod check;
 pub(crate) mod engine;
 mod http;
+mod notifier;
 mod process;
 mod recorder;
 mod reload;
@@ -45,14 +46,18 @@ use tokio::{
 };
 use tracing::warn;
 
-use self::{builder::builder, changes::ChangeTracker, http::HttpServer, reload::Reloader};
+use self::{
+    builder::builder, changes::ChangeTracker, http::HttpServer, notifier::Notifier,
+    reload::Reloader,
+};
 use crate::{
     config::{self, Config, Engine, Flags, Serve},
     error::Failure,
     filesystem,
     logging::{self, Profile},
     machine::database_file,
-    output, platform,
+    output,
+    platform::{self, ServiceState},
     signals::{self, ReloadRequests},
 };
 
@@ -142,6 +147,7 @@ async fn serve<M: Snapshots>(
     let args = &config.args;
     let signal = signals::shutdown_requested()?;
     let orphaned = stdin_closed(args.stop_with_stdin);
+    let notifier = Notifier::start()?;
     // Records that `shutdown` has completed, because polling that future again would panic.
     let is_shutting_down = Cell::new(false);
     let shutdown = async {
@@ -150,6 +156,7 @@ async fn serve<M: Snapshots>(
             () = orphaned => {}
         }
         is_shutting_down.set(true);
+        notifier.send(ServiceState::Stopping);
     };
     let mut shutdown = pin!(shutdown);
     platform::raise_open_file_limit();
@@ -172,7 +179,8 @@ async fn serve<M: Snapshots>(
         loop {
             let builder = builder(config, tls, machine());
             let restart =
-                run_node(args, tls, builder, &front_end, &current, shutdown.as_mut()).await;
+                run_node(args, tls, builder, &front_end, &current, &notifier, shutdown.as_mut())
+                    .await;
             current.send_replace(None);
             match restart {
                 Ok(false) => return Ok(()),
@@ -211,6 +219,7 @@ async fn run_node<M: Snapshots>(
     builder: Builder<M>,
     front_end: impl AsyncFn(Node<M>, Drain) -> Result<(), Failure>,
     current: &watch::Sender<Option<Node<M>>>,
+    notifier: &Notifier,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<bool, Failure> {
     let location = check::describe_storage(args)?;
@@ -231,6 +240,9 @@ async fn run_node<M: Snapshots>(
         node.address().unwrap_or_default(),
         describe_tls(tls),
     ));
+    // All ports and the directory are open. Waiting for a quorum would block the start of the
+    // first node, and that of a node that waits to be added.
+    notifier.send(ServiceState::Ready);
     // Each of these channels signals by being closed. At shutdown the front end finishes its
     // requests first, because they need the node.
     let (request_drain, drain) = oneshot::channel();

@@ -56,3 +56,13 @@ pub(crate) const fn open_files() -> Option<(u64, u64)> {
 pub(crate) const fn memory_limit() -> Option<super::MemoryLimit> {
     None
 }
+
+/// Only Linux has systemd.
+pub(crate) const fn notify_service_manager(_state: super::ServiceState) -> io::Result<()> {
+    Ok(())
+}
+
+/// Only Linux has systemd's journal.
+pub(crate) const fn is_stderr_journal() -> bool {
+    false
+}

@@ -47,6 +47,8 @@ mod sim;
 mod site;
 #[cfg(target_os = "linux")]
 mod slow_readers;
+#[cfg(target_os = "linux")]
+mod systemd;
 mod tls;
 mod tools;
 mod transfers;

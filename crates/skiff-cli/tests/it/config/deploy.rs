@@ -37,6 +37,12 @@ fn every_alert_has_a_test_and_a_runbook_entry() {
 }
 
 #[test]
+fn the_unit_waits_for_the_nodes_notification() {
+    let unit = read("deploy/skiff.service");
+    assert_contains(&unit, &["\nType=notify\n", "\nTimeoutStartSec=", " AF_UNIX"]);
+}
+
+#[test]
 fn the_example_configuration_is_valid_with_and_without_its_commented_keys() {
     let example = read("deploy/skiff.toml");
     let enabled = example.lines().map(|line| match line.strip_prefix("# ") {
