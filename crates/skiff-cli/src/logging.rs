@@ -1,5 +1,6 @@
 //! The log on stderr, and the status lines of `skiff serve` on stdout.
 
+mod journal;
 mod json;
 
 use std::{
@@ -20,6 +21,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
+use self::journal::{WithPriority, with_priority};
 pub(crate) use self::json::TARGET;
 use crate::{
     error::Failure,
@@ -62,7 +64,8 @@ pub(crate) fn set_format(format: Format) {
     if format == Format::Json {
         std::panic::set_hook(Box::new(|panic| {
             // Not queued for the printer thread, because the process may be about to abort.
-            let _ignored = writeln!(io::stderr(), "{}", json::line(Level::ERROR, panic));
+            let line = with_priority(Level::ERROR, &json::line(Level::ERROR, panic));
+            let _ignored = writeln!(io::stderr(), "{line}");
         }));
     }
 }
@@ -74,11 +77,11 @@ pub(crate) fn init(filter: &str, profile: Profile) -> Result<FilterHandle, Failu
     let registry = tracing_subscriber::registry().with(filter);
     if FORMAT.get() == Some(&Format::Json) {
         let layer = fmt::layer().fmt_fields(JsonFields::new()).event_format(json::Events);
-        registry.with(layer.with_writer(|| output::LogWriter)).init();
+        registry.with(layer.with_writer(WithPriority(|| output::LogWriter))).init();
     } else {
         let has_colour = io::stderr().is_terminal();
         let layer = fmt::layer().with_ansi(has_colour);
-        registry.with(layer.with_writer(move || TextWriter { has_colour })).init();
+        registry.with(layer.with_writer(WithPriority(move || TextWriter { has_colour }))).init();
     }
     Ok(FilterHandle(handle, profile))
 }
@@ -104,14 +107,15 @@ pub(crate) fn result(text: impl Display) {
 
 /// Prints the error that ends the program.
 pub(crate) fn fatal(failure: &Failure) {
-    match FORMAT.get() {
-        Some(Format::Json) => output::note(json::line(Level::ERROR, failure)),
+    let text = match FORMAT.get() {
+        Some(Format::Json) => json::line(Level::ERROR, failure),
         Some(Format::Text) => {
             let lines: Vec<String> = failure.to_string().split('\n').map(escaped).collect();
-            output::note(format_args!("{} skiff: {}", json::timestamp(), lines.join("\n")));
+            format!("{} skiff: {}", json::timestamp(), lines.join("\n"))
         }
-        _ => output::error(failure),
-    }
+        _ => output::error_text(failure),
+    };
+    output::note(with_priority(Level::ERROR, &text));
 }
 
 /// Writes each event as exactly one line. `tracing` passes a whole event to each `write`.

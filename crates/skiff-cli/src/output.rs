@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 pub(crate) use skiff_console::output::{
-    BackgroundPrinter, LogWriter, check_written, error, escaped, line, note, quoted, raw, table,
-    value,
+    BackgroundPrinter, LogWriter, check_written, error_text, escaped, line, note, quoted, raw,
+    table, value,
 };
 
 pub(crate) use self::{

@@ -160,7 +160,12 @@ pub fn note(text: impl Display) {
 
 /// Prints the error that ends the program.
 pub fn error(reason: &impl Display) {
-    note(escape(format!("skiff: {reason}").as_bytes(), &LAYOUT));
+    note(error_text(reason));
+}
+
+/// The text that [`error`] prints.
+pub fn error_text(reason: &impl Display) -> String {
+    escape(format!("skiff: {reason}").as_bytes(), &LAYOUT)
 }
 
 /// A borderless table whose columns in `numeric` are right-aligned.

@@ -1,14 +1,17 @@
 //! What a service manager sees of the program.
 
 use std::{
-    fs,
+    fs::{self, File},
     io::ErrorKind,
     net::{TcpListener, TcpStream},
     os::{
         linux::net::SocketAddrExt,
-        unix::net::{SocketAddr, UnixDatagram},
+        unix::{
+            fs::MetadataExt,
+            net::{SocketAddr, UnixDatagram},
+        },
     },
-    process::Command,
+    process::{Command, Stdio},
 };
 
 use rustix::process::Signal;
@@ -113,4 +116,35 @@ fn a_manager_that_does_not_read_delays_neither_requests_nor_the_exit() {
     site.ok("put k v --timeout 30s");
     server.signal(Signal::TERM);
     assert!(server.ended().success());
+}
+
+/// The lines on stderr of a node that warns of a misspelt variable, and then fails with an error of
+/// several lines. `JOURNAL_STREAM` names the file `stream`.
+fn stderr_of_failed_start(format: &str, stream: &str) -> Vec<String> {
+    let site = Site::new();
+    let stderr = File::create(site.path("stderr")).unwrap();
+    File::create(site.path("other")).unwrap();
+    let named = fs::metadata(site.path(stream)).unwrap();
+    let mut command = site.command(&format!("serve --data-dir d --log-format {format}"));
+    command.env("JOURNAL_STREAM", format!("{}:{}", named.dev(), named.ino()));
+    command.env("SKIFF_PEER", "a:1").stdout(Stdio::null()).stderr(stderr);
+    assert_eq!(command.status().unwrap().code(), Some(2));
+    fs::read_to_string(site.path("stderr")).unwrap().lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn each_line_for_the_journal_has_its_priority() {
+    for format in ["plain", "text", "json"] {
+        let lines = stderr_of_failed_start(format, "stderr");
+        let (warning, error) = lines.split_first().unwrap();
+        assert!(warning.starts_with("<4>") && warning.contains("SKIFF_PEER"), "{lines:?}");
+        assert!(error[0].contains("is empty"), "{lines:?}");
+        assert!(error.iter().all(|line| line.starts_with("<3>")), "{lines:?}");
+    }
+}
+
+#[test]
+fn a_redirected_stderr_gets_no_priorities() {
+    let lines = stderr_of_failed_start("plain", "other");
+    assert!(lines.len() > 2 && lines.iter().all(|line| !line.starts_with('<')), "{lines:?}");
 }
