@@ -21,10 +21,12 @@
 //!
 //! On SIGHUP, `Config::load` runs again with the same `Flags`.
 
+mod client;
 mod environment;
 mod etcd;
 mod file;
 mod first_member;
+mod node_file;
 mod options;
 mod serve;
 
@@ -46,6 +48,7 @@ pub(crate) use self::{
 };
 use self::{
     file::ConfigFile,
+    node_file::NodeFile,
     options::{Kind, Setting, Settings, Source, key, variable},
 };
 use crate::{
@@ -179,13 +182,44 @@ pub(crate) fn parse_command_line<Cli: Parser>(
     let flags_only = with_serve_options(Cli::command(), |arg| {
         arg.env(None).required_unless_present(Resettable::Reset)
     });
-    let parsed = first_member::with_defaults(flags_only)?.try_get_matches();
+    let parsed = with_node_file(flags_only)?.try_get_matches();
     let matches = parsed.unwrap_or_else(|mut error| {
         suggest_for_etcd_flag(&mut error);
         improve(error, Cli::command()).exit()
     });
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     Ok((cli, matches.subcommand_matches("serve").map(Flags::new).unwrap_or_default()))
+}
+
+/// Takes the defaults of a command other than `serve` from the file that its `--config` names.
+fn with_node_file(program: Command) -> Result<Command, Failure> {
+    // This first parse only finds the file. It ignores errors, because the required options may be
+    // in that file.
+    let matches = program.clone().ignore_errors(true).try_get_matches().unwrap_or_default();
+    let mut names = Vec::new();
+    let mut given = &matches;
+    while let Some((name, inner)) = given.subcommand() {
+        names.push(name);
+        given = inner;
+    }
+    let path = given.try_get_one::<PathBuf>("config").ok().flatten();
+    let Some(path) = path.filter(|_| names != ["serve"]) else { return Ok(program) };
+    let file = NodeFile::read(path)?;
+    match names[..] {
+        [name @ ("init" | "restore" | "recover")] => {
+            first_member::check(&file)?;
+            Ok(program.mut_subcommand(name, |command| first_member::with_defaults(command, &file)))
+        }
+        _ => Ok(mut_nested(program, &names, &|command| client::with_defaults(command, &file))),
+    }
+}
+
+/// Changes the subcommand that `names` leads to, such as `member add`.
+fn mut_nested(command: Command, names: &[&str], change: &dyn Fn(Command) -> Command) -> Command {
+    match names {
+        [] => change(command),
+        [name, rest @ ..] => command.mut_subcommand(name, |inner| mut_nested(inner, rest, change)),
+    }
 }
 
 /// Replaces the suggestion of a similar name, if `serve` was given one of etcd's flags.

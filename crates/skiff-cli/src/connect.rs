@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind};
+use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind, parser::ValueSource};
 use skiff::{Address, Client, ReadError, Status, Tls, transport::ConnectionError};
 use skiff_kv::Kv;
 use tokio::task::JoinSet;
@@ -27,6 +27,10 @@ struct NodesArgs {
     /// Directory with the client's ca.crt, tls.crt and tls.key, such as certs/admin
     #[arg(long, env = "SKIFF_TLS", value_name = "DIR")]
     tls: Option<std::ffi::OsString>,
+    /// The file of `skiff serve` on this host, which supplies the node's address, cluster and
+    /// certificate instead of the environment. Flags override it
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     /// The Raft group, if the nodes are hosts of groups
     #[arg(long, value_parser = crate::parse::group, value_name = "NUMBER")]
     group: Option<u64>,
@@ -45,6 +49,15 @@ pub(crate) struct Nodes {
     pub(crate) tls: Option<PathBuf>,
     pub(crate) group: Option<u64>,
     pub(crate) timeout: Duration,
+    /// The file that supplied the defaults, if a printed command can read it again.
+    config: Option<ConfigOption>,
+}
+
+#[derive(Clone, Debug)]
+struct ConfigOption {
+    path: PathBuf,
+    /// Whether a flag overrides the file's cluster or certificate.
+    is_overridden: bool,
 }
 
 impl Args for Nodes {
@@ -59,7 +72,7 @@ impl Args for Nodes {
 
 impl FromArgMatches for Nodes {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let NodesArgs { nodes, cluster, tls, group, timeout } =
+        let NodesArgs { nodes, cluster, tls, config, group, timeout } =
             NodesArgs::from_arg_matches(matches)?;
         let invalid = |reason: String| clap::Error::raw(ErrorKind::ValueValidation, reason + "\n");
         let nodes = Address::list(&nodes.join(","))
@@ -69,7 +82,12 @@ impl FromArgMatches for Nodes {
                 "--nodes (or SKIFF_NODES) is empty; expected HOST:PORT".to_owned(),
             ));
         }
+        let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        let is_overridden = is_flag("cluster") || is_flag("tls");
+        // A pipe, or a name for an open descriptor, is of no use to another command.
+        let config = config.filter(|path| path.is_file() && !path.starts_with("/dev"));
         Ok(Self {
+            config: config.map(|path| ConfigOption { path, is_overridden }),
             nodes: nodes.into_iter().map(Into::into).collect(),
             // An empty variable, as a template leaves it, counts as unset.
             cluster: cluster.filter(|name| !name.is_empty()),
@@ -129,15 +147,26 @@ impl Nodes {
 
     /// The options that make a printed command reach the same cluster, quoted for a shell.
     pub(crate) fn flags(&self) -> String {
+        let group = self.group.map(|group| format!(" --group {group}")).unwrap_or_default();
+        format!("--nodes {}{}{group}", quoted(self.addresses()), self.access_flags())
+    }
+
+    /// The part of [`flags`](Self::flags) that selects the cluster and the certificate. Each flag
+    /// has a space before it.
+    pub(crate) fn access_flags(&self) -> String {
         let cluster = self.cluster.as_ref().map(|name| format!(" --cluster {}", quoted(name)));
         let tls = self.tls.as_ref().map(|dir| format!(" --tls {}", quoted(dir)));
-        let group = self.group.map(|group| format!(" --group {group}")).unwrap_or_default();
-        format!(
-            "--nodes {}{}{group}",
-            quoted(self.addresses()),
+        let Some(ConfigOption { path, is_overridden }) = &self.config else {
             // A certificate already names its cluster.
-            tls.or(cluster).unwrap_or_default()
-        )
+            return tls.or(cluster).unwrap_or_default();
+        };
+        // Without the file, the shell's `SKIFF_TLS` and `SKIFF_CLUSTER` would apply again.
+        let mut flags = format!(" --config {}", quoted(path));
+        if *is_overridden {
+            flags += &cluster.unwrap_or_default();
+            flags += &tls.unwrap_or_default();
+        }
+        flags
     }
 }
 

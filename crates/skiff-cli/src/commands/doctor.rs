@@ -35,7 +35,8 @@ Finds all members from any one, and changes nothing. Exit code 0 if the cluster 
 otherwise. In the printed commands, replace upper-case words with your own values.
 
 Example:
-  skiff doctor --nodes 127.0.0.1:7001")]
+  skiff doctor --nodes 127.0.0.1:7001
+  skiff doctor --config /etc/skiff/skiff.toml")]
 pub(crate) struct Doctor {
     #[command(flatten)]
     nodes: Nodes,
@@ -47,6 +48,7 @@ pub(crate) struct Doctor {
 pub(crate) async fn run(args: Doctor) -> Result<(), Failure> {
     let mut survey = confirmed_survey(&args.nodes.client()?, &args.nodes).await;
     survey.flags = args.nodes.flags();
+    survey.access_flags = args.nodes.access_flags();
     survey.group = args.nodes.group;
     let findings = diagnose(&survey);
     let notes = notes(&survey);

@@ -1,36 +1,29 @@
 //! Lets `init`, `restore` and `recover` take the node's options from the file of `skiff serve`.
 
-use std::path::PathBuf;
-
 use clap::{Arg, Command};
 
-use super::{file::ConfigFile, options};
+use super::{node_file::NodeFile, options};
 use crate::error::Failure;
 
-/// Makes the values of the file that `--config` names the defaults of `command`. They replace the
-/// environment too, because an operator's shell has a client's variables.
-pub(super) fn with_defaults(command: Command) -> Result<Command, Failure> {
-    // This first parse only finds the file. It ignores errors, because the required options may be
-    // in that file.
-    let given = command.clone().ignore_errors(true).try_get_matches().unwrap_or_default();
-    let Some((name @ ("init" | "restore" | "recover"), given)) = given.subcommand() else {
-        return Ok(command);
-    };
-    let Some(path) = given.get_one::<PathBuf>("config") else { return Ok(command) };
-    let settings = ConfigFile::read(path)?.settings(&options::definition())?;
-    if !settings.contains_key("data-dir") {
-        let file = path.display();
+/// Refuses a file that does not name the directory on which those commands work.
+pub(super) fn check(file: &NodeFile) -> Result<(), Failure> {
+    if file.value("data-dir").is_none() {
+        let file = file.path.display();
         return Err(Failure::usage(format!("{file} has no `data-dir`; add it, or omit --config")));
     }
-    let is_unnamed = name == "restore" && !settings.contains_key("tls");
+    Ok(())
+}
+
+/// Makes the file's values the defaults of one of those commands.
+pub(super) fn with_defaults(command: Command, file: &NodeFile) -> Command {
+    let is_unnamed = command.get_name() == "restore" && file.value("tls").is_none();
     let set_default = |arg: Arg| {
         let key = match arg.get_id().as_str() {
             "dir" => "data-dir",
             _ => options::key(&arg),
         };
-        let value = settings.get(key);
         let is_switch = !arg.get_action().takes_values();
-        match value.map(|setting| setting.value.clone()) {
+        match file.value(key) {
             // `serve --etcd` takes addresses.
             Some(value) if is_switch => arg.default_value((!value.is_empty()).to_string()),
             Some(value) => arg.env(None).required(false).default_value(value),
@@ -39,5 +32,5 @@ pub(super) fn with_defaults(command: Command) -> Result<Command, Failure> {
             None => arg.env(None),
         }
     };
-    Ok(command.mut_subcommand(name, |command| command.mut_args(set_default)))
+    command.mut_args(set_default)
 }

@@ -23,6 +23,7 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
                       nodes if they have expired. To check a directory";
         Finding::critical("tls-refused", problem, survey.remedy(remedy, SHOW_CERTIFICATE))
     } else if has(Refusal::OtherCluster) {
+        // Nodes with TLS fail the handshake instead, so this command needs no certificate.
         let command = Command::WithoutGroup("skiff doctor --cluster NAME --nodes ADDRESSES");
         Finding::critical(
             "wrong-cluster",
@@ -35,7 +36,10 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
         Finding::critical(
             "no-response",
             problem,
-            survey.remedy(remedy, "skiff hosts --json --nodes ADDRESSES"),
+            survey.remedy(
+                remedy,
+                format!("skiff hosts --json --nodes ADDRESSES{}", survey.access_flags),
+            ),
         )
     } else {
         let remedy = "check the addresses, and give those of more members. If the nodes are \

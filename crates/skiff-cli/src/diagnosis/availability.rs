@@ -20,7 +20,7 @@ pub(super) fn without_members(survey: &Survey) -> Vec<Finding> {
             format!("no node is a member of a cluster yet ({conditions})"),
             survey.remedy(
                 "start the peers that the nodes wait for. To add a node to an existing cluster",
-                Command::WithoutGroup("skiff member add NEW_ADDRESS --nodes MEMBER_ADDRESS"),
+                Command::OtherNodes("skiff member add NEW_ADDRESS --nodes MEMBER_ADDRESS"),
             ),
         )
     } else {

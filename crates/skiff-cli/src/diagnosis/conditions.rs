@@ -25,11 +25,11 @@ enum Rule {
 
 /// The rule for each code that needs one.
 fn rules() -> Vec<(&'static str, Rule)> {
-    use Command::{ServerOnly, WithoutGroup};
+    use Command::{KeyValue, SameNodes, ServerOnly};
     use Rule::{Generic, Omit, Specific};
     vec![
         ("ca-revoked", Specific("skiff cert show TLS_DIR".into())),
-        ("data-unsaved", Specific(WithoutGroup("skiff backup FILE"))),
+        ("data-unsaved", Specific(SameNodes("skiff backup FILE"))),
         ("disk-hung", Specific("dmesg --level=err,warn".into())),
         ("engine-files-displaced", Specific("systemctl restart skiff".into())),
         ("etcd-alarm-corrupt", Specific("etcdctl alarm disarm".into())),
@@ -49,8 +49,8 @@ fn rules() -> Vec<(&'static str, Rule)> {
         ("feed-hold-lagging", Generic),
         ("feed-hold-lost", Generic),
         ("memory-low", Specific("systemctl set-property skiff MemoryMax=SIZE".into())),
-        ("quota-low", Specific(ServerOnly("skiff delete KEY".into()))),
-        ("quota-reached", Specific(ServerOnly("skiff delete KEY".into()))),
+        ("quota-low", Specific(KeyValue("skiff delete KEY"))),
+        ("quota-reached", Specific(KeyValue("skiff delete KEY"))),
         // These depend on the node's clock. The check of certificates uses this program's clock,
         // and so may derive other codes from the same status.
         ("ca-expired", Omit),

@@ -18,9 +18,15 @@ pub(super) enum Setting {
 pub(super) enum Command {
     /// It works as it is, because it has the survey's flags or concerns no cluster.
     Complete(String),
-    /// It names its own nodes or data directory, and needs `--group` for a group.
+    /// It names its own data directory or cluster, and needs `--group` for a group.
     WithoutGroup(&'static str),
-    /// It starts `skiff serve` or uses its key-value store, so a group has no equivalent.
+    /// It names its own nodes, and needs the rest of the survey's flags.
+    OtherNodes(&'static str),
+    /// It is for the surveyed nodes, and needs the survey's flags.
+    SameNodes(&'static str),
+    /// Like `SameNodes`, but for the key-value store, so a group has no equivalent.
+    KeyValue(&'static str),
+    /// It starts `skiff serve`, so a group has no equivalent.
     ServerOnly(String),
 }
 
@@ -71,7 +77,14 @@ impl Survey {
             (Command::Complete(line), _) | (Command::ServerOnly(line), None) => line,
             (Command::WithoutGroup(line), None) => line.to_owned(),
             (Command::WithoutGroup(line), Some(group)) => format!("{line} --group {group}"),
-            (Command::ServerOnly(_), Some(_)) => {
+            (Command::OtherNodes(line), None) => format!("{line}{}", self.access_flags),
+            (Command::OtherNodes(line), Some(group)) => {
+                format!("{line}{} --group {group}", self.access_flags)
+            }
+            (Command::SameNodes(line), _) | (Command::KeyValue(line), None) => {
+                format!("{line} {}", self.flags)
+            }
+            (Command::ServerOnly(_) | Command::KeyValue(_), Some(_)) => {
                 advice += ". Then check the hosts";
                 format!("skiff hosts {}", self.flags)
             }

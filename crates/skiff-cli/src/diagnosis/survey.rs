@@ -28,6 +28,9 @@ pub(crate) struct Survey {
     pub(crate) nodes: Vec<SurveyedNode>,
     /// The connection flags of the commands in findings, quoted for a shell.
     pub(crate) flags: String,
+    /// The part of `flags` that selects the cluster and the certificate, for a command that names
+    /// its own nodes. Each flag has a space before it.
+    pub(crate) access_flags: String,
     /// The group that was surveyed, if the nodes run on hosts.
     pub(crate) group: Option<u64>,
     /// The result for each given address, including those that lead to the same node.
@@ -177,6 +180,7 @@ pub(crate) async fn survey_within(
         given: nodes.iter().filter(|node| !node.discovered).cloned().collect(),
         nodes: merge(nodes, &members),
         flags: format!("--nodes {}", quoted(seeds.join(","))),
+        access_flags: String::new(),
         group: None,
     }
 }

@@ -42,7 +42,7 @@ fn surveyed(change: impl FnOnce(&mut Vec<Value>)) -> Survey {
     };
     let nodes = statuses.into_iter().map(node).collect();
     let flags = "--nodes a:1".to_owned();
-    Survey { taken_at: NOW, nodes, flags, group: None, given: Vec::new() }
+    Survey { taken_at: NOW, nodes, flags, ..Survey::default() }
 }
 
 /// Diagnoses that survey, and checks that the program accepts each command.

@@ -53,7 +53,8 @@ async fn follow(monitor: &Monitor, client: &Client<Kv>, target: &Target) {
     while monitor.has_viewers() && Target::current(monitor).as_ref() == Some(target) {
         let mut survey = survey(client, &target.addresses).await;
         let has_tls = survey.statuses().any(|status| status.tls.is_some());
-        survey.flags.push_str(&target.flags(has_tls));
+        survey.access_flags = target.flags(has_tls);
+        survey.flags.push_str(&survey.access_flags);
         let findings = diagnose(&survey);
         monitor.set_diagnosis(Some(Ok((survey, findings))));
         sleep(SURVEY_INTERVAL).await;

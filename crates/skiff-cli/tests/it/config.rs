@@ -1,5 +1,6 @@
 //! The options of `skiff serve` from flags, variables and a file.
 
+mod clients;
 mod deploy;
 mod logs;
 #[cfg(unix)]
