@@ -44,11 +44,11 @@ use clap::{
 
 pub(crate) use self::{
     environment::misspelt_variables,
+    node_file::NodeFile,
     serve::{Admission, Engine, MONITORING, Serve},
 };
 use self::{
     file::ConfigFile,
-    node_file::NodeFile,
     options::{Kind, Setting, Settings, Source, key, variable},
 };
 use crate::{
@@ -78,6 +78,16 @@ impl Config {
                 settings.entry(key).or_insert(setting);
             }
         }
+        Self::parse(&definition, flags, settings)
+    }
+
+    /// The options of a node that is started with only this file.
+    pub(crate) fn of_node_file(file: &NodeFile) -> Result<Self, Failure> {
+        Self::parse(&options::definition(), &Flags::default(), file.settings.clone())
+    }
+
+    /// Parses the merged `settings`, which include `flags`.
+    fn parse(definition: &Command, flags: &Flags, mut settings: Settings) -> Result<Self, Failure> {
         // A switch that is `false`, or an empty list, overrides a lower source but has no flag. An
         // empty list that was typed as a flag is passed on, so that it is not silently ignored.
         let is_set = |arg: &&Arg| {
@@ -85,7 +95,7 @@ impl Config {
                 || settings.get(key(arg)).is_some_and(|found| !Kind::of(arg).is_off(&found.value))
         };
         let set: Vec<&Arg> = definition.get_arguments().filter(is_set).collect();
-        check_conflicts(&definition, &set, &settings)?;
+        check_conflicts(definition, &set, &settings)?;
         let words = set.iter().map(|arg| options::word(arg, &settings[key(arg)].value));
         let matches = definition.clone().try_get_matches_from(words).map_err(usage)?;
         // Record the defaults too, so that `describe` prints them and `changes` compares effective
@@ -105,6 +115,15 @@ impl Config {
     pub(crate) fn source(&self, key: &str) -> Option<&Source> {
         let source = &self.settings.get(key)?.source;
         (*source != Source::Default).then_some(source)
+    }
+
+    /// Makes [`describe`](Self::describe) print the value that an option takes from `origin`,
+    /// unless the option is set.
+    pub(crate) fn imply(&mut self, key: &str, value: &str, origin: &'static str) {
+        if self.source(key).is_none() {
+            let setting = Setting { value: value.into(), source: Source::Implied(origin) };
+            self.settings.insert(key.to_owned(), setting);
+        }
     }
 
     /// The options whose values differ in `other`.
@@ -172,27 +191,38 @@ impl Flags {
     }
 }
 
+/// The parsed command line.
+pub(crate) struct CommandLine<Cli> {
+    pub(crate) cli: Cli,
+    pub(crate) flags: Flags,
+    /// The file that `--config` names, for `init`, `restore` and `recover`.
+    pub(crate) node_file: Option<NodeFile>,
+}
+
 /// Parses the command line, and exits if it is invalid or asks for help. The options of `serve` in
 /// the returned `Cli` are incomplete: pass the flags to [`Config::load`]. `improve` gets
 /// the error and the program's definition, and returns what to print.
 pub(crate) fn parse_command_line<Cli: Parser>(
     improve: fn(clap::Error, Command) -> clap::Error,
-) -> Result<(Cli, Flags), Failure> {
+) -> Result<CommandLine<Cli>, Failure> {
     // Variables are read later, and another source may provide a required option.
     let flags_only = with_serve_options(Cli::command(), |arg| {
         arg.env(None).required_unless_present(Resettable::Reset)
     });
-    let parsed = with_node_file(flags_only)?.try_get_matches();
+    let (program, node_file) = with_node_file(flags_only)?;
+    let parsed = program.try_get_matches();
     let matches = parsed.unwrap_or_else(|mut error| {
         suggest_for_etcd_flag(&mut error);
         improve(error, Cli::command()).exit()
     });
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    Ok((cli, matches.subcommand_matches("serve").map(Flags::new).unwrap_or_default()))
+    let flags = matches.subcommand_matches("serve").map(Flags::new).unwrap_or_default();
+    Ok(CommandLine { cli, flags, node_file })
 }
 
 /// Takes the defaults of a command other than `serve` from the file that its `--config` names.
-fn with_node_file(program: Command) -> Result<Command, Failure> {
+/// Also returns the file, if the command prepares the node's directory.
+fn with_node_file(program: Command) -> Result<(Command, Option<NodeFile>), Failure> {
     // This first parse only finds the file. It ignores errors, because the required options may be
     // in that file.
     let matches = program.clone().ignore_errors(true).try_get_matches().unwrap_or_default();
@@ -203,14 +233,19 @@ fn with_node_file(program: Command) -> Result<Command, Failure> {
         given = inner;
     }
     let path = given.try_get_one::<PathBuf>("config").ok().flatten();
-    let Some(path) = path.filter(|_| names != ["serve"]) else { return Ok(program) };
+    let Some(path) = path.filter(|_| names != ["serve"]) else { return Ok((program, None)) };
     let file = NodeFile::read(path)?;
     match names[..] {
         [name @ ("init" | "restore" | "recover")] => {
             first_member::check(&file)?;
-            Ok(program.mut_subcommand(name, |command| first_member::with_defaults(command, &file)))
+            let change = |command| first_member::with_defaults(command, &file);
+            let program = program.mut_subcommand(name, change);
+            Ok((program, Some(file)))
         }
-        _ => Ok(mut_nested(program, &names, &|command| client::with_defaults(command, &file))),
+        _ => {
+            let change = |command| client::with_defaults(command, &file);
+            Ok((mut_nested(program, &names, &change), None))
+        }
     }
 }
 

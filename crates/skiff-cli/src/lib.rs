@@ -34,6 +34,7 @@ use commands::{
     admin, backup, bench, cert, completions, demo, doctor, init, keys, log, manpages, member,
     recover, serve, sim, snapshot, status,
 };
+use config::CommandLine;
 use error::Failure;
 use logging::Profile;
 use signals::ReloadRequests;
@@ -57,12 +58,18 @@ fn run() -> Result<(), Failure> {
     // SIGHUP kills a process until it is caught, so do not wait for the command line to be parsed.
     let is_serve = env::args_os().nth(1).is_some_and(|word| word == "serve");
     let reloads = is_serve.then(ReloadRequests::catch);
-    let (cli, flags) = config::parse_command_line::<Cli>(help::improve)?;
+    let CommandLine { cli, flags, node_file } = config::parse_command_line::<Cli>(help::improve)?;
     match cli.command {
         // It starts the log once it has read its configuration.
         Command::Serve(_) => {}
         Command::Sim(_) => drop(logging::init(&cli.logging.log, Profile::Simulator)?),
         _ => drop(logging::init(&cli.logging.log, Profile::Client)?),
+    }
+    if let Some(file) = &node_file {
+        block_on_command(async {
+            serve::check::warn_of_refusal(file).await;
+            Ok(())
+        })?;
     }
     match cli.command {
         Command::Serve(_) => {
@@ -71,7 +78,7 @@ fn run() -> Result<(), Failure> {
             block_on_command(serve::run(flags, reloads))
         }
         Command::Init(args) => block_on_command(init::run(args)),
-        Command::Recover(args) => block_on_command(recover::run(args)),
+        Command::Recover(args) => block_on_command(recover::run(args, node_file.as_ref())),
         Command::Put(args) => block_on_command(keys::put(args)),
         Command::Get(args) => block_on_command(keys::get(args)),
         Command::Delete(args) => block_on_command(keys::delete(args)),
@@ -92,7 +99,7 @@ fn run() -> Result<(), Failure> {
         Command::Member(args) => block_on_command(member::run(args)),
         Command::Snapshot(args) => block_on_command(snapshot::run(args)),
         Command::Backup(args) => block_on_command(backup::run(args)),
-        Command::Restore(args) => backup::restore(&args),
+        Command::Restore(args) => backup::restore(&args, node_file.as_ref()),
         Command::Log(args) => log::run(&args),
     }
 }

@@ -105,6 +105,11 @@ pub(crate) fn result(text: impl Display) {
     }
 }
 
+/// Prints a warning of a command other than `serve`, whatever the log level.
+pub(crate) fn warning(text: impl Display) {
+    output::note(with_priority(Level::WARN, &format!("warning: {}", escaped(&text.to_string()))));
+}
+
 /// Prints the error that ends the program.
 pub(crate) fn fatal(failure: &Failure) {
     let text = match FORMAT.get() {

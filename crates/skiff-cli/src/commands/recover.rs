@@ -28,6 +28,7 @@ use skiff_redb::RedbKv;
 
 use crate::{
     commands::init::first_member::{ConfigArgs, Names, NodeCertificate, TlsArgs},
+    config::NodeFile,
     connect,
     error::Failure,
     filesystem::KeepOwner,
@@ -82,7 +83,7 @@ pub(crate) struct Recover {
     json: bool,
 }
 
-pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
+pub(crate) async fn run(args: Recover, node_file: Option<&NodeFile>) -> Result<(), Failure> {
     let _owner = (!args.dry_run && args.group.is_none()).then(|| KeepOwner::of(&args.dir));
     if args.clear_lost_mark {
         let risk =
@@ -92,6 +93,9 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     if args.clear_superseded_mark {
         let risk = "If clients use both instances, the writes to one of them will be lost.";
         return clear_mark(&args, ("superseded", risk), recover::clear_superseded_mark);
+    }
+    if let Some(file) = node_file {
+        file.check_machine(args.dir.display(), Machine::of_directory(&args.dir))?;
     }
     let certificate = args.tls.node_certificate()?;
     let names = Names::new(args.id.as_deref(), args.cluster.as_deref(), certificate.as_ref())?;

@@ -70,7 +70,8 @@ const REJOIN_WINDOW: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Failure> {
     // A log collector that expects JSON must also get an invalid configuration's error as JSON.
-    let config = Config::load(&flags).inspect_err(|_| logging::set_format(flags.log_format()))?;
+    let mut config =
+        Config::load(&flags).inspect_err(|_| logging::set_format(flags.log_format()))?;
     logging::set_format(config.args.log_format);
     let filter = logging::init(&config.log, Profile::Server)?;
     for warning in config::misspelt_variables() {
@@ -86,6 +87,7 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
         etcd.check().await?;
     }
     if config.args.check_config {
+        check::resolve_implied(&mut config, tls.as_ref())?;
         config.describe().iter().for_each(logging::result);
         logging::result(format_args!(
             "# the configuration is valid; {}",

@@ -6,6 +6,7 @@
 
 use std::{
     ffi::OsString,
+    fmt::Display,
     path::{Path, PathBuf},
 };
 
@@ -13,7 +14,7 @@ use super::{
     file::ConfigFile,
     options::{self, Settings},
 };
-use crate::error::Failure;
+use crate::{error::Failure, machine::Machine};
 
 #[derive(Debug)]
 pub(crate) struct NodeFile {
@@ -25,6 +26,30 @@ impl NodeFile {
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
         let settings = ConfigFile::read(path)?.settings(&options::definition())?;
         Ok(Self { path: path.to_owned(), settings })
+    }
+
+    /// Refuses data that `skiff serve` would refuse with this file. `source` holds the data, and
+    /// `found` is its state machine, if that is known.
+    pub(crate) fn check_machine(
+        &self,
+        source: impl Display,
+        found: Option<Machine>,
+    ) -> Result<(), Failure> {
+        let is_etcd = self.value("etcd").is_some_and(|addresses| !addresses.is_empty());
+        let file = self.path.display();
+        let problem = match (found, is_etcd) {
+            (Some(Machine::KeyValue), true) => {
+                format!("a key-value store, but {file} sets `etcd`; remove that key")
+            }
+            (Some(Machine::Etcd), false) => {
+                format!("an etcd store, but {file} does not set `etcd`; add `etcd = \"ADDRESS\"`")
+            }
+            _ => return Ok(()),
+        };
+        Err(Failure::failed(format!(
+            "{source} holds {problem}, or give the node's options without --config. Nothing was \
+             written"
+        )))
     }
 
     pub(super) fn value(&self, key: &str) -> Option<OsString> {

@@ -35,7 +35,12 @@ pub(super) struct Setting {
 pub(crate) enum Source {
     Flag(String),
     Variable(String),
-    File { path: PathBuf, line: usize },
+    File {
+        path: PathBuf,
+        line: usize,
+    },
+    /// Not set, but it follows from something else, such as the certificate.
+    Implied(&'static str),
     Default,
 }
 
@@ -52,6 +57,7 @@ impl fmt::Display for Source {
             Self::Flag(key) => write!(f, "flag --{key}"),
             Self::Variable(name) => write!(f, "environment variable {name}"),
             Self::File { path, line } => write!(f, "{}:{line}", path.display()),
+            Self::Implied(origin) => write!(f, "from {origin}"),
             Self::Default => f.write_str("default"),
         }
     }

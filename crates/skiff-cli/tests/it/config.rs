@@ -1,5 +1,6 @@
 //! The options of `skiff serve` from flags, variables and a file.
 
+mod agreement;
 mod clients;
 mod deploy;
 mod logs;

@@ -19,6 +19,7 @@ use skiff_wal::backup::{Backup, is_in_empty_directory};
 use super::{Input, etcd, interruptible::Interruptible};
 use crate::{
     commands::init::first_member::{AddressArgs, ConfigArgs, Names, TlsArgs},
+    config::NodeFile,
     error::{Exit, Failure},
     filesystem::KeepOwner,
     machine::Machine,
@@ -58,7 +59,7 @@ pub(crate) struct Restore {
     quiet: bool,
 }
 
-pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
+pub(crate) fn restore(args: &Restore, node_file: Option<&NodeFile>) -> Result<(), Failure> {
     let addresses = args.addresses.parse()?;
     if addresses.check_reachable().is_err() {
         output::note(
@@ -73,7 +74,7 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
     })?;
     let member = backup::Restore { name, address: addresses.advertised().into(), cluster };
     let _owner = KeepOwner::of(&args.data_dir);
-    let (done, import) = copy(args, &member)?;
+    let (done, import) = copy(args, node_file, &member)?;
     if let Some(Import { keys_without_lease: count @ 1.., .. }) = import {
         output::note(format_args!(
             "warning: keys whose lease is missing never expire; found {count}"
@@ -142,7 +143,11 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
 }
 
 /// Fills the data directory. Also returns the import if the input was a snapshot of etcd.
-fn copy(args: &Restore, member: &backup::Restore) -> Result<(Restored, Option<Import>), Failure> {
+fn copy(
+    args: &Restore,
+    node_file: Option<&NodeFile>,
+    member: &backup::Restore,
+) -> Result<(Restored, Option<Import>), Failure> {
     if args.file.join("member/snap").is_dir() {
         return Err(Failure::failed(format_args!(
             "{} is a data directory of etcd; restore a file from `etcdctl snapshot save`",
@@ -161,9 +166,16 @@ fn copy(args: &Restore, member: &backup::Restore) -> Result<(Restored, Option<Im
         let unreadable = |error| Failure::store(StoreError::io("read", &label, error));
         let (is_etcds, reader) = etcd::detect(reader).map_err(unreadable)?;
         drop(waiting);
+        let check_machine = |found| match node_file {
+            Some(file) => file.check_machine(&label, found),
+            None => Ok(()),
+        };
         if !is_etcds {
-            return Ok((from_backup(args, member, reader, &label)?, None));
+            let backup = SnapshotFile::new(reader);
+            check_machine(backup.codec().and_then(Machine::of_codec))?;
+            return Ok((from_backup(args, member, backup, &label)?, None));
         }
+        check_machine(Some(Machine::Etcd))?;
         check_empty(args)?;
         let import =
             etcd::import(&args.file, reader, !args.skip_hash_check, args.quiet, &is_interrupted);
@@ -175,7 +187,7 @@ fn copy(args: &Restore, member: &backup::Restore) -> Result<(Restored, Option<Im
         // If the writer fails, the restore finds a truncated backup.
         thread::Builder::new().spawn(move || source.write_backup(writer))?;
         let reader = Interruptible::new(Box::new(reader), &is_interrupted)?;
-        Ok((from_backup(args, member, reader, &label)?, Some(import)))
+        Ok((from_backup(args, member, SnapshotFile::new(reader), &label)?, Some(import)))
     };
     // The signal surfaces as a failed read, which must not be reported as a bad backup.
     run().map_err(|failure| match is_interrupted() {
@@ -192,17 +204,16 @@ fn check_empty(args: &Restore) -> Result<(), Failure> {
     Err(restore_error(args, RestoreError::NotEmpty { path: args.data_dir.clone(), found }))
 }
 
+/// `SnapshotFile` hides the trailer that `etcdctl snapshot save` needs, and passes other backups
+/// unchanged.
 fn from_backup(
     args: &Restore,
     member: &backup::Restore,
-    reader: impl Read,
+    reader: SnapshotFile<impl Read>,
     label: &str,
 ) -> Result<Restored, Failure> {
     let progress = Progress::start("restoring", args.quiet);
     let update = |done, total| progress.update("restoring", done, total);
-    // This hides the trailer that `etcdctl snapshot save` needs, and passes other backups
-    // unchanged.
-    let reader = SnapshotFile::new(reader);
     let restore = match reader.codec().and_then(Machine::of_codec) {
         Some(Machine::Etcd) => backup::restore_from::<Store>,
         _ => backup::restore_from::<Kv>,

@@ -2,15 +2,15 @@
 
 use std::{fmt::Display, fs, io, net::IpAddr, path::Path};
 
-use skiff::{Address, Tls, tls::TlsError};
-use skiff_wal::backup::is_in_empty_directory;
+use skiff::{Address, Tls, storage::Opening, tls::TlsError};
+use skiff_wal::{backup::is_in_empty_directory, inspect::inspect};
 use tokio::net::lookup_host;
 
 use super::{builder::builder, engine};
 use crate::{
-    config::{Config, Engine, Flags, Serve},
+    config::{Config, Engine, Flags, NodeFile, Serve},
     error::{Exit, Failure},
-    filesystem,
+    filesystem, logging,
     machine::Machine,
     output, parse,
 };
@@ -29,6 +29,52 @@ pub fn check_file(path: &Path) -> Result<Vec<String>, (u8, String)> {
         Ok(config.describe().iter().map(|line| output::escaped(line)).collect())
     };
     check().map_err(|failure| (failure.exit as u8, failure.to_string()))
+}
+
+/// Warns if `skiff serve` would refuse the options in the file. That is no error, because the
+/// service may add flags or variables, and a recovery must not fail for an unrelated option.
+pub(crate) async fn warn_of_refusal(file: &NodeFile) {
+    let check = async {
+        let config = Config::of_node_file(file)?;
+        let args = &config.args;
+        let tls = load_tls(&config)?;
+        check_options(&config, tls.as_ref())?;
+        check_exposure(args).await?;
+        if let Some(etcd) = args.etcd.config(tls.as_ref(), args.insecure)? {
+            etcd.check().await?;
+        }
+        Ok::<_, Failure>(())
+    };
+    if let Err(failure) = check.await {
+        let file = file.path.display();
+        logging::warning(format_args!("`skiff serve --config {file}` would fail: {failure}"));
+    }
+}
+
+/// Completes `--check-config`: refuses the directory of another node or cluster, as the start
+/// would, and adds the values that apply although no option sets them.
+pub(super) fn resolve_implied(config: &mut Config, tls: Option<&Tls>) -> Result<(), Failure> {
+    let mut opening = Opening {
+        cluster: config.args.cluster.clone(),
+        name: config.args.id.clone(),
+        ..Opening::default()
+    };
+    if let Some(certified) = tls.map(Tls::identity) {
+        opening.cluster.clone_from(&certified.cluster);
+        opening.name = Some(certified.name.clone());
+        config.imply("cluster", &certified.cluster, "the certificate");
+        config.imply("id", &certified.name, "the certificate");
+    }
+    if config.args.insecure {
+        config.imply("metrics-insecure", "true", "`insecure`");
+    }
+    // A directory that is missing, corrupt or closed to this user is left for the start to report.
+    let found = config.args.data_dir.as_ref().and_then(|dir| inspect(dir).ok());
+    if let Some(stored) = found.as_ref().and_then(|found| found.identity().ok()?) {
+        opening.reopen(stored).map_err(Failure::store)?;
+        config.imply("id", &stored.name, "the data directory");
+    }
+    Ok(())
 }
 
 /// Loads the TLS directory, if one is configured.
