@@ -1,13 +1,15 @@
-//! The owner of a directory, and the type and free space of its file system.
+//! The owner and the use of a directory, and the properties of its file system.
 
 use std::{
-    io,
-    path::{Path, PathBuf},
+    fs::File,
+    io::{self, ErrorKind},
+    path::{self, Path, PathBuf},
     time::{Duration, SystemTime},
 };
 
 use anyhow::Context;
 use skiff_wal::{
+    backup::Backup,
     disk::{Disk, files::FileDisk},
     inspect::inspect,
 };
@@ -65,9 +67,57 @@ pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Whether `dir` belongs to a node or to a host of groups, which need not be running.
+pub(crate) fn is_data_directory(dir: &Path) -> bool {
+    // A running node may have lost that file.
+    dir.join("IDENTITY").is_file() || platform::lock_holder(dir).is_some()
+}
+
+/// Refuses to replace a file in or below a data directory, unless the file is a backup. A state
+/// machine chooses the names of its own files, so a name does not show whether a node needs it.
+pub(crate) fn check_replaceable(file: &Path) -> Result<(), Failure> {
+    if file.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    // A rename follows the links in the directory's path, but not a link that it replaces.
+    let parent = directory_of(file)?.canonicalize()?;
+    let Some(dir) = parent.ancestors().find(|dir| is_data_directory(dir)) else { return Ok(()) };
+    // A node's snapshot has the same format, but no cluster name.
+    if file.is_file() && Backup::open(file).is_ok_and(|found| found.cluster().is_some()) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "cannot replace {}: it is in the data directory {}, and may be one of the node's own \
+         files; choose a path outside that directory",
+        file.display(),
+        dir.display()
+    )))
+}
+
+pub(crate) fn directory_of(file: &Path) -> io::Result<PathBuf> {
+    Ok(path::absolute(file)?.with_file_name(""))
+}
+
+/// Whether the file system can sync the directory `dir`, which some network shares cannot. Any
+/// other failure counts as `true`, and is left for the real sync to report.
+pub(crate) fn can_sync_directory(dir: &Path) -> bool {
+    let Ok(opened) = File::open(dir) else { return true };
+    let Err(error) = opened.sync_all() else { return true };
+    !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported)
+}
+
+/// The warning for a complete file in a directory that cannot be synced.
+pub(crate) fn unsynced_warning(file: &Path) -> String {
+    format!(
+        "{} is complete, but its file system cannot sync a directory, so a crash could still lose \
+         its name; check that the file exists after a crash",
+        file.display()
+    )
+}
+
 /// The type of the file system that holds `dir` or its nearest existing ancestor.
 pub(crate) fn kind(dir: &Path) -> Result<String, Failure> {
-    let dir = std::path::absolute(dir)?;
+    let dir = path::absolute(dir)?;
     let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or(&dir);
     let context = || format!("cannot determine the file system of {}", existing.display());
     Ok(platform::file_system(existing).with_context(context)?)

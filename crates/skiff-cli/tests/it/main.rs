@@ -8,6 +8,7 @@ mod common;
 mod addresses;
 mod archive;
 mod authority;
+mod backup_targets;
 mod backups;
 #[cfg(target_os = "linux")]
 mod big_snapshots;
@@ -40,6 +41,10 @@ mod priorities;
 mod reads;
 mod refusals;
 mod repair;
+#[cfg(target_os = "linux")]
+#[path = "../kernel/requirements.rs"]
+#[expect(dead_code, reason = "only the kernel tests need root")]
+mod requirements;
 mod routine;
 #[cfg(target_os = "linux")]
 mod shutdown;

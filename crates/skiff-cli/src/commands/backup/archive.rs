@@ -5,6 +5,7 @@ use std::{
     io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::{Context, ensure};
@@ -13,11 +14,12 @@ use skiff_wal::{
     backup::Backup,
     disk::{Disk, files::FileDisk},
 };
+use tokio::time::sleep;
 
 use crate::{
     clock::{now, seconds},
     error::Failure,
-    output,
+    filesystem, output,
 };
 
 /// A backup has this name until it is verified, so the next run cleans up after a killed one.
@@ -35,6 +37,13 @@ impl Archive {
         if !self.0.is_dir() {
             return Err(Failure::usage(format!("--keep needs an existing directory, not {dir}")));
         }
+        // A running node holds the same lock, so the wait would never end.
+        if filesystem::is_data_directory(&self.0) {
+            return Err(Failure::usage(format!(
+                "{dir} is a data directory, and cannot hold backups; give --keep another \
+                 directory. To back up a stopped node, add --data-dir {dir}"
+            )));
+        }
         let lock = File::open(&self.0).ok();
         if let Some(lock) = &lock
             && matches!(lock.try_lock(), Err(TryLockError::WouldBlock))
@@ -45,13 +54,29 @@ impl Archive {
         Ok((self.0.join(INCOMING), lock))
     }
 
+    /// The first second from `date` for which the instance has no backup yet. Waits for it if it is
+    /// the next one, because a backup with a future date is not counted.
+    pub(super) async fn free_date(&self, mut date: i64, instance: InstanceId) -> i64 {
+        while self.0.join(name(date, instance)).symlink_metadata().is_ok() {
+            date += 1;
+        }
+        if date > now() {
+            sleep(Duration::from_secs(1)).await;
+        }
+        date
+    }
+
     /// Gives the incoming backup its name, and returns its path.
     pub(super) fn add(&self, date: i64, instance: InstanceId) -> Result<PathBuf, Failure> {
-        // Windows allows no colon in a file name.
-        let name = format!("skiff-{}-{instance}.backup", output::timestamp(date).replace(':', "."));
+        let name = name(date, instance);
         let disk = FileDisk::new(&self.0);
-        // The new name must be durable before `prune` deletes older backups.
-        let renamed = disk.rename(INCOMING, &name).and_then(|()| disk.sync_dir());
+        // The new name must be durable before `prune` deletes older backups. Where that cannot be
+        // ensured, they are still deleted, or the volume would fill up.
+        let can_sync = filesystem::can_sync_directory(&self.0);
+        let mut renamed = disk.rename(INCOMING, &name);
+        if can_sync {
+            renamed = renamed.and_then(|()| disk.sync_dir());
+        }
         renamed.with_context(|| format!("cannot rename {INCOMING} in {}", self.0.display()))?;
         Ok(self.0.join(name))
     }
@@ -118,6 +143,11 @@ fn instance_of(path: &Path) -> anyhow::Result<InstanceId> {
         ensure!(!backup.read_at(last, 1)?.is_empty(), "it is truncated");
     }
     Ok(backup.info().meta.instance)
+}
+
+fn name(date: i64, instance: InstanceId) -> String {
+    // Windows allows no colon in a file name.
+    format!("skiff-{}-{instance}.backup", output::timestamp(date).replace(':', "."))
 }
 
 /// The Unix time in a name that `Archive::add` wrote; `None` for any other name.

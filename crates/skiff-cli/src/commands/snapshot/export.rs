@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, IsTerminal},
-    path::{self, Path, PathBuf},
+    path::{Path, PathBuf},
 };
 
 use anyhow::Context;
@@ -20,6 +20,8 @@ use super::content;
 use crate::{
     commands::backup::{Input, Interruptible, Tracked, etcd},
     error::{Exit, Failure},
+    filesystem::{self, directory_of},
+    logging,
     output::{self, Progress},
     parse::size,
     signals,
@@ -95,8 +97,9 @@ fn create(Export { file, force, .. }: &Export) -> Result<Option<NamedTempFile>, 
         Ok(found) if !found.is_file() => "is not a regular file; name one, or `-` for stdout",
         Ok(_) if !force => "already exists; use --force to replace it, or choose another name",
         _ => {
+            filesystem::check_replaceable(file)?;
             let created =
-                directory(file).and_then(|dir| NamedTempFile::with_suffix_in(UNFINISHED, dir));
+                directory_of(file).and_then(|dir| NamedTempFile::with_suffix_in(UNFINISHED, dir));
             return Ok(Some(created.with_context(|| format!("cannot write {}", file.display()))?));
         }
     };
@@ -108,11 +111,12 @@ fn place(temporary: NamedTempFile, Export { file, force, .. }: &Export) -> io::R
     temporary.as_file().sync_all()?;
     // Another process may have created the target since `create` checked it.
     if *force { temporary.persist(file) } else { temporary.persist_noclobber(file) }?;
-    FileDisk::new(directory(file)?).sync_dir()
-}
-
-fn directory(file: &Path) -> io::Result<PathBuf> {
-    Ok(path::absolute(file)?.with_file_name(""))
+    let dir = directory_of(file)?;
+    if !filesystem::can_sync_directory(&dir) {
+        logging::warning(filesystem::unsynced_warning(file));
+        return Ok(());
+    }
+    FileDisk::new(dir).sync_dir()
 }
 
 fn load(input: Input, is_quiet: bool, is_interrupted: &dyn Fn() -> bool) -> Result<Store, Failure> {
