@@ -12,6 +12,35 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} does not answer scrapes"
+      - alert: SkiffTargetsAbsent
+        # Without targets, no other rule can fire. The first part names a job that had targets in the
+        # last day. The second part covers a Prometheus without any job for Skiff.
+        expr: >-
+          (
+            group by (job) (present_over_time(up{job=~"skiff.*"}[1d]))
+            unless group by (job) (up{job=~"skiff.*"})
+          )
+          or on () absent(up{job=~"skiff.*"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Prometheus has no targets for {{ or $labels.job "any Skiff job" }}'
+      - alert: SkiffSeveralLeaders
+        # The scrapes around a failover can show two leaders. Each group of a host has its own.
+        expr: sum by (job, group) (skiff_state{state="leader"}) > 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.job }} lead at once"
+      - alert: SkiffSeveralInstances
+        expr: count by (job) (group by (job, cluster_instance) (skiff_instance_info == 1)) > 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The nodes of {{ $labels.job }} belong to {{ $value }} instances with separate data"
       - alert: SkiffNoLeader
         # The second operand covers a cluster whose nodes are all down.
         expr: >-
@@ -177,6 +206,18 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has no backup from the last 26 hours"
+
+      - alert: SkiffBackupMetricAbsent
+        # For a job that had the metric in the last 14 days. Other jobs may use the CronJob instead.
+        expr: >-
+          group by (job) (present_over_time(skiff_backup_timestamp_seconds[14d]))
+          and group by (job) (up)
+          unless group by (job) (skiff_backup_timestamp_seconds)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No node of {{ $labels.job }} reports the age of its backups any more"
 
       - alert: SkiffBackupJobTooOld
         # Needs kube-state-metrics. Until its first success, the CronJob's own age counts.

@@ -379,3 +379,93 @@ tests:
           - exp_labels: { namespace: a, cronjob: skiff-backup, severity: warning }
             exp_annotations:
               summary: a/skiff-backup has not succeeded in the last 26 hours
+
+  - name: three leaders, but not a failover, the groups of a host, or the leader of another job
+    interval: 1m
+    input_series:
+      - { series: 'skiff_state{job="skiff-split",node="a",state="leader"}', values: 1x6 }
+      - { series: 'skiff_state{job="skiff-split",node="b",state="leader"}', values: 1x6 }
+      - { series: 'skiff_state{job="skiff-split",node="c",state="leader"}', values: 1x6 }
+      - { series: 'skiff_state{job="skiff",node="a",state="leader"}', values: 1x3 0x2 }
+      - { series: 'skiff_state{job="skiff",node="b",state="leader"}', values: 0x2 1x3 }
+      - { series: 'skiff_state{job="skiff",node="c",state="follower"}', values: 1x6 }
+      - { series: 'skiff_state{job="skiff-hosts",node="a",group="1",state="leader"}', values: 1x6 }
+      - { series: 'skiff_state{job="skiff-hosts",node="b",group="2",state="leader"}', values: 1x6 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: SkiffSeveralLeaders, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: SkiffSeveralLeaders
+        exp_alerts:
+          - exp_labels: { job: skiff-split, severity: critical }
+            exp_annotations:
+              summary: 3 nodes of skiff-split lead at once
+
+  - name: two instances, but not the former instance of a node
+    interval: 1m
+    input_series:
+      - { series: 'skiff_instance_info{job="skiff-split",node="a",cluster_instance="1"}', values: 1x3 }
+      - { series: 'skiff_instance_info{job="skiff-split",node="b",cluster_instance="1"}', values: 1x3 }
+      - { series: 'skiff_instance_info{job="skiff-split",node="c",cluster_instance="2"}', values: 1x3 }
+      - { series: 'skiff_instance_info{job="skiff",node="a",cluster_instance="3"}', values: 1x3 }
+      - { series: 'skiff_instance_info{job="skiff",node="b",cluster_instance="3"}', values: 1x3 }
+      - { series: 'skiff_instance_info{job="skiff",node="b",cluster_instance="4"}', values: 0x3 }
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: SkiffSeveralInstances
+        exp_alerts:
+          - exp_labels: { job: skiff-split, severity: critical }
+            exp_annotations:
+              summary: The nodes of skiff-split belong to 2 instances with separate data
+
+  - name: a job loses all its targets, while another loses one
+    interval: 1m
+    input_series:
+      - { series: 'up{job="skiff-gone",instance="a"}', values: 1 1 stale }
+      - { series: 'up{job="skiff",instance="a"}', values: 1 1 stale }
+      - { series: 'up{job="skiff",instance="b"}', values: 1x10 }
+      - { series: 'up{job="web",instance="c"}', values: 1 1 stale }
+    alert_rule_test:
+      - { eval_time: 6m, alertname: SkiffTargetsAbsent, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: SkiffTargetsAbsent
+        exp_alerts:
+          - exp_labels: { job: skiff-gone, severity: critical }
+            exp_annotations:
+              summary: Prometheus has no targets for skiff-gone
+
+  - name: the only job loses its targets, and the alert outlasts the job's history
+    interval: 1m
+    input_series:
+      - { series: 'up{job="skiff",instance="a"}', values: 1 1 stale }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: SkiffTargetsAbsent
+        exp_alerts:
+          - exp_labels: { job: skiff, severity: critical }
+            exp_annotations:
+              summary: Prometheus has no targets for skiff
+      - eval_time: 25h
+        alertname: SkiffTargetsAbsent
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: Prometheus has no targets for any Skiff job
+
+  - name: the backup metric disappears, but not if it moves, never existed, or its job is gone
+    interval: 1m
+    input_series:
+      - { series: 'up{job="skiff-replaced",instance="b"}', values: 1x40 }
+      - { series: 'skiff_backup_timestamp_seconds{job="skiff-replaced",instance="a"}', values: 60 60 stale }
+      - { series: 'up{job="skiff-moved",instance="b"}', values: 1x40 }
+      - { series: 'skiff_backup_timestamp_seconds{job="skiff-moved",instance="a"}', values: 60 60 stale }
+      - { series: 'skiff_backup_timestamp_seconds{job="skiff-moved",instance="b"}', values: _x10 60x30 }
+      - { series: 'up{job="skiff-cronjob",instance="a"}', values: 1x40 }
+      - { series: 'skiff_backup_timestamp_seconds{job="skiff-gone",instance="a"}', values: 60 60 stale }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: SkiffBackupMetricAbsent, exp_alerts: [] }
+      - eval_time: 35m
+        alertname: SkiffBackupMetricAbsent
+        exp_alerts:
+          - exp_labels: { job: skiff-replaced, severity: warning }
+            exp_annotations:
+              summary: No node of skiff-replaced reports the age of its backups any more

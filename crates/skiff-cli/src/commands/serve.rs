@@ -22,6 +22,7 @@ mod changes;
 pub(crate) mod check;
 pub(crate) mod engine;
 mod http;
+mod node_metrics;
 mod notifier;
 mod process;
 mod recorder;
@@ -167,6 +168,7 @@ async fn serve<M: Snapshots>(
     // The etcd port serves the metrics too.
     let has_metrics = args.metrics.is_some() || etcd.is_some();
     let metrics = has_metrics.then(|| recorder::install(etcd.is_some())).transpose()?;
+    let measures_usage = etcd.is_none() && args.engine == Engine::Memory;
     // Bind before the node starts, so that the probes are answered while it loads its data.
     let http_server = match args.metrics.as_ref().zip(metrics) {
         Some((address, metrics)) => {
@@ -210,6 +212,7 @@ async fn serve<M: Snapshots>(
         never = reload::apply(reloaded, node.clone()) => match never {},
         never = process::monitor(node.clone()) => match never {},
         never = process::monitor_backups(args.backup_dir.as_deref(), node.clone()) => match never {},
+        never = node_metrics::monitor(node.clone(), measures_usage), if has_metrics => match never {},
         never = serve_http(http_server, node) => match never {},
     }
 }

@@ -10,8 +10,9 @@ use std::{
 
 use skiff::{METRICS, Metric, MetricKind};
 
-use crate::common::{
-    Cluster, Server, TIMEOUT, eventually, free_address, output_text, skiff, such_that,
+use crate::{
+    common::{Cluster, Server, TIMEOUT, eventually, free_address, output_text, skiff, such_that},
+    node_metrics::{GAUGES, INSTANCE_METRIC},
 };
 
 /// Sends a raw request, and reads the response until the server closes the connection.
@@ -63,6 +64,8 @@ fn metrics_endpoint_exposes_every_metric() {
     let (cluster, endpoint) = cluster();
     let put = cluster.run(&["put", "key", "value"]);
     assert!(put.status.success(), "{}", output_text(&put));
+    metrics_with(&endpoint, INSTANCE_METRIC, 1.0);
+    metrics_with(&endpoint, "skiff_quota_used_bytes", 1.0);
     let text = metrics_with(&endpoint, "skiff_commit_index", 2.0);
     let types: BTreeMap<&str, &str> = text
         .lines()
@@ -74,7 +77,8 @@ fn metrics_endpoint_exposes_every_metric() {
         MetricKind::Counter => "counter",
         MetricKind::Histogram => "histogram",
     };
-    let listed: BTreeMap<&str, &str> = METRICS.iter().map(|m| (m.name, kind(m))).collect();
+    let mut listed: BTreeMap<&str, &str> = METRICS.iter().map(|m| (m.name, kind(m))).collect();
+    listed.extend(GAUGES.map(|(name, _)| (name, "gauge")));
     assert_eq!(types, listed);
     for metric in METRICS {
         for labels in values(&text, metric.name).keys() {
@@ -237,6 +241,7 @@ fn each_metric_is_documented() {
             let kind = format!("{:?}", metric.kind).to_lowercase();
             [format!("`{}`", metric.name), kind, labels.join(", ")]
         })
+        .chain(GAUGES.map(|(name, labels)| [format!("`{name}`"), "gauge".into(), labels.into()]))
         .collect();
     assert_eq!(listed, there_is);
 }

@@ -34,6 +34,7 @@ mod log;
 #[cfg(target_os = "linux")]
 mod log_tools;
 mod members;
+mod node_metrics;
 mod outages;
 mod page;
 mod pitfalls;

@@ -8,6 +8,7 @@ use super::{Setup, assert_contains, succeeded};
 use crate::{
     archive::BACKUP_METRIC,
     common::{Cluster, Server, eventually, free_address, output_text, path, such_that},
+    node_metrics::INSTANCE_METRIC,
 };
 
 fn read(file: &str) -> String {
@@ -20,7 +21,9 @@ fn every_metric_in_the_alert_rules_exists() {
     let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let names: Vec<&str> = words.filter(|word| word.starts_with("skiff_")).collect();
     assert!(names.len() > 15, "{names:?}");
-    for name in names.into_iter().filter(|name| *name != BACKUP_METRIC) {
+    // The program adds these to the library's metrics. Their own tests read them from a node.
+    let of_program = [BACKUP_METRIC, INSTANCE_METRIC];
+    for name in names.into_iter().filter(|name| !of_program.contains(name)) {
         let name = name.strip_suffix("_bucket").unwrap_or(name);
         assert!(skiff::METRICS.iter().any(|metric| metric.name == name), "{name}");
     }
@@ -56,6 +59,29 @@ fn the_example_configuration_is_valid_with_and_without_its_commented_keys() {
         let output = setup.check(&[], &["--tls", path(&tls), "--data-dir", path(&data)]);
         assert_contains(&succeeded(&output), &["is valid; TLS on, mode require"]);
     }
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn the_dashboard_gives_no_age_to_a_missing_backup() {
+    let dashboard: Value = serde_json::from_str(&read("deploy/dashboard.json")).unwrap();
+    let mut panels = dashboard["panels"].as_array().unwrap().iter();
+    let panel = panels.find(|panel| panel["title"] == "Age of the newest backup").unwrap();
+    assert_eq!(
+        panel["fieldConfig"]["defaults"]["mappings"][0]["options"]["-1"]["text"],
+        "No backup"
+    );
+    let query = panel["targets"][0]["expr"].as_str().unwrap().replace("$job", "skiff");
+    let shows = |time: &str, value: i32| json!({ "expr": query, "eval_time": time, "exp_samples": [{ "labels": "{}", "value": value }] });
+    let test = json!({
+        "interval": "1m",
+        "input_series": [{ "series": format!("{BACKUP_METRIC}{{job=\"skiff\"}}"), "values": "0 0 100" }],
+        "promql_expr_test": [shows("1m", -1), shows("2m", 20)],
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("test.yml");
+    fs::write(&file, json!({ "tests": [test] }).to_string()).unwrap();
+    succeeded(&Command::new("promtool").args(["test", "rules", path(&file)]).output().unwrap());
 }
 
 #[test]
