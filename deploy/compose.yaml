@@ -2,10 +2,10 @@
 name: skiff
 
 x-environment: &environment
-  SKIFF_LISTEN: 0.0.0.0:7001
+  SKIFF_LISTEN: "[::]:7001"
   SKIFF_PEERS: a:7001,b:7001,c:7001
   SKIFF_DATA_DIR: /var/lib/skiff/data
-  SKIFF_METRICS: 0.0.0.0:9464
+  SKIFF_METRICS: "[::]:9464"
   SKIFF_INSECURE: "true"
   SKIFF_QUOTA: 320MiB
   # For `docker compose exec a skiff …`.

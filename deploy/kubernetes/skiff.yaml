@@ -82,14 +82,15 @@ spec:
             - name: NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             - { name: DOMAIN, value: "skiff-peers.$(NAMESPACE).svc" }
-            - { name: SKIFF_LISTEN, value: "0.0.0.0:7001" }
+            # `[::]` serves IPv6 and IPv4, and also works on a host without IPv6.
+            - { name: SKIFF_LISTEN, value: "[::]:7001" }
             - { name: SKIFF_ADVERTISE, value: "$(POD).$(DOMAIN):7001" }
             # List every pod. A cluster is created only if all of them are up and have no data.
             - name: SKIFF_PEERS
               value: skiff-0.$(DOMAIN):7001,skiff-1.$(DOMAIN):7001,skiff-2.$(DOMAIN):7001
             - { name: SKIFF_TLS, value: "/etc/skiff/$(POD)" }
             - { name: SKIFF_DATA_DIR, value: /var/lib/skiff/data }
-            - { name: SKIFF_METRICS, value: "0.0.0.0:9464" }
+            - { name: SKIFF_METRICS, value: "[::]:9464" }
             - { name: SKIFF_METRICS_INSECURE, value: "true" }
             # The memory limit is twice this plus 384 MiB, and the volume five times plus 1 GiB.
             - { name: SKIFF_QUOTA, value: 320MiB }

@@ -29,6 +29,7 @@ mod first_member;
 mod node_file;
 mod options;
 mod serve;
+mod wildcard;
 
 use std::{
     ffi::{OsStr, OsString},
@@ -88,6 +89,7 @@ impl Config {
 
     /// Parses the merged `settings`, which include `flags`.
     fn parse(definition: &Command, flags: &Flags, mut settings: Settings) -> Result<Self, Failure> {
+        wildcard::fall_back_to_ipv4(&mut settings);
         // A switch that is `false`, or an empty list, overrides a lower source but has no flag. An
         // empty list that was typed as a flag is passed on, so that it is not silently ignored.
         let is_set = |arg: &&Arg| {

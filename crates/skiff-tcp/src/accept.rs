@@ -85,7 +85,8 @@ impl Acceptor {
     pub(crate) async fn run(self: Arc<Self>, listener: Arc<Listener>) {
         while let Some(arrived) = self.shared.stop.run_until_cancelled(listener.accept()).await {
             match arrived {
-                Ok((stream, from)) => self.take(stream, from.ip()),
+                // A socket on `[::]` reports an IPv4 client as `::ffff:A.B.C.D`.
+                Ok((stream, from)) => self.take(stream, from.ip().to_canonical()),
                 Err(error) => {
                     if self.shared.complaints.may("the listener") {
                         let node = self.shared.node();

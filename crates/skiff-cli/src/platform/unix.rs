@@ -77,6 +77,11 @@ pub(crate) fn is_write_denied(path: &Path) -> bool {
     matches!(access(path, Access::WRITE_OK), Err(Errno::ACCESS | Errno::ROFS))
 }
 
+/// Whether a socket could not be created because the system lacks its address family.
+pub(crate) fn is_family_unsupported(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::AFNOSUPPORT | Errno::PROTONOSUPPORT))
+}
+
 /// The error of a write to a full disk.
 pub(crate) fn disk_full() -> io::Error {
     Errno::NOSPC.into()

@@ -55,6 +55,12 @@ pub(crate) fn is_write_denied(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| found.is_file() && found.permissions().readonly())
 }
 
+/// Whether a socket could not be created because the system lacks its address family.
+pub(crate) fn is_family_unsupported(error: &io::Error) -> bool {
+    const WSAEAFNOSUPPORT: i32 = 10_047;
+    error.raw_os_error() == Some(WSAEAFNOSUPPORT)
+}
+
 /// The error of a write to a full disk.
 pub(crate) fn disk_full() -> io::Error {
     io::Error::from_raw_os_error(ERROR_DISK_FULL.cast_signed())

@@ -3,6 +3,8 @@
 mod agreement;
 mod clients;
 mod deploy;
+#[cfg(target_os = "linux")]
+mod ip_families;
 mod logs;
 #[cfg(unix)]
 mod reload;

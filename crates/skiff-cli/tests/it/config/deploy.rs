@@ -11,7 +11,7 @@ use crate::{
     node_metrics::INSTANCE_METRIC,
 };
 
-fn read(file: &str) -> String {
+pub(super) fn read(file: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file)).unwrap()
 }
 
