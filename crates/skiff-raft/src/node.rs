@@ -10,7 +10,7 @@ mod reads;
 mod session;
 mod submitted;
 
-use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
+use std::{fmt, marker::PhantomData, net::SocketAddr, sync::Arc, time::Duration};
 
 use skiff_replica::{
     Call, CommandError, CommandMode, CommitStatus, Comparison, EntryPosition, Index, Input,
@@ -93,6 +93,14 @@ impl<M: Snapshots> Node<M> {
     pub fn address(&self) -> Option<String> {
         let address = self.shared.status.borrow().address.clone();
         (!address.is_empty()).then_some(address)
+    }
+
+    /// The address of the listening socket, if the node has created its own TCP transport.
+    /// Internal: it is not part of the API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bound_address(&self) -> Option<SocketAddr> {
+        self.shared.bound
     }
 
     /// The node's ID. A node that rejoins gets a new one.

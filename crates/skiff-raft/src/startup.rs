@@ -20,6 +20,7 @@ mod parts;
 
 use std::{
     any::TypeId,
+    net::SocketAddr,
     pin::Pin,
     sync::{Arc, Weak},
 };
@@ -77,6 +78,8 @@ pub(crate) struct RunningNode {
     pub(crate) events: Weak<EventBus>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) stopper: Stopper,
+    /// The address of the listening socket, if the node has created its own TCP transport.
+    pub(crate) bound: Option<SocketAddr>,
 }
 
 impl Drop for RunningNode {
@@ -196,8 +199,12 @@ impl Startup {
             start.machine = opened;
             Initial::Open(machine, machine_type)
         };
-        let transport = match self.transport {
+        let mut tcp = None;
+        let transport: Arc<dyn Transport> = match self.transport {
             Some(transport) => transport,
+            None if options.listen.is_some() => {
+                tcp.insert(tcp_transport(&options, machine_type.client_commands)?).clone()
+            }
             None => default_transport(&options, machine_type.client_commands)?,
         };
         let payload_max = options.check_envelope_size(transport.envelope_max())?;
@@ -216,6 +223,7 @@ impl Startup {
         let _entered = runtime.enter();
         let (mailbox, inbox) = Mailbox::new(options.max_queue_bytes);
         let address = listen(&options, &store.identity, &*transport, &mailbox)?;
+        let bound = tcp.and_then(|tcp| tcp.bound_address());
         // The private network of an initialisation has no address that later peers could use.
         if !self.is_init {
             settings.address = address.unwrap_or_default();
@@ -241,6 +249,7 @@ impl Startup {
             clock,
             mailbox,
             inbox,
+            bound,
         };
         Ok(parts.spawn(options, &self.events, placement))
     }
@@ -372,22 +381,29 @@ pub(crate) fn default_transport(
     client_commands: bool,
 ) -> Result<Arc<dyn Transport>, StartError> {
     if options.listen.is_some() {
-        let mut tcp =
-            TcpTransport::builder().insecure(options.insecure).client_commands(client_commands);
-        if let Some(count) = options.max_connections {
-            tcp = tcp.connections(count);
-        }
-        if let Some(address) = &options.advertise {
-            tcp = tcp.advertise(address);
-        }
-        #[cfg(feature = "tls")]
-        if let Some(tls) = &options.tls {
-            tcp = tcp.tls(tls.clone());
-        }
-        Ok(Arc::new(tcp.build()?))
+        Ok(tcp_transport(options, client_commands)?)
     } else {
         Ok(Arc::new(MemoryTransport::default()))
     }
+}
+
+fn tcp_transport(
+    options: &Options,
+    client_commands: bool,
+) -> Result<Arc<TcpTransport>, StartError> {
+    let mut tcp =
+        TcpTransport::builder().insecure(options.insecure).client_commands(client_commands);
+    if let Some(count) = options.max_connections {
+        tcp = tcp.connections(count);
+    }
+    if let Some(address) = &options.advertise {
+        tcp = tcp.advertise(address);
+    }
+    #[cfg(feature = "tls")]
+    if let Some(tls) = &options.tls {
+        tcp = tcp.tls(tls.clone());
+    }
+    Ok(Arc::new(tcp.build()?))
 }
 
 /// Opens the transport, and routes accepted connections to the mailbox. Returns the address that

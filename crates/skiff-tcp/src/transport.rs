@@ -3,7 +3,7 @@
 use std::{
     fmt, io,
     net::{SocketAddr, ToSocketAddrs},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
 };
 
 use skiff_transport::{
@@ -27,17 +27,25 @@ use crate::{
 pub struct TcpTransport {
     shared: Arc<Shared>,
     listener: Mutex<Option<Arc<Listener>>>,
+    bound: OnceLock<SocketAddr>,
 }
 
 impl TcpTransport {
     pub(crate) fn start(shared: Shared) -> Self {
-        Self { shared: Arc::new(shared), listener: Mutex::default() }
+        Self { shared: Arc::new(shared), listener: Mutex::default(), bound: OnceLock::new() }
     }
 
     /// Returns the current counter values.
     #[must_use]
     pub fn counters(&self) -> TcpCounters {
         self.shared.tally.read()
+    }
+
+    /// The address of the first listening socket. Internal: it is not part of the API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bound_address(&self) -> Option<SocketAddr> {
+        self.bound.get().copied()
     }
 
     /// Listens on the first of the resolved addresses that can be bound.
@@ -122,6 +130,7 @@ impl Transport for TcpTransport {
         let refused = |reason| TransportError::Listen { address: address.clone(), reason };
         let address = Address::listen(&address).map_err(|error| refused(error.reason))?;
         let (listener, bound) = self.bind(&address).map_err(refused)?;
+        self.bound.get_or_init(|| bound);
         let advertised = self.shared.settings.advertise.clone();
         let advertised = advertised.unwrap_or_else(|| as_given(&address, bound));
         let listener = Arc::new(Listener::new(listener));

@@ -242,7 +242,7 @@ async fn run_node<M: Snapshots>(
         "node `{}` of cluster `{}` listens on {}; {location}; {}",
         node.id(),
         node.cluster(),
-        node.address().unwrap_or_default(),
+        describe_address(&node),
         describe_tls(tls),
     ));
     // All ports and the directory are open. Waiting for a quorum would block the start of the
@@ -306,6 +306,16 @@ async fn was_removed_before<M: Snapshots>(node: &Node<M>) -> bool {
     let is_removed = |status: &Status| status.standing() == NodeStanding::Removed;
     let decided = watch.wait_for(|status| is_removed(status) || status.leader.is_some());
     timeout(REJOIN_WINDOW, decided).await.ok().flatten().as_ref().is_some_and(is_removed)
+}
+
+/// The advertised address, and the socket's if that differs. A host name may resolve to an address
+/// that peers cannot reach, such as 127.0.1.1.
+fn describe_address<M: Snapshots>(node: &Node<M>) -> String {
+    let advertised = node.address().unwrap_or_default();
+    match node.bound_address().map(|bound| bound.to_string()) {
+        Some(bound) if bound != advertised => format!("{advertised} (bound to {bound})"),
+        _ => advertised,
+    }
 }
 
 fn describe_tls(tls: Option<&Tls>) -> String {

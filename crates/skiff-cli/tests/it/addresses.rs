@@ -57,3 +57,12 @@ fn a_host_name_stays_a_name() {
     let mut server = Server::start(&["--dev", "--listen", "localhost:0"]);
     assert!(server.wait_for_line("listens on").contains("listens on localhost:"));
 }
+
+#[test]
+fn the_start_line_shows_the_bound_address_if_it_differs() {
+    let line = Server::start(&["--dev", "--listen", "localhost:0"]).wait_for_line("listens on");
+    let is_loopback = line.contains("(bound to 127.") || line.contains("(bound to [::1]:");
+    assert!(is_loopback && !line.contains(":0)"), "{line}");
+    let line = Server::start(&["--dev", "--listen", "127.0.0.1:0"]).wait_for_line("listens on");
+    assert!(!line.contains("bound to"), "{line}");
+}

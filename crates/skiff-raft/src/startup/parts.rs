@@ -1,6 +1,6 @@
 //! The last step of a start: builds the driver from a node's opened parts, and spawns it.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use skiff_replica::{Replica, storage::Store, transport::Transport};
 use tokio::sync::watch;
@@ -37,6 +37,8 @@ pub(super) struct Parts {
     pub(super) clock: Clock,
     pub(super) mailbox: Mailbox,
     pub(super) inbox: Receiver,
+    /// The address of the listening socket, if it is known.
+    pub(super) bound: Option<SocketAddr>,
 }
 
 impl Parts {
@@ -48,8 +50,18 @@ impl Parts {
         events: &Arc<EventBus>,
         placement: Placement,
     ) -> RunningNode {
-        let Self { replica, store, blocking, machine, hooks, transport, clock, mailbox, inbox } =
-            self;
+        let Self {
+            replica,
+            store,
+            blocking,
+            machine,
+            hooks,
+            transport,
+            clock,
+            mailbox,
+            inbox,
+            bound,
+        } = self;
         let name = store.identity.name.clone();
         // Timers are commands that the state machine schedules. Turning them off is meant as a
         // temporary remedy for one that stops every node, so each start warns of it.
@@ -117,6 +129,7 @@ impl Parts {
             events: Arc::downgrade(events),
             status: watched,
             stopper,
+            bound,
         }
     }
 }
