@@ -9,11 +9,12 @@ use skiff_kv::Kv;
 
 use crate::{
     connect::{self, Nodes},
+    diagnosis::survey,
     error::{Exit, Failure},
     output::{self, escaped, quoted},
 };
 
-/// How long to wait for a new member's status, which is only needed for a note.
+/// How long to wait for a status that is only needed for a note.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
@@ -128,19 +129,21 @@ async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Fai
         false => (MemberChange::AddVoter { address: address.to_string() }, "voter"),
     };
     let client = nodes.client()?;
-    client.change(change).await.map_err(|error| change_error(&nodes, &error))?;
+    complete(&client, &nodes, client.change(change)).await?;
     output::line(format_args!("the node at {address} is now a {role}"));
     note_unstored_host_name(client, &address).await;
     Ok(())
 }
 
 async fn promote(RoleChange { name, nodes, json }: RoleChange) -> Result<(), Failure> {
-    nodes.client()?.promote(&name).await.map_err(|error| change_error(&nodes, &error))?;
+    let client = nodes.client()?;
+    complete(&client, &nodes, client.promote(&name)).await?;
     print_role(&name, "voter", json)
 }
 
 async fn demote(RoleChange { name, nodes, json }: RoleChange) -> Result<(), Failure> {
-    nodes.client()?.demote(&name).await.map_err(|error| change_error(&nodes, &error))?;
+    let client = nodes.client()?;
+    complete(&client, &nodes, client.demote(&name)).await?;
     print_role(&name, "learner", json)
 }
 
@@ -154,7 +157,8 @@ fn print_role(name: &str, role: &str, json: bool) -> Result<(), Failure> {
 
 async fn remove(MemberRemove { name, nodes }: MemberRemove) -> Result<(), Failure> {
     let change = MemberChange::Remove { name: name.clone() };
-    nodes.client()?.change(change).await.map_err(|error| change_error(&nodes, &error))?;
+    let client = nodes.client()?;
+    complete(&client, &nodes, client.change(change)).await?;
     output::line(format_args!("removed `{}` from the cluster", escaped(&name)));
     note_valid_certificate(&nodes, &name);
     Ok(())
@@ -163,7 +167,7 @@ async fn remove(MemberRemove { name, nodes }: MemberRemove) -> Result<(), Failur
 async fn replace(MemberReplace { name, address, nodes }: MemberReplace) -> Result<(), Failure> {
     let change = MemberChange::Replace { name: name.clone(), address: address.to_string() };
     let client = nodes.client()?;
-    client.change(change).await.map_err(|error| change_error(&nodes, &error))?;
+    complete(&client, &nodes, client.change(change)).await?;
     output::line(format_args!("the node at {address} replaced `{}`", escaped(&name)));
     note_valid_certificate(&nodes, &name);
     note_unstored_host_name(client, &address).await;
@@ -197,6 +201,27 @@ async fn note_unstored_host_name(client: Client<Kv>, given: &Address) {
              host name, restart the node with --advertise {given}"
         ));
     }
+}
+
+/// Waits for a change. If the leader does not complete it in time, the error includes what the
+/// leader is waiting for.
+async fn complete(
+    client: &Client<Kv>,
+    nodes: &Nodes,
+    change: impl Future<Output = Result<(), ChangeError>>,
+) -> Result<(), Failure> {
+    let Err(error) = change.await else { return Ok(()) };
+    let failure = change_error(nodes, &error);
+    if !matches!(error, ChangeError::Timeout { begun: true }) {
+        return Err(failure);
+    }
+    // Only the leader knows the reasons, and it need not be among the given addresses.
+    let survey = survey(&client.clone().with_timeout(STATUS_TIMEOUT), &nodes.nodes).await;
+    let mut message = failure.to_string();
+    for reason in survey.leader().iter().flat_map(|leader| &leader.waiting_for) {
+        message += &format!("\n  {}", escaped(reason));
+    }
+    Err(Failure::new(failure.exit, message))
 }
 
 fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {

@@ -33,8 +33,7 @@ impl<'a> Cluster<'a> {
         let member = |entry: &'a MemberStatus| {
             let status = survey.statuses().find(|status| status.node == entry.node);
             // During a replacement two members share a name, and only the new one runs.
-            let is_replaced =
-                survey.statuses().any(|other| other.id == entry.name && other.node != entry.node);
+            let is_replaced = survey.namesake(&entry.name, &entry.node).is_some();
             let is_running = status.map_or_else(
                 || !is_replaced && is_in_contact(survey, &entry.name),
                 |status| matches!(status.standing(), NodeStanding::Member | NodeStanding::Fresh),

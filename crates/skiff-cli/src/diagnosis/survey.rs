@@ -80,6 +80,12 @@ impl Survey {
         self.statuses().filter(|one| one.role() == Role::Leader).max_by_key(|one| one.term)
     }
 
+    /// A node that has this member's name, but another node ID. The peers' reports on that name
+    /// then say nothing about the member.
+    pub(crate) fn namesake(&self, name: &str, node: &str) -> Option<&Status> {
+        self.statuses().find(|other| other.id == name && other.node != node)
+    }
+
     /// The status with the most recent membership.
     pub(crate) fn reference(&self) -> Option<&Status> {
         newest(self.statuses())
@@ -173,6 +179,7 @@ pub(crate) async fn survey_within(
     nodes.iter_mut().filter(|node| node.is_pending()).for_each(|node| {
         node.record(Err(ReadError::Timeout));
     });
+    add_connection_errors(&mut nodes, client);
     let members = current_members(&nodes);
     let _late = timeout(LOOKUP_TIMEOUT, identify(&mut nodes, &members)).await;
     Survey {
@@ -203,6 +210,18 @@ fn is_down(nodes: &[SurveyedNode], address: &str) -> bool {
     let peers = statuses.flat_map(|status| &status.peers);
     let mut views = peers.filter(|peer| peer.address == address).peekable();
     views.peek().is_some() && views.all(|peer| !peer.connected)
+}
+
+/// Adds why the client cannot connect to each address without a response. A query itself only
+/// times out, because the client keeps dialling.
+fn add_connection_errors(nodes: &mut [SurveyedNode], client: &Client<Kv>) {
+    let failures = client.connection_errors();
+    for node in nodes.iter_mut().filter(|node| node.refusal.is_none()) {
+        let failure = failures.iter().find(|failure| failure.address == node.address);
+        if let (Some(error), Some(failure)) = (&mut node.error, failure) {
+            *error = format!("{error}: {}", failure.reason);
+        }
+    }
 }
 
 /// The most recent membership of each instance.

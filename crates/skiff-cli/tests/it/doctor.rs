@@ -1,6 +1,7 @@
 //! `skiff doctor` and `skiff status` on clusters with induced faults. Slow and full disks are in
 //! `tests/kernel`, and mixed releases in `tests/live/upgrade.rs`.
 
+mod causes;
 mod discovery;
 #[path = "../common/findings.rs"]
 mod findings;

@@ -75,6 +75,14 @@ fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
     } else {
         format!("{address}: {error}")
     };
+    if let (Some(name), Some(id)) = (&node.name, &node.node)
+        && let Some(new) = survey.namesake(name, id)
+    {
+        let at = &new.address;
+        return format!(
+            "{line}; the member `{name}` is gone, and a new node with its name runs at {at}"
+        );
+    }
     match node.name.as_ref().filter(|name| is_in_contact(survey, name)) {
         Some(name) => format!("{line}, but `{name}` is connected to the cluster"),
         None => line,

@@ -1,0 +1,48 @@
+//! Messages name the cause of a failure.
+
+use std::fs;
+
+use super::{discovery::status_until, findings::only};
+use crate::common::{Cluster, eventually, free_address, output_text, path, skiff, such_that};
+
+#[test]
+fn the_doctor_names_a_closed_port() {
+    let finding = only(&["--nodes", &free_address()], "no-response");
+    // The rest of the text differs between operating systems.
+    assert!(finding.problem.contains("refused"), "{finding:?}");
+}
+
+#[test]
+fn status_says_that_a_wiped_member_is_gone() {
+    let mut cluster = Cluster::new();
+    let dir = cluster.dir(0);
+    let init =
+        skiff(&["init", "--id", "n0", "--data-dir", path(&dir), "--listen", cluster.address(0)]);
+    assert!(init.status.success(), "{}", output_text(&init));
+    (0..3).for_each(|node| cluster.serve(node, &["--no-bootstrap"]));
+    for node in [1, 2] {
+        cluster.server(node).wait_for_line("listens on");
+        cluster.ok(&["member", "add", cluster.address(node)]);
+    }
+    cluster.kill(2);
+    fs::remove_dir_all(cluster.dir(2)).unwrap();
+    cluster.serve(2, &["--no-bootstrap"]);
+    let text = status_until(&["--nodes", &cluster.nodes()], |text| text.contains("`n2` is gone"));
+    assert!(!text.contains("is connected to the cluster"), "{text}");
+}
+
+#[test]
+fn an_addition_that_times_out_names_the_voter_that_is_down() {
+    let mut cluster = Cluster::bootstrapped();
+    cluster.kill(2);
+    let new = cluster.add();
+    cluster.serve(new, &["--wait"]);
+    let add =
+        ["member", "add", cluster.address(new), "--nodes", cluster.address(0), "--timeout", "2s"];
+    eventually("the reason", || {
+        such_that(skiff(&add), |output| {
+            let reason = "`n3` stays a learner while a voter is unreachable (n2)";
+            output.status.code() == Some(4) && output_text(output).contains(reason)
+        })
+    });
+}
