@@ -54,6 +54,7 @@ pub mod handshake;
 mod identity;
 mod pem;
 mod proof;
+mod rejection;
 mod session;
 mod supervisor;
 mod trust;
@@ -69,11 +70,11 @@ use tokio::sync::watch;
 
 use self::credentials::Credentials;
 pub use self::{
-    certificate::explain_unsupported,
     der::Der,
     error::TlsError,
     identity::{Identity, IdentityError, PEER_DNS_NAME, Role},
     pem::{Mode, Pem},
+    rejection::explain_unsupported,
     trust::Trust,
 };
 pub(crate) use self::{endpoint::Endpoint, proof::Proof, session::Session, supervisor::supervise};

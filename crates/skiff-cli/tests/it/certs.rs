@@ -138,7 +138,7 @@ impl Site {
     }
 }
 
-fn has_openssl() -> bool {
+pub(crate) fn has_openssl() -> bool {
     let output = Command::new("openssl").arg("version").output();
     let version = output.map(|output| output_text(&output)).unwrap_or_default();
     let is_usable = version.starts_with("OpenSSL") && !version.starts_with("OpenSSL 1");

@@ -58,3 +58,5 @@ mod systemd;
 mod tls;
 mod tools;
 mod transfers;
+#[cfg(unix)]
+mod unusable_certificates;

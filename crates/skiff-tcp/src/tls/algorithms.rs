@@ -29,6 +29,11 @@ pub(super) fn load_key(key: &PrivateKeyDer<'_>) -> Result<Arc<dyn SigningKey>, S
     provider().key_provider.load_private_key(key.clone_key()).map_err(|_| {
         if has(P521) {
             format!("the key is ECDSA P-521, which is not supported; use {KEYS}")
+        } else if is_compressed(key.secret_der(), b"\xa1\x24", b"\xa1\x34") {
+            "the ECDSA key has a compressed public key, which is not supported; convert it with \
+             `openssl ec -in KEY -conv_form uncompressed -out NEW_KEY`, and issue its certificate \
+             again if that has the compressed key"
+                .to_owned()
         } else if has(P256) || has(P384) {
             "the ECDSA key is malformed or lacks its public part; add that with `openssl ec -in \
              KEY -out NEW_KEY`"
@@ -51,6 +56,21 @@ pub(super) fn unsupported_signature(signature: &[u8], key: &[u8]) -> String {
         "or one of its issuers is signed with {name:.60}{key}, which is not supported; have it \
          signed with {SIGNATURES}"
     )
+}
+
+/// Whether a certificate's P-256 or P-384 key is compressed. The key follows the name of its curve.
+pub(super) fn has_compressed_key(certificate: &[u8]) -> bool {
+    is_compressed(certificate, P256, P384)
+}
+
+/// Whether a compressed point of either curve follows that curve's prefix. In a private key, the
+/// prefix is the tag and length of the field `publicKey`.
+fn is_compressed(der: &[u8], p256_prefix: &[u8], p384_prefix: &[u8]) -> bool {
+    // A BIT STRING with one coordinate, whose first byte is 2 or 3 instead of 4.
+    let has_point = |prefix: &[u8], length: u8| {
+        [2, 3].into_iter().any(|form| contains(der, &[prefix, &[0x03, length, 0, form]].concat()))
+    };
+    has_point(p256_prefix, 34) || has_point(p384_prefix, 50)
 }
 
 fn contains(der: &[u8], part: &[u8]) -> bool {

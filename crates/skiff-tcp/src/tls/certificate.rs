@@ -1,18 +1,15 @@
-//! Reads certificates, and describes why one was rejected.
+//! Reads certificates.
 
 use std::{
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
-use rustls::{
-    CertificateError, Error,
-    pki_types::{CertificateDer, UnixTime},
-};
-use skiff_transport::{Cause, CertificateStatus};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use skiff_transport::CertificateStatus;
 use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
-use super::{Identity, PEER_DNS_NAME, algorithms::unsupported_signature};
+use super::Identity;
 
 pub(super) type Chain = Arc<[CertificateDer<'static>]>;
 
@@ -71,74 +68,4 @@ pub(super) fn date(seconds: i64) -> String {
     const END_OF_9999: i64 = 253_402_300_799;
     let since_epoch = Duration::from_secs(seconds.clamp(0, END_OF_9999).unsigned_abs());
     humantime::format_rfc3339_seconds(UNIX_EPOCH + since_epoch).to_string()
-}
-
-/// Completes the sentence "the certificate ...".
-pub(super) fn rejection(error: &Error) -> String {
-    use CertificateError as E;
-    let Error::InvalidCertificate(error) = error else { return format!("is unusable: {error}") };
-    match error {
-        E::ExpiredContext { not_after, .. } => {
-            let at = date(seconds(*not_after));
-            format!(
-                "or one of its issuers {} {at}; `skiff cert show TLS_DIR` tells which",
-                Cause::Expiry
-            )
-        }
-        E::NotValidYetContext { not_before, time } => format!(
-            "is not valid before {}, and the local clock shows {}",
-            date(seconds(*not_before)),
-            date(seconds(*time))
-        ),
-        E::Revoked => "is revoked; issue a new one with `skiff cert add`".to_owned(),
-        E::UnknownIssuer | E::BadSignature => {
-            "was issued by an unknown CA, which is not in the local ca.crt; any intermediate CA \
-             must follow the certificate in tls.crt"
-                .to_owned()
-        }
-        E::UnknownRevocationStatus => {
-            "has an issuer for which the local crl.pem holds no revocation list".to_owned()
-        }
-        E::NotValidForName | E::NotValidForNameContext { .. } => {
-            format!("lacks the DNS name {PEER_DNS_NAME}, which a node's certificate needs")
-        }
-        E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
-            "lacks an extended key usage: a client needs clientAuth, a node also serverAuth"
-                .to_owned()
-        }
-        other => unsupported(other).unwrap_or_else(|| format!("is unusable: {other}")),
-    }
-}
-
-/// Completes the sentence "the certificate ...", if a rustls error has no readable message of its
-/// own and is due to an unsupported algorithm, version or use of a certificate.
-#[must_use]
-pub fn explain_unsupported(error: &(dyn std::error::Error + 'static)) -> Option<String> {
-    let Error::InvalidCertificate(error) = error.downcast_ref()? else { return None };
-    unsupported(error)
-}
-
-fn unsupported(error: &CertificateError) -> Option<String> {
-    use CertificateError as E;
-    Some(match error {
-        E::UnsupportedSignatureAlgorithmContext { signature_algorithm_id, .. } => {
-            unsupported_signature(signature_algorithm_id, &[])
-        }
-        E::UnsupportedSignatureAlgorithmForPublicKeyContext {
-            signature_algorithm_id,
-            public_key_algorithm_id,
-        } => unsupported_signature(signature_algorithm_id, public_key_algorithm_id),
-        E::Other(other) => match other.0.downcast_ref()? {
-            webpki::Error::CaUsedAsEndEntity => {
-                "is a CA's (`CA:TRUE`), which cannot identify a holder; have a CA issue one with \
-                 `CA:FALSE`"
-            }
-            webpki::Error::UnsupportedCertVersion => {
-                "is not X.509 version 3; issue it again with an extension, such as `CA:FALSE`"
-            }
-            _ => return None,
-        }
-        .to_owned(),
-        _ => return None,
-    })
 }

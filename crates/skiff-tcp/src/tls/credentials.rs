@@ -24,13 +24,19 @@ use skiff_transport::{Cause, TlsStatus};
 
 use super::{
     Der, Identity, PEER_DNS_NAME, Pem, Role, TlsError, Trust,
-    algorithms::{load_key, provider},
-    certificate::{self, Chain, date, rejection},
+    algorithms::{has_compressed_key, load_key, provider},
+    certificate::{self, Chain, date},
     der::to_vecs,
     handshake::{client_verifier, root_store, server_config},
     pem::{CA, CERT, CRL, KEY, sections},
+    rejection::rejection,
     trust::{expired_issuer, has_signed_list, parse_lists},
 };
+
+/// Completes the sentence "the certificate ...".
+const COMPRESSED: &str = "has a compressed EC public key, which is not supported; convert its key \
+                          with `openssl ec -in KEY -conv_form uncompressed -out NEW_KEY`, and \
+                          issue the certificate again for the new key";
 
 pub(super) struct Credentials {
     pub(super) pem: Pem,
@@ -88,6 +94,10 @@ impl Credentials {
         };
 
         let (identity, own) = certificate::describe_holder(&chain).map_err(invalid(CERT))?;
+        // A compressed key would be reported as one that does not match.
+        if chain.first().is_some_and(|own| has_compressed_key(own)) {
+            return Err(TlsError::invalid(CERT, format!("the certificate {COMPRESSED}")));
+        }
         let key = CertifiedKey::new(chain.clone(), load_key(&key).map_err(invalid(KEY))?);
         let mismatch = "the key does not belong to the certificate in tls.crt";
         key.keys_match().map_err(|_| TlsError::invalid(KEY, mismatch))?;
@@ -179,6 +189,16 @@ impl Credentials {
             );
         } else if first.not_after < now {
             reason = expired_issuer(first);
+        } else if self
+            .der
+            .chain
+            .iter()
+            .chain(&self.der.authorities)
+            .any(|ca| has_compressed_key(ca))
+        {
+            // The verifier reports such a CA as unknown. It need not be the one in use, so the
+            // verifier's reason stays.
+            reason = format!("{reason}. The certificate of a CA {COMPRESSED}");
         }
         let is_early = self.status.issuers.iter().chain([own]).any(|one| now < one.not_before);
         Err(TlsError::Invalid {

@@ -14,11 +14,7 @@ use bytes::BytesMut;
 use rustls::{AlertDescription, Connection, Error, pki_types::UnixTime};
 use tokio::{net::TcpStream, sync::Semaphore};
 
-use super::{
-    Proof,
-    certificate::{date, rejection},
-    credentials::Credentials,
-};
+use super::{Proof, certificate::date, credentials::Credentials, rejection::rejection};
 use crate::{
     lock::lock,
     platform,
@@ -239,12 +235,13 @@ fn explain(error: &Error, own_expiry: i64) -> io::Error {
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
             rejected("unknown CA; the remote ca.crt, and any crl.pem, must include its issuer")
         }
-        Error::AlertReceived(
-            alert @ (Alert::BadCertificate
-            | Alert::UnsupportedCertificate
-            | Alert::CertificateUnknown
-            | Alert::CertificateRequired),
-        ) => rejected(&format!("{alert:?}")),
+        Error::AlertReceived(Alert::CertificateRequired) => rejected("it has received none"),
+        Error::AlertReceived(Alert::UnsupportedCertificate) => {
+            rejected("its type or its extended key usage is unsuitable; a client needs clientAuth")
+        }
+        Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown) => {
+            rejected("it does not pass verification; the remote node's log gives the reason")
+        }
         _ => return io::Error::new(io::ErrorKind::InvalidData, format!("TLS failure: {error}")),
     })
 }

@@ -24,6 +24,7 @@ use super::{
     algorithms::provider,
     certificate::{date, parse, seconds, summarize},
     pem::{CA, CRL},
+    rejection::path_rejection,
 };
 
 /// The OID 1.2.840.10045 in DER, the prefix of ECDSA's key and signature algorithms.
@@ -153,7 +154,7 @@ impl Trust {
         is_server: bool,
         at: UnixTime,
     ) -> Result<(), String> {
-        let unusable = |error| format!("is unusable: {error}");
+        let unusable = |error| path_rejection(&error);
         let (own, intermediates) = chain.split_first().ok_or("is missing")?;
         let anchors = self.anchors.iter().map(|one| anchor_from_trusted_cert(&one.der));
         let anchors = anchors.collect::<Result<Vec<_>, _>>().map_err(unusable)?;
