@@ -205,6 +205,7 @@ Example:
     #[command(after_help = "\
 Restores all keys and client sessions. The new instance does not confuse the old one's nodes or
 entry positions with its own. Starts nothing, but prints how to start the node and add others.
+Run it on one node only: each restore creates a separate cluster.
 A restore that fails or is interrupted removes the files that it created.
 
 A snapshot of etcd is imported with its revisions, history, leases, users and roles. Its data must

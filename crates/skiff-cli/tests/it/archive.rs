@@ -157,3 +157,10 @@ fn init_recover_and_restore_take_the_nodes_configuration() {
         "{restored}"
     );
 }
+
+#[test]
+fn restore_says_to_run_it_on_one_node_only() {
+    let site = site_with_backups(&[2003]);
+    let printed = site.ok(&format!("restore b/{} --data-dir r --id r", dated(2003)));
+    assert!(printed.contains("run `skiff restore` on this node only"), "{printed}");
+}

@@ -116,6 +116,11 @@ pub(crate) fn restore(args: &Restore, node_file: Option<&NodeFile>) -> Result<()
         output::escaped(&done.cluster),
         done.instance,
     ));
+    // etcd's procedure restores on every member, which would create one cluster for each.
+    output::line(
+        "run `skiff restore` on this node only: each restore creates a separate cluster. Start the \
+         other nodes on empty directories, and add them",
+    );
     if let Some(store) = &store {
         output::line(format_args!(
             "{}\nthe data counts as {}; --etcd-quota (default 2GiB) must be larger on every node\n\
