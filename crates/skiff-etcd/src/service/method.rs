@@ -76,7 +76,7 @@ methods! {
     }
     "etcdserverpb.Maintenance" {
         Alarm "/maintenance/alarm" AlarmRequest AlarmResponse Read User,
-        Status "/maintenance/status" Empty StatusResponse Read Root,
+        Status "/maintenance/status" Empty StatusResponse Read User,
         Defragment "/maintenance/defragment" Empty HeaderResponse Admin Root,
         Hash "/maintenance/hash" Empty HashResponse Read Root,
         HashKV "/maintenance/hashkv" HashKvRequest HashKvResponse Read Root,

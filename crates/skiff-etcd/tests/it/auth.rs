@@ -90,7 +90,7 @@ async fn no_call_is_served_without_a_check() {
         ("KV", "Range RangeStream Put Txn DeleteRange", "Compact"),
         ("Lease", "LeaseGrant LeaseRevoke LeaseKeepAlive LeaseTimeToLive LeaseLeases", ""),
         ("Cluster", "MemberList", "MemberRemove"),
-        ("Maintenance", "Alarm", "Status Defragment Hash HashKV Snapshot MoveLeader"),
+        ("Maintenance", "Alarm Status", "Defragment Hash HashKV Snapshot MoveLeader"),
         ("Auth", "", "AuthStatus AuthEnable AuthDisable UserAdd UserGet UserList UserDelete"),
         ("Auth", "", "UserChangePassword UserGrantRole UserRevokeRole RoleAdd RoleGet RoleList"),
         ("Auth", "", "RoleDelete RoleGrantPermission RoleRevokePermission"),
@@ -114,6 +114,12 @@ async fn no_call_is_served_without_a_check() {
     denied(app.attempt("KV/RangeStream", range("w")).await);
     assert!(anonymous.watch_refusal(watch("r", 0)).await.ends_with("user name is empty"));
     assert!(forged.watch_refusal(watch("r", 0)).await.ends_with("invalid auth token"));
+}
+
+#[tokio::test]
+async fn any_user_may_ask_for_the_status() {
+    let (_, app) = Member::alone().await.client.secure().await;
+    assert!(app.status().await.db_size > 0);
 }
 
 #[tokio::test]
