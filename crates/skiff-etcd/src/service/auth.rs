@@ -190,8 +190,8 @@ impl Service {
             (Method::RoleGet, _) => {
                 let RoleRequest { role } = decode(request)?;
                 grants.root_or(|own| own.has_role(&role))?;
-                let permissions = &auth.role(&role)?.permissions;
-                output.built(|| [PermissionsResponse { header, perm: permissions.clone() }]).await
+                let role = auth.role(&role)?;
+                output.built(|| [PermissionsResponse { header, perm: role.permissions() }]).await
             }
             (_, Err(denied)) => Err(denied.into()),
             (Method::AuthStatus, _) => {
@@ -204,7 +204,7 @@ impl Service {
                 output.built(|| [UsersResponse { header, users: users() }]).await
             }
             (Method::RoleList, _) => {
-                let roles = || auth.roles().map(|one| one.name.clone()).collect();
+                let roles = || auth.role_names().cloned().collect();
                 output.built(|| [RolesResponse { header, roles: roles() }]).await
             }
             _ => Err(Error::other(Code::Internal, "skiff: the method is not a unary one")),

@@ -9,6 +9,7 @@
 //! has already generated its secrets or hashed its password.
 
 mod grants;
+mod ranges;
 mod role;
 
 use std::sync::Arc;
@@ -43,16 +44,21 @@ pub(crate) struct Auth {
     changes: u64,
     users: OrdMap<String, User>,
     roles: OrdMap<String, Arc<IndexedRole>>,
+    /// The encoded length of all users and roles. Each method that changes one updates this.
+    size: usize,
     is_imported: bool,
 }
 
 impl Auth {
     pub(super) fn restore(stored: StoredAuth) -> Self {
         let StoredAuth { secrets, revisions, changes, users, roles, is_imported } = stored;
-        let users = users.into_iter().map(|user| (user.name.clone(), user)).collect();
-        let mut auth =
-            Self { secrets, revisions, changes, users, roles: OrdMap::new(), is_imported };
-        roles.into_iter().for_each(|role| auth.set_role(role));
+        let mut auth = Self { secrets, revisions, changes, is_imported, ..Self::default() };
+        for user in users {
+            auth.set_user(user);
+        }
+        for role in roles {
+            auth.set_role(IndexedRole::new(role));
+        }
         auth
     }
 
@@ -64,7 +70,7 @@ impl Auth {
             revisions: self.revisions,
             changes: self.changes,
             users: self.users().cloned().collect(),
-            roles: self.roles().cloned().collect(),
+            roles: self.roles().collect(),
             is_imported: self.is_imported,
         })
     }
@@ -94,16 +100,21 @@ impl Auth {
         self.users.values()
     }
 
-    pub(crate) fn roles(&self) -> impl Iterator<Item = &Role> {
-        self.roles.values().map(|indexed| &indexed.role)
+    /// Copies of the roles, with all their permissions.
+    pub(crate) fn roles(&self) -> impl Iterator<Item = Role> {
+        self.roles.values().map(|role| role.to_stored())
+    }
+
+    pub(crate) fn role_names(&self) -> impl Iterator<Item = &String> {
+        self.roles.keys()
     }
 
     pub(crate) fn user(&self, name: &str) -> Result<&User, Rejection> {
         self.users.get(name).ok_or(Rejection::UserNotFound)
     }
 
-    pub(crate) fn role(&self, name: &str) -> Result<&Role, Rejection> {
-        Ok(&self.roles.get(name).ok_or(Rejection::RoleNotFound)?.role)
+    pub(crate) fn role(&self, name: &str) -> Result<&IndexedRole, Rejection> {
+        self.roles.get(name).map(Arc::as_ref).ok_or(Rejection::RoleNotFound)
     }
 
     /// States that a node has identified a user. `None` while authentication is disabled.
@@ -117,13 +128,9 @@ impl Auth {
         let mut next = Self { changes: self.changes + 1, ..self.clone() };
         let is_revision = next.change(change)?;
         next.revisions = next.revisions.saturating_add(is_revision.into());
-        let size = next.size();
         // A state that is above the limit, as an imported one can be, may still shrink.
-        if size > BYTES_MAX && size > self.size() { Err(Rejection::AuthTooLarge) } else { Ok(next) }
-    }
-
-    fn size(&self) -> usize {
-        self.users().map(User::encoded_len).chain(self.roles().map(Role::encoded_len)).sum()
+        require(next.size <= BYTES_MAX || next.size <= self.size, Rejection::AuthTooLarge)?;
+        Ok(next)
     }
 
     /// Makes one change. An error may leave it half done, so `apply` calls this on a copy. Returns
@@ -159,48 +166,54 @@ impl Auth {
                 require(!user.name.is_empty(), Rejection::UserEmpty)?;
                 require(user.name.len() <= NAME_BYTES_MAX, Rejection::AuthTooLarge)?;
                 require(!self.users.contains_key(&user.name), Rejection::UserExists)?;
-                let user = User { generation, roles: Vec::new(), ..user };
-                self.users.insert(user.name.clone(), user);
+                self.set_user(User { generation, roles: Vec::new(), ..user });
             }
             Change::SetPassword(new) => {
-                let user = self.user_mut(&new.name)?;
+                let mut user = self.user(&new.name)?.clone();
                 // A user that was created with `no_password` never gets a password.
                 user.password_hash =
                     if user.has_password() { new.password_hash } else { Bytes::new() };
                 user.generation = generation;
+                self.set_user(user);
             }
             Change::DeleteUser(user) => {
                 protect(user.name == ROOT)?;
-                self.users.remove(&user.name).ok_or(Rejection::UserNotFound)?;
+                let user = self.users.remove(&user.name).ok_or(Rejection::UserNotFound)?;
+                self.size -= user.encoded_len();
             }
             Change::GrantRole(grant) => {
                 // The role `root` works by its name alone, so it need not have been added.
                 let exists = grant.role == ROOT || self.roles.contains_key(&grant.role);
-                let roles = &mut self.user_mut(&grant.user)?.roles;
+                let mut user = self.user(&grant.user)?.clone();
                 require(exists, Rejection::RoleNotFound)?;
                 // A user's roles are sorted. Granting one again succeeds, but is no revision.
-                let Err(place) = roles.binary_search(&grant.role) else { return Ok(false) };
-                roles.insert(place, grant.role);
+                let Err(place) = user.roles.binary_search(&grant.role) else { return Ok(false) };
+                user.roles.insert(place, grant.role);
+                self.set_user(user);
             }
             Change::RevokeRole(revoked) => {
                 protect(revoked.name == ROOT && revoked.role == ROOT)?;
-                let user = self.user_mut(&revoked.name)?;
+                let mut user = self.user(&revoked.name)?.clone();
                 require(user.has_role(&revoked.role), Rejection::RoleNotGranted)?;
                 user.roles.retain(|role| *role != revoked.role);
+                self.set_user(user);
             }
             Change::AddRole(role) => {
                 require(!role.name.is_empty(), Rejection::RoleEmpty)?;
                 require(role.name.len() <= NAME_BYTES_MAX, Rejection::AuthTooLarge)?;
                 require(!self.roles.contains_key(&role.name), Rejection::RoleExists)?;
-                self.set_role(Role { name: role.name, permissions: Vec::new() });
+                self.set_role(IndexedRole::new(Role { name: role.name, permissions: Vec::new() }));
             }
             Change::DeleteRole(deleted) => {
                 protect(deleted.role == ROOT)?;
-                self.roles.remove(&deleted.role).ok_or(Rejection::RoleNotFound)?;
+                let role = self.roles.remove(&deleted.role).ok_or(Rejection::RoleNotFound)?;
+                self.size -= role.size();
                 // Revoke the role, or its users would get any later role with the same name. The
                 // loop changes the map, so it reads a clone, which is cheap.
                 for user in self.users.clone().values().filter(|one| one.has_role(&deleted.role)) {
-                    self.user_mut(&user.name)?.roles.retain(|role| *role != deleted.role);
+                    let mut user = user.clone();
+                    user.roles.retain(|role| *role != deleted.role);
+                    self.set_user(user);
                 }
             }
             Change::GrantPermission(grant) => {
@@ -208,9 +221,7 @@ impl Auth {
             }
             Change::RevokePermission(revoked) => {
                 let mut role = self.role(&revoked.role)?.clone();
-                let is_revoked = |one: &Permission| one.is_for(&revoked.key, &revoked.range_end);
-                require(role.permissions.iter().any(is_revoked), Rejection::PermissionNotGranted)?;
-                role.permissions.retain(|one| !is_revoked(one));
+                role.revoke(revoked.key, &revoked.range_end)?;
                 self.set_role(role);
             }
         }
@@ -222,23 +233,25 @@ impl Auth {
         let is_valid = !new.key.is_empty() && !KeyRange::new(&new.key, &new.range_end).is_empty();
         require(is_valid, Rejection::InvalidAuthChange)?;
         let mut role = self.role(role)?.clone();
-        let all = &mut role.permissions;
-        let is_same = |one: &Permission| one.is_for(&new.key, &new.range_end);
-        if all.iter().any(is_same) {
-            all.iter_mut().filter(|one| is_same(one)).for_each(|one| one.perm_type = new.perm_type);
-        } else {
-            all.insert(all.partition_point(|one| one.key <= new.key), new);
-        }
+        role.grant(new);
         self.set_role(role);
         Ok(())
     }
 
-    fn user_mut(&mut self, name: &str) -> Result<&mut User, Rejection> {
-        self.users.get_mut(name).ok_or(Rejection::UserNotFound)
+    /// Adds a user, or replaces the one with the same name.
+    fn set_user(&mut self, user: User) {
+        self.size += user.encoded_len();
+        if let Some(old) = self.users.insert(user.name.clone(), user) {
+            self.size -= old.encoded_len();
+        }
     }
 
-    fn set_role(&mut self, role: Role) {
-        self.roles.insert(role.name.clone(), Arc::new(IndexedRole::new(role)));
+    /// Adds a role, or replaces the one with the same name.
+    fn set_role(&mut self, role: IndexedRole) {
+        self.size += role.size();
+        if let Some(old) = self.roles.insert(role.name().to_owned(), Arc::new(role)) {
+            self.size -= old.size();
+        }
     }
 }
 
@@ -253,11 +266,5 @@ impl User {
 
     pub(crate) fn has_password(&self) -> bool {
         !self.options.is_some_and(|options| options.no_password)
-    }
-}
-
-impl Permission {
-    fn is_for(&self, key: &[u8], range_end: &[u8]) -> bool {
-        self.key == key && self.range_end == range_end
     }
 }

@@ -14,6 +14,7 @@ mod limits;
 mod machine;
 mod maintenance;
 mod migration;
+mod permissions;
 mod pitfalls;
 mod range_stream;
 mod requests;

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use super::{Auth, ROOT, require, role::End};
+use super::{Auth, ROOT, ranges::End, require};
 use crate::{
     key_range::KeyRange,
     proto::{
