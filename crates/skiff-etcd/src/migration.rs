@@ -54,6 +54,19 @@ pub enum ImportError {
          and save a new snapshot"
     )]
     CorruptAlarm,
+    /// The name of a user or a role is not UTF-8. etcd accepts any bytes, but a store does not.
+    #[error(
+        "the name of the {kind} `{}` is not UTF-8; add a replacement with a UTF-8 name, delete \
+         the original in etcd, and save a new snapshot",
+        name.escape_ascii()
+    )]
+    #[non_exhaustive]
+    NameNotUtf8 {
+        /// `user` or `role`.
+        kind: &'static str,
+        /// The name, as etcd has stored it.
+        name: Vec<u8>,
+    },
     /// The file cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),

@@ -44,6 +44,15 @@ pub struct Import {
     pub keys_without_lease: u64,
 }
 
+/// The names in the row of a user or a role, as bytes. A role has no third field.
+#[derive(Message)]
+struct Names {
+    #[prost(bytes = "vec", tag = "1")]
+    own: Vec<u8>,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    roles: Vec<Vec<u8>>,
+}
+
 impl Import {
     /// The bytes that [`recognizes`](Self::recognizes) needs.
     pub const PREFIX_BYTES: usize = 20;
@@ -59,8 +68,8 @@ impl Import {
     ///
     /// # Errors
     ///
-    /// If the file is unreadable, truncated, corrupt or of a newer etcd, lacks a required hash, or
-    /// has etcd's `CORRUPT` alarm raised.
+    /// If the file is unreadable, truncated, corrupt or of a newer etcd, lacks a required hash, has
+    /// etcd's `CORRUPT` alarm raised, or has a user or role whose name is not UTF-8.
     pub fn read(mut file: impl Read + Seek, requires_hash: bool) -> Result<Self, ImportError> {
         let mut length = file.seek(SeekFrom::End(0))?;
         // A database consists of whole pages, and every page size is a multiple of `BLOCK`, so in
@@ -191,9 +200,19 @@ fn read_auth(database: &mut Reader<impl Read + Seek>) -> Result<StoredAuth, Impo
         Ok(())
     })?;
     database.rows("authUsers", |_, value| {
-        decode(value).map(|user| auth.users.push(User { generation: 0, ..user }))
+        let Names { own, roles } = decode(value.clone())?;
+        check_name("user", own)?;
+        for role in roles {
+            check_name("role", role)?;
+        }
+        auth.users.push(User { generation: 0, ..decode(value)? });
+        Ok(())
     })?;
-    database.rows("authRoles", |_, value| decode(value).map(|role| auth.roles.push(role)))?;
+    database.rows("authRoles", |_, value| {
+        check_name("role", decode::<Names>(value.clone())?.own)?;
+        auth.roles.push(decode(value)?);
+        Ok(())
+    })?;
     let users = auth.users.iter().map(|user| &user.name);
     if users.chain(auth.roles.iter().map(|role| &role.name)).any(String::is_empty) {
         return Err(corrupt("a user or role has no name"));
@@ -203,6 +222,14 @@ fn read_auth(database: &mut Reader<impl Read + Seek>) -> Result<StoredAuth, Impo
         return Err(corrupt("authentication is enabled without a root user"));
     }
     Ok(auth)
+}
+
+/// Without this check, such a name would fail to decode, and an intact file would count as corrupt.
+fn check_name(kind: &'static str, name: Vec<u8>) -> Result<(), ImportError> {
+    match str::from_utf8(&name) {
+        Ok(_) => Ok(()),
+        Err(_) => Err(ImportError::NameNotUtf8 { kind, name }),
+    }
 }
 
 /// The revision in a row's key, and whether the row is a deletion. The key has 8 bytes of revision,

@@ -151,3 +151,26 @@ fn a_key_without_its_lease_is_kept_and_makes_no_node_diverge() {
     }
     assert_eq!(store.digest(), restored.digest());
 }
+
+#[test]
+fn a_name_that_is_not_utf8_is_reported_with_a_remedy() {
+    use auth_change::Change;
+    let grant = GrantRoleRequest { user: "rene".into(), role: "note".into() };
+    let file = database(&store([
+        Change::AddUser(User { name: "rene".into(), ..User::default() }).into(),
+        Change::AddRole(NameRequest { name: "note".into() }).into(),
+        Change::AddRole(NameRequest { name: "idee".into() }).into(),
+        Change::GrantRole(grant).into(),
+    ]));
+    for (name, reason) in
+        [(b"rene", r"user `ren\xe9`"), (b"note", r"role `not\xe9`"), (b"idee", r"role `ide\xe9`")]
+    {
+        // Every occurrence of the name gets a Latin-1 letter at its end.
+        let mut latin1 = file.clone();
+        for at in (0..file.len()).filter(|at| file[*at..].starts_with(name)) {
+            latin1[at + 3] = 0xe9;
+        }
+        assert_refused(import(&latin1), reason);
+        assert_refused(import(&latin1), "delete the original in etcd");
+    }
+}
