@@ -240,6 +240,31 @@ async fn calls_are_limited_and_returned_however_they_end() {
     }
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn a_limit_of_1024_files_admits_300_clients() {
+    const IS_LIMITED: &str = "SKIFF_TEST_FILES_LIMITED";
+    // The limit applies to a whole process, so the test runs itself in a new one.
+    if std::env::var_os(IS_LIMITED).is_none() {
+        let mut shell = tokio::process::Command::new("sh");
+        shell.args(["-c", r#"ulimit -n 1024 && exec "$0" "$@""#]);
+        shell.arg(std::env::current_exe().unwrap());
+        shell.args(["--exact", "limits::a_limit_of_1024_files_admits_300_clients"]);
+        let output = shell.env(IS_LIMITED, "1").output().await.unwrap();
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && report.contains("1 passed"), "{report}");
+        return;
+    }
+    let member = Member::alone().await;
+    let mut open = Vec::new();
+    for count in 0..300 {
+        let mut socket = TcpStream::connect(member.address).await.unwrap();
+        socket.write_all(b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
+        assert!(socket.read_u8().await.is_ok(), "only {count} clients are served");
+        open.push(socket);
+    }
+}
+
 #[tokio::test]
 async fn a_waiting_call_blocks_no_other_and_ends_when_it_is_cancelled() {
     let Member { address, client, .. } = Member::alone().await;
