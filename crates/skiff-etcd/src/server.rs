@@ -10,6 +10,7 @@ mod batched;
 mod buffer;
 mod calls;
 mod connection;
+mod data_frames;
 mod frames;
 mod gateway;
 mod grpc;

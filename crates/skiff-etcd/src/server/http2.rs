@@ -26,8 +26,15 @@ use tokio::{
 };
 use tonic::Code;
 
-use super::{Response, calls::Calls, queue::Queue, tls::Refusal, unread::Unread};
-use crate::{error::Error, lock};
+use super::{
+    Response,
+    calls::Calls,
+    data_frames::Scanned,
+    queue::Queue,
+    tls::Refusal,
+    unread::{FRAME_OVERHEAD, Unread},
+};
+use crate::{error::Error, lock, service::FRAME_HEADER};
 
 /// The first bytes from a client.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -38,14 +45,13 @@ const STREAMS_MAX: u32 = 16_384;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// The bytes that a stream may have queued before its next response is built.
 const SEND_BUFFER_BYTES: usize = 16 << 10;
-/// h2 closes a connection once its unread frames, counted as about 256 bytes each, exceed half the
-/// connection's window. A burst of lease renewals has a frame for every 7 to 16 bytes, so a
-/// stream's window must be small enough to stop the client long before that.
-///
-/// One such stream then counts for at most 2.3 MB of the 8 MiB. The limit is for the whole
-/// connection, so four or more of them with full windows can still exceed it.
+/// The request data that one call can have unread.
 const STREAM_WINDOW: u32 = 64 << 10;
 const CONNECTION_WINDOW: u32 = 16 << 20;
+/// h2 closes a connection whose small unread frames exceed this. A burst of lease renewals has one
+/// frame for each message, so the budget covers a whole window of the shortest messages. It is
+/// `Unread` that bounds their memory.
+const DATA_FRAME_BUDGET: usize = CONNECTION_WINDOW as usize / FRAME_HEADER * FRAME_OVERHEAD;
 
 pub(super) type Responder = h2::server::SendResponse<Bytes>;
 
@@ -71,12 +77,13 @@ pub(super) async fn serve(
     let handshake = Builder::new()
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
+        .data_frame_budget(DATA_FRAME_BUDGET)
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_concurrent_streams(STREAMS_MAX)
         // A client may cancel all its calls at once.
         .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
-        .handshake(socket);
+        .handshake(Scanned::new(socket, Arc::clone(&unread)));
     // This has no timeout and ignores `drain`, because it waits for nothing from the client: the
     // caller has already received the `PREFACE`, and h2 only has to write its own settings.
     let Ok(mut connection) = handshake.await else { return Ok(()) };
@@ -213,7 +220,7 @@ impl Stream for Chunks {
         Poll::Ready(ready!(self.stream.poll_data(cx)).map(|chunk| {
             let chunk = chunk.map_err(|error| Error::other(Code::Cancelled, error))?;
             let _closed = self.stream.flow_control().release_capacity(chunk.len());
-            self.unread.release(chunk.len());
+            self.unread.release(self.stream.stream_id(), chunk.len());
             *lock(&self.last_received) = Instant::now();
             Ok(chunk)
         }))

@@ -5,6 +5,9 @@
 //! A connection therefore measures its queues after it has read from its socket, and reserves what
 //! they hold before it reads again.
 //!
+//! Each queued frame also takes a slot in a table of h2, which never shrinks. So a connection
+//! reserves the slots for the most frames that it has ever had unread, until it closes.
+//!
 //! A call may never read again, for example a watch whose client takes no responses. So if the pool
 //! is used up, the connections with the oldest reservations are closed. Only if those are too recent
 //! or too small is the connection closed that needs the memory.
@@ -27,6 +30,11 @@ use crate::lock;
 const GRACE: Duration = Duration::from_secs(2);
 /// A connection may have this much unread without a reservation.
 const FREE_BYTES: usize = 32 << 10;
+/// The memory of a queued frame besides its content, as h2 estimates it.
+pub(super) const FRAME_OVERHEAD: usize = 256;
+/// A connection may have this many frames unread without a reservation for their slots. Otherwise
+/// every connection that once had a small burst would hold a reservation, and could be evicted.
+const FREE_FRAMES: usize = 32 << 10;
 /// A measurement visits every stream, so it waits until this much per stream has arrived.
 const BYTES_PER_VISIT: usize = 64;
 
@@ -106,9 +114,22 @@ pub(super) struct Unread {
 
 #[derive(Default)]
 struct State {
-    windows: HashMap<StreamId, FlowControl>,
+    /// By stream ID.
+    windows: HashMap<u32, FlowControl>,
+    /// The ID of the most recent stream that was added.
+    last_added: u32,
+    frames: Frames,
     /// The connection's reservation in the pool. Most connections have none.
     ticket: Option<u64>,
+}
+
+/// The numbers of unread DATA frames.
+#[derive(Default)]
+struct Frames {
+    by_stream: HashMap<u32, usize>,
+    total: usize,
+    /// The highest total so far.
+    peak: usize,
 }
 
 impl Unread {
@@ -122,18 +143,36 @@ impl Unread {
     }
 
     pub(super) fn add(&self, stream: &mut RecvStream) {
-        lock(&self.state).windows.insert(stream.stream_id(), stream.flow_control().clone());
+        let id = stream.stream_id().as_u32();
+        let mut state = lock(&self.state);
+        state.windows.insert(id, stream.flow_control().clone());
+        state.last_added = id;
     }
 
-    /// Records that a call has read `bytes`.
-    pub(super) fn release(&self, bytes: usize) {
-        lock(&self.state).release(&self.pool, bytes);
+    /// Records that a frame has arrived. Its stream may not have been added yet.
+    pub(super) fn add_frame(&self, stream: u32) {
+        let mut state = lock(&self.state);
+        // h2 discards the frames of a stream that was removed.
+        if stream > state.last_added || state.windows.contains_key(&stream) {
+            state.frames.add(stream);
+        }
+    }
+
+    /// Records that a call has read one frame of `bytes`.
+    pub(super) fn release(&self, stream: StreamId, bytes: usize) {
+        let mut state = lock(&self.state);
+        if bytes > 0 {
+            state.frames.remove(stream.as_u32(), 1);
+        }
+        state.release(&self.pool, bytes);
     }
 
     /// Forgets a stream that is about to be dropped, and with it its queue.
     pub(super) fn remove(&self, stream: &RecvStream) {
+        let id = stream.stream_id().as_u32();
         let mut state = lock(&self.state);
-        let window = state.windows.remove(&stream.stream_id());
+        let window = state.windows.remove(&id);
+        state.frames.remove(id, usize::MAX);
         if state.ticket.is_some() {
             state.release(&self.pool, window.map_or(0, |window| window.used_capacity()));
         }
@@ -148,7 +187,9 @@ impl Unread {
         }
         self.arrived.store(0, Ordering::Relaxed);
         let unread: usize = state.windows.values().map(FlowControl::used_capacity).sum();
-        let needed = unread.saturating_sub(FREE_BYTES);
+        state.forget_refused_streams();
+        let slots = state.frames.peak.saturating_sub(FREE_FRAMES).saturating_mul(FRAME_OVERHEAD);
+        let needed = unread.saturating_sub(FREE_BYTES).saturating_add(slots);
         if needed == 0 {
             state.release(&self.pool, usize::MAX);
             return true;
@@ -162,11 +203,37 @@ impl Unread {
 
 impl Drop for Unread {
     fn drop(&mut self) {
-        self.release(usize::MAX);
+        lock(&self.state).release(&self.pool, usize::MAX);
+    }
+}
+
+impl Frames {
+    fn add(&mut self, stream: u32) {
+        *self.by_stream.entry(stream).or_default() += 1;
+        self.total += 1;
+        self.peak = self.peak.max(self.total);
+    }
+
+    /// Removes up to `count` frames of a stream.
+    fn remove(&mut self, stream: u32, count: usize) {
+        let Some(unread) = self.by_stream.get_mut(&stream) else { return };
+        let removed = count.min(*unread);
+        *unread -= removed;
+        self.total -= removed;
+        if *unread == 0 {
+            self.by_stream.remove(&stream);
+        }
     }
 }
 
 impl State {
+    /// Forgets the frames of the streams that h2 has refused itself, and so were never added.
+    fn forget_refused_streams(&mut self) {
+        let Frames { by_stream, total, .. } = &mut self.frames;
+        by_stream.retain(|id, _| *id > self.last_added || self.windows.contains_key(id));
+        *total = by_stream.values().sum();
+    }
+
     fn release(&mut self, pool: &Mutex<Pool>, bytes: usize) {
         let Some(ticket) = self.ticket else { return };
         if !lock(pool).release(ticket, bytes) {

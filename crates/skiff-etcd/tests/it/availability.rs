@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use skiff::{Address, Condition, Consistency, Impact, transport::MemoryNetwork};
 use skiff_etcd::{Config, Server, Store, proto::*};
 use tokio::{
@@ -16,7 +17,7 @@ use crate::{
     client::{Client, TIMEOUT, assert_error},
     cluster::{Cluster, Member, builder, until},
     gateway::Response,
-    http2::Connection,
+    http2::{Call, Connection},
     requests::{bytes, put, watch},
 };
 
@@ -170,6 +171,41 @@ async fn a_burst_of_renewals_is_answered() {
         response.flow_control().release_capacity(chunk.unwrap().len()).unwrap();
     }
     assert_eq!(received.len(), RENEWALS * (5 + usize::from(received[4])));
+}
+
+#[tokio::test]
+async fn bursts_of_renewals_on_many_streams_of_a_connection_are_answered() {
+    const RENEWALS: usize = 6000;
+    let member = Member::alone().await;
+    let connection = Connection::open(member.address).await;
+    let mut calls = Vec::new();
+    for _ in 0..16 {
+        let path = "/etcdserverpb.Lease/LeaseKeepAlive";
+        calls.push(connection.grpc(path, &LeaseId { id: 1 }, 0).await);
+    }
+    for (_, body) in &mut calls {
+        for left in (1..RENEWALS).rev() {
+            body.send_data(Bytes::from_static(&[0, 0, 0, 0, 2, 8, 1]), left == 1).unwrap();
+        }
+    }
+    // The streams of a connection take turns, so this call is complete only after all renewals have
+    // arrived. No response was read until then, so the server has left most of them unread.
+    let last = put("k", [0; RENEWALS]);
+    let (response, mut body) = connection.grpc("/etcdserverpb.KV/Put", &last, RENEWALS).await;
+    for left in (0..RENEWALS).rev() {
+        body.send_data(Bytes::from_static(&[0]), left == 0).unwrap();
+    }
+    response.await.unwrap();
+    let receive = async |(response, _body): Call| {
+        let mut response = response.await.unwrap().into_body();
+        let mut received = Vec::new();
+        while let Some(chunk) = response.data().await {
+            received.extend_from_slice(chunk.as_ref().unwrap());
+            response.flow_control().release_capacity(chunk.unwrap().len()).unwrap();
+        }
+        assert_eq!(received.len(), RENEWALS * (5 + usize::from(received[4])));
+    };
+    join_all(calls.into_iter().map(receive)).await;
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
-    client::{Client, Duplex, assert_error, revision},
+    client::{Client, Duplex, TIMEOUT, assert_error, revision},
     cluster::{Member, builder, until},
     http2::{Call, Connection},
     requests::{bytes, delete, put, range, txn, watch},
@@ -423,6 +423,20 @@ async fn a_connection_whose_unread_requests_exceed_their_memory_is_closed() {
         drop(waiting);
         connection.round_trip().await;
     }
+}
+
+#[tokio::test]
+async fn small_unread_frames_count_as_the_memory_that_they_take() {
+    let member = member_with_a_held_lock().await;
+    let connection = Connection::open(member.address).await;
+    let lock = LockRequest { name: bytes("n"), lease: 0 };
+    let (response, mut body) = connection.grpc("/v3lockpb.Lock/Lock", &lock, 0).await;
+    // The content is far below the limit, but these frames take 12 MB.
+    for _ in 0..50_000 {
+        body.send_data(bytes([0]), false).unwrap();
+    }
+    tokio::time::timeout(TIMEOUT, response).await.expect("the connection is closed").unwrap_err();
+    member.client.put("k", "").await;
 }
 
 #[tokio::test]
