@@ -9,6 +9,7 @@ mod accept;
 mod batched;
 mod buffer;
 mod calls;
+mod common_name;
 mod connection;
 mod data_frames;
 mod frames;

@@ -94,6 +94,7 @@ pub(crate) struct Caller {
     pub(crate) role: Role,
     /// Its address and identity, for the log.
     pub(crate) label: String,
+    pub(crate) has_certificate: bool,
     /// The common name of its certificate, which may identify a user.
     pub(crate) common_name: Option<String>,
     /// Notified if the connection must close because the client does not read.

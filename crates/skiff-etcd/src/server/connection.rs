@@ -135,6 +135,7 @@ impl Shared {
         let caller = Arc::new(Caller {
             role,
             label,
+            has_certificate: matches!(credential, Credential::Certificate(_)),
             common_name: credential.common_name(),
             evict: Arc::default(),
         });

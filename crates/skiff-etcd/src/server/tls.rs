@@ -18,6 +18,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use self::credentials::{Credentials, Sources, read_server, read_trust};
+use super::common_name;
 use crate::{Config, ConfigError, Store};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,9 +38,7 @@ pub(super) enum Credential {
 impl Credential {
     pub(super) fn common_name(&self) -> Option<String> {
         let Self::Certificate(chain) = self else { return None };
-        let (_, own) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
-        // etcd also takes the last of several.
-        Some(own.subject().iter_common_name().last()?.as_str().ok()?.to_owned())
+        common_name::of(chain.first()?)
     }
 }
 

@@ -97,7 +97,15 @@ impl Service {
         // Without the option, common names count except in a store imported from etcd. If that
         // cluster relied on passwords, its CA may have issued any name, even `root`.
         let is_enabled = self.settings.client_cert_auth.unwrap_or_else(|| !auth.is_imported());
-        caller.common_name.as_deref().filter(|_| is_enabled)
+        match &caller.common_name {
+            Some(name) if is_enabled => Some(name),
+            // With the option, etcd treats a certificate without a name as an unknown user. A read
+            // is then denied, which `etcdctl endpoint health` takes as a healthy answer.
+            None if self.settings.client_cert_auth == Some(true) && caller.has_certificate => {
+                Some("")
+            }
+            _ => None,
+        }
     }
 
     /// Checks a password against the current store, and issues a token. It writes no log entry.

@@ -6,6 +6,7 @@ mod auth;
 mod availability;
 mod client;
 mod cluster;
+mod common_names;
 mod concurrency;
 mod differential;
 mod gateway;
