@@ -22,6 +22,10 @@ pub(crate) enum Error {
     Resumable,
     Stopped,
     TooManyRequests,
+    /// `TooManyRequests`, for a call that a watch depends on. etcd's Go client gives a watch up
+    /// after `ResourceExhausted`. It also does so if the login fails with any of etcd's own texts,
+    /// because it replaces such an error with one that has no code.
+    Postponed,
     ResponseTooLarge,
     /// A write was applied, but its response exceeds a limit.
     AppliedButTooLarge,
@@ -31,6 +35,14 @@ pub(crate) enum Error {
 impl Error {
     pub(crate) fn other(code: Code, message: impl ToString) -> Self {
         Self::Other(code, message.to_string())
+    }
+
+    /// Turns a refusal for load into one that etcd's clients repeat.
+    pub(crate) fn postponed(self) -> Self {
+        match self {
+            Self::TooManyRequests => Self::Postponed,
+            other => other,
+        }
     }
 }
 
@@ -93,6 +105,9 @@ impl From<Error> for Status {
             }
             Error::Stopped => (Code::Unavailable, "etcdserver: server stopped"),
             Error::TooManyRequests => (Code::ResourceExhausted, "etcdserver: too many requests"),
+            Error::Postponed => {
+                (Code::Unavailable, "skiff: too many requests; try again later, or on another node")
+            }
             Error::ResponseTooLarge => (
                 Code::ResourceExhausted,
                 "skiff: the response would exceed 1 GiB; read the range in pages, with a limit",

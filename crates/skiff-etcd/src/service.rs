@@ -30,7 +30,7 @@ use std::{borrow::Borrow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
-    Stream, StreamExt,
+    Stream, StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
 use hyper::header::HeaderValue;
@@ -197,12 +197,19 @@ impl Service {
     /// Executes a call within its deadline, and counts it in the metrics.
     pub(crate) async fn call(self: Arc<Self>, call: Call) -> Result<Reply, Error> {
         let deadline = call.deadline;
-        let measured = self.metrics.start(call.spec.method);
-        let reply = tokio::select! {
+        let method = call.spec.method;
+        let measured = self.metrics.start(method);
+        let mut reply = tokio::select! {
             biased;
             reply = self.execute_call(call) => reply,
             error = exceeded(deadline) => Err(error),
         };
+        if method.is_needed_to_watch() {
+            reply = match reply {
+                Ok(Reply::Many(all)) => Ok(Reply::Many(all.map_err(Error::postponed).boxed())),
+                reply => reply.map_err(Error::postponed),
+            };
+        }
         if let Ok(Reply::Many(responses)) = reply {
             return Ok(Reply::Many(measured.follow(responses)));
         }

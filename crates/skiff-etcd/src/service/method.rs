@@ -124,6 +124,11 @@ impl Method {
         if self.has_request_stream() { STREAM_REQUEST_BYTES_MAX } else { configured }
     }
 
+    /// Whether etcd's Go client needs the method to open or resume a watch.
+    pub(crate) const fn is_needed_to_watch(self) -> bool {
+        matches!(self, Self::Watch | Self::Authenticate)
+    }
+
     /// Whether the response is a stream.
     pub(crate) const fn is_stream(self) -> bool {
         matches!(

@@ -33,6 +33,14 @@ fn is_refused<T>(result: Result<T, Status>) -> bool {
     true
 }
 
+/// The same for a Watch or a login, whose refusal must be one that etcd's Go client repeats.
+#[track_caller]
+fn is_postponed<T>(result: Result<T, Status>) -> bool {
+    let Err(status) = result else { return false };
+    assert_error(Err::<(), _>(status), Code::Unavailable, "skiff: too many requests");
+    true
+}
+
 fn create(key: &str) -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch(key, 0))) }
 }
@@ -240,6 +248,14 @@ async fn calls_are_limited_and_returned_however_they_end() {
     }
 }
 
+#[tokio::test]
+async fn the_limit_on_calls_only_postpones_a_watch_or_a_login() {
+    let client = Member::start(builder(), |config| config.limits.calls = 1).await.client;
+    let _open = client.watch(watch("k", 0)).await;
+    assert!(is_postponed(client.call::<Empty>("Watch/Watch", create("k")).await));
+    assert!(is_postponed(client.call::<Empty>("Auth/Authenticate", Empty {}).await));
+}
+
 #[cfg(unix)]
 #[tokio::test]
 async fn a_limit_of_1024_files_admits_300_clients() {
@@ -332,7 +348,7 @@ async fn streams_have_their_own_memory_for_requests() {
     let large = create(&"k".repeat(LARGE));
     let is_full = async || {
         let watcher = client.stream::<_, WatchResponse>("Watch/Watch", large.clone(), true);
-        is_refused(watcher.await.unwrap().try_next().await)
+        is_postponed(watcher.await.unwrap().try_next().await)
     };
     let connection = Connection::open(address).await;
     let (response, _body) = connection.grpc(path, &large, 0).await;
