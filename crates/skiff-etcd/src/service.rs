@@ -227,7 +227,7 @@ impl Service {
             Box::pin(self.health.await_leader(&self.backend)).await?;
         }
         self.backend.check_serving().await?;
-        let user = self.admit(spec.access, &caller, token).await?;
+        let user = self.admit(spec.access, &caller, token.as_ref()).await?;
         caller.authorize(spec.role, &user, spec.grpc)?;
         let resources = Arc::clone(&self.resources);
         let evict = Arc::clone(&caller.evict);
@@ -237,6 +237,9 @@ impl Service {
             let request = first(&mut requests).await?;
             let response = self.unary(spec, &caller, &user, request, &output).await?;
             return Ok(Reply::One(Bytes::from_owner(Unsent { response, _slot: slot })));
+        }
+        if spec.method.has_request_stream() {
+            requests = self.renew_token_on_requests(&user, token.as_ref(), requests);
         }
         // A stream outlives this function, so it must follow the deadline and the node's health
         // itself.

@@ -15,13 +15,14 @@ mod tokens;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use hyper::header::HeaderValue;
 use tonic::Code;
 
 use self::tokens::Token;
 pub(super) use self::{passwords::Passwords, tokens::Tokens};
 use super::{
-    Caller, Output, Service, User, decode,
+    Caller, Messages, Output, Service, User, decode,
     method::{Access, Method},
 };
 use crate::{
@@ -45,7 +46,7 @@ impl Service {
         self: &Arc<Self>,
         access: Access,
         caller: &Caller,
-        token: Option<HeaderValue>,
+        token: Option<&HeaderValue>,
     ) -> Result<User, Error> {
         if access == Access::Anyone {
             return Ok(None);
@@ -90,6 +91,27 @@ impl Service {
             check(store.auth(), &user)?;
         }
         Ok(user)
+    }
+
+    /// Makes each request of a stream count as a use of the token with which `admit` has identified
+    /// `user`. The stream itself does not end when that token expires.
+    pub(super) fn renew_token_on_requests(
+        self: &Arc<Self>,
+        user: &User,
+        token: Option<&HeaderValue>,
+        requests: Messages,
+    ) -> Messages {
+        // Only a token whose signature was verified gives a principal its generation.
+        let is_verified = user.as_ref().is_some_and(|user| user.generation.is_some());
+        let token = token.filter(|_| is_verified).and_then(|text| Token::parse(text.as_bytes()));
+        let Some(token) = token else { return requests };
+        let service = Arc::clone(self);
+        let renew = move |request: &Result<Bytes, Error>| {
+            if request.is_ok() {
+                let _has_expired = !service.tokens.renew(&token, tokens::now());
+            }
+        };
+        requests.inspect(renew).boxed()
     }
 
     /// The user that the caller's certificate names, if common names count as users.

@@ -1,5 +1,7 @@
 //! Users and roles. The differential test compares the ordinary responses with etcd's.
 
+use std::time::Duration;
+
 use prost::Message;
 use skiff::{Consistency, Encoded, FeedItem, Index, Snapshots, StateMachine, backup};
 use skiff_etcd::{
@@ -10,7 +12,7 @@ use tonic::{Code, Status};
 
 use crate::{
     client::{Client, Duplex, Watcher, assert_error},
-    cluster::{Cluster, Member, builder},
+    cluster::{Cluster, Member, builder, until},
     requests::{delete, modified_at, put, range, txn, watch},
 };
 
@@ -215,6 +217,53 @@ async fn a_token_works_on_every_node_until_its_password_or_user_is_replaced() {
     root.manage("UserDelete", NameRequest { name: "app".into() }).await;
     root.add_user("app").await;
     outdated(app.range(range("r")).await);
+}
+
+#[tokio::test]
+async fn a_request_on_a_stream_renews_its_token_but_revives_none() {
+    type Renewer = Duplex<LeaseId, LeaseResponse>;
+    async fn renewer(client: &Client) -> Renewer {
+        let opened = client.stream("Lease/LeaseKeepAlive", LeaseId { id: 1 }, true).await;
+        let mut renewer: Renewer = opened.unwrap();
+        renewer.next().await;
+        renewer
+    }
+    async fn renew(renewer: &mut Renewer) -> Result<Option<LeaseResponse>, Status> {
+        renewer.requests.send(LeaseId { id: 1 }).unwrap();
+        renewer.try_next().await
+    }
+
+    let member = Member::start(builder(), |config| config.token_ttl = Duration::from_secs(5)).await;
+    let (root, _) = member.client.secure().await;
+    for name in ["renewing", "idle"] {
+        root.add_user(name).await;
+    }
+    let renewing = root.login("renewing").await;
+    let idle = root.login("idle").await;
+    let watching = root.login("app").await;
+    let mut renewals = renewer(&renewing).await;
+    let mut idle_renewals = renewer(&idle).await;
+    let mut watcher = watching.watch(watch("r", 0)).await;
+
+    // This lease is the clock: it never ends early, so it outlasts an unused token.
+    let clock = LeaseTimeToLiveRequest { id: root.grant(6).await, keys: false };
+    until(async || {
+        renew(&mut renewals).await.unwrap();
+        watcher.request_progress();
+        watcher.next().await;
+        let lease = root.call::<LeaseTimeToLiveResponse>("Lease/LeaseTimeToLive", clock);
+        lease.await.unwrap().ttl == -1
+    })
+    .await;
+    renewing.grant(600).await;
+    watching.grant(600).await;
+
+    renew(&mut idle_renewals).await.unwrap();
+    outdated(idle.attempt("Lease/LeaseLeases", Empty {}).await);
+
+    root.manage("UserDelete", NameRequest { name: "renewing".into() }).await;
+    outdated(renew(&mut renewals).await);
+    outdated(renewing.attempt("Lease/LeaseLeases", Empty {}).await);
 }
 
 #[tokio::test]

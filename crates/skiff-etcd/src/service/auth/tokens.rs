@@ -15,12 +15,16 @@ use crate::{
     proto::{Claims, Secrets},
 };
 
+/// The most tokens whose last use is recorded. A login with a remembered password is cheap, so its
+/// cost does not bound their number.
+const USES_MAX: usize = 1 << 18;
+
 type Signature = [u8; 32];
 
 #[derive(Debug)]
 pub(crate) struct Tokens {
     ttl: Duration,
-    /// When each token was last used on this node. The cost of a login bounds their number.
+    /// When each token was last used on this node.
     used_at: Mutex<HashMap<Signature, Duration>>,
 }
 
@@ -59,10 +63,15 @@ impl Tokens {
 
     /// Returns whether the token is genuine and has not expired, and renews it if so.
     pub(super) fn accept(&self, secrets: &Secrets, token: &Token, now: Duration) -> bool {
+        let claims = token.claims.encode_to_vec();
+        hmac::verify(&key(secrets), &claims, &token.signature).is_ok() && self.renew(token, now)
+    }
+
+    /// Records a use of a genuine token, unless it has expired. Returns whether it has not.
+    ///
+    /// This cannot undo a revocation: each call checks the signature and the password's generation.
+    pub(super) fn renew(&self, token: &Token, now: Duration) -> bool {
         let Token { claims, signature } = token;
-        if hmac::verify(&key(secrets), &claims.encode_to_vec(), signature).is_err() {
-            return false;
-        }
         let mut used_at = lock(&self.used_at);
         let issued_at = Duration::from_millis(claims.issued_at);
         let is_recent = |at: &Duration| now.saturating_sub(*at) < self.ttl;
@@ -72,6 +81,12 @@ impl Tokens {
             // Expired tokens are removed only when the map would otherwise have to grow.
             if used_at.len() == used_at.capacity() {
                 used_at.retain(|_, last| is_recent(last));
+                // Without free space, the next few tokens would each repeat the search.
+                let count = used_at.len();
+                used_at.reserve(count / 2);
+            }
+            if used_at.len() >= USES_MAX {
+                forget_older_half(&mut used_at);
             }
             used_at.insert(*signature, now);
         } else {
@@ -79,6 +94,13 @@ impl Tokens {
         }
         true
     }
+}
+
+/// A token whose use is forgotten lasts only from its login, as after a restart.
+fn forget_older_half(used_at: &mut HashMap<Signature, Duration>) {
+    let mut times: Vec<Duration> = used_at.values().copied().collect();
+    let (_, &mut median, _) = times.select_nth_unstable(used_at.len() / 2);
+    used_at.retain(|_, last| *last > median);
 }
 
 #[cfg(test)]
@@ -97,5 +119,21 @@ mod tests {
         let accepts = |node: &Tokens, at| node.accept(&secrets, &token(), Duration::from_secs(at));
         assert_eq!([9, 18, 28, 29].map(|at| accepts(&busy, at)), [true, true, false, false]);
         assert!(!accepts(&idle, 10));
+    }
+
+    #[test]
+    fn at_the_limit_the_least_recently_used_tokens_are_forgotten() {
+        let tokens = Tokens::new(Duration::from_secs(1));
+        let token = |number: usize| {
+            let mut signature = Signature::default();
+            signature[..size_of::<usize>()].copy_from_slice(&number.to_le_bytes());
+            Token { claims: Claims::default(), signature }
+        };
+        for number in 0..=USES_MAX {
+            assert!(tokens.renew(&token(number), Duration::from_micros(number as u64)));
+        }
+        assert_eq!(lock(&tokens.used_at).len(), USES_MAX / 2);
+        assert!(!tokens.renew(&token(1), Duration::from_secs(1)));
+        assert!(tokens.renew(&token(USES_MAX - 1), Duration::from_secs(1)));
     }
 }
