@@ -185,6 +185,7 @@ impl Service {
                 self.health.follow(&self.backend),
                 self.hub.follow(&self.backend),
                 self.renewals.run(&self.backend),
+                self.passwords.sweep(),
             )
         };
         tokio::select! {

@@ -10,7 +10,9 @@
 //! `Auth::grants` validates a principal, and permits everything while authentication is disabled.
 
 mod passwords;
+mod requests;
 mod tokens;
+mod verified;
 
 use std::sync::Arc;
 
@@ -19,8 +21,11 @@ use futures_util::StreamExt;
 use hyper::header::HeaderValue;
 use tonic::Code;
 
-use self::tokens::Token;
 pub(super) use self::{passwords::Passwords, tokens::Tokens};
+use self::{
+    requests::{Login, NewPassword, NewUser},
+    tokens::Token,
+};
 use super::{
     Caller, Messages, Output, Service, User, decode,
     method::{Access, Method},
@@ -29,9 +34,9 @@ use crate::{
     AUDIT_TARGET,
     error::Error,
     proto::{
-        self, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, ChangePasswordRequest,
-        Claims, NameRequest, PermissionsResponse, Principal, Rejection, RoleRequest, RolesResponse,
-        Secrets, UserAddRequest, UsersResponse, auth_change::Change,
+        self, AuthStatusResponse, AuthenticateResponse, Claims, NameRequest, PermissionsResponse,
+        Principal, Rejection, RoleRequest, RolesResponse, Secrets, UsersResponse,
+        auth_change::Change,
     },
     store::Auth,
 };
@@ -132,11 +137,11 @@ impl Service {
 
     /// Checks a password against the current store, and issues a token. It writes no log entry.
     pub(super) async fn authenticate(
-        &self,
-        AuthenticateRequest { name, password }: AuthenticateRequest,
+        self: &Arc<Self>,
+        Login { name, password }: Login,
         caller: &Caller,
     ) -> Result<AuthenticateResponse, Error> {
-        let store = self.backend.latest().await?;
+        let store = self.view(false).await?;
         let header = self.backend.header(store.revision());
         let auth = Arc::clone(store.auth());
         // A login can wait long for its turn, and a clone of the store keeps compacted data alive.
@@ -169,7 +174,7 @@ impl Service {
             Method::AuthEnable => Change::Enable(Secrets::generate(self.backend.ids().cluster)?),
             Method::AuthDisable => Change::Disable(decode(request)?),
             Method::UserAdd => {
-                let UserAddRequest { name, password, options, hashed_password } = decode(request)?;
+                let NewUser { name, password, options, hashed_password } = decode(request)?;
                 let mut new = proto::User { name, options, ..proto::User::default() };
                 if new.has_password() {
                     new.password_hash = self.passwords.hash(password, &hashed_password).await?;
@@ -177,7 +182,7 @@ impl Service {
                 Change::AddUser(new)
             }
             Method::UserChangePassword => {
-                let ChangePasswordRequest { name, password, hashed_password } = decode(request)?;
+                let NewPassword { name, password, hashed_password } = decode(request)?;
                 let mut new = proto::User { name, ..proto::User::default() };
                 // As in etcd, no password matches after a change to an empty one.
                 if !password.is_empty() || !hashed_password.is_empty() {

@@ -16,10 +16,10 @@ use crate::{
     requests::{delete, modified_at, put, range, txn, watch},
 };
 
-const PASSWORD: &str = "correct horse";
+pub(crate) const PASSWORD: &str = "correct horse";
 
 impl Client {
-    async fn manage(&self, method: &str, request: impl Message + 'static) {
+    pub(crate) async fn manage(&self, method: &str, request: impl Message + 'static) {
         self.call::<HeaderResponse>(&format!("Auth/{method}"), request).await.unwrap();
     }
 
@@ -45,7 +45,7 @@ impl Client {
         (self.login("root").await, self.login("app").await)
     }
 
-    async fn add_user(&self, name: &str) {
+    pub(crate) async fn add_user(&self, name: &str) {
         let name = name.into();
         let password = PASSWORD.into();
         self.manage("UserAdd", UserAddRequest { name, password, ..Default::default() }).await;

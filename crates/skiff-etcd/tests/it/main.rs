@@ -12,6 +12,7 @@ mod differential;
 mod gateway;
 mod http2;
 mod limits;
+mod logins;
 mod machine;
 mod maintenance;
 mod migration;

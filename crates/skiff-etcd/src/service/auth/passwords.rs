@@ -1,13 +1,17 @@
 //! Hashes and verifies passwords on blocking threads.
 
-use std::{ops::RangeInclusive, sync::Arc, thread::available_parallelism};
+use std::{ops::RangeInclusive, sync::Arc, thread::available_parallelism, time::Duration};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bcrypt::{HashParts, Version};
 use bytes::Bytes;
-use tokio::sync::Semaphore;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
 use tonic::Code;
 
+use super::verified::{Stage, Verified};
 use crate::{error::Error, service::blocking};
 
 /// etcd's default.
@@ -17,22 +21,37 @@ const PASSWORD_BYTES_MAX: usize = 72;
 /// The costs that a client's hash may have. One login at a higher cost would hold up all others.
 const COSTS: RangeInclusive<u32> = 4..=16;
 const WAITERS_MAX: usize = 1024;
+/// The interval at which expired entries of `Verified` are removed from memory.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct Passwords {
     threads: Arc<Semaphore>,
     waiters: Semaphore,
+    verified: Arc<Verified>,
 }
 
 impl Passwords {
     /// Logins get half of the processors, so that a burst of them causes no election.
     pub(crate) fn new() -> Self {
         let threads = available_parallelism().map_or(1, |all| all.get().div_ceil(2));
-        Self { threads: Arc::new(Semaphore::new(threads)), waiters: Semaphore::new(WAITERS_MAX) }
+        Self {
+            threads: Arc::new(Semaphore::new(threads)),
+            waiters: Semaphore::new(WAITERS_MAX),
+            verified: Arc::new(Verified::new()),
+        }
+    }
+
+    /// Forgets the remembered passwords that have expired. It never completes.
+    pub(crate) async fn sweep(&self) {
+        loop {
+            sleep(SWEEP_INTERVAL).await;
+            self.verified.remove_expired(Instant::now());
+        }
     }
 
     /// The hash to store for a password, or for a hash in base64 that a client gives instead.
-    pub(super) async fn hash(&self, password: String, hashed: &str) -> Result<Bytes, Error> {
+    pub(super) async fn hash(&self, password: Bytes, hashed: &str) -> Result<Bytes, Error> {
         let invalid = |reason| Error::other(Code::InvalidArgument, reason);
         if password.is_empty() && !hashed.is_empty() {
             let hash = BASE64_STANDARD
@@ -52,13 +71,23 @@ impl Passwords {
 
     /// Returns whether the password matches. A missing hash takes as long, so that the time does
     /// not reveal which users exist.
-    pub(super) async fn verify(&self, password: String, hash: Bytes) -> Result<bool, Error> {
-        self.run(move || match parse(&hash) {
-            Some((hash, _)) => bcrypt::verify(password, hash).unwrap_or(false),
-            None => {
-                let _unused = std::hint::black_box(bcrypt::hash(password, COST));
-                false
+    pub(super) async fn verify(&self, mut password: Bytes, hash: Bytes) -> Result<bool, Error> {
+        // This does not change bcrypt's result, and bounds the work on the runtime's thread.
+        password.truncate(PASSWORD_BYTES_MAX);
+        if self.verified.accepts(&hash, &password, Stage::Arrived, Instant::now()) {
+            return Ok(true);
+        }
+        let verified = Arc::clone(&self.verified);
+        self.run(move || {
+            // In a burst, an earlier login has checked the same password while this one waited.
+            if verified.accepts(&hash, &password, Stage::HasTurn, Instant::now()) {
+                return true;
             }
+            let is_match = matches_hash(&password, &hash);
+            if is_match {
+                verified.insert(&hash, &password, Instant::now());
+            }
+            is_match
         })
         .await
     }
@@ -72,6 +101,15 @@ impl Passwords {
         // The thread holds the turn, because it outlives a cancelled call.
         Ok(blocking(move || Ok((job(), turn))).await?.0)
     }
+}
+
+/// Checks a password with bcrypt, which takes its full time also for a missing or malformed hash.
+fn matches_hash(password: &[u8], hash: &[u8]) -> bool {
+    let Some((hash, _)) = parse(hash) else {
+        let _unused = std::hint::black_box(bcrypt::hash(password, COST));
+        return false;
+    };
+    bcrypt::verify(password, hash).unwrap_or(false)
 }
 
 /// A well-formed hash as text, and its cost.
