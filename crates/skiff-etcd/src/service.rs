@@ -13,6 +13,7 @@ mod call_metrics;
 mod concurrency;
 mod download;
 mod duties;
+mod grpc_health;
 mod health;
 mod json;
 mod kv;
@@ -45,6 +46,7 @@ use tonic::Code;
 use self::{
     auth::{Passwords, Tokens},
     backend::Backend,
+    grpc_health::HealthWatches,
     health::Health,
     lease::Renewals,
     method::{Method, Spec},
@@ -143,6 +145,7 @@ impl AsRef<[u8]> for Unsent {
 pub(crate) struct Service {
     backend: Backend,
     health: Health,
+    health_watches: HealthWatches,
     hub: Arc<Hub>,
     reads: Reads,
     renewals: Renewals,
@@ -162,6 +165,7 @@ impl Service {
         Arc::new(Self {
             backend: Backend::new(node),
             health: Health::new(),
+            health_watches: HealthWatches::default(),
             hub: Arc::default(),
             reads: Reads::default(),
             renewals: Renewals::default(),
@@ -186,6 +190,7 @@ impl Service {
                 self.hub.follow(&self.backend),
                 self.renewals.run(&self.backend),
                 self.passwords.sweep(),
+                self.probe_for_health_watches(),
             )
         };
         tokio::select! {
@@ -389,7 +394,7 @@ async fn exceeded(deadline: Option<Instant>) -> Error {
     Error::other(Code::DeadlineExceeded, "context deadline exceeded")
 }
 
-pub(crate) async fn first(requests: &mut Messages) -> Result<Bytes, Error> {
+async fn first(requests: &mut Messages) -> Result<Bytes, Error> {
     match timeout(UPLOAD_TIMEOUT, requests.next()).await {
         Ok(Some(request)) => request,
         Ok(None) => Err(Error::other(Code::InvalidArgument, "skiff: the call has no request")),

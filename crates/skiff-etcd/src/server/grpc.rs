@@ -2,7 +2,6 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use h2::Reason;
 use hyper::{
@@ -22,7 +21,7 @@ use super::{
 use crate::{
     error::Error,
     service::{
-        Call, Caller, Format, Messages, Reply, first,
+        Call, Caller, Format, Messages, Reply,
         method::{METHODS, Method, explain_unsupported},
     },
 };
@@ -33,6 +32,7 @@ const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 
 pub(super) fn is_call(request: &Request<Chunks>) -> bool {
     let kind = request.headers().get(CONTENT_TYPE);
@@ -50,9 +50,9 @@ pub(super) fn handle(
     Box::pin(async move {
         let reply = if let Err(error) = refuse_web_pages(request.headers()) {
             Some(Err(error))
-        } else if request.uri().path() == HEALTH_CHECK {
-            let mut check = Box::pin(check_health(&shared, request.into_body()));
-            unless_reset(&mut responder, check.as_mut()).await
+        } else if matches!(request.uri().path(), HEALTH_CHECK | HEALTH_WATCH) {
+            let mut call = Box::pin(health(&shared, request));
+            unless_reset(&mut responder, call.as_mut()).await
         } else {
             match parse(&shared, caller, request) {
                 Ok(call) => {
@@ -132,15 +132,16 @@ fn parse(shared: &Shared, caller: Arc<Caller>, request: Request<Chunks>) -> Resu
     })
 }
 
-/// The server as a whole is the only service, and its name is empty.
-async fn check_health(shared: &Shared, body: Chunks) -> Result<Reply, Error> {
-    const SERVING: &[u8] = &[0, 0, 0, 0, 2, 0x08, 1];
-    const NOT_SERVING: &[u8] = &[0, 0, 0, 0, 2, 0x08, 2];
-    if !first(&mut requests(shared, Method::Status, body)).await?.is_empty() {
-        return Err(Error::other(Code::NotFound, "unknown service"));
+/// Serves gRPC's health service, which is not part of etcd's API and needs no user.
+async fn health(shared: &Shared, request: Request<Chunks>) -> Result<Reply, Error> {
+    let (head, body) = request.into_parts();
+    // The request has the limits of any unary call.
+    let requests = requests(shared, Method::Status, body);
+    if head.uri.path() == HEALTH_WATCH {
+        shared.service.watch_health(requests, deadline(&head.headers)?).await
+    } else {
+        shared.service.check_health(requests).await
     }
-    let is_ready = shared.service.readiness().await.is_ok();
-    Ok(Reply::One(Bytes::from_static(if is_ready { SERVING } else { NOT_SERVING })))
 }
 
 pub(super) fn token(headers: &HeaderMap) -> Option<HeaderValue> {

@@ -254,6 +254,7 @@ async fn the_limit_on_calls_only_postpones_a_watch_or_a_login() {
     let _open = client.watch(watch("k", 0)).await;
     assert!(is_postponed(client.call::<Empty>("Watch/Watch", create("k")).await));
     assert!(is_postponed(client.call::<Empty>("Auth/Authenticate", Empty {}).await));
+    assert!(is_postponed(client.call::<Empty>("grpc.health.v1.Health/Watch", Empty {}).await));
 }
 
 #[cfg(unix)]

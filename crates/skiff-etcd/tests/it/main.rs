@@ -10,6 +10,7 @@ mod common_names;
 mod concurrency;
 mod differential;
 mod gateway;
+mod health;
 mod http2;
 mod limits;
 mod logins;
