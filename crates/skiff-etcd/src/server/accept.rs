@@ -27,25 +27,20 @@ use super::connection::Shared;
 use crate::LOG_TARGET;
 
 const CONNECTIONS_MAX: usize = 10_000;
-/// The files that even a small node needs: for its log, its listeners and a few peers.
-const RESERVED_MIN: usize = 96;
 /// The pause after a failure to accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The limit on connections: the open files that are not reserved for the node.
-///
-/// The node's transport takes three sockets for each of its own connections. It rarely has more
-/// than a few, so it gets at most a quarter of all files, and the node's log gets an eighth.
+/// The limit on connections: the open files that the node does not need. The node's transport takes
+/// three sockets for each of its own connections, up to three quarters of all files, and the node's
+/// log gets an eighth. The three shares always fit together, so the log keeps its files.
 pub(super) fn connections_max(node: &Options) -> usize {
     #[cfg(unix)]
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     #[cfg(not(unix))]
     let files: Option<u64> = None;
     let files = files.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX);
-    let transport = node.max_connections.unwrap_or(4096).saturating_mul(3).min(files / 4);
-    let reserved = (transport + files / 8).max(RESERVED_MIN);
-    // Clients keep an eighth of a very low limit.
-    files.saturating_sub(reserved).max(files / 8).clamp(1, CONNECTIONS_MAX)
+    let transport = node.max_connections.unwrap_or(4096).saturating_mul(3).min(files / 4 * 3);
+    (files - transport - files / 8).clamp(1, CONNECTIONS_MAX)
 }
 
 fn arrivals(listeners: &[TcpListener]) -> impl Stream<Item = io::Result<(TcpStream, SocketAddr)>> {

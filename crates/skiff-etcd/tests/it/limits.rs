@@ -259,27 +259,39 @@ async fn the_limit_on_calls_only_postpones_a_watch_or_a_login() {
 
 #[cfg(unix)]
 #[tokio::test]
-async fn a_limit_of_1024_files_admits_300_clients() {
+async fn clients_get_the_files_that_the_peer_port_cannot_take() {
     const IS_LIMITED: &str = "SKIFF_TEST_FILES_LIMITED";
     // The limit applies to a whole process, so the test runs itself in a new one.
     if std::env::var_os(IS_LIMITED).is_none() {
         let mut shell = tokio::process::Command::new("sh");
         shell.args(["-c", r#"ulimit -n 1024 && exec "$0" "$@""#]);
         shell.arg(std::env::current_exe().unwrap());
-        shell.args(["--exact", "limits::a_limit_of_1024_files_admits_300_clients"]);
+        shell.args(["--exact", "limits::clients_get_the_files_that_the_peer_port_cannot_take"]);
         let output = shell.env(IS_LIMITED, "1").output().await.unwrap();
         let report = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success() && report.contains("1 passed"), "{report}");
         return;
     }
-    let member = Member::alone().await;
+    let connect = async |member: &Member| {
+        let mut socket = TcpStream::connect(member.address).await?;
+        socket.write_all(b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n").await?;
+        socket.read_u8().await?;
+        std::io::Result::Ok(socket)
+    };
+    // `skiff serve` allows 85 peer connections at this limit. Both ends of each client's connection
+    // are in this process, so the test cannot open all 641.
+    let few_peers = Member::start(builder().max_connections(85), |_| {}).await;
     let mut open = Vec::new();
-    for count in 0..300 {
-        let mut socket = TcpStream::connect(member.address).await.unwrap();
-        socket.write_all(b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
-        assert!(socket.read_u8().await.is_ok(), "only {count} clients are served");
-        open.push(socket);
+    for _ in 0..300 {
+        open.push(connect(&few_peers).await.unwrap());
     }
+
+    // By default, the peer port may take 768 files, and the log needs 128.
+    let many_peers = Member::alone().await;
+    for _ in 0..128 {
+        open.push(connect(&many_peers).await.unwrap());
+    }
+    assert!(connect(&many_peers).await.is_err(), "a client took a reserved file");
 }
 
 #[tokio::test]

@@ -11,7 +11,9 @@ use crate::{machine::database_file, platform};
 /// etcd's default, which its clients' own timeouts assume.
 const ETCD_REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// Only peers and operators use `--listen`, so most open files are left for the etcd port.
-const ETCD_PEER_CONNECTIONS: usize = 256;
+const ETCD_PEER_CONNECTIONS_MAX: usize = 256;
+/// Clients may take three quarters of the connections, so this leaves eight for members.
+const ETCD_PEER_CONNECTIONS_MIN: usize = 32;
 
 pub(crate) fn memory() -> Builder<Kv> {
     Node::builder().state_machine(Kv::new()).answer_queries()
@@ -25,8 +27,15 @@ pub(crate) fn etcd() -> Builder<skiff_etcd::Store> {
         .max_command_bytes(skiff_etcd::Config::MAX_COMMAND_BYTES)
         // An etcd client may send a write to any member.
         .forward_commands(true)
-        .max_connections(ETCD_PEER_CONNECTIONS)
+        .max_connections(etcd_peer_connections())
         .command_timeout(ETCD_REQUEST_TIMEOUT)
+}
+
+/// A connection takes up to three sockets, so this gives `--listen` a quarter of the open files.
+fn etcd_peer_connections() -> usize {
+    let files = platform::open_files().and_then(|(_, limit)| usize::try_from(limit).ok());
+    let files = files.unwrap_or(usize::MAX);
+    (files / 12).clamp(ETCD_PEER_CONNECTIONS_MIN, ETCD_PEER_CONNECTIONS_MAX)
 }
 
 /// A builder for a node with a database in `dir` and a cache of `cache` bytes.
