@@ -96,6 +96,8 @@ pub enum SnapshotFormat {
 pub struct Limits {
     /// The most requests and open streams.
     pub calls: usize,
+    /// The most streams of gRPC's health service, which do not count as calls.
+    pub health_watches: usize,
     /// The memory for requests that are being received or served.
     pub request_bytes: usize,
     /// The same for streams of requests.
@@ -188,6 +190,7 @@ impl Config {
             snapshot_format: SnapshotFormat::Skiff,
             limits: Limits {
                 calls: 65_536,
+                health_watches: 16_384,
                 request_bytes: 256 << 20,
                 stream_bytes: 128 << 20,
                 unread_bytes: 256 << 20,

@@ -175,6 +175,7 @@ impl Server {
             retention: self.config.retention,
             progress_interval: self.config.progress_interval,
             calls_max: self.config.limits.calls,
+            health_watches_max: self.config.limits.health_watches,
             max_request_bytes: self.config.max_request_bytes,
             max_txn_ops: self.config.max_txn_ops,
             token_ttl: self.config.token_ttl,

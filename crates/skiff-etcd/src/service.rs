@@ -165,7 +165,7 @@ impl Service {
         Arc::new(Self {
             backend: Backend::new(node),
             health: Health::new(),
-            health_watches: HealthWatches::default(),
+            health_watches: HealthWatches::new(settings.health_watches_max),
             hub: Arc::default(),
             reads: Reads::default(),
             renewals: Renewals::default(),

@@ -32,6 +32,7 @@ pub(crate) struct Settings {
     pub(crate) retention: Option<Retention>,
     pub(crate) progress_interval: Duration,
     pub(crate) calls_max: usize,
+    pub(crate) health_watches_max: usize,
     pub(crate) max_request_bytes: usize,
     pub(crate) max_txn_ops: usize,
     pub(crate) token_ttl: Duration,

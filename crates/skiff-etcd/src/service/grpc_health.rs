@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Notify, Semaphore, watch},
     time::{Instant, sleep},
 };
 use tonic::Code;
@@ -32,11 +32,24 @@ struct Probed {
     began_at: Instant,
 }
 
-/// The probes that the streams share.
-#[derive(Debug, Default)]
+/// The limit and the probes that the streams share.
+#[derive(Debug)]
 pub(super) struct HealthWatches {
+    /// One permit for each stream. A stream needs no login and has no time limit, so it must not
+    /// take the place of a call.
+    slots: Arc<Semaphore>,
     latest: watch::Sender<Option<Probed>>,
     subscribed: Notify,
+}
+
+impl HealthWatches {
+    pub(super) fn new(streams_max: usize) -> Self {
+        Self {
+            slots: Arc::new(Semaphore::new(streams_max)),
+            latest: watch::Sender::default(),
+            subscribed: Notify::new(),
+        }
+    }
 }
 
 impl ServingStatus {
@@ -55,14 +68,14 @@ impl Service {
         Ok(Reply::One(self.serving_status().await.message()))
     }
 
-    /// Serves `Watch`. Like any other stream, it counts as a call, and ends when clients should
-    /// move to another node.
+    /// Serves `Watch`. Like any other stream, it ends when clients should move to another node.
     pub(crate) async fn watch_health(
         &self,
         mut requests: Messages,
         deadline: Option<Instant>,
     ) -> Result<Reply, Error> {
-        let slot = Arc::clone(&self.calls).try_acquire_owned().map_err(|_| Error::Postponed)?;
+        let slot = Arc::clone(&self.health_watches.slots).try_acquire_owned();
+        let slot = slot.map_err(|_| Error::Postponed)?;
         let start = async {
             if first(&mut requests).await?.is_empty() {
                 return Ok(self.status_changes(self.serving_status().await).boxed());
@@ -82,7 +95,7 @@ impl Service {
 
     /// Probes the node while any stream is open. It never completes.
     pub(super) async fn probe_for_health_watches(&self) {
-        let HealthWatches { latest, subscribed } = &self.health_watches;
+        let HealthWatches { latest, subscribed, .. } = &self.health_watches;
         loop {
             subscribed.notified().await;
             while latest.receiver_count() > 0 {

@@ -254,7 +254,24 @@ async fn the_limit_on_calls_only_postpones_a_watch_or_a_login() {
     let _open = client.watch(watch("k", 0)).await;
     assert!(is_postponed(client.call::<Empty>("Watch/Watch", create("k")).await));
     assert!(is_postponed(client.call::<Empty>("Auth/Authenticate", Empty {}).await));
-    assert!(is_postponed(client.call::<Empty>("grpc.health.v1.Health/Watch", Empty {}).await));
+}
+
+#[tokio::test]
+async fn health_watches_have_their_own_limit() {
+    let member = Member::start(builder(), |config| {
+        config.limits.calls = 1;
+        config.limits.health_watches = 2;
+    });
+    let client = member.await.client;
+    let watch_health = || client.stream::<_, Empty>("grpc.health.v1.Health/Watch", Empty {}, false);
+    let first = watch_health().await.unwrap();
+    let _second = watch_health().await.unwrap();
+    assert!(is_postponed(watch_health().await));
+
+    let _only_call = client.watch(watch("k", 0)).await;
+    assert!(is_refused(client.range(range("k")).await));
+    drop(first);
+    until(async || !is_postponed(watch_health().await)).await;
 }
 
 #[cfg(unix)]
