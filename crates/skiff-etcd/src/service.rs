@@ -233,7 +233,7 @@ impl Service {
             Box::pin(self.health.await_leader(&self.backend)).await?;
         }
         self.backend.check_serving().await?;
-        let user = self.admit(spec.access, &caller, token.as_ref()).await?;
+        let user = self.admit(spec.access, &caller, &format, token.as_ref()).await?;
         caller.authorize(spec.role, &user, spec.grpc)?;
         let resources = Arc::clone(&self.resources);
         let evict = Arc::clone(&caller.evict);

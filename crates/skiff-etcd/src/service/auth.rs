@@ -27,7 +27,7 @@ use self::{
     tokens::Token,
 };
 use super::{
-    Caller, Messages, Output, Service, User, decode,
+    Caller, Format, Messages, Output, Service, User, decode,
     method::{Access, Method},
 };
 use crate::{
@@ -51,6 +51,7 @@ impl Service {
         self: &Arc<Self>,
         access: Access,
         caller: &Caller,
+        format: &Format,
         token: Option<&HeaderValue>,
     ) -> Result<User, Error> {
         if access == Access::Anyone {
@@ -64,7 +65,7 @@ impl Service {
             // token goes to the last arm.
             (_, None) if token.is_none() || auth.changes() == 0 => None,
             // Without a token the certificate may name the user, and no password is involved.
-            (None, _) => auth.principal(self.certificate_user(caller, auth)?, None),
+            (None, _) => auth.principal(self.certificate_user(caller, format, auth)?, None),
             (Some(Some(token)), Some(secrets))
                 if self.tokens.accept(secrets, token, tokens::now()) =>
             {
@@ -120,17 +121,22 @@ impl Service {
     }
 
     /// The user that the caller's certificate names, if common names count as users.
-    fn certificate_user<'a>(&self, caller: &'a Caller, auth: &Auth) -> Option<&'a str> {
+    fn certificate_user<'a>(
+        &self,
+        caller: &'a Caller,
+        format: &Format,
+        auth: &Auth,
+    ) -> Option<&'a str> {
         // Without the option, common names count except in a store imported from etcd. If that
         // cluster relied on passwords, its CA may have issued any name, even `root`.
         let is_enabled = self.settings.client_cert_auth.unwrap_or_else(|| !auth.is_imported());
+        // With the option, etcd treats a certificate without a name as an unknown user, but only
+        // over gRPC. A read is then denied, which `etcdctl endpoint health` takes as healthy.
+        let is_name_optional =
+            self.settings.client_cert_auth == Some(true) && matches!(format, Format::Grpc);
         match &caller.common_name {
             Some(name) if is_enabled => Some(name),
-            // With the option, etcd treats a certificate without a name as an unknown user. A read
-            // is then denied, which `etcdctl endpoint health` takes as a healthy answer.
-            None if self.settings.client_cert_auth == Some(true) && caller.has_certificate => {
-                Some("")
-            }
+            None if is_name_optional && caller.has_certificate => Some(""),
             _ => None,
         }
     }

@@ -2,6 +2,8 @@
 
 use std::{fs, sync::Arc};
 
+use bytes::Bytes;
+use hyper::Request;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, DnValue, IsCa,
     KeyPair,
@@ -14,6 +16,7 @@ use tokio::{
     net::TcpStream,
 };
 use tokio_rustls::TlsConnector;
+use tonic::Status;
 
 use crate::cluster::{Member, builder};
 
@@ -100,7 +103,22 @@ impl Site {
         response["message"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// The read that `etcdctl endpoint health` makes.
+    /// The error of the read that `etcdctl endpoint health` makes, which must fail.
+    async fn grpc_read_error(&self, common_name: Option<DnValue>) -> String {
+        let socket = TcpStream::connect(self.member.address).await.unwrap();
+        let socket = self.connector(common_name).connect("localhost".try_into().unwrap(), socket);
+        let (requests, driver) = h2::client::handshake(socket.await.unwrap()).await.unwrap();
+        tokio::spawn(driver);
+        let request = Request::post("https://localhost/etcdserverpb.KV/Range");
+        let request = request.header("content-type", "application/grpc").body(()).unwrap();
+        let mut requests = requests.ready().await.unwrap();
+        let (response, mut body) = requests.send_request(request, false).unwrap();
+        body.send_data(Bytes::from_static(b"\0\0\0\0\x08\x0a\x06health"), true).unwrap();
+        let response = response.await.unwrap();
+        Status::from_header_map(response.headers()).unwrap().message().to_owned()
+    }
+
+    /// The error of the same read over JSON. It is empty if the read succeeds.
     async fn read_error(&self, common_name: Option<DnValue>) -> String {
         self.error(common_name, "kv/range", json!({ "key": "aGVhbHRo" })).await
     }
@@ -119,23 +137,29 @@ async fn a_common_name_is_a_user_in_each_string_type_that_etcd_reads() {
     ] {
         assert_eq!(site.read_error(Some(name.clone())).await, "", "{name:?}");
     }
-    for name in [
-        DnValue::Utf8String("root\0".into()),
-        DnValue::BmpString("root\0x".try_into().unwrap()),
-        DnValue::UniversalString("root".try_into().unwrap()),
-    ] {
+    for name in
+        [DnValue::Utf8String("root\0".into()), DnValue::BmpString("root\0x".try_into().unwrap())]
+    {
         let error = site.read_error(Some(name.clone())).await;
         assert_eq!(error, "etcdserver: permission denied", "{name:?}");
     }
+    let unreadable = Some(DnValue::UniversalString("root".try_into().unwrap()));
+    assert_eq!(site.grpc_read_error(unreadable.clone()).await, "etcdserver: permission denied");
+    assert_eq!(site.read_error(unreadable).await, "etcdserver: user name is empty");
 }
 
 #[tokio::test]
-async fn a_certificate_without_a_name_is_an_unknown_user_only_with_client_cert_auth() {
+async fn a_certificate_without_a_name_is_an_unknown_user_only_over_grpc_with_client_cert_auth() {
     for (option, error) in [
         (None, "etcdserver: user name is empty"),
         (Some(false), "etcdserver: user name is empty"),
         (Some(true), "etcdserver: permission denied"),
     ] {
-        assert_eq!(Site::new(option).await.read_error(None).await, error, "{option:?}");
+        let site = Site::new(option).await;
+        assert_eq!(site.grpc_read_error(None).await, error, "{option:?}");
+        assert_eq!(site.read_error(None).await, "etcdserver: user name is empty", "{option:?}");
+        // Any user may call Status, even an unknown one.
+        let refused = site.error(None, "maintenance/status", json!({})).await;
+        assert_eq!(refused, "etcdserver: user name is empty", "{option:?}");
     }
 }
