@@ -8,6 +8,11 @@
 //! Each queued frame also takes a slot in a table of h2, which never shrinks. So a connection
 //! reserves the slots for the most frames that it has ever had unread, until it closes.
 //!
+//! A queued frame is also a slice of one of h2's read buffers, and keeps that whole buffer alive,
+//! even if the rest was read long ago. Up to `FREE_FRAMES` frames are not charged for this. With
+//! more, the connection has a *backlog*. Each further frame has arrived since the backlog began, so
+//! the connection reserves the buffers for all the bytes that it has received since then.
+//!
 //! A call may never read again, for example a watch whose client takes no responses. So if the pool
 //! is used up, the connections with the oldest reservations are closed. Only if those are too recent
 //! or too small is the connection closed that needs the memory.
@@ -32,9 +37,13 @@ const GRACE: Duration = Duration::from_secs(2);
 const FREE_BYTES: usize = 32 << 10;
 /// The memory of a queued frame besides its content, as h2 estimates it.
 pub(super) const FRAME_OVERHEAD: usize = 256;
-/// A connection may have this many frames unread without a reservation for their slots. Otherwise
-/// every connection that once had a small burst would hold a reservation, and could be evicted.
+/// A connection may have this many frames unread without a reservation for their slots and buffers,
+/// as h2's default budget allows. Otherwise every connection that once had a small burst would hold
+/// a reservation, and could be evicted.
 const FREE_FRAMES: usize = 32 << 10;
+/// h2 replaces a read buffer only if the next frame does not fit. The unused space of a buffer is
+/// thus less than that frame, and all buffers take at most twice the bytes that have arrived.
+const BUFFER_BYTES_PER_BYTE: usize = 2;
 /// A measurement visits every stream, so it waits until this much per stream has arrived.
 const BYTES_PER_VISIT: usize = 64;
 
@@ -119,6 +128,8 @@ struct State {
     /// The ID of the most recent stream that was added.
     last_added: u32,
     frames: Frames,
+    /// The bytes from the socket since the last measurement that found no backlog.
+    backlog_bytes: usize,
     /// The connection's reservation in the pool. Most connections have none.
     ticket: Option<u64>,
 }
@@ -185,11 +196,18 @@ impl Unread {
         if self.arrived.load(Ordering::Relaxed) < interval {
             return true;
         }
-        self.arrived.store(0, Ordering::Relaxed);
+        let arrived = self.arrived.swap(0, Ordering::Relaxed);
         let unread: usize = state.windows.values().map(FlowControl::used_capacity).sum();
         state.forget_refused_streams();
+        if state.frames.total > FREE_FRAMES {
+            state.backlog_bytes = state.backlog_bytes.saturating_add(arrived);
+        } else {
+            state.backlog_bytes = 0;
+        }
+        let buffers = state.backlog_bytes.saturating_mul(BUFFER_BYTES_PER_BYTE);
         let slots = state.frames.peak.saturating_sub(FREE_FRAMES).saturating_mul(FRAME_OVERHEAD);
-        let needed = unread.saturating_sub(FREE_BYTES).saturating_add(slots);
+        let needed =
+            unread.saturating_sub(FREE_BYTES).saturating_add(slots).saturating_add(buffers);
         if needed == 0 {
             state.release(&self.pool, usize::MAX);
             return true;

@@ -486,6 +486,43 @@ async fn small_unread_frames_count_as_the_memory_that_they_take() {
 }
 
 #[tokio::test]
+async fn small_unread_frames_count_as_the_read_buffers_that_they_keep_alive() {
+    let member = Member::start(builder(), |config| config.limits.unread_bytes = 2 << 20).await;
+    let lock = LockRequest { name: bytes("n"), lease: 0 };
+    member.client.call::<LockResponse>("v3lockpb.Lock/Lock", lock.clone()).await.unwrap();
+    let connection = Connection::open(member.address).await;
+    let (response, mut waiting) = connection.grpc("/v3lockpb.Lock/Lock", &lock, 0).await;
+    // Streams take turns, so each Put ends after as many frames have arrived on the waiting call.
+    let paced = put("k", [0; 1000]);
+    for _ in 0..33 {
+        let (sent, mut body) = connection.grpc("/etcdserverpb.KV/Put", &paced, 1000).await;
+        for left in (0..1000).rev() {
+            waiting.send_data(bytes([0]), false).unwrap();
+            body.send_data(bytes([0]), left == 0).unwrap();
+        }
+        sent.await.unwrap();
+    }
+
+    // Each further frame shares a buffer with a request that is read. These buffers take 8 MB,
+    // whereas the content and the slots of all frames stay far below the limit.
+    let large = range(&"k".repeat(16_000));
+    let interleave = async {
+        for _ in 0..500 {
+            waiting.send_data(bytes([0]), false)?;
+            let (response, _body) = connection.grpc("/etcdserverpb.KV/Range", &large, 0).await;
+            response.await?;
+        }
+        Ok::<(), h2::Error>(())
+    };
+    tokio::select! {
+        biased;
+        closed = response => drop(closed.unwrap_err()),
+        ended = interleave => drop(ended.expect_err("the connection is closed")),
+    }
+    member.client.put("k", "").await;
+}
+
+#[tokio::test]
 async fn an_unread_response_counts_as_a_call() {
     let Member { address, client, .. } =
         Member::start(builder(), |config| config.limits.calls = 1).await;
