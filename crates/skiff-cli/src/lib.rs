@@ -77,7 +77,7 @@ fn run() -> Result<(), Failure> {
             let reloads = reloads.unwrap_or_else(ReloadRequests::catch)?;
             block_on_command(serve::run(flags, reloads))
         }
-        Command::Init(args) => block_on_command(init::run(args)),
+        Command::Init(args) => block_on_command(init::run(args, node_file.as_ref())),
         Command::Recover(args) => block_on_command(recover::run(args, node_file.as_ref())),
         Command::Put(args) => block_on_command(keys::put(args)),
         Command::Get(args) => block_on_command(keys::get(args)),

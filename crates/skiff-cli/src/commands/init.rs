@@ -9,9 +9,9 @@ use serde_json::json;
 use skiff::{Address, Builder, InstanceId, Snapshots};
 
 use self::first_member::{AddressArgs, ConfigArgs, Names, TlsArgs};
-use super::serve::engine;
+use super::serve::{check::warn_of_other_store, engine};
 use crate::{
-    config::Admission,
+    config::{Admission, NodeFile},
     error::Failure,
     filesystem,
     output::{self, NextSteps},
@@ -45,7 +45,7 @@ pub(crate) struct Init {
     json: bool,
 }
 
-pub(crate) async fn run(args: Init) -> Result<(), Failure> {
+pub(crate) async fn run(args: Init, node_file: Option<&NodeFile>) -> Result<(), Failure> {
     let addresses = args.addresses.parse()?;
     addresses.check_reachable()?;
     let certificate = args.tls.node_certificate()?;
@@ -66,6 +66,9 @@ pub(crate) async fn run(args: Init) -> Result<(), Failure> {
         true => first.init(engine::etcd()).await?,
         false => first.init(engine::memory()).await?,
     };
+    if let Some(file) = node_file {
+        warn_of_other_store(file, dir);
+    }
     if args.json {
         return output::json(&json!({
             "data_dir": dir.to_string_lossy(), "cluster": cluster,

@@ -27,7 +27,10 @@ use skiff_kv::Kv;
 use skiff_redb::RedbKv;
 
 use crate::{
-    commands::init::first_member::{ConfigArgs, Names, NodeCertificate, TlsArgs},
+    commands::{
+        init::first_member::{ConfigArgs, Names, NodeCertificate, TlsArgs},
+        serve::check::warn_of_other_store,
+    },
     config::NodeFile,
     connect,
     error::Failure,
@@ -95,7 +98,7 @@ pub(crate) async fn run(args: Recover, node_file: Option<&NodeFile>) -> Result<(
         return clear_mark(&args, ("superseded", risk), recover::clear_superseded_mark);
     }
     if let Some(file) = node_file {
-        file.check_machine(args.dir.display(), Machine::of_directory(&args.dir))?;
+        warn_of_other_store(file, &args.dir);
     }
     let certificate = args.tls.node_certificate()?;
     let names = Names::new(args.id.as_deref(), args.cluster.as_deref(), certificate.as_ref())?;

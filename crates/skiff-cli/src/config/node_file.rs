@@ -35,6 +35,20 @@ impl NodeFile {
         source: impl Display,
         found: Option<Machine>,
     ) -> Result<(), Failure> {
+        match self.machine_mismatch(source, found) {
+            Some(problem) => Err(Failure::failed(format!(
+                "{problem}, or give the node's options without --config. Nothing was written"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// The problem and its remedy, if the file is for the other kind of store than `found`.
+    pub(crate) fn machine_mismatch(
+        &self,
+        source: impl Display,
+        found: Option<Machine>,
+    ) -> Option<String> {
         let is_etcd = self.value("etcd").is_some_and(|addresses| !addresses.is_empty());
         let file = self.path.display();
         let problem = match (found, is_etcd) {
@@ -44,12 +58,9 @@ impl NodeFile {
             (Some(Machine::Etcd), false) => {
                 format!("an etcd store, but {file} does not set `etcd`; add `etcd = \"ADDRESS\"`")
             }
-            _ => return Ok(()),
+            _ => return None,
         };
-        Err(Failure::failed(format!(
-            "{source} holds {problem}, or give the node's options without --config. Nothing was \
-             written"
-        )))
+        Some(format!("{source} holds {problem}"))
     }
 
     pub(super) fn value(&self, key: &str) -> Option<OsString> {

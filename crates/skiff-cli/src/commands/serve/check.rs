@@ -31,6 +31,15 @@ pub fn check_file(path: &Path) -> Result<Vec<String>, (u8, String)> {
     check().map_err(|failure| (failure.exit as u8, failure.to_string()))
 }
 
+/// Warns if `skiff serve` would refuse the store in `dir` with this file. That is no error, because
+/// the service may add `--etcd` as a flag or a variable.
+pub(crate) fn warn_of_other_store(file: &NodeFile, dir: &Path) {
+    if let Some(problem) = file.machine_mismatch(dir.display(), Machine::of_directory(dir)) {
+        let file = file.path.display();
+        logging::warning(format_args!("`skiff serve --config {file}` would fail: {problem}"));
+    }
+}
+
 /// Warns if `skiff serve` would refuse the options in the file. That is no error, because the
 /// service may add flags or variables, and a recovery must not fail for an unrelated option.
 pub(crate) async fn warn_of_refusal(file: &NodeFile) {

@@ -35,13 +35,16 @@ fn restore_refuses_a_backup_of_the_other_store_before_it_writes() {
 }
 
 #[test]
-fn recover_refuses_a_directory_of_the_other_store() {
+fn recover_and_init_warn_of_the_other_store() {
     let site = site_with_both_stores();
     fs::rename(site.path("kv"), site.path("d")).unwrap();
-    let identity = fs::read(site.path("d/IDENTITY")).unwrap();
-    site.fails("recover --yes --config etcd.toml", 1, "etcd.toml sets `etcd`");
-    assert_eq!(fs::read(site.path("d/IDENTITY")).unwrap(), identity);
-    site.ok("recover --yes --config kv.toml");
+    let warned = site.ok("recover --yes --config etcd.toml");
+    assert_contains(&warned, &["would fail", "etcd.toml sets `etcd`"]);
+    let printed = site.ok("recover --yes --config kv.toml");
+    assert!(!printed.contains("would fail"), "{printed}");
+    fs::remove_dir_all(site.path("d")).unwrap();
+    let warned = site.ok("init --config kv.toml --etcd");
+    assert_contains(&warned, &["would fail", "kv.toml does not set `etcd`"]);
 }
 
 #[test]
