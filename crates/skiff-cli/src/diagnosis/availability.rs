@@ -17,9 +17,10 @@ pub(super) fn without_members(survey: &Survey) -> Vec<Finding> {
     let finding = if survey.statuses().all(|status| status.standing() == NodeStanding::Fresh) {
         Finding::critical(
             "not-formed",
-            format!("no node is a member of a cluster yet ({conditions})"),
+            format!("no node that responded is a member of a cluster ({conditions})"),
             survey.remedy(
-                "start the peers that the nodes wait for. To add a node to an existing cluster",
+                "for a new cluster, start the peers that the nodes wait for. If the cluster exists, \
+                 give --nodes the address of a member. To add a node to that cluster",
                 Command::OtherNodes("skiff member add NEW_ADDRESS --nodes MEMBER_ADDRESS"),
             ),
         )
