@@ -117,8 +117,8 @@ fn protection(store: &Store, settings: &Settings) -> Option<&'static str> {
 fn open_peer_port(status: &Status, protection: &str) -> Option<Condition> {
     let is_open = status.tls.as_ref().is_none_or(|tls| tls.mode != "require");
     let problem = format!(
-        "{protection}, but the peer port accepts plaintext connections, which can take a backup \
-         or join the cluster"
+        "{protection}, but the peer port accepts plaintext connections, which can take a backup, \
+         join the cluster or remove members"
     );
     (is_open && status.address.parse::<Address>().is_ok()).then(|| {
         Condition::new(

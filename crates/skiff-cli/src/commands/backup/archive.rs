@@ -40,7 +40,7 @@ impl Archive {
         // A running node holds the same lock, so the wait would never end.
         if filesystem::is_data_directory(&self.0) {
             return Err(Failure::usage(format!(
-                "{dir} is a data directory, and cannot hold backups; give --keep another \
+                "{dir} is a data directory, and cannot hold backups; name another \
                  directory. To back up a stopped node, add --data-dir {dir}"
             )));
         }
