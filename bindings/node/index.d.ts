@@ -118,9 +118,10 @@ declare namespace Node {
      */
     snapshotAfter?: number | null | undefined;
     /**
-     * Milliseconds for which `apply` may make no progress, or the event loop may be blocked. A leader
-     * then emits an `ESTALLED` warning and transfers leadership to a healthy voter. 0 disables this.
-     * Needs `listen` or `dataDir`. Default: 5,000.
+     * Milliseconds for which `apply` may make no progress, or the event loop may be blocked, or an
+     * aborted `whileLeader` run may take to settle. A leader then emits an `ESTALLED` warning and
+     * transfers leadership to a healthy voter. 0 disables this. Without `listen` or `dataDir`, it
+     * only causes the warning for such a run. Default: 5,000.
      */
     stallTimeout?: number | null | undefined;
     /** The listen address, as `HOST:PORT`. Selects the built-in transport and log. */
@@ -383,7 +384,7 @@ declare namespace Node {
     /** The leader's mean time to commit a batch in the last second, in microseconds. */
     recent_commit_us?: number | null;
     last_resort?: boolean;
-    /** Whether the event loop is blocked, or `setAvailable(false)` is in effect. */
+    /** Whether the event loop is blocked, a `whileLeader` run is stuck, or `setAvailable(false)` is in effect. */
     unavailable?: boolean;
     feed_holds?: FeedHoldStatus[];
   }

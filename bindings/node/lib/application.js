@@ -51,6 +51,7 @@ const { promised, wait } = require('./wait');
  * @property {() => void} watchLeadership Keeps `leadership` current from now on.
  * @property {(token: number) => Promise<boolean>} leads Whether the node still leads in this term.
  * @property {(token: number) => Promise<void>} resign Transfers leadership after a task has failed.
+ * @property {(change: 1 | -1) => void} countStuckRuns A node with a stuck leader task is unavailable.
  * @property {(consistency: check.Consistency, timeout: number) => import('./wait').Start<void>} barrier
  * @property {(look: () => unknown) => Promise<unknown>} look Runs a function between two commands.
  * @property {() => Promise<void>} replayed

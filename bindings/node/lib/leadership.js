@@ -1,6 +1,7 @@
 'use strict';
 
 const { failure } = require('./failure');
+const watchRun = require('./stuck-run');
 const { Notifier, aborted, sharedController } = require('./wait');
 
 /** @import { Backend } from './application' */
@@ -44,10 +45,13 @@ const run = async (backend, task, period, signal) => {
   const cancel = () => controller.abort(signal?.reason);
   const subscriptions = [leadership.subscribe(lose), lifetime.subscribe(lose)];
   signal?.addEventListener('abort', cancel);
+  const unwatch = watchRun(backend, period.token, controller.signal);
   try {
     const result = await task({ token: period.token, signal: controller.signal });
     return controller.signal.aborted ? undefined : { result };
   } catch (error) {
+    // The steps below abort the signal and take time, but the run has settled.
+    unwatch();
     // A command can fail for the loss of leadership before the news of it arrives.
     if (!controller.signal.aborted && !(await backend.leads(period.token))) lose();
     if (!controller.signal.aborted) {
@@ -58,6 +62,7 @@ const run = async (backend, task, period, signal) => {
     if (!isInterruption(error, controller.signal)) node.report(error);
     return undefined;
   } finally {
+    unwatch();
     for (const unsubscribe of subscriptions) unsubscribe();
     signal?.removeEventListener('abort', cancel);
     // Ends any work that the task left running.

@@ -25,6 +25,7 @@ class NativeBackend {
   #engine;
   #handles = 0;
   #watchesLeadership = false;
+  #stuckRuns = 0;
   /** @type {number | undefined} The addon's view, which can be ahead of the node's events. */
   #token;
   /** @type {Promise<void> | undefined} */
@@ -73,6 +74,12 @@ class NativeBackend {
   /** @param {number} term */
   async resign(term) {
     await wait(this.#call({ do: 'resign', term })).catch(() => {});
+  }
+
+  /** @type {Backend['countStuckRuns']} */
+  countStuckRuns(change) {
+    this.#stuckRuns += change;
+    this.#call({ do: 'setTaskStuck', value: this.#stuckRuns > 0 })(() => {});
   }
 
   /** @type {Backend['barrier']} */

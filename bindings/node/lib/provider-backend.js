@@ -117,6 +117,9 @@ class ProviderBackend {
   /** A node without peers has no successor. */
   async resign() {}
 
+  /** No other node could run the task. */
+  countStuckRuns() {}
+
   releaseCurrentRead() {
     this.#stateLock.releaseCurrentRead();
   }

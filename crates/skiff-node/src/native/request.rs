@@ -48,6 +48,7 @@ pub(crate) enum Call {
     SetPriority { priority: u32 },
     SetLastResort { value: bool },
     SetAvailable { value: bool },
+    SetTaskStuck { value: bool },
     Resign { term: u64 },
     HoldFeed { name: String, cursor: Cursor },
     ReleaseFeed { name: String },
@@ -110,6 +111,11 @@ pub(crate) async fn serve<P: Profile>(
                 }
                 Call::SetAvailable { value } => {
                     watchdog.set_available(value);
+                    settle(&link, token, Ok(Bytes::new()));
+                    continue;
+                }
+                Call::SetTaskStuck { value } => {
+                    watchdog.set_task_stuck(value);
                     settle(&link, token, Ok(Bytes::new()));
                     continue;
                 }
@@ -182,8 +188,10 @@ async fn execute_call<P: Profile>(node: &Node<Machine<P>>, call: Call) -> Result
         Call::ReleaseFeed { name } => done(node.release_feed(&name).await),
         Call::FeedHolds => Ok(to_json(&node.feed_holds().await?)),
         // `serve` has handled these.
-        Call::SetAvailable { .. } | Call::Open { .. } | Call::Step { .. } | Call::Close { .. } => {
-            Ok(Bytes::new())
-        }
+        Call::SetAvailable { .. }
+        | Call::SetTaskStuck { .. }
+        | Call::Open { .. }
+        | Call::Step { .. }
+        | Call::Close { .. } => Ok(Bytes::new()),
     }
 }

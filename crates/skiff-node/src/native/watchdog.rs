@@ -1,4 +1,5 @@
-//! Reports a node as unavailable while its event loop is blocked, or while JavaScript asks for it.
+//! Reports a node as unavailable while its event loop is blocked, while a leader task is stuck,
+//! or while the program asks for it.
 
 use std::{future::pending, time::Duration};
 
@@ -21,6 +22,8 @@ pub(crate) struct Watchdog<P: Profile> {
     blocked_for: Duration,
     is_blocked: bool,
     is_withdrawn: bool,
+    /// Whether an aborted run of a leader task has not settled in time.
+    is_task_stuck: bool,
 }
 
 /// The schedule on which the event loop is probed.
@@ -38,11 +41,23 @@ impl<P: Profile> Watchdog<P> {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             Probes { ticks, timeout }
         });
-        Self { node, probes, blocked_for: Duration::ZERO, is_blocked: false, is_withdrawn: false }
+        Self {
+            node,
+            probes,
+            blocked_for: Duration::ZERO,
+            is_blocked: false,
+            is_withdrawn: false,
+            is_task_stuck: false,
+        }
     }
 
     pub(crate) fn set_available(&mut self, is_available: bool) {
         self.is_withdrawn = !is_available;
+        self.report();
+    }
+
+    pub(crate) fn set_task_stuck(&mut self, is_stuck: bool) {
+        self.is_task_stuck = is_stuck;
         self.report();
     }
 
@@ -69,6 +84,6 @@ impl<P: Profile> Watchdog<P> {
     }
 
     fn report(&self) {
-        self.node.set_available(!self.is_blocked && !self.is_withdrawn);
+        self.node.set_available(!self.is_blocked && !self.is_withdrawn && !self.is_task_stuck);
     }
 }
