@@ -883,6 +883,7 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
    * previous run has settled. Settles like the first run that ends while the node still leads.
    * If that run throws, the node first transfers leadership to another voter, if it can.
    * If the node is stopped first, resolves with `undefined` once the current run has settled.
+   * Rejects with `EREMOVED` if another member or a client removes the node.
    */
   whileLeader<T>(
     task: (leadership: Node.Leadership) => T | Promise<T>,
@@ -896,6 +897,7 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   /**
    * Yields every command after `cursor` with its emitted items, until the node stops. Without a cursor
    * it starts at the first. A gap is an error: `ECOMPACTED`, `EFOREIGNCURSOR` or `EHISTORYLOST`.
+   * Like `feed` and `changes`, it fails with `EREMOVED` if another member or a client removes the node.
    */
   feedFrom<Item = any>(
     cursor?: Node.Cursor | null,
@@ -935,7 +937,10 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
    * unusable or have another identity, rejects with `ETLS` and keeps the previous ones.
    */
   replaceTls(credentials: Node.TlsCredentials): Promise<void>;
-  /** Removes this node from the cluster. Needs `listen` or `dataDir`. */
+  /**
+   * Withdraws this node's lock waiters, and removes the node from the cluster. The waiters then fail
+   * with `EREMOVED`, and running feeds and leader tasks end as on `stop`. Needs `listen` or `dataDir`.
+   */
   leave(): Promise<void>;
   /** Yields the node's events from this call until the node stops. */
   watch(): AsyncGenerator<Node.Event, void, void>;

@@ -44,6 +44,7 @@ const { promised, wait } = require('./wait');
  * @typedef {object} Backend
  * @property {any} node
  * @property {Lifetime} lifetime
+ * @property {import('./membership')} membership
  * @property {Progress} progress
  * @property {import('./leadership').Leadership} leadership
  * @property {import('./state-machine')} machine
@@ -119,7 +120,7 @@ const methods = {
   async replayed(options) {
     const { backend } = this.engine;
     const explain = () => 'the log is not replayed yet, which needs a leader';
-    const limits = { ...check.limits(options), lifetime: backend.lifetime, explain };
+    const limits = { ...check.limits(options), lifetime: backend.membership, explain };
     await wait(promised(() => backend.replayed()), limits);
   },
 

@@ -79,7 +79,7 @@ async function* indexes(lifetime, progress, signal) {
  * A generator queues `return` behind a pending `next`, which waits for the next command. So this one
  * gets a lifetime of its own, which `return` ends first.
  * @template T
- * @param {Lifetime} node The node's lifetime.
+ * @param {Lifetime} node Ends when the node stops or is excluded from its cluster.
  * @param {(lifetime: Lifetime) => AsyncGenerator<T, void, void>} generate
  */
 const interruptible = (node, generate) => {
@@ -98,12 +98,12 @@ const interruptible = (node, generate) => {
  * @param {FeedSource} source
  * @param {AbortSignal | undefined} signal
  */
-const feed = ({ lifetime }, source, signal) => interruptible(lifetime, (own) => commands(own, source, signal));
+const feed = ({ membership }, source, signal) => interruptible(membership.forLoop(), (own) => commands(own, source, signal));
 
 /**
  * @param {Backend} backend
  * @param {AbortSignal | undefined} signal
  */
-const changes = ({ lifetime, progress }, signal) => interruptible(lifetime, (own) => indexes(own, progress, signal));
+const changes = ({ membership, progress }, signal) => interruptible(membership.forLoop(), (own) => indexes(own, progress, signal));
 
 module.exports = { changes, feed };

@@ -39,11 +39,11 @@ const isInterruption = (error, signal) =>
  * @returns {Promise<{ result: unknown } | undefined>} Undefined if the run was interrupted.
  */
 const run = async (backend, task, period, signal) => {
-  const { leadership, lifetime, node } = backend;
+  const { leadership, membership, node } = backend;
   const controller = sharedController();
   const lose = () => controller.abort(failure(`leadership of term ${period.token} has ended`, 'ENOTLEADER'));
   const cancel = () => controller.abort(signal?.reason);
-  const subscriptions = [leadership.subscribe(lose), lifetime.subscribe(lose)];
+  const subscriptions = [leadership.subscribe(lose), membership.subscribe(lose)];
   signal?.addEventListener('abort', cancel);
   const unwatch = watchRun(backend, period.token, controller.signal);
   try {
@@ -76,7 +76,8 @@ const run = async (backend, task, period, signal) => {
  * @param {AbortSignal | undefined} signal
  */
 const whileLeader = async (backend, task, signal) => {
-  const { leadership, lifetime } = backend;
+  const { leadership } = backend;
+  const lifetime = backend.membership.forLoop();
   backend.watchLeadership();
   /** @type {Leadership['current']} */
   let previous;

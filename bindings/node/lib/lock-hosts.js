@@ -18,7 +18,8 @@ const { promised, sleep, wait } = require('./wait');
  * @property {(name: string, owner: string, queuedAt: number) => Start<void>} granted
  * @property {boolean} mustProbe Whether `ownerOf` must first prove that the cluster has locks. A lock
  *   command halts a member that has none.
- * @property {Lifetime} lifetime
+ * @property {Lifetime} lifetime Ends the held locks.
+ * @property {Lifetime} membership Ends the waiters. A held lock outlasts it, because it is safe until it expires.
  * @property {number} commandTimeout
  */
 
@@ -37,6 +38,7 @@ const CLIENT_TIMEOUTS_PER_TTL = 5;
 const memberHost = ({ engine, options }, table) => ({
   mustProbe: false,
   lifetime: engine.backend.lifetime,
+  membership: engine.backend.membership,
   commandTimeout: options.commandTimeout,
 
   // A leader with a blocked event loop commits but does not answer, so the local result also counts.
@@ -90,6 +92,7 @@ const clientHost = (send, lifetime, commandTimeout) => {
   return {
     mustProbe: true,
     lifetime,
+    membership: lifetime,
     commandTimeout,
     ownerOf,
 

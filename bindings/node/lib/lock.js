@@ -10,13 +10,13 @@ const { randomUUID } = require('node:crypto');
 
 const { failure } = require('./failure');
 const { clearInterval, clearTimeout, monotonicNow, setInterval, setTimeout, wallNow } = require('./timers');
-const { Lifetime, asyncDispose, promised, sharedController, sleep, wait } = require('./wait');
+const { Lifetime, Notifier, asyncDispose, promised, sharedController, sleep, wait } = require('./wait');
 
 /** @import { LockRequest } from './arguments' */
 /** @import { Host } from './lock-hosts' */
 /** @import { Limits } from './wait' */
 
-/** The milliseconds that a shutdown spends on leaving queues. */
+/** The milliseconds that a shutdown or a departure from the cluster spends on leaving queues. */
 const DRAIN_TIMEOUT = 1000;
 /** The part of the TTL that the holder relies on. The rest allows for clock drift and late timers. */
 const USABLE = 0.9;
@@ -70,7 +70,7 @@ class Claim {
 
   /** Frees the lock or leaves the queue. If that fails, the claim expires by itself. */
   withdraw() {
-    return this.#locks.track(this.#release());
+    return this.#locks.trackWithdrawal(this.#release());
   }
 
   async #release() {
@@ -234,12 +234,24 @@ const contend = async (claim, waits, limits) => {
   }
 };
 
+/**
+ * One try of a `lock` or `tryLock` call. A departure from the cluster interrupts it.
+ * @typedef {{ claim: Claim, controller: AbortController }} Attempt
+ */
+
 /** The lock calls of one node or client. */
 class Locks {
   /** Outlasts the host's lifetime by the drain. */
   lifetime = new Lifetime();
   /** @type {Set<Promise<unknown>>} The acquisitions and withdrawals in flight. */
   #pending = new Set();
+  /** @type {Set<Promise<void>>} The withdrawals among them. */
+  #withdrawals = new Set();
+  /** @type {Set<Attempt>} */
+  #attempts = new Set();
+  /** The calls of `withoutWaiters` in progress. */
+  #pauses = 0;
+  #resumed = new Notifier();
 
   /** @param {Host} host */
   constructor(host) {
@@ -248,12 +260,12 @@ class Locks {
 
   /** @param {LockRequest} request */
   lock({ name, ttl, ...limits }) {
-    return this.track(this.#acquire(new Claim(this, name, ttl), true, limits));
+    return this.track(this.#acquire(name, ttl, true, limits));
   }
 
   /** @param {LockRequest} request */
   tryLock({ name, ttl, signal, timeout = this.host.commandTimeout }) {
-    return this.track(this.#acquire(new Claim(this, name, ttl), false, { signal, timeout }));
+    return this.track(this.#acquire(name, ttl, false, { signal, timeout }));
   }
 
   /**
@@ -264,6 +276,15 @@ class Locks {
   track(work) {
     this.#pending.add(work);
     return work.finally(() => this.#pending.delete(work));
+  }
+
+  /**
+   * Makes `drain` and `withoutWaiters` wait for this withdrawal.
+   * @param {Promise<void>} withdrawal
+   */
+  trackWithdrawal(withdrawal) {
+    this.#withdrawals.add(withdrawal);
+    return this.track(withdrawal).finally(() => this.#withdrawals.delete(withdrawal));
   }
 
   /**
@@ -280,25 +301,82 @@ class Locks {
   }
 
   /**
-   * @param {Claim} claim
+   * Takes all waiters out of their queues, and then runs `action`. The waiters that remain afterwards
+   * join the queues again, at the end.
+   * @param {() => Promise<void>} action
+   */
+  async withoutWaiters(action) {
+    this.#pauses++;
+    try {
+      for (const { claim, controller } of this.#attempts) {
+        controller.abort();
+        claim.withdraw();
+      }
+      // This includes a waiter that has just given up, and a holder that has just released.
+      const withdrawals = [...this.#withdrawals];
+      if (withdrawals.length > 0) await wait(promised(() => Promise.all(withdrawals)), { timeout: DRAIN_TIMEOUT }).catch(() => {});
+      await action();
+    } finally {
+      this.#pauses--;
+      this.#resumed.notify();
+    }
+  }
+
+  /**
+   * @param {string} name
+   * @param {number} ttl
    * @param {boolean} waits
    * @param {Limits} limits
    */
-  async #acquire(claim, waits, limits) {
-    const { lifetime } = this.host;
+  async #acquire(name, ttl, waits, limits) {
+    const lifetime = this.host.membership;
     const giveUp = new AbortController();
-    const begin = () => contend(claim, waits, { signal: giveUp.signal });
-    const subject = `the lock ${JSON.stringify(claim.name)}`;
-    const explain = () => (claim.isBlocked ? `${subject} is held` : `the cluster did not answer the request for ${subject}`);
+    const newAttempt = () => ({ claim: new Claim(this, name, ttl), controller: new AbortController() });
+    let attempt = newAttempt();
+    const begin = async () => {
+      for (;;) {
+        while (this.#pauses > 0) await this.#resumed.until(() => this.#pauses === 0, { signal: giveUp.signal });
+        const grant = await this.#contend(attempt, waits);
+        if (grant !== undefined || giveUp.signal.aborted) return grant ?? null;
+        // A new owner, so that the withdrawal of the old claim cannot remove the new one.
+        attempt = newAttempt();
+      }
+    };
+    const subject = `the lock ${JSON.stringify(name)}`;
+    const explain = () => (attempt.claim.isBlocked ? `${subject} is held` : `the cluster did not answer the request for ${subject}`);
     try {
       const grant = await wait(promised(begin), { ...limits, lifetime, explain });
       if (lifetime.ended) throw lifetime.error();
-      return grant && new Lock(claim, grant.token, grant.age);
+      return grant && new Lock(attempt.claim, grant.token, grant.age);
     } catch (/** @type {any} */ error) {
-      if (error.code === 'ETIMEOUT') error.held = claim.isBlocked;
+      if (error.code === 'ETIMEOUT') error.held = attempt.claim.isBlocked;
       giveUp.abort();
-      claim.withdraw();
+      attempt.controller.abort();
+      attempt.claim.withdraw();
       throw error;
+    }
+  }
+
+  /**
+   * Resolves with `undefined` if the attempt was interrupted.
+   * @param {Attempt} attempt
+   * @param {boolean} waits
+   */
+  async #contend(attempt, waits) {
+    const { signal } = attempt.controller;
+    const { membership } = this.host;
+    this.#attempts.add(attempt);
+    try {
+      const grant = await contend(attempt.claim, waits, { signal });
+      // The claim of an interrupted attempt is being withdrawn, so its grant is void.
+      return signal.aborted ? undefined : grant;
+    } catch (/** @type {any} */ error) {
+      // A removal ends the requests in flight as a stop does. The caller must get the true cause.
+      if (error.code === 'ESTOPPED') await membership.until(() => membership.ended, { signal }).catch(() => {});
+      if (!signal.aborted) throw error;
+      return undefined;
+    } finally {
+      this.#attempts.delete(attempt);
     }
   }
 }

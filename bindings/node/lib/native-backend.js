@@ -3,6 +3,7 @@
 const { NO_INSTANCE, START } = require('./cursor');
 const { failure } = require('./failure');
 const { Leadership } = require('./leadership');
+const Membership = require('./membership');
 const { Responses } = require('./results');
 const StateMachine = require('./state-machine');
 const { Lifetime, Progress, wait } = require('./wait');
@@ -19,6 +20,7 @@ const forgotten = new FinalizationRegistry((/** @type {() => void} */ close) => 
  */
 class NativeBackend {
   lifetime = new Lifetime();
+  membership = new Membership(this.lifetime);
   progress = new Progress();
   leadership = new Leadership();
   isLearner = true;
@@ -84,12 +86,29 @@ class NativeBackend {
 
   /** @type {Backend['barrier']} */
   barrier(consistency, timeout) {
-    return (done) =>
+    /** @type {Start<void>} */
+    const read = (done) =>
       this.#call({ do: 'read', consistency, timeout })((error, applied) => {
         // The log also has entries without a command, which JavaScript does not see.
         if (!error) this.progress.advance(applied);
         done(error);
       });
+    const awaitsIndex = typeof consistency === 'object' && 'atLeast' in consistency && consistency.atLeast > this.progress.index;
+    if (!awaitsIndex) return read;
+    // The addon refuses the other reads of an excluded node, but would let this one time out.
+    return (done) => {
+      const { membership } = this;
+      const checkMembership = () => {
+        if (membership.ended && !this.lifetime.ended) done(membership.error());
+      };
+      const cancel = read(done);
+      const unsubscribe = membership.subscribe(checkMembership);
+      checkMembership();
+      return () => {
+        cancel?.();
+        unsubscribe();
+      };
+    };
   }
 
   /** @param {() => unknown} look */
@@ -163,7 +182,28 @@ class NativeBackend {
 
   /** @type {Backend['admin']} */
   admin(method, request) {
-    return wait(this.#call(request));
+    const removesItself = method === 'remove' && 'name' in request && request.name === this.node.id;
+    return removesItself ? this.depart(request) : wait(this.#call(request));
+  }
+
+  /**
+   * Sends a request that removes this node. A removed node can send no command, so its lock waiters
+   * leave their queues first.
+   * @param {object} request
+   */
+  async depart(request) {
+    const send = async () => {
+      this.membership.departures++;
+      try {
+        await wait(this.#call(request));
+        // The response can precede the addon's report of the removal.
+        this.#engine.removed();
+      } finally {
+        this.membership.departures--;
+      }
+    };
+    const { locks } = this.#engine;
+    await (locks ? locks.withoutWaiters(send) : send());
   }
 
   /**

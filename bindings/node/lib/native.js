@@ -140,7 +140,7 @@ class Native {
   }
 
   leave(done) {
-    this.call({ do: 'leave' }, done);
+    this.backend.depart({ do: 'leave' }).then(() => done(), done);
   }
 
   stop(done) {
@@ -278,9 +278,18 @@ class Native {
   }
 
   removed() {
+    this.exclude(failure(`node ${this.node.id} was removed from the cluster: stop it, and use another member`, 'EREMOVED'));
+  }
+
+  superseded({ instance }) {
+    const problem = `this node is superseded by the recovered or restored cluster instance ${instance}`;
+    this.exclude(failure(`${problem}: stop it, and use a member of that instance`, 'EOTHERINSTANCE'));
+  }
+
+  exclude(error) {
     if (this.removal) return;
-    const message = `node ${this.node.id} was removed from the cluster: stop it, and use another member`;
-    this.removal = failure(message, 'EREMOVED');
+    this.removal = error;
+    this.backend.membership.exclude(error);
     this.peers.update([]);
     this.enter({ state: 'idle', term: this.term });
     this.emit('new leader', undefined);

@@ -148,7 +148,7 @@ Node.prototype.status = function status() {
 
 // Has this node removed from the cluster. The others go on without it.
 Node.prototype.leave = function leave() {
-  return ask(this, 'leave').then(() => this.engine.removed());
+  return ask(this, 'leave');
 };
 
 // Reads the TLS directory now. If that fails, the previous credentials stay in effect.
@@ -177,7 +177,7 @@ Node.prototype.ready = async function ready(limits) {
     const look = () => {
       if (this.engine.broken) done(this.engine.broken);
       else if (this.engine.stopped) done(failure('the node has stopped', 'ESTOPPED'));
-      else if (this.engine.removal) done(this.engine.removal);
+      else if (this.engine.removal) done(this.engine.backend.membership.error());
       else if (this.leader) done();
     };
     this.on('new leader', look);

@@ -4,6 +4,7 @@ const { failure } = require('./failure');
 const { Leadership } = require('./leadership');
 const LocalFeed = require('./local-feed');
 const LocalTimer = require('./local-timer');
+const Membership = require('./membership');
 const StateLock = require('./state-lock');
 const StateMachine = require('./state-machine');
 const submit = require('./submit');
@@ -25,6 +26,7 @@ const unsupported = (what, provider) =>
  */
 class ProviderBackend {
   lifetime = new Lifetime();
+  membership = new Membership(this.lifetime);
   progress = new Progress();
   leadership = new Leadership();
   #engine;

@@ -184,8 +184,12 @@ class Lifetime extends Notifier {
     this.notify();
   }
 
-  /** @param {string} [outcome] */
+  /**
+   * @param {string} [outcome]
+   * @returns {Error}
+   */
   error(outcome) {
+    if (!this.#hasEnded && this.#parent?.ended) return this.#parent.error(outcome);
     const { cause } = this;
     const message = cause ? `${this.message}: ${cause.message}` : this.message;
     return failure(message, 'ESTOPPED', { ...(cause && { cause }), ...(outcome && { outcome }) });

@@ -23,6 +23,10 @@ pub(crate) enum Job {
     },
     /// This node was removed from the cluster.
     Removed,
+    /// This recovered or restored instance has replaced the node's own.
+    Superseded {
+        instance: String,
+    },
     /// The term increased.
     Advance {
         term: u64,

@@ -11,6 +11,7 @@ pub(crate) struct Mirror {
     term: u64,
     members: Vec<MemberStatus>,
     removed: bool,
+    is_superseded: bool,
 }
 
 impl Mirror {
@@ -25,6 +26,12 @@ impl Mirror {
         if status.standing() == NodeStanding::Removed && !self.removed {
             self.removed = true;
             link.put(Job::Removed);
+        }
+        if let Some(instance) = &status.superseded_by
+            && !self.is_superseded
+        {
+            self.is_superseded = true;
+            link.put(Job::Superseded { instance: instance.clone() });
         }
     }
 
