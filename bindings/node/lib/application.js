@@ -5,6 +5,7 @@
 
 const adminMethods = require('./admin');
 const check = require('./arguments');
+const { showCallers } = require('./callers');
 const cursors = require('./cursor');
 const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
@@ -189,6 +190,7 @@ const getters = {
  */
 const install = (prototype) => {
   Object.assign(prototype, methods);
+  showCallers(prototype, Object.keys(methods));
   for (const [name, get] of Object.entries(getters)) {
     Object.defineProperty(prototype, name, {
       get() {

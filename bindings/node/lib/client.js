@@ -3,6 +3,7 @@
 const addon = require('./addon');
 const adminMethods = require('./admin');
 const check = require('./arguments');
+const { showCallers } = require('./callers');
 const { encode, encodeCommand, encodingOf } = require('./encoding');
 const explain = require('./explain');
 const { failure, judged } = require('./failure');
@@ -62,7 +63,10 @@ class Client {
   static {
     const call = (/** @type {Client} */ client, /** @type {string} */ method, /** @type {object} */ request) =>
       client.#call(request, { timeout: method === 'outcome' ? undefined : client.#options.changeTimeout });
-    Object.assign(Client.prototype, adminMethods(call));
+    const admin = adminMethods(call);
+    Object.assign(Client.prototype, admin);
+    showCallers(Client.prototype, Object.keys(admin));
+    showCallers(Client.prototype, ['command', 'commandIndexed', 'query', 'lock', 'tryLock', 'status', 'snapshot', 'compare', 'backup']);
   }
 
   /** @param {unknown} given */

@@ -4,6 +4,7 @@
 
 const { setImmediate: nextTurn } = require('node:timers/promises');
 
+const { withCallers } = require('./callers');
 const { decode, hasLockMarker } = require('./encoding');
 const { failure } = require('./failure');
 const spent = require('./turn');
@@ -50,7 +51,7 @@ async function* commands(lifetime, source, signal) {
       }
     }
   } catch (error) {
-    await lifetime.ignoreStop(error);
+    await withCallers(lifetime.ignoreStop(error));
   } finally {
     source.close();
   }
@@ -71,7 +72,7 @@ async function* indexes(lifetime, progress, signal) {
       yield seen;
     }
   } catch (error) {
-    await lifetime.ignoreStop(error);
+    await withCallers(lifetime.ignoreStop(error));
   }
 }
 

@@ -6,6 +6,7 @@ const { inherits, inspect } = require('node:util');
 const { addressOptions, peerAddress } = require('./addresses');
 const installApplicationApi = require('./application');
 const checkArgument = require('./arguments');
+const { showCallers } = require('./callers');
 const bindContext = require('./context');
 const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
@@ -241,5 +242,7 @@ Node.prototype.warn = function warn(message, code) {
   this.warned.add(message);
   process.emitWarning(`node ${this.id ?? `in ${this.options.dataDir}`}: ${message}`, { type: 'SkiffWarning', code });
 };
+
+showCallers(Node.prototype, ['command', 'compare', 'backup', 'status', 'leave', 'ready', 'reloadTls', 'replaceTls']);
 
 module.exports = Node;

@@ -4,6 +4,7 @@
 
 const addon = require('./addon');
 const { addressOptions } = require('./addresses');
+const { showCallers } = require('./callers');
 const { failure } = require('./failure');
 const readOptions = require('./options');
 const { Tls, hasTls } = require('./tls');
@@ -70,3 +71,4 @@ const recover = async (dataDir, given) => {
 };
 
 module.exports = { recover, restore };
+showCallers(module.exports, ['recover', 'restore']);

@@ -1,6 +1,7 @@
 'use strict';
 
 const check = require('./arguments');
+const { showCallers } = require('./callers');
 const { encodeCommand } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { asyncDispose, promised, wait } = require('./wait');
@@ -99,5 +100,7 @@ class Session {
     return result;
   }
 }
+
+showCallers(Session.prototype, ['command', 'retry']);
 
 module.exports = Session;
