@@ -127,7 +127,7 @@ class Native {
   }
 
   status(done) {
-    const answered = (error, status) => done(error, status && { ...status, waiting_for: status.waiting_for.map(explain) });
+    const answered = (error, status) => done(error, status && { ...status, waiting_for: this.peers.withCause(status.waiting_for.map(explain)) });
     this.call({ do: 'status' }, answered);
   }
 
@@ -324,7 +324,7 @@ class Native {
   }
 
   waiting({ reasons, routine }) {
-    this.obstacles.update(reasons.map(explain), routine);
+    this.obstacles.update(this.peers.withCause(reasons.map(explain)), routine);
     this.emit('waiting', ...this.obstacles.reasons);
   }
 

@@ -38,6 +38,10 @@ function Node(options) {
   this.id = this.options.id ?? uuid();
   // Nodes that turn away those of other clusters need a name that is the same for all.
   this.cluster = { id: this.options.cluster ?? (native ? 'skiff' : uuid()), options: this.options };
+  if (!native && !this.options.transport && this.options.peers?.some((peer) => peer !== this.id)) {
+    const message = 'No transport defined: options.peers needs options.listen or options.transport';
+    throw Object.assign(new TypeError(message), { code: 'EOPTIONS' });
+  }
   this.peers = [];
   this.loaded = false;
   this.state = { name: 'idle' };

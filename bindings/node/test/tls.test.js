@@ -191,3 +191,13 @@ test("a client uses its certificate's cluster, and is limited to its role", asyn
   await assert.rejects(client.remove('a'), { code: 'EDENIED' });
   await assert.rejects(connect(second.issue('app', 'write')).command(1), { code: 'ETLS' });
 });
+
+test('a client without TLS is told the option', async (t) => {
+  const node = await single(t, { tls: a });
+  const client = new Node.Client({ peers: [node.address], cluster: 'orders', commandTimeout: 100 });
+  t.after(() => client.close());
+  let message;
+  await eventually(async () => /requires TLS/.test((message = (await client.command(1).catch((error) => error)).message)));
+  assert.match(message, /the option tls/);
+  assert.doesNotMatch(message, /--tls/);
+});

@@ -12,6 +12,7 @@ mod offline;
 mod profile;
 mod recovery;
 mod refusal;
+mod remedies;
 mod request;
 mod tls;
 mod values;
@@ -41,6 +42,7 @@ use self::{
     machine::{Json, Machine},
     mirror::Mirror,
     profile::{Emitting, JSON, Plain, Profile, V8},
+    remedies::Exposure,
     request::{Request, Requests, Submitted, serve},
     tls::Credentials,
     values::{from_json, settle},
@@ -257,12 +259,19 @@ fn start<P: Profile>(
     link: &Arc<Link>,
     requests: Requests,
 ) -> Result<()> {
+    let is_insecure = options.insecure;
+    let exposure = Exposure {
+        may_be_public: is_insecure || tls.is_some(),
+        is_advertised: options.advertise.is_some(),
+    };
     let mut builder = builder::<P>(options, link);
     if let Some(tls) = tls {
         builder = builder.tls(tls);
     }
-    let idle = builder.build().map_err(|error| Error::from_reason(error.to_string()))?;
-    runtime()?.spawn(run(idle, Arc::clone(link), requests));
+    let idle = builder
+        .build()
+        .map_err(|error| Error::from_reason(remedies::options(&error, is_insecure)))?;
+    runtime()?.spawn(run(idle, exposure, Arc::clone(link), requests));
     Ok(())
 }
 
@@ -357,12 +366,18 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
 }
 
 /// Runs a node and forwards its events to JavaScript.
-async fn run<P: Profile>(idle: Idle<Machine<P>>, link: Arc<Link>, requests: Requests) {
+async fn run<P: Profile>(
+    idle: Idle<Machine<P>>,
+    exposure: Exposure,
+    link: Arc<Link>,
+    requests: Requests,
+) {
     let mut events = idle.events();
     let node = match idle.start().await {
         Ok(node) => node,
         Err(error) => {
-            link.put(failed(code(&error), &error));
+            let message = remedies::start(&error, exposure).await;
+            link.put(failed(code(&error), message, &error));
             return link.put(Job::Ended);
         }
     };
@@ -402,7 +417,7 @@ async fn run<P: Profile>(idle: Idle<Machine<P>>, link: Arc<Link>, requests: Requ
         events::jobs(event, &node, &mirror).for_each(|job| link.put(job));
     }
     if let Err(error) = node.stopped().await {
-        link.put(failed("ESTOPPED", &error));
+        link.put(failed("ESTOPPED", remedies::stop(&error), &error));
     }
     ending.abort();
     // A promise that never settles must not keep the state machine's threads.
@@ -424,9 +439,9 @@ async fn next_event(events: &mut Events) -> Option<Event> {
     }
 }
 
-fn failed(code: &'static str, error: &impl StdError) -> Job {
+fn failed(code: &'static str, message: String, error: &impl StdError) -> Job {
     let cause = error.source().map(ToString::to_string);
-    Job::Failed { code, message: error.to_string(), cause }
+    Job::Failed { code, message, cause }
 }
 
 const fn code(error: &StartError) -> &'static str {

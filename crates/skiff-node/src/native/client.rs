@@ -14,7 +14,7 @@ use super::{
     machine::{Json, Machine},
     profile::{Plain, V8},
     refusal::Refusal,
-    runtime, span,
+    remedies, runtime, span,
     tls::Credentials,
     values::{self, Position, ReadConsistency, done, from_json, settle, to_json},
 };
@@ -62,6 +62,7 @@ pub struct NativeClient {
     /// `None` once it is closed.
     client: Option<JsonClient>,
     calls: JoinSet<()>,
+    has_tls: bool,
 }
 
 #[napi]
@@ -82,7 +83,12 @@ impl NativeClient {
         if options.exactly_once {
             client = client.exactly_once(Options::default().session_timeout);
         }
-        Ok(Self { link: Arc::new(Link::new(wake)), client: Some(client), calls: JoinSet::new() })
+        Ok(Self {
+            link: Arc::new(Link::new(wake)),
+            client: Some(client),
+            calls: JoinSet::new(),
+            has_tls: tls.is_some(),
+        })
     }
 
     /// Starts a request that is given as JSON, with a timeout in milliseconds.
@@ -106,7 +112,7 @@ impl NativeClient {
     #[must_use]
     pub fn connection_errors(&self) -> Vec<String> {
         let errors = self.client.iter().flat_map(Client::connection_errors);
-        errors.map(|error| format!("{}: {}", error.address, error.reason)).collect()
+        errors.map(|error| remedies::connection(&error, self.has_tls)).collect()
     }
 
     /// Returns the next batch of jobs as JSON, or `None` if the queue is empty.

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use napi::bindgen_prelude::Result;
 use napi_derive::napi;
 use serde_json::json;
-use skiff::backup::{Restore, RestoreError, restore};
+use skiff::{
+    backup::{Restore, RestoreError, restore},
+    recover::RecoverError,
+};
 
 use super::{
     link::{Link, Wake},
@@ -14,7 +17,7 @@ use super::{
     profile::{Plain, V8},
     recovery::{RecoverOptions, recover},
     refusal::Refusal,
-    runtime,
+    remedies, runtime,
     values::{settle, to_json},
 };
 
@@ -79,6 +82,14 @@ impl Offline {
     pub fn recover(&self, data_dir: String, options: RecoverOptions) -> Result<()> {
         self.spawn(move || match recover(Path::new(&data_dir), options) {
             Ok(report) => Ok(to_json(&report)),
+            Err(RecoverError::Store(error)) => Err(Refusal::new(&remedies::store(&error), "ERECOVER", None)),
+            Err(RecoverError::Interrupted(path)) => {
+                let message = format!(
+                    "a recovery of {} was interrupted: call Node.recover without dryRun to finish it",
+                    path.display()
+                );
+                Err(Refusal::new(&message, "ERECOVER", None))
+            }
             Err(error) => Err(Refusal::new(&error, "ERECOVER", None)),
         })
     }
@@ -119,7 +130,10 @@ impl Drop for Offline {
 
 impl From<RestoreError> for Refusal {
     fn from(error: RestoreError) -> Self {
-        let code = match error {
+        let code = match &error {
+            RestoreError::Store(error) => {
+                return Self::new(&remedies::store(error), "ERESTORE", None);
+            }
             RestoreError::NotEmpty { .. } => "ENOTEMPTY",
             RestoreError::InvalidName { .. } | RestoreError::InvalidAddress { .. } => "EOPTIONS",
             _ => "ERESTORE",
