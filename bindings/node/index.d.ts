@@ -177,6 +177,17 @@ declare namespace Node {
     apply: (command: Command, index: number, context: EmittingContext) => Result | Promise<Result>;
   }
 
+  /** The options as the constructor takes them. In `node.options`, `dataDir` is always a path. */
+  interface GivenOptions<Command = any, Result = any> extends Omit<Options<Command, Result>, 'dataDir'> {
+    /** The data directory, as a path or a `file:` URL. Selects the built-in transport and log. */
+    dataDir?: string | URL | null | undefined;
+  }
+
+  interface GivenEmittingOptions<Command = any, Result = any> extends Omit<EmittingOptions<Command, Result>, 'dataDir'> {
+    /** The data directory, as a path or a `file:` URL. Selects the built-in transport and log. */
+    dataDir?: string | URL | null | undefined;
+  }
+
   /** Text in PEM format. The elements of an array are concatenated. */
   type Pem = string | Uint8Array | (string | Uint8Array)[];
 
@@ -569,7 +580,7 @@ declare namespace Node {
     readonly token: number;
     /** Aborts on `release`, or with `ELOCKLOST` before the lock can expire. */
     readonly signal: AbortSignal;
-    /** Never rejects: if the cluster is unreachable, the lock expires by itself. */
+    /** Never rejects: if the cluster is unreachable, the lock expires by itself. For a lost lock, resolves at once. */
     release(): Promise<void>;
     [Symbol.asyncDispose](): Promise<void>;
   }
@@ -605,7 +616,7 @@ declare namespace Node {
     /** Compares the states of all members. A member that differs from the majority stops. */
     compare(): Promise<Comparison>;
     /** Writes a snapshot with every acknowledged command to a new file. */
-    backup(file: string): Promise<Backup>;
+    backup(file: string | URL): Promise<Backup>;
   }
 
   interface ClientOptions {
@@ -957,20 +968,23 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
 }
 
 interface NodeConstructor {
-  new <Command = any, Result = any>(options: Node.EmittingOptions<Command, Result>): Node<Command, Result>;
-  <Command = any, Result = any>(options: Node.EmittingOptions<Command, Result>): Node<Command, Result>;
-  new <Command = any, Result = any>(options?: Node.Options<Command, Result> | null): Node<Command, Result>;
-  <Command = any, Result = any>(options?: Node.Options<Command, Result> | null): Node<Command, Result>;
+  new <Command = any, Result = any>(options: Node.GivenEmittingOptions<Command, Result>): Node<Command, Result>;
+  <Command = any, Result = any>(options: Node.GivenEmittingOptions<Command, Result>): Node<Command, Result>;
+  new <Command = any, Result = any>(options?: Node.GivenOptions<Command, Result> | null): Node<Command, Result>;
+  <Command = any, Result = any>(options?: Node.GivenOptions<Command, Result> | null): Node<Command, Result>;
   readonly Node: NodeConstructor;
   readonly ApplyFailure: new (message?: string, options?: { cause?: unknown }) => Node.ApplyFailure;
   readonly Client: new <Command = any, Result = any>(options: Node.ClientOptions) => Node.Client<Command, Result>;
   /** Restores a backup into the data directory of the only member of a new cluster instance. */
-  restore(file: string, options: (Node.Options | Node.EmittingOptions) & { dataDir: string }): Promise<Node.Restored>;
+  restore(
+    file: string | URL,
+    options: (Node.GivenOptions | Node.GivenEmittingOptions) & { dataDir: string | URL },
+  ): Promise<Node.Restored>;
   /**
    * Makes a stopped node the only member of a new cluster instance, after the quorum is permanently
    * lost.
    */
-  recover(dataDir: string, options?: Node.RecoverOptions | null): Promise<Node.Recovery>;
+  recover(dataDir: string | URL, options?: Node.RecoverOptions | null): Promise<Node.Recovery>;
 }
 
 declare const Node: NodeConstructor;

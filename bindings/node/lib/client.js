@@ -9,6 +9,7 @@ const explain = require('./explain');
 const { failure, judged } = require('./failure');
 const Locks = require('./lock');
 const { clientHost } = require('./lock-hosts');
+const toPath = require('./paths');
 const toError = require('./refusal');
 const { decodeResponse, indexed, uncarried } = require('./results');
 const { Tls, hasTls } = require('./tls');
@@ -149,7 +150,8 @@ class Client {
 
   /** @param {unknown} file */
   async backup(file) {
-    return this.#call({ do: 'backup', file: check.text('the backup file', file) }, { timeout: this.#options.changeTimeout });
+    const path = check.text('the backup file', toPath('the backup file', file));
+    return this.#call({ do: 'backup', file: path }, { timeout: this.#options.changeTimeout });
   }
 
   /** Fails the requests in flight, and releases the event loop. */

@@ -122,8 +122,14 @@ class Lock {
 
   /** Aborts `signal`, then frees the lock. Never rejects. */
   release() {
+    if (this.#released) return this.#released;
+    const isLost = this.#checkDeadline() <= 0;
+    // This sends nothing before the next microtask, so the signal aborts first.
+    const withdrawal = this.#claim.withdraw();
+    // A lost lock expires by itself, and the cluster may be unreachable, so the caller does not wait.
+    this.#released = isLost ? Promise.resolve() : withdrawal;
     this.#end(failure(`the lock ${JSON.stringify(this.name)} was released`, 'ABORT_ERR', { name: 'AbortError' }));
-    return (this.#released ??= this.#claim.withdraw());
+    return this.#released;
   }
 
   [asyncDispose]() {

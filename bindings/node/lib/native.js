@@ -96,6 +96,7 @@ class Native {
       return () => {};
     }
     this.machine.lock.releaseCurrentRead();
+    this.backend.machine.applyWatch.requested();
     const token = (this.tokens = (this.tokens + 1) >>> 0);
     this.requests.set(token, done);
     ask(token);

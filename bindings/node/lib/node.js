@@ -16,6 +16,7 @@ const readOptions = require('./options');
 const { MILLISECONDS, check } = readOptions;
 const Native = require('./native');
 const Original = require('./original');
+const toPath = require('./paths');
 const { tell } = require('./provider');
 const { Tls, hasTls, tlsOf } = require('./tls');
 const { asyncDispose, wait } = require('./wait');
@@ -143,7 +144,7 @@ Node.prototype.compare = function compare() {
 
 // Writes a snapshot with every acknowledged command to a new file.
 Node.prototype.backup = async function backup(file) {
-  return ask(this, 'backup', check('the backup file', 'string', file));
+  return ask(this, 'backup', check('the backup file', 'string', toPath('the backup file', file)));
 };
 
 // How the node stands, in numbers.

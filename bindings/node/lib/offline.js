@@ -7,6 +7,7 @@ const { addressOptions } = require('./addresses');
 const { showCallers } = require('./callers');
 const { failure } = require('./failure');
 const readOptions = require('./options');
+const toPath = require('./paths');
 const { Tls, hasTls } = require('./tls');
 
 const { check } = readOptions;
@@ -31,11 +32,11 @@ const run = async (start) => {
 
 /**
  * Creates the data directory of the only member of a new cluster instance from a backup.
- * @param {string} file
+ * @param {string | URL} file
  * @param {object} given The options that the node will start with.
  */
 const restore = async (file, given) => {
-  check('the backup file', 'string', file);
+  const path = check('the backup file', 'string', toPath('the backup file', file));
   /** @type {any} */
   const options = readOptions(given);
   const { listen, advertise } = addressOptions(options);
@@ -47,16 +48,16 @@ const restore = async (file, given) => {
     address: advertise ?? listen ?? '',
     cluster: options.cluster ?? undefined,
   };
-  return run((core) => core.restore(file, member));
+  return run((core) => core.restore(path, member));
 };
 
 /**
  * Makes a stopped node the only member of a new cluster instance.
- * @param {string} dataDir
+ * @param {string | URL} dataDir
  * @param {{ dryRun?: boolean, skip?: number[], id?: string, cluster?: string } | null} [given]
  */
 const recover = async (dataDir, given) => {
-  check('the data directory', 'string', dataDir);
+  const path = check('the data directory', 'string', toPath('the data directory', dataDir));
   const { dryRun, skip, id, cluster, ...rest } = check('options', 'object', given ?? {});
   // A misspelt `dryRun` must not start a recovery.
   const [unknown] = Object.keys(rest);
@@ -67,7 +68,7 @@ const recover = async (dataDir, given) => {
     id: id ? check('options.id', 'string', id) : undefined,
     cluster: cluster ? check('options.cluster', 'string', cluster) : undefined,
   };
-  return run((core) => core.recover(dataDir, options));
+  return run((core) => core.recover(path, options));
 };
 
 module.exports = { recover, restore };

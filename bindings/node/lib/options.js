@@ -3,6 +3,7 @@
 const { inspect } = require('node:util');
 
 const addon = require('./addon');
+const toPath = require('./paths');
 
 const DEFAULTS = {
   uuid: addon.createId,
@@ -67,6 +68,7 @@ const check = (name, kind, value) => {
 module.exports = (given = {}) => {
   if (given !== null && typeof given !== 'object') throw invalid('options must be an object');
   const options = { ...given };
+  if (options.dataDir) options.dataDir = toPath('options.dataDir', options.dataDir, 'EOPTIONS');
   for (const [name, value] of Object.entries(DEFAULTS)) options[name] ??= value;
   for (const [name, kind] of Object.entries(KINDS)) {
     if (options[name] != null) options[name] = check(`options.${name}`, kind, options[name]);

@@ -125,7 +125,7 @@ class Original {
   }
 
   command(text, timeout, done) {
-    this.backend.releaseCurrentRead();
+    this.backend.requested();
     if (this.stopped || this.node.state.name !== 'leader') {
       done(this.stopped ? this.backend.lifetime.error('not applied') : notLeader(this.leader));
       return () => {};

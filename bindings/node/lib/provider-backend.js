@@ -122,8 +122,10 @@ class ProviderBackend {
   /** No other node could run the task. */
   countStuckRuns() {}
 
-  releaseCurrentRead() {
+  /** Called for each command and read, which must not wait for the code that makes them. */
+  requested() {
     this.#stateLock.releaseCurrentRead();
+    this.machine.applyWatch.requested();
   }
 
   /** @type {Backend['barrier']} */
@@ -134,7 +136,7 @@ class ProviderBackend {
     if (consistency === 'lease' && !this.#features.leaseReads) {
       throw failure('a lease read needs the option leaseReads: { maxDrift }', 'EUNSUPPORTED');
     }
-    this.releaseCurrentRead();
+    this.requested();
     // A node without peers acknowledges a command only after it has applied it.
     const { progress, lifetime } = this;
     const explain = () => `the node has applied index ${progress.index}, not ${atLeast}`;

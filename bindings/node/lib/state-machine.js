@@ -1,6 +1,7 @@
 'use strict';
 
 const { ApplyFailure } = require('./apply-failure');
+const ApplyWatch = require('./apply-watch');
 const { invalid } = require('./arguments');
 const { LOCK_MARKER, encodeCommand, encodeLockCommand, encodingOf, hasLockMarker } = require('./encoding');
 const { failure } = require('./failure');
@@ -9,7 +10,7 @@ const LockTable = require('./lock-table');
 
 /** @import { Features } from './feature-options' */
 /** @typedef {{ term: number, time: number }} Context */
-/** @typedef {{ apply?(command: any, index: number, context: Context): any, encoding?: unknown }} Options */
+/** @typedef {{ apply?(command: any, index: number, context: Context): any, encoding?: unknown, commandTimeout: number }} Options */
 
 const NEEDS_LOCKS = 'the cluster uses locks: restart this node with the option locks: true';
 /** Thirty years: above any real log time, and below any current wall-clock time. */
@@ -39,6 +40,7 @@ class StateMachine {
     this.#timer = timers === false ? undefined : timer;
     this.#node = node;
     this.items = new Items(options, emits, node);
+    this.applyWatch = new ApplyWatch(options.commandTimeout, (message, code) => node.warn(message, code));
     this.locks = locks ? new LockTable() : undefined;
   }
 
@@ -50,7 +52,7 @@ class StateMachine {
   apply(command, index, context) {
     if (!hasLockMarker(command)) {
       this.hasApplied = true;
-      return this.items.apply(this.#options, command, index, context);
+      return this.#userApply(command, index, context);
     }
     // Skipping the command would make this node's table differ from the others'.
     if (!this.locks) throw new ApplyFailure(NEEDS_LOCKS);
@@ -93,6 +95,22 @@ class StateMachine {
     this.#usesLocks = isWrapped;
     this.locks?.restore(saved);
     return isWrapped ? stored.state : stored;
+  }
+
+  /**
+   * @param {unknown} command
+   * @param {number} index
+   * @param {Context} context
+   */
+  #userApply(command, index, context) {
+    let result;
+    this.applyWatch.begin();
+    try {
+      result = this.items.apply(this.#options, command, index, context);
+      return result;
+    } finally {
+      this.applyWatch.returned(result);
+    }
   }
 
   /** @returns {[time: number, command: string] | null} */

@@ -8,6 +8,8 @@ type Refusing<T> = { [K in keyof T]-?: {} extends Pick<T, K> ? (Record<K, undefi
 declare const refusing:
   | Refusing<Node.Options>
   | Refusing<Node.EmittingOptions>
+  | Refusing<Node.GivenOptions>
+  | Refusing<Node.GivenEmittingOptions>
   | Refusing<Node.ClientOptions>
   | Refusing<Node.TlsCredentials>
   | Refusing<Node.Limits>

@@ -46,3 +46,11 @@ await client.command('add');
 
 const outbox = new Node({ emits: true, apply: (count: number, index, { emit }) => emit(`ship ${count}`) });
 for await (const { emitted, cursor } of outbox.feedFrom<string>(outbox.cursor())) await outbox.holdFeed(emitted[0], cursor);
+
+// A URL is accepted, `node.options` has its path, and typed options still give the node's types.
+export const path: string | null | undefined = new Node({ dataDir: new URL('data', import.meta.url) }).options.dataDir;
+const typed = new Node(node.options);
+// @ts-expect-error: not a command
+await typed.command('text');
+// @ts-expect-error: the result is a number
+(await typed.command({ add: 1 })).length;

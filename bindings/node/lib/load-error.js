@@ -1,0 +1,22 @@
+'use strict';
+
+/** @param {string | undefined} code The code of the loader's error. */
+const remedyFor = (code) => {
+  if (code === 'ERR_DLOPEN_DISABLED') return 'start Node.js with --allow-addons if it has --permission, and without --no-addons';
+  if (code === 'ERR_ACCESS_DENIED') return 'start Node.js with --allow-addons, and with --allow-fs-read for that file';
+  return (
+    `reinstall the package from a tarball built for ${process.platform}-${process.arch} and this system's C library, ` +
+    'or build it from source with Rust. If the program is bundled, the bundler must copy that file.'
+  );
+};
+
+/**
+ * Explains why the addon did not load.
+ * @param {Error & { code?: string }} cause
+ */
+const loadError = (cause) => {
+  const [reason] = cause.message.split('\nRequire stack:');
+  return new Error(`skiff-raft cannot load skiff.node (${reason}): ${remedyFor(cause.code)}`, { cause });
+};
+
+module.exports = loadError;
