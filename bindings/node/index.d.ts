@@ -35,6 +35,12 @@ declare namespace Node {
     command: Command;
   }
 
+  /** The parts of a snapshot, in the order in which `restoreParts` gets them. */
+  type Parts = Iterable<unknown> | AsyncIterable<unknown>;
+
+  /** The parts of the live state, or a function that gives the parts of a view. */
+  type PartSource = Parts | (() => Parts | Promise<Parts>);
+
   type Callback<T = void> = (error?: Error | null, result?: T) => void;
 
   /** A function whose parameters are compared as leniently as those of a method. */
@@ -106,12 +112,24 @@ declare namespace Node {
      * values. Default: `json`.
      */
     encoding?: 'json' | 'v8' | null | undefined;
-    /** Returns a checksum or other value that represents the state. Default: the snapshot. */
+    /** Returns a checksum or other value that represents the state. Default: the result of `snapshot`. */
     digest?: (() => unknown) | null | undefined;
-    /** Returns the whole state. The snapshot fails if `encoding` would drop content. */
+    /**
+     * Returns the whole state. The snapshot fails if `encoding` would drop content, or if its text
+     * exceeds the longest string, about 512 MiB. For a larger state, use `snapshotParts`.
+     */
     snapshot?: (() => any) | null | undefined;
     /** Replaces the state with one that `snapshot` returned. */
     restore?: ((state: any) => any) | null | undefined;
+    /**
+     * Returns the state as parts, each of which is encoded on its own. Commands wait until the last
+     * part is read. If it returns a function, commands do not wait, so that function's parts must
+     * come from a view that commands do not change. Takes precedence over `snapshot`. Needs `listen`
+     * or `dataDir`, and `restoreParts` on every member.
+     */
+    snapshotParts?: (() => PartSource | Promise<PartSource>) | null | undefined;
+    /** Replaces the state with the parts that `snapshotParts` gave. It must read all of them. */
+    restoreParts?: ((parts: AsyncIterableIterator<any>) => unknown) | null | undefined;
     /**
      * The number of entries between snapshots, which allow log compaction. Default: 1,000,000. A
      * snapshot is also taken after 64 MiB of entries, or later for a large state or large entries.

@@ -3,6 +3,7 @@
 // Commands, results and snapshots are always stored as JSON. The `v8` encoding wraps a value that
 // JSON cannot reproduce as {"$skiff.v8": BASE64}, so one log can hold both encodings.
 
+const { MAX_STRING_LENGTH } = require('node:buffer').constants;
 const v8 = require('node:v8');
 
 const { ApplyFailure } = require('./apply-failure');
@@ -20,6 +21,7 @@ const LOCK_KEY = '$skiff.lock';
 const LOCK_MARKER = `{"${LOCK_KEY}":-0`;
 const [VERSION_TAG, FORMAT_VERSION] = v8.serialize(null);
 const MAX_PATH_SHOWN = 16;
+const USE_PARTS = 'Use options.snapshotParts and options.restoreParts, and options.digest for comparisons';
 
 /**
  * @param {{ encoding?: unknown }} options
@@ -55,6 +57,23 @@ const unencodable = (subject, encoding, cause, remedy) => {
   return Object.assign(error, { code: 'EUNDECODABLE' });
 };
 
+/** The encoded value would exceed the longest string. */
+class TooLong extends RangeError {}
+
+/**
+ * Runs the step of an encoding that makes its text. The value was checked before, so a RangeError
+ * comes neither from its depth nor from its getters.
+ * @param {() => string} write
+ */
+const toText = (write) => {
+  try {
+    return write();
+  } catch (/** @type {any} */ cause) {
+    if (cause?.name !== 'RangeError' && cause?.code !== 'ERR_STRING_TOO_LONG') throw cause;
+    throw new TooLong(`it exceeds the ${MAX_STRING_LENGTH} characters that a string can hold`, { cause });
+  }
+};
+
 /**
  * @param {string} subject Names the value in errors.
  * @param {unknown} value
@@ -70,15 +89,16 @@ const encode = (subject, value, encoding, accepts) => {
   try {
     if (encoding === 'json') checkJson(value, report);
     if (encoding === 'json' || checkV8(value, report)) {
-      const text = JSON.stringify(value);
+      const text = toText(() => JSON.stringify(value));
       if (!text.startsWith(PREFIX)) return text;
       if (encoding === 'json') throw unsupported(subject, 'a reserved key', [KEY]);
     }
     const bytes = v8.serialize(value);
     // Proves that the value can be read back.
     v8.deserialize(bytes);
-    return `${PREFIX}"${bytes.toString('base64')}"}`;
+    return toText(() => `${PREFIX}"${bytes.toString('base64')}"}`);
   } catch (cause) {
+    if (cause instanceof TooLong) throw unencodable(subject, encoding, cause, subject === 'snapshot' ? USE_PARTS : 'Use smaller values');
     const alternative = encoding === 'json' && v8Accepts(value) ? ", or set encoding: 'v8', which keeps it" : '';
     throw unencodable(subject, encoding, cause, `Convert it to plain data${alternative}`);
   }

@@ -9,6 +9,8 @@ const { inspect } = require('node:util');
  * @typedef {object} Features
  * @property {() => any} [timer]
  * @property {(query: any) => unknown} [query]
+ * @property {() => unknown} [snapshotParts]
+ * @property {(parts: AsyncIterable<any>) => unknown} [restoreParts]
  * @property {boolean} [locks]
  * @property {boolean} [timers]
  * @property {boolean} [emits]
@@ -42,6 +44,8 @@ const DURATION = ['a number of milliseconds from 1 to 86400000', (value) => isBe
 const KINDS = {
   timer: FUNCTION,
   query: FUNCTION,
+  snapshotParts: FUNCTION,
+  restoreParts: FUNCTION,
   locks: BOOLEAN,
   timers: BOOLEAN,
   emits: BOOLEAN,
@@ -88,6 +92,9 @@ const nearest = (name, known) => {
   return known[distances.indexOf(Math.min(...distances))];
 };
 
+/** @param {string} message */
+const contradiction = (message) => Object.assign(new TypeError(message), { code: 'EOPTIONS' });
+
 /**
  * Returns the features that take effect, and a warning for each option that does not.
  * @param {Record<string, any>} options
@@ -119,8 +126,11 @@ const featureOptions = (options, released) => {
   }
   if (features.timer && features.timers === false) warnings.push('options.timers is false, so no timer fires while this node leads');
   if (features.locks && options.forwardCommands === false) {
-    const message = 'options.locks needs followers to forward commands: remove forwardCommands: false';
-    throw Object.assign(new TypeError(message), { code: 'EOPTIONS' });
+    throw contradiction('options.locks needs followers to forward commands: remove forwardCommands: false');
+  }
+  if (features.snapshotParts && !features.restoreParts) throw contradiction('options.snapshotParts needs options.restoreParts');
+  if (features.restoreParts && !features.snapshotParts && !options.snapshot) {
+    throw contradiction('options.restoreParts needs options.snapshotParts or options.snapshot');
   }
   return { features: /** @type {Features} */ (features), warnings };
 };
@@ -132,7 +142,8 @@ const featureOptions = (options, released) => {
  */
 const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   applies: Boolean(apply || features.locks),
-  keeps: Boolean(snapshot || (features.locks && !apply)),
+  keeps: Boolean(snapshot || features.snapshotParts || (features.locks && !apply)),
+  writesParts: Boolean(features.snapshotParts),
   forwardCommands: Boolean(forwardCommands || features.locks),
   hasTimer: Boolean(features.timer || features.locks),
   answersQueries: Boolean(features.query || features.locks),

@@ -46,6 +46,10 @@ class NativeMachine {
   #host;
   #snapshots;
   #closed = false;
+  /** @type {Map<number, import('./part-writer')>} The snapshots in parts that are being written, by ticket. */
+  #writers = new Map();
+  /** @type {import('./part-reader') | undefined} */
+  #reader;
 
   /**
    * @param {MachineOptions} options
@@ -90,6 +94,59 @@ class NativeMachine {
     return 'null';
   }
 
+  /** @param {{ ticket: number }} job */
+  async openParts({ ticket }) {
+    const writer = await this.#snapshots.takeParts();
+    this.#writers.set(ticket, writer);
+    return JSON.stringify({ head: this.#host.machine.wrapSnapshot('null'), isView: writer.isView });
+  }
+
+  /**
+   * @param {{ ticket: number }} job
+   * @returns {Promise<string>} Lines of JSON text.
+   */
+  async nextParts({ ticket }) {
+    const writer = this.#writers.get(ticket);
+    if (!writer) throw failure('the node was stopped', 'ESTOPPED');
+    return writer.next();
+  }
+
+  /** @param {{ ticket: number }} job */
+  closeParts({ ticket }) {
+    // The addon awaits no answer, so an error of the program's cleanup is only reported.
+    this.#writers.get(ticket)?.close().catch(this.#host.failed);
+    this.#writers.delete(ticket);
+  }
+
+  /** Fails the snapshots in parts that are in progress. `close` does not, because a node that fails may save its state. */
+  abandonParts() {
+    for (const ticket of this.#writers.keys()) this.closeParts({ ticket });
+  }
+
+  /** @param {{ head: unknown }} job */
+  async beginRestore({ head }) {
+    // As in `restore`, the lock stays taken after a failure.
+    await this.lock.beginWrite();
+    this.#host.machine.unwrapSnapshot(head);
+    this.#reader = this.#snapshots.restoreParts();
+    return 'null';
+  }
+
+  /** @param {{ parts: unknown[] }} job */
+  async restoreParts({ parts }) {
+    await this.#reader?.push(parts);
+    return 'null';
+  }
+
+  /** @param {{ index: number }} job */
+  async endRestore({ index }) {
+    await this.#reader?.end();
+    this.#reader = undefined;
+    this.#host.restored(index);
+    this.lock.endWrite();
+    return 'null';
+  }
+
   async timer() {
     return JSON.stringify(this.#closed ? null : this.#host.machine.timer());
   }
@@ -117,6 +174,11 @@ class NativeMachine {
   async digest() {
     const options = this.#options;
     const subject = typeof options.digest === 'function' ? 'digest' : 'snapshot';
+    // Equal states can be split differently, and another member may hash a whole snapshot. A hash of
+    // the parts would then stop a healthy member as diverged.
+    if (!options[subject] && typeof options.snapshotParts === 'function') {
+      throw failure('a state in parts cannot be compared: set options.digest on every member', 'EDIGEST');
+    }
     const value = options[subject] ? await options[subject]() : null;
     if (value === undefined) {
       throw failure(`options.${subject} returned undefined: return a value that represents the state`, 'EDIGEST');
@@ -132,6 +194,7 @@ class NativeMachine {
   close() {
     this.#closed = true;
     this.lock.close();
+    this.#reader?.close();
   }
 
   /**

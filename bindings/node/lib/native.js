@@ -161,6 +161,7 @@ class Native {
     // Whoever waited for an `apply` that takes longer has given up. After the next start it is called again.
     const giveUp = () => {
       this.machine.close();
+      this.machine.abandonParts();
       this.core.answer('failed: the node was stopped');
     };
     this.patience ??= setTimeout(giveUp, this.node.options.commandTimeout);
@@ -210,6 +211,30 @@ class Native {
     this.answer(this.machine.restore(job));
   }
 
+  openParts(job) {
+    this.answer(this.machine.openParts(job));
+  }
+
+  nextParts(job) {
+    this.answer(this.machine.nextParts(job), job.ticket);
+  }
+
+  closeParts(job) {
+    this.machine.closeParts(job);
+  }
+
+  beginRestore(job) {
+    this.answer(this.machine.beginRestore(job));
+  }
+
+  restoreParts(job) {
+    this.answer(this.machine.restoreParts(job));
+  }
+
+  endRestore(job) {
+    this.answer(this.machine.endRestore(job));
+  }
+
   digest() {
     this.answer(this.machine.digest());
   }
@@ -227,12 +252,12 @@ class Native {
   }
 
   // An answer that is no JSON tells the machine that it failed, and why.
-  answer(promise) {
+  answer(promise, ticket) {
     promise.then(
-      (text) => this.core.answer(text),
+      (text) => this.core.answer(text, ticket),
       (error) => {
         if (!this.node.halted) this.node.report(error);
-        this.core.answer(`failed: ${error?.message ?? error}`);
+        this.core.answer(`failed: ${error?.message ?? error}`, ticket);
       },
     );
   }
@@ -343,6 +368,7 @@ class Native {
   ended() {
     this.over = true;
     this.machine.close();
+    this.machine.abandonParts();
     clearTimeout(this.patience);
     this.obstacles.clear();
     this.node.end();

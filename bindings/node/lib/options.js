@@ -78,13 +78,14 @@ module.exports = (given = {}) => {
       if (options[own] && options[other]) throw invalid(`options.${own} and options.${other} cannot be used together`);
     }
   }
-  if (Boolean(options.snapshot) !== Boolean(options.restore)) {
+  const writesParts = typeof options.snapshotParts === 'function';
+  if (options.snapshot ? !options.restore : options.restore && !writesParts) {
     throw invalid('options.snapshot and options.restore must be set together');
   }
   if (options.forbidBootstrap && !options.listen && !options.dataDir) {
     throw invalid('options.forbidBootstrap needs options.listen or options.dataDir');
   }
-  if (options.snapshotAfter && !options.snapshot && !(options.locks === true && !options.apply)) {
+  if (options.snapshotAfter && !options.snapshot && !writesParts && !(options.locks === true && !options.apply)) {
     throw invalid('options.snapshotAfter needs options.snapshot');
   }
   if (options.persistence && options.apply) {

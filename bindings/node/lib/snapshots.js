@@ -1,12 +1,29 @@
 'use strict';
 
+const { MAX_STRING_LENGTH } = require('node:buffer').constants;
+
 const { decode, encode, encodingOf, unencodable, unsupported } = require('./encoding');
+const { failure } = require('./failure');
+const PartReader = require('./part-reader');
+const PartWriter = require('./part-writer');
 
 /** @import { Encoding } from './fidelity' */
-/** @typedef {{ encoding?: Encoding, snapshot?(): any, restore?(state: any): unknown }} SnapshotOptions */
 
 /**
- * Calls the user's `snapshot` and `restore`, and refuses a state that would lose content.
+ * @typedef {object} SnapshotOptions
+ * @property {Encoding} [encoding]
+ * @property {() => any} [snapshot]
+ * @property {(state: any) => unknown} [restore]
+ * @property {unknown} [snapshotParts]
+ * @property {unknown} [restoreParts]
+ */
+
+const NEAR_LIMIT =
+  `the snapshot has over half of the ${MAX_STRING_LENGTH} characters that a string can hold; beyond them, ` +
+  'the log is not compacted and backups fail: use options.snapshotParts and options.restoreParts';
+
+/**
+ * Calls the user's functions for snapshots, and refuses a state that would lose content.
  *
  * JSON keeps the data of a Date, a Buffer or a class instance, but not its type. `restore` may
  * rebuild such a value, so it causes only a warning.
@@ -38,23 +55,50 @@ class Snapshots {
       const cause = new TypeError('options.snapshot returned undefined');
       throw unencodable('snapshot', encoding, cause, 'Return the state, or null if there is none');
     }
-    let converted = '';
-    const text = encode('snapshot', state, encoding, (change, what, path) => {
-      converted ||= unsupported('snapshot', what, path).message;
-      return change !== 'lost';
-    });
-    if (converted && !this.#warned) {
-      this.#warned = true;
-      const remedy = 'options.restore must rebuild it, and any other such value';
-      this.#warn(`${converted}, and JSON keeps only plain data: ${remedy}`, 'ECONVERTED');
-    }
+    const text = this.#encode('snapshot', state);
+    if (text.length > MAX_STRING_LENGTH / 2) this.#warn(NEAR_LIMIT, 'ELARGESNAPSHOT');
     return text;
   }
 
   /** @param {unknown} stored Parsed JSON. */
   async restore(stored) {
+    if (!this.#options.restore && typeof this.#options.restoreParts === 'function') {
+      throw failure('options.restore is missing, but this snapshot was written by options.snapshot: keep restore beside restoreParts', 'EOPTIONS');
+    }
     this.initial = false;
     await this.#options.restore?.(decode(stored));
+  }
+
+  async takeParts() {
+    const source = await /** @type {() => unknown} */ (this.#options.snapshotParts).call(this.#options);
+    return new PartWriter(source, (part) => this.#encode('part', part));
+  }
+
+  restoreParts() {
+    const { restoreParts } = this.#options;
+    if (typeof restoreParts !== 'function') {
+      throw failure('options.restoreParts is missing, but this snapshot is in parts: set it on every member', 'EOPTIONS');
+    }
+    this.initial = false;
+    return new PartReader(restoreParts.bind(this.#options));
+  }
+
+  /**
+   * @param {'snapshot' | 'part'} subject
+   * @param {unknown} value
+   */
+  #encode(subject, value) {
+    let converted = '';
+    const text = encode(subject, value, encodingOf(this.#options), (change, what, path) => {
+      converted ||= unsupported(subject, what, path).message;
+      return change !== 'lost';
+    });
+    if (converted && !this.#warned) {
+      this.#warned = true;
+      const remedy = `options.${subject === 'part' ? 'restoreParts' : 'restore'} must rebuild it, and any other such value`;
+      this.#warn(`${converted}, and JSON keeps only plain data: ${remedy}`, 'ECONVERTED');
+    }
+    return text;
   }
 }
 

@@ -1,6 +1,7 @@
 //! A node with Skiff's own transport and log. It runs on its own threads, and sends JavaScript only
 //! jobs: entries to apply, responses and events.
 
+mod answer;
 mod client;
 mod events;
 mod handles;
@@ -9,11 +10,13 @@ mod link;
 mod machine;
 mod mirror;
 mod offline;
+mod parts;
 mod profile;
 mod recovery;
 mod refusal;
 mod remedies;
 mod request;
+mod spool;
 mod tls;
 mod values;
 mod watchdog;
@@ -107,8 +110,10 @@ pub struct NativeOptions {
     pub command_timeout: f64,
     /// Whether `options.apply` is set.
     pub applies: bool,
-    /// Whether `options.snapshot` and `options.restore` are set.
+    /// Whether the state machine can take and restore snapshots.
     pub keeps: bool,
+    /// Whether `options.snapshotParts` is set.
+    pub writes_parts: bool,
     /// Whether `options.digest` is set.
     pub digests: bool,
     /// Whether the `v8` encoding is enabled.
@@ -184,8 +189,8 @@ impl Native {
         self.link.take()
     }
 
-    /// Delivers the result of the pending state machine job, or of the deferred query with this
-    /// ticket.
+    /// Delivers the result of the pending state machine job, or of the deferred query or the
+    /// snapshot in parts with this ticket.
     #[napi]
     pub fn answer(&self, text: String, ticket: Option<u32>) {
         self.link.answer(ticket, text);

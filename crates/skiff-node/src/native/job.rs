@@ -85,6 +85,30 @@ pub(crate) enum Job {
         state: Box<RawValue>,
         index: u64,
     },
+    /// Start a snapshot in parts, and describe it.
+    OpenParts {
+        ticket: u32,
+    },
+    /// Answer under `ticket` with the lines of the next parts, or with no text after the last.
+    NextParts {
+        ticket: u32,
+    },
+    /// No further parts of this snapshot are needed.
+    CloseParts {
+        ticket: u32,
+    },
+    /// Start to restore a snapshot in parts.
+    BeginRestore {
+        head: Box<RawValue>,
+    },
+    /// Take these parts, and answer when they are consumed.
+    RestoreParts {
+        parts: Vec<Box<RawValue>>,
+    },
+    /// No part follows. The state includes the entries up to `index`.
+    EndRestore {
+        index: u64,
+    },
     /// Answer a client's query, or return `null` and answer it later under `ticket`.
     Query {
         query: Box<RawValue>,

@@ -28,7 +28,8 @@ struct State {
     jobs: VecDeque<Job>,
     /// `None` once JavaScript wants to hear nothing more.
     wake: Option<Wake>,
-    /// The recipients of answers: `None` is the state machine, and a ticket a deferred query.
+    /// The recipients of answers: `None` is the state machine, and a ticket a deferred query or
+    /// a snapshot in parts.
     answers: HashMap<Option<u32>, mpsc::Sender<String>>,
     /// Whether answers are no longer awaited.
     is_abandoned: bool,

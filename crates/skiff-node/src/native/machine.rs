@@ -5,6 +5,7 @@ use std::{
     iter::{self, Peekable},
     marker::PhantomData,
     panic::resume_unwind,
+    path::{self, PathBuf},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicU32, Ordering},
@@ -12,7 +13,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use serde::Deserialize;
 use serde_json::value::RawValue;
 use skiff::{
     At, Batch, Checkpoint, DeferredAnswer, Encoded, Index, LogTime, MachineError, Malformed,
@@ -21,8 +21,10 @@ use skiff::{
 
 use super::{
     NativeOptions,
+    answer::read,
     job::Job,
     link::Link,
+    parts,
     profile::{Item, JSON, Profile, V8},
     values::{log_time, milliseconds},
 };
@@ -63,6 +65,10 @@ pub(crate) struct Machine<P: Profile> {
     applies: bool,
     /// Whether there are functions that give and take the state.
     keeps: bool,
+    /// Whether new snapshots are written in parts.
+    writes_parts: bool,
+    /// Absolute, because the program may change its working directory.
+    data_dir: Option<PathBuf>,
     /// Whether JavaScript can hash the state.
     digests: bool,
     /// Whether any command was applied.
@@ -84,6 +90,11 @@ impl<P: Profile> Machine<P> {
             link,
             applies: options.applies,
             keeps: options.keeps,
+            writes_parts: options.writes_parts,
+            data_dir: options
+                .data_dir
+                .as_ref()
+                .map(|dir| path::absolute(dir).unwrap_or_else(|_| dir.into())),
             digests: options.digests || options.keeps,
             has_applied: false,
             has_timer: options.has_timer,
@@ -102,6 +113,19 @@ impl<P: Profile> Machine<P> {
             self.is_timer_stale = false;
         }
         Ok(())
+    }
+
+    fn restore_whole(&self, from: &mut dyn Read, index: Index) -> Result<(), MachineError> {
+        if !self.keeps {
+            return Err(MachineError::new(
+                "options.restore is missing; set it so that the node can load the snapshot",
+            ));
+        }
+        let mut text = String::new();
+        from.read_to_string(&mut text)?;
+        let state = serde_json::from_str(&text).map_err(MachineError::new)?;
+        let text = self.link.ask(Job::Restore { state, index: index.0 })?;
+        read::<&RawValue>(&text).map(drop)
     }
 
     fn run(
@@ -149,18 +173,6 @@ fn piece(commands: &mut Peekable<impl Iterator<Item = (Json, At)>>) -> Vec<(Json
         fits
     };
     iter::from_fn(|| commands.next_if(&mut fits)).collect()
-}
-
-fn read<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, MachineError> {
-    if let Some(reason) = text.strip_prefix("failed: ") {
-        return Err(MachineError::new(reason));
-    }
-    serde_json::from_str(text).map_err(|error| {
-        let begin: String = text.chars().take(200).collect();
-        MachineError::new(format!(
-            "invalid result `{begin}` from the JavaScript state machine: {error}"
-        ))
-    })
 }
 
 impl<P: Profile> StateMachine for Machine<P> {
@@ -245,6 +257,10 @@ impl<P: Profile> Snapshots for Machine<P> {
                 "options.snapshot is missing; set it to enable snapshots and backups",
             ));
         }
+        if self.writes_parts {
+            let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
+            return parts::snapshot(&self.link, ticket, self.data_dir.as_deref());
+        }
         let text = if self.keeps { self.link.ask(Job::Snapshot)? } else { String::new() };
         let _state: Option<&RawValue> = if text.is_empty() { None } else { Some(read(&text)?) };
         Ok(Box::new(move |to: &mut dyn Write| to.write_all(text.as_bytes())))
@@ -256,19 +272,16 @@ impl<P: Profile> Snapshots for Machine<P> {
         _: u32,
         mark: Checkpoint,
     ) -> Result<(), MachineError> {
-        let mut text = String::new();
-        from.read_to_string(&mut text)?;
-        if text.is_empty() {
+        let mut start = Vec::new();
+        from.take(parts::MAGIC.len() as u64).read_to_end(&mut start)?;
+        if start.is_empty() {
             return Ok(());
         }
-        if !self.keeps {
-            return Err(MachineError::new(
-                "options.restore is missing; set it so that the node can load the snapshot",
-            ));
+        if start == parts::MAGIC.as_bytes() {
+            parts::restore(&self.link, from, mark.position.index)?;
+        } else {
+            self.restore_whole(&mut start.as_slice().chain(from), mark.position.index)?;
         }
-        let state = serde_json::from_str(&text).map_err(MachineError::new)?;
-        let text = self.link.ask(Job::Restore { state, index: mark.position.index.0 })?;
-        read::<&RawValue>(&text)?;
         self.is_timer_stale = true;
         self.refresh_timer()
     }
