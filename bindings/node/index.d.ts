@@ -926,7 +926,8 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   /**
    * Yields every command after `cursor` with its emitted items, until the node stops. Without a cursor
    * it starts at the first. A gap is an error: `ECOMPACTED`, `EFOREIGNCURSOR` or `EHISTORYLOST`.
-   * Like `feed` and `changes`, it fails with `EREMOVED` if another member or a client removes the node.
+   * Like `feed` and `changes`, it fails with `EREMOVED` if another member or a client removes the node,
+   * but only after the last applied command.
    */
   feedFrom<Item = any>(
     cursor?: Node.Cursor | null,
@@ -968,7 +969,8 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   replaceTls(credentials: Node.TlsCredentials): Promise<void>;
   /**
    * Withdraws this node's lock waiters, and removes the node from the cluster. The waiters then fail
-   * with `EREMOVED`, and running feeds and leader tasks end as on `stop`. Needs `listen` or `dataDir`.
+   * with `EREMOVED`, leader tasks end as on `stop`, and running feeds end after the last applied
+   * command. Needs `listen` or `dataDir`.
    */
   leave(): Promise<void>;
   /** Yields the node's events from this call until the node stops. */

@@ -34,13 +34,15 @@ const present = (item) => {
 /**
  * Fetches a batch only when the previous one is consumed.
  * @param {Lifetime} lifetime
+ * @param {Lifetime} loop Says how the feed ends after the last command of an excluded node.
  * @param {FeedSource} source
  * @param {AbortSignal | undefined} signal
  */
-async function* commands(lifetime, source, signal) {
+async function* commands(lifetime, loop, source, signal) {
   try {
     for (;;) {
       const items = await wait((done) => source.next(done), { signal, lifetime });
+      if (!items && loop.ended && !lifetime.ended) return await loop.ignoreStop(loop.error());
       if (!items) throw lifetime.error();
       for (const item of items) {
         if (spent()) await nextTurn();
@@ -60,14 +62,17 @@ async function* commands(lifetime, source, signal) {
 /**
  * Yields the applied index at once, and then whenever it has advanced.
  * @param {Lifetime} lifetime
- * @param {Backend['progress']} progress
+ * @param {Backend} backend
  * @param {AbortSignal | undefined} signal
  */
-async function* indexes(lifetime, progress, signal) {
+async function* indexes(lifetime, backend, signal) {
+  const { membership, progress } = backend;
   let seen = -1;
   try {
     for (;;) {
-      await progress.until(() => progress.index > seen, { signal, lifetime });
+      // An excluded node still reports its last index, which needs no wait.
+      const hasLastIndex = membership.ended && progress.index > seen;
+      await progress.until(() => progress.index > seen, { signal, lifetime: hasLastIndex ? backend.lifetime : lifetime });
       seen = progress.index;
       yield seen;
     }
@@ -80,7 +85,7 @@ async function* indexes(lifetime, progress, signal) {
  * A generator queues `return` behind a pending `next`, which waits for the next command. So this one
  * gets a lifetime of its own, which `return` ends first.
  * @template T
- * @param {Lifetime} node Ends when the node stops or is excluded from its cluster.
+ * @param {Lifetime} node Ends when the node stops, or earlier.
  * @param {(lifetime: Lifetime) => AsyncGenerator<T, void, void>} generate
  */
 const interruptible = (node, generate) => {
@@ -99,12 +104,15 @@ const interruptible = (node, generate) => {
  * @param {FeedSource} source
  * @param {AbortSignal | undefined} signal
  */
-const feed = ({ membership }, source, signal) => interruptible(membership.forLoop(), (own) => commands(own, source, signal));
+const feed = ({ lifetime, membership }, source, signal) => {
+  const loop = membership.forLoop();
+  return interruptible(lifetime, (own) => commands(own, loop, source, signal));
+};
 
 /**
  * @param {Backend} backend
  * @param {AbortSignal | undefined} signal
  */
-const changes = ({ membership, progress }, signal) => interruptible(membership.forLoop(), (own) => indexes(own, progress, signal));
+const changes = (backend, signal) => interruptible(backend.membership.forLoop(), (own) => indexes(own, backend, signal));
 
 module.exports = { changes, feed };

@@ -78,6 +78,13 @@ class NativeBackend {
     await wait(this.#call({ do: 'resign', term })).catch(() => {});
   }
 
+  /** @param {Error & { code: string }} exclusion Why the node is out of its cluster. */
+  exclude(exclusion) {
+    this.membership.exclude(exclusion);
+    // Only the addon knows when a feed has delivered every applied command.
+    this.#call({ do: 'endFeeds', applied: this.progress.index })(() => {});
+  }
+
   /** @type {Backend['countStuckRuns']} */
   countStuckRuns(change) {
     this.#stuckRuns += change;

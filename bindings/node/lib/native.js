@@ -315,7 +315,7 @@ class Native {
   exclude(error) {
     if (this.removal) return;
     this.removal = error;
-    this.backend.membership.exclude(error);
+    this.backend.exclude(error);
     this.peers.update([]);
     this.enter({ state: 'idle', term: this.term });
     this.emit('new leader', undefined);

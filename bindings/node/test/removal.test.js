@@ -72,6 +72,48 @@ test('the loops of a node that leaves end as on stop, and later ones fail', asyn
   await assertAllFail(loops(b), { code: 'EREMOVED' });
 });
 
+const commandsOf = async (feed) => {
+  const commands = [];
+  try {
+    for await (const item of feed) if (item.type === 'command') commands.push(item.command);
+    return { commands, code: undefined };
+  } catch ({ code }) {
+    return { commands, code };
+  }
+};
+
+for (const leaves of [true, false]) {
+  test(`the feeds of a node that ${leaves ? 'leaves' : 'is removed'} deliver every applied command`, async (t) => {
+    const [a, b] = await withLearners(t, ['b']);
+    // Enough for several batches.
+    const commands = [...'abcde'].map((letter) => letter.repeat(150_000));
+    const changes = b.changes();
+    await changes.next();
+    for (const command of commands) await a.command(command);
+    await b.read();
+    const open = () => [b.feedFrom(), b.feed(0)];
+    const unread = open();
+    const started = open();
+    for (const feed of started) assert.strictEqual((await feed.next()).value.command, commands[0]);
+    await (leaves ? b.leave() : a.remove('b'));
+    await eventually(() => b.role === 'idle' && b.engine.removal);
+
+    const assertDelivers = async (feeds, expected, code) => {
+      for (const feed of feeds) {
+        const result = await commandsOf(feed);
+        assert.deepStrictEqual([result.commands.length, result.code], [expected.length, code]);
+        assert.deepStrictEqual(result.commands, expected);
+      }
+    };
+    const code = leaves ? undefined : 'EREMOVED';
+    await assertDelivers(started, commands.slice(1), code);
+    await assertDelivers(unread, commands, code);
+    await assertDelivers(open(), commands, 'EREMOVED');
+    await assertDelivers([b.feed(1_000_000), b.feedFrom(b.cursor())], [], 'EREMOVED');
+    for (const iterator of [changes, b.changes()]) assert.strictEqual((await iterator.next()).value, b.applied);
+  });
+}
+
 for (const [name, leave] of Object.entries({ leave: (node) => node.leave(), remove: (node) => node.remove(node.id) })) {
   test(`a node that departs by ${name} first withdraws its lock waiters`, async (t) => {
     const [a, b] = await withLearners(t, ['b']);

@@ -4,7 +4,7 @@ use std::{future::poll_fn, path::PathBuf, sync::Arc, task::Poll, time::Duration}
 
 use bytes::Bytes;
 use serde::Deserialize;
-use skiff::{Cursor, Node, Term};
+use skiff::{Cursor, Index, Node, Term};
 use tokio::sync::mpsc;
 
 use super::{
@@ -53,6 +53,7 @@ pub(crate) enum Call {
     HoldFeed { name: String, cursor: Cursor },
     ReleaseFeed { name: String },
     FeedHolds,
+    EndFeeds { applied: u64 },
     Open { handle: u64, what: Open },
     Step { handle: u64, step: Step },
     Close { handle: u64 },
@@ -106,6 +107,11 @@ pub(crate) async fn serve<P: Profile>(
                 }
                 Call::Close { handle } => {
                     handles.close(handle);
+                    settle(&link, token, Ok(Bytes::new()));
+                    continue;
+                }
+                Call::EndFeeds { applied } => {
+                    handles.end_feeds(Index(applied));
                     settle(&link, token, Ok(Bytes::new()));
                     continue;
                 }
@@ -190,6 +196,7 @@ async fn execute_call<P: Profile>(node: &Node<Machine<P>>, call: Call) -> Result
         // `serve` has handled these.
         Call::SetAvailable { .. }
         | Call::SetTaskStuck { .. }
+        | Call::EndFeeds { .. }
         | Call::Open { .. }
         | Call::Step { .. }
         | Call::Close { .. } => Ok(Bytes::new()),
