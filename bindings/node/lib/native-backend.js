@@ -101,21 +101,8 @@ class NativeBackend {
         done(error);
       });
     const awaitsIndex = typeof consistency === 'object' && 'atLeast' in consistency && consistency.atLeast > this.progress.index;
-    if (!awaitsIndex) return read;
     // The addon refuses the other reads of an excluded node, but would let this one time out.
-    return (done) => {
-      const { membership } = this;
-      const checkMembership = () => {
-        if (membership.ended && !this.lifetime.ended) done(membership.error());
-      };
-      const cancel = read(done);
-      const unsubscribe = membership.subscribe(checkMembership);
-      checkMembership();
-      return () => {
-        cancel?.();
-        unsubscribe();
-      };
-    };
+    return awaitsIndex ? this.#whileMember(read) : read;
   }
 
   /** @param {() => unknown} look */
@@ -137,7 +124,7 @@ class NativeBackend {
 
   /** @type {Backend['holds']} */
   holds(method, request) {
-    return wait(this.#call({ do: method, ...request }));
+    return wait(this.#whileMember(this.#call({ do: method, ...request })));
   }
 
   /** @type {Backend['openFeed']} */
@@ -219,6 +206,28 @@ class NativeBackend {
    */
   #call(request) {
     return (done) => this.#engine.call(request, done);
+  }
+
+  /**
+   * Fails an operation once the node is removed or superseded.
+   * @template T
+   * @param {Start<T>} start
+   * @returns {Start<T>}
+   */
+  #whileMember(start) {
+    return (done) => {
+      const { membership } = this;
+      const checkMembership = () => {
+        if (membership.ended && !this.lifetime.ended) done(membership.error());
+      };
+      const cancel = start(done);
+      const unsubscribe = membership.subscribe(checkMembership);
+      checkMembership();
+      return () => {
+        cancel?.();
+        unsubscribe();
+      };
+    };
   }
 
   /**

@@ -66,6 +66,12 @@ test('every wait on a removed node fails with EREMOVED', async (t) => {
   assert.strictEqual(b.role, 'idle');
 });
 
+test('the feed holds of a removed node fail with EREMOVED', async (t) => {
+  const [, b] = await withLearners(t, ['b']);
+  await b.leave();
+  await assertAllFail({ holdFeed: b.holdFeed('x'), feedHolds: b.feedHolds(), releaseFeed: b.releaseFeed('x') }, { code: 'EREMOVED' });
+});
+
 test('the loops of a node that leaves end as on stop, and later ones fail', async (t) => {
   const [, b] = await withLearners(t, ['b']);
   await Promise.all([...Object.values(loops(b)), b.leave()]);
