@@ -99,9 +99,9 @@ pub(crate) fn snapshot(
     while let Some(lines) = source.next_chunk()? {
         spool.append(lines.as_bytes(), directory).map_err(|error| {
             MachineError::new(format!(
-                "cannot keep the parts in a temporary file: {error}; free space in \
-                 options.dataDir, or return a function from options.snapshotParts, which needs no \
-                 such file"
+                "cannot write the spool file, a temporary copy of the snapshot's parts ({error}): \
+                 free space in either directory, or return a function from \
+                 options.snapshotParts, which needs no spool file"
             ))
         })?;
     }
