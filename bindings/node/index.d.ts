@@ -123,9 +123,10 @@ declare namespace Node {
     restore?: ((state: any) => any) | null | undefined;
     /**
      * Returns the state as parts, each of which is encoded on its own. Commands wait until the last
-     * part is read. If it returns a function, commands do not wait, so that function's parts must
-     * come from a view that commands do not change. Takes precedence over `snapshot`. Needs `listen`
-     * or `dataDir`, and `restoreParts` on every member.
+     * part is read. If it returns a function, commands wait only for the first part, so take a view
+     * that commands do not change in `snapshotParts` itself, and let the function read that view.
+     * Two calls on the same state must give the same parts in the same order. Takes precedence over
+     * `snapshot`. Needs `listen` or `dataDir`, and `restoreParts` on every member.
      */
     snapshotParts?: (() => PartSource | Promise<PartSource>) | null | undefined;
     /** Replaces the state with the parts that `snapshotParts` gave. It must read all of them. */

@@ -98,6 +98,7 @@ class NativeMachine {
   async openParts({ ticket }) {
     const writer = await this.#snapshots.takeParts();
     this.#writers.set(ticket, writer);
+    await writer.open();
     return JSON.stringify({ head: this.#host.machine.wrapSnapshot('null'), isView: writer.isView });
   }
 

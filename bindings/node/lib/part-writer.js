@@ -20,12 +20,15 @@ async function* chunksOf(source, encode) {
   const isIterable = typeof parts === 'object' && parts !== null && (Symbol.iterator in parts || Symbol.asyncIterator in parts);
   if (!isIterable) throw invalid('the result of options.snapshotParts', 'an iterable, or a function that returns one', parts);
   let lines = '';
+  // Commands wait for the first chunk of a view, so that chunk has only one part.
+  let chunkLength = typeof source === 'function' ? 0 : CHUNK_LENGTH;
   for await (const part of parts) {
     lines += `${encode(part)}\n`;
     // The request for the next chunk arrives in a later turn of the event loop.
-    if (lines.length < CHUNK_LENGTH && !spent()) continue;
+    if (lines.length < chunkLength && !spent()) continue;
     yield lines;
     lines = '';
+    chunkLength = CHUNK_LENGTH;
   }
   if (lines) yield lines;
 }
@@ -33,6 +36,8 @@ async function* chunksOf(source, encode) {
 class PartWriter {
   #chunks;
   #hasStarted = false;
+  /** @type {string | undefined} The chunk that `open` has read ahead. */
+  #firstChunk;
   #lifetime = new Lifetime();
 
   /**
@@ -45,8 +50,19 @@ class PartWriter {
     this.#chunks = chunksOf(source, encode);
   }
 
+  /**
+   * Reads the first part of a view. Call it while commands wait: a function or generator that takes
+   * its view only when it starts would otherwise see a later state.
+   */
+  async open() {
+    if (this.isView) this.#firstChunk = await this.next();
+  }
+
   /** @returns {Promise<string>} The lines of the next parts, or an empty string after the last. */
   async next() {
+    const firstChunk = this.#firstChunk;
+    this.#firstChunk = undefined;
+    if (firstChunk !== undefined) return firstChunk;
     const advance = () => {
       this.#hasStarted = true;
       return this.#chunks.next();

@@ -76,13 +76,16 @@ for (const isView of [false, true]) {
   test(`commands ${isView ? 'run while a view' : 'wait while the live state'} is iterated`, async (t) => {
     let resume;
     async function* pausing(items) {
-      if (items.length > 0 && !resume) await new Promise((resolve) => (resume = resolve));
-      yield* items;
+      for (const item of items) {
+        yield item;
+        if (!resume) await new Promise((resolve) => (resume = resolve));
+      }
     }
     const snapshotParts = ({ items }) => (isView ? pausing.bind(null, [...items]) : pausing(items));
     const source = list((state) => ({ snapshotParts: () => snapshotParts(state) }));
     const node = await single(t, { stallTimeout: 0, ...source.options });
-    await node.command('before');
+    await node.command('first');
+    await node.command('second');
     const file = backup(node);
     await eventually(() => resume);
     const { committed } = await node.status();
@@ -94,7 +97,7 @@ for (const isView of [false, true]) {
     const copy = list();
     const again = await restored(t, await file, copy.options);
     await again.replayed();
-    assert.deepStrictEqual(await itemsOf(again, copy), ['before']);
+    assert.deepStrictEqual(await itemsOf(again, copy), ['first', 'second']);
   });
 
   test(`a bad part fails only its snapshot, and closes ${isView ? 'a view' : 'the iterator'}`, async (t) => {
@@ -120,22 +123,54 @@ for (const isView of [false, true]) {
     await node.snapshot();
   });
 
-  test(`stop ends a snapshot whose ${isView ? 'view' : 'iterator'} hangs`, async (t) => {
-    let hasApplied = false;
-    let hangs = false;
-    async function* parts() {
-      hangs = hasApplied;
-      if (hangs) await new Promise(() => {});
-      yield 1;
-    }
-    const own = () => ({ apply: () => void (hasApplied = true), snapshotParts: isView ? () => parts : parts });
-    const node = await single(t, { dataDir: directory(), commandTimeout: 200, ...list(own).options });
-    await node.command(1, { timeout: 60_000 });
-    const failed = assert.rejects(node.snapshot());
-    await eventually(() => hangs);
-    await Promise.all([node.stop(), failed]);
-  });
+  for (const count of [0, 1]) {
+    test(`stop ends a snapshot whose ${isView ? 'view' : 'iterator'} hangs after ${count} parts`, async (t) => {
+      let hasApplied = false;
+      let hangs = false;
+      async function* parts() {
+        yield* Array(count).fill(0);
+        hangs = hasApplied;
+        if (hangs) await new Promise(() => {});
+        yield 1;
+      }
+      const own = () => ({ apply: () => void (hasApplied = true), snapshotParts: isView ? () => parts : parts });
+      const node = await single(t, { dataDir: directory(), commandTimeout: 200, ...list(own).options });
+      await node.command(1, { timeout: 60_000 });
+      const failed = assert.rejects(node.snapshot());
+      await eventually(() => hangs);
+      await Promise.all([node.stop(), failed]);
+    });
+  }
 }
+
+test('a view that is taken when its generator starts has no later command', async (t) => {
+  let onSnapshot;
+  const source = list((state) => ({
+    snapshotParts: () =>
+      async function* () {
+        await onSnapshot?.();
+        const copy = [...state.items];
+        yield* copy;
+      },
+  }));
+  const node = await single(t, { stallTimeout: 0, ...source.options });
+  await node.command('before');
+  let during;
+  onSnapshot = async () => {
+    onSnapshot = undefined;
+    const { committed } = await node.status();
+    during = node.command('during');
+    await eventually(async () => (await node.status()).committed > committed);
+    // One more round trip, in which the command would be applied if it did not wait.
+    await node.status();
+  };
+  const file = await backup(node);
+  await during;
+  const copy = list();
+  const again = await restored(t, file, copy.options);
+  await again.replayed();
+  assert.deepStrictEqual(await itemsOf(again, copy), ['before']);
+});
 
 test('a cluster switches to parts node by node, and no comparison mistakes that for divergence', async (t) => {
   const options = { listen: '127.0.0.1:0', dataDir: directory() };
