@@ -48,6 +48,8 @@ class NativeMachine {
   #closed = false;
   /** @type {Map<number, import('./part-writer')>} The snapshots in parts that are being written, by ticket. */
   #writers = new Map();
+  /** The number of calls of `abandonParts`. */
+  #abandonments = 0;
   /** @type {import('./part-reader') | undefined} */
   #reader;
 
@@ -96,8 +98,14 @@ class NativeMachine {
 
   /** @param {{ ticket: number }} job */
   async openParts({ ticket }) {
+    const abandonments = this.#abandonments;
     const writer = await this.#snapshots.takeParts();
     this.#writers.set(ticket, writer);
+    // The addon has stopped waiting for this snapshot, and will not ask to close it.
+    if (this.#abandonments !== abandonments) {
+      this.closeParts({ ticket });
+      throw failure('the node was stopped', 'ESTOPPED');
+    }
     await writer.open();
     return JSON.stringify({ head: this.#host.machine.wrapSnapshot('null'), isView: writer.isView });
   }
@@ -121,6 +129,7 @@ class NativeMachine {
 
   /** Fails the snapshots in parts that are in progress. `close` does not, because a node that fails may save its state. */
   abandonParts() {
+    this.#abandonments++;
     for (const ticket of this.#writers.keys()) this.closeParts({ ticket });
   }
 

@@ -3,7 +3,10 @@
 // Encodes the parts of one snapshot, a chunk of lines at a time. `native/parts.rs` of the addon
 // describes the format.
 
+const { inspect } = require('node:util');
+
 const { invalid } = require('./arguments');
+const { failure } = require('./failure');
 const spent = require('./turn');
 const { Lifetime, promised, wait } = require('./wait');
 
@@ -65,7 +68,10 @@ class PartWriter {
     if (firstChunk !== undefined) return firstChunk;
     const advance = () => {
       this.#hasStarted = true;
-      return this.#chunks.next();
+      return this.#chunks.next().catch((error) => {
+        // `wait` would take a falsy error for success.
+        throw error || failure(`the iterator of options.snapshotParts threw ${inspect(error)}`, 'ESNAPSHOTFAILED');
+      });
     };
     const { value } = await wait(promised(advance), { lifetime: this.#lifetime });
     return value ?? '';

@@ -4,6 +4,7 @@ const assert = require('node:assert');
 const { MAX_STRING_LENGTH } = require('node:buffer').constants;
 const fs = require('node:fs');
 const { test } = require('node:test');
+const { setImmediate: nextTurn } = require('node:timers/promises');
 
 const Node = require('..');
 const Snapshots = require('../lib/snapshots');
@@ -170,6 +171,44 @@ test('a view that is taken when its generator starts has no later command', asyn
   const again = await restored(t, file, copy.options);
   await again.replayed();
   assert.deepStrictEqual(await itemsOf(again, copy), ['before']);
+});
+
+test('a view that opens after the node has stopped is closed', async (t) => {
+  let isSlow = false;
+  let resume;
+  let open = 0;
+  async function snapshotParts() {
+    if (isSlow) await new Promise((resolve) => (resume = resolve));
+    open++;
+    return function* () {
+      try {
+        yield* [1, 2];
+      } finally {
+        open--;
+      }
+    };
+  }
+  const node = await single(t, { dataDir: directory(), commandTimeout: 200, ...list(() => ({ snapshotParts })).options });
+  await node.command(1, { timeout: 60_000 });
+  isSlow = true;
+  const failed = assert.rejects(node.snapshot());
+  await eventually(() => resume);
+  await Promise.all([node.stop(), failed]);
+  resume();
+  // Opening and closing this view take only microtasks.
+  await nextTurn();
+  assert.strictEqual(open, 0);
+});
+
+test('an iterator that throws null fails its snapshot with a plain message', async (t) => {
+  function* parts(items) {
+    yield* items;
+    if (items.length > 0) throw null;
+  }
+  const node = await single(t, list((state) => ({ snapshotParts: () => parts(state.items) })).options);
+  node.on('error', () => {});
+  await node.command(1);
+  await assert.rejects(node.snapshot(), { code: 'ESNAPSHOTFAILED', message: /snapshotParts threw null/ });
 });
 
 test('a cluster switches to parts node by node, and no comparison mistakes that for divergence', async (t) => {
