@@ -181,14 +181,21 @@ class NativeMachine {
     }
   }
 
-  async digest() {
+  /** @returns {Error | undefined} Why this node's options rule out comparisons, if they do. */
+  digestRefusal() {
     const options = this.#options;
-    const subject = typeof options.digest === 'function' ? 'digest' : 'snapshot';
     // Equal states can be split differently, and another member may hash a whole snapshot. A hash of
     // the parts would then stop a healthy member as diverged.
-    if (!options[subject] && typeof options.snapshotParts === 'function') {
-      throw failure('a state in parts cannot be compared: set options.digest on every member', 'EDIGEST');
-    }
+    if (typeof options.digest === 'function' || options.snapshot || typeof options.snapshotParts !== 'function') return undefined;
+    const remedy = 'once no member has options.snapshot, set options.digest on every member';
+    return failure(`a state in parts cannot be compared: ${remedy}`, 'EDIGEST');
+  }
+
+  async digest() {
+    const refusal = this.digestRefusal();
+    if (refusal) throw refusal;
+    const options = this.#options;
+    const subject = typeof options.digest === 'function' ? 'digest' : 'snapshot';
     const value = options[subject] ? await options[subject]() : null;
     if (value === undefined) {
       throw failure(`options.${subject} returned undefined: return a value that represents the state`, 'EDIGEST');

@@ -133,7 +133,9 @@ class Native {
   }
 
   compare(done) {
-    this.call({ do: 'compare' }, done);
+    // The library has one code for every reason why a leader has no digest.
+    const answered = (error, result) => done((error?.code === 'EUNSUPPORTED' && this.machine.digestRefusal()) || error, result);
+    this.call({ do: 'compare' }, answered);
   }
 
   backup(file, done) {

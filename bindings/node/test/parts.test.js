@@ -247,6 +247,15 @@ test('a cluster switches to parts node by node, and no comparison mistakes that 
   await assert.rejects(outdated.replayed(), { message: /options\.restoreParts is missing/ });
 });
 
+test('compare on a leader with parts and no digest fails with EDIGEST', async (t) => {
+  const node = await single(t, list().options);
+  node.on('error', () => {});
+  await assert.rejects(node.compare(), { code: 'EDIGEST', message: /^a state in parts cannot be compared: .* on every member$/ });
+  const client = new Node.Client({ peers: [node.address], commandTimeout: 60_000 });
+  t.after(() => client.close());
+  await assert.rejects(client.compare(), { code: 'EUNSUPPORTED', message: /^comparing without a digest \(a state in parts/ });
+});
+
 test('a restoreParts that throws or leaves parts unread stops the node', async (t) => {
   const node = await single(t, list().options);
   await node.command(1);

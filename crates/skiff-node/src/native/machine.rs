@@ -190,7 +190,11 @@ impl<P: Profile> StateMachine for Machine<P> {
         self.digests.then(|| {
             let digest = self.link.ask(Job::Digest).and_then(|text| read(&text));
             // `None` would disable comparisons until a restart; unwinding fails only this one.
-            digest.unwrap_or_else(|error| resume_unwind(Box::new(error.reason)))
+            digest.unwrap_or_else(|error| {
+                // The library appends "is not supported", and calls any other payload a panic.
+                let what = format!("comparing without a digest ({})", error.reason);
+                resume_unwind(Box::new(MachineError::new(what)))
+            })
         })
     }
 
