@@ -10,6 +10,7 @@ const Node = require('..');
 const Snapshots = require('../lib/snapshots');
 const { backup, directory, eventually, machine, ready, single, warningsOf } = require('./support/native');
 const { heard, start } = require('./support/nodes');
+const addresses = require('./support/ports');
 
 // A list of commands, with one part for each.
 const list = (own) => {
@@ -245,6 +246,50 @@ test('a cluster switches to parts node by node, and no comparison mistakes that 
   assert.deepStrictEqual(reader.state.items, ['old', 'new']);
   const outdated = await restored(t, file, machine([]));
   await assert.rejects(outdated.replayed(), { message: /options\.restoreParts is missing/ });
+});
+
+test('no comparison stops a voter during the documented switch to parts and a digest', async (t) => {
+  const steps = [
+    (state) => ({ ...whole(state), snapshotParts: null }),
+    (state) => ({ ...whole(state), snapshot: null }),
+    (state) => ({ ...whole(state), snapshot: null, digest: () => state.items.length }),
+  ];
+  const peers = await addresses(3);
+  const shared = { peers, forwardCommands: true, commandTimeout: 60_000, minElectionTimeout: 600, maxElectionTimeout: 800 };
+  const members = peers.map((listen, at) => ({ ...shared, id: 'abc'[at], listen, dataDir: directory() }));
+  const faults = [];
+  const launch = (at, step) =>
+    quiet(t, { ...members[at], ...list(step).options }).on('error', (error) => {
+      if (['EDIVERGED', 'EDAMAGED'].includes(error.code)) faults.push(error.message);
+    });
+  // A restart changes the leader, which fails the requests in flight.
+  const retried = async (request) => {
+    let result;
+    await eventually(async () => {
+      assert.deepStrictEqual(faults, []);
+      result = await request().then((value) => ({ value }), () => undefined);
+      return result;
+    });
+    return result.value;
+  };
+  const nodes = members.map((_, at) => launch(at, steps[0]));
+  const compareAll = async () => {
+    await Promise.all(nodes.map((node) => retried(() => node.read())));
+    // Not awaited: it waits for the silent members. A member hashes before it applies the command.
+    nodes[0].compare().catch(() => {});
+    await retried(() => nodes[0].command('item'));
+    await Promise.all(nodes.map((node) => retried(() => node.read())));
+  };
+  await compareAll();
+  for (const step of steps.slice(1)) {
+    for (const at of nodes.keys()) {
+      await nodes[at].stop();
+      nodes[at] = launch(at, step);
+      await compareAll();
+    }
+  }
+  const { equal } = await retried(() => nodes[0].compare());
+  assert.deepStrictEqual([equal.sort(), faults], [['a', 'b', 'c'], []]);
 });
 
 test('compare on a leader with parts and no digest fails with EDIGEST', async (t) => {
