@@ -24,6 +24,8 @@ class NativeBackend {
   progress = new Progress();
   leadership = new Leadership();
   isLearner = true;
+  /** Whether the node has run as a member since its start. */
+  wasMember = false;
   #engine;
   #handles = 0;
   #watchesLeadership = false;
@@ -136,7 +138,8 @@ class NativeBackend {
       next: (done) => {
         const request = isOpen ? { do: 'step', handle, step: 'next' } : { do: 'open', handle, what: { feed: from } };
         isOpen = true;
-        return this.#call(request)(done);
+        // A node that is superseded at its start never opens its log, for which the addon would wait.
+        return this.#whileMember(this.#call(request), () => this.wasMember)(done);
       },
       close: () => {
         forgotten.unregister(source);
@@ -212,13 +215,14 @@ class NativeBackend {
    * Fails an operation once the node is removed or superseded.
    * @template T
    * @param {Start<T>} start
+   * @param {() => boolean} [endsByItself] Whether the operation needs no such failure.
    * @returns {Start<T>}
    */
-  #whileMember(start) {
+  #whileMember(start, endsByItself) {
     return (done) => {
       const { membership } = this;
       const checkMembership = () => {
-        if (membership.ended && !this.lifetime.ended) done(membership.error());
+        if (membership.ended && !this.lifetime.ended && !endsByItself?.()) done(membership.error());
       };
       const cancel = start(done);
       const unsubscribe = membership.subscribe(checkMembership);

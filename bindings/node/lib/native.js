@@ -303,6 +303,7 @@ class Native {
   members({ members, isLearner }) {
     if (!this.removal) this.peers.update(members);
     this.backend.isLearner = isLearner;
+    this.backend.wasMember = true;
   }
 
   removed() {

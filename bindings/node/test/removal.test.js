@@ -149,6 +149,7 @@ test('every wait on a superseded node fails, also after a restart', async (t) =>
   const a = await ready(t, { ...member(0), bootstrap: true });
   const b = await ready(t, { ...member(1), peers: [a.address], learner: true });
   await a.lock('held', LONG);
+  await a.command(1);
   const file = await backup(a);
   await b.read();
   b.on('error', () => {});
@@ -159,6 +160,7 @@ test('every wait on a superseded node fails, also after a restart', async (t) =>
   await Node.restore(file, successor);
   await ready(t, successor);
   await failed;
+  assert.deepStrictEqual(await commandsOf(b.feedFrom()), { commands: [1], code: 'EOTHERINSTANCE' });
   await b.stop();
   const again = start(t, b.options).on('error', () => {}).on('waiting', () => {});
   await assertAllFail({ ...loops(again), ready: again.ready(), replayed: again.replayed() }, expected);
