@@ -25,6 +25,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("Client::with_tls", TLS),
     ("Client::with_transport", TRANSPORT),
     ("HostBuilder::tls", TLS),
+    ("Node::bound_address", "internal; only the program's startup line uses it"),
     ("Node::probe", DEPRECATED),
     ("Node::resign", "internal; `while_leader` calls it when its task panics"),
     ("Node::state", DEPRECATED),
