@@ -1,4 +1,6 @@
 //! Checks that the models behave as documented, through the standard library and tokio.
+//!
+//! Each test has its own process, because the threads of other tests could change its schedule.
 
 #![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
 
@@ -63,14 +65,14 @@ fn race() -> String {
     fs::read_to_string("/data/race").expect("the file")
 }
 
-#[test]
+#[test_fork::test]
 fn the_seed_decides_the_schedule_and_the_hash_order() {
     let results: Vec<String> = (0..10).map(|seed| simulate(seed, race)).collect();
     assert_eq!(results, (0..10).map(|seed| simulate(seed, race)).collect::<Vec<_>>());
     assert_eq!(results.iter().collect::<BTreeSet<_>>().len(), 10);
 }
 
-#[test]
+#[test_fork::test]
 fn the_hash_reveals_a_real_thread() {
     let hash = |has_real_thread: bool| {
         let main = move || {
@@ -87,7 +89,7 @@ fn the_hash_reveals_a_real_thread() {
     assert_ne!(hash(true), hash(true));
 }
 
-#[test]
+#[test_fork::test]
 fn a_deadlock_and_a_busy_loop_end_the_run() {
     let deadlock = run(Config::default(), || thread::spawn(thread::park).join().unwrap());
     assert_eq!(deadlock.error, Some(RunError::Deadlock));
@@ -121,7 +123,7 @@ fn survivors(crash: Crash, syncs_file: bool, syncs_directory: bool) -> BTreeSet<
     (0..200).map(|seed| simulate(seed, survivor)).collect()
 }
 
-#[test]
+#[test_fork::test]
 fn a_power_cut_keeps_exactly_what_was_synced() {
     let whole = || Some(vec![7, 7]);
     assert_eq!(survivors(Crash::Kill, false, false), [whole()].into());
@@ -131,7 +133,7 @@ fn a_power_cut_keeps_exactly_what_was_synced() {
     assert_eq!(survivors(Crash::PowerCut, false, true), torn.map(Some).into());
 }
 
-#[test]
+#[test_fork::test]
 fn an_unsynced_rename_is_atomic() {
     let names = || {
         let machine = Machine::new("a");
@@ -147,7 +149,7 @@ fn an_unsynced_rename_is_atomic() {
     assert_eq!(found, [[true, false], [false, true]].into());
 }
 
-#[test]
+#[test_fork::test]
 fn a_deleted_file_keeps_its_space_until_it_is_closed() {
     simulate(1, || {
         let machine = Machine::new("a");
@@ -165,7 +167,7 @@ fn a_deleted_file_keeps_its_space_until_it_is_closed() {
     });
 }
 
-#[test]
+#[test_fork::test]
 fn a_disk_hangs_and_fails_once() {
     let results = simulate(1, || {
         let machine = Machine::new("a");
@@ -192,7 +194,7 @@ fn echo(machine: Machine) -> skiff_sim_kernel::Process {
     process
 }
 
-#[test]
+#[test_fork::test]
 fn a_partition_delays_bytes_and_a_kill_closes_the_connection() {
     simulate(1, || {
         let server = Machine::new("server");
@@ -214,7 +216,7 @@ fn a_partition_delays_bytes_and_a_kill_closes_the_connection() {
     });
 }
 
-#[test]
+#[test_fork::test]
 fn a_power_cut_is_silent_until_the_machine_is_back() {
     simulate(1, || {
         let server = Machine::new("server");

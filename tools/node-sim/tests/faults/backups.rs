@@ -9,7 +9,7 @@ use tokio::{
 
 use crate::{DATA_DIR, SECOND, simulate, single, until_power_cut};
 
-#[test]
+#[test_fork::test]
 fn a_finished_backup_delays_no_snapshot() {
     let test = async {
         let node = single().start().await.unwrap();
@@ -24,7 +24,7 @@ fn a_finished_backup_delays_no_snapshot() {
     simulate(1, |machine| until_power_cut(machine, test));
 }
 
-#[test]
+#[test_fork::test]
 fn a_backup_without_descriptors_waits_and_finds_no_corruption() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -46,7 +46,7 @@ async fn hosted_member(name: &str, port: u16) -> Node {
     node.start().await.expect("the group starts")
 }
 
-#[test]
+#[test_fork::test]
 fn an_abandoned_backup_expires_on_a_follower_that_is_never_awake_for_long() {
     let test = async {
         let members = [hosted_member("a", 7000).await, hosted_member("b", 7001).await];
@@ -70,7 +70,7 @@ fn an_abandoned_backup_expires_on_a_follower_that_is_never_awake_for_long() {
     simulate(1, |machine| until_power_cut(machine, test));
 }
 
-#[test]
+#[test_fork::test]
 fn an_abandoned_backup_gives_way_when_the_journal_refuses_a_write() {
     let test = |machine: Machine, capacity: usize| async move {
         machine.set_capacity(capacity);

@@ -48,13 +48,13 @@ fn assert_survives_unsynced(directory: &'static str, is_hosted: bool, has_run_be
     }
 }
 
-#[test]
+#[test_fork::test]
 fn a_data_directory_that_exists_but_is_not_durable_is_synced() {
     assert_survives_unsynced(DATA_DIR, false, false);
     assert_survives_unsynced(GROUP_DIR, true, false);
 }
 
-#[test]
+#[test_fork::test]
 fn a_group_directory_that_exists_but_is_not_durable_is_synced() {
     assert_survives_unsynced(GROUP_DIR, true, true);
 }
@@ -66,7 +66,7 @@ fn snapshot_files() -> Vec<PathBuf> {
 }
 
 /// A start may discard the log for a snapshot that it finds, such as one from the leader.
-#[test]
+#[test_fork::test]
 fn a_snapshot_that_a_kill_left_unsynced_is_durable_after_the_next_start() {
     for seed in 0..24 {
         let test = move |machine: Machine| {
@@ -88,7 +88,7 @@ fn a_snapshot_that_a_kill_left_unsynced_is_durable_after_the_next_start() {
     }
 }
 
-#[test]
+#[test_fork::test]
 fn deleting_the_snapshots_of_a_group_while_one_is_written_loses_nothing() {
     let test = |machine: Machine| {
         until_power_cut(machine, async move {
@@ -141,7 +141,7 @@ async fn keys_of_founders() -> usize {
     b.read(Consistency::Linearizable, Kv::len).await.expect("a quorum")
 }
 
-#[test]
+#[test_fork::test]
 fn a_deleted_initial_snapshot_is_replaced_before_any_entry_is_applied() {
     let test = |machine: Machine| {
         until_power_cut(machine, async move {
@@ -155,7 +155,7 @@ fn a_deleted_initial_snapshot_is_replaced_before_any_entry_is_applied() {
     assert_eq!(simulate(1, test), 1);
 }
 
-#[test]
+#[test_fork::test]
 fn a_deleted_initial_snapshot_is_replaced_at_a_stop() {
     let test = |machine: Machine| {
         until_power_cut(machine, async move {
@@ -167,7 +167,7 @@ fn a_deleted_initial_snapshot_is_replaced_at_a_stop() {
     assert_eq!(simulate(1, test), 0);
 }
 
-#[test]
+#[test_fork::test]
 fn a_state_that_could_not_be_saved_is_saved_as_soon_as_space_returns() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {

@@ -16,7 +16,7 @@ pub(crate) async fn start_redb() -> Node<RedbKv> {
     node
 }
 
-#[test]
+#[test_fork::test]
 fn one_failed_read_of_a_redb_file_is_no_corruption() {
     let answer = simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -34,7 +34,7 @@ fn one_failed_read_of_a_redb_file_is_no_corruption() {
     assert_eq!(answer, Ok(Answer::Value(Some("value".into()))));
 }
 
-#[test]
+#[test_fork::test]
 fn a_disk_that_is_full_only_for_the_next_checkpoint_gets_that_checkpoint() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::{SECOND, engines::start_redb, simulate, single, try_until_power_cut, until_power_cut};
 
-#[test]
+#[test_fork::test]
 fn a_new_hold_that_a_compaction_overtakes_is_not_acknowledged() {
     let mut refused = 0;
     for delay_ms in (0..320).step_by(20) {
@@ -70,13 +70,13 @@ fn first_command_after(
     })
 }
 
-#[test]
+#[test_fork::test]
 fn a_held_feed_survives_a_checkpoint_without_descriptors() {
     let delivered = first_command_after(1, |machine| machine.exhaust_descriptors(5 * SECOND));
     assert_eq!(delivered.unwrap(), Command::put("key", "value"));
 }
 
-#[test]
+#[test_fork::test]
 fn a_held_feed_survives_one_failed_write_of_its_history() {
     let delivered = first_command_after(1, |machine| {
         machine.fail_next(DiskOperation::Name);
@@ -86,7 +86,7 @@ fn a_held_feed_survives_one_failed_write_of_its_history() {
     assert_eq!(delivered.unwrap(), Command::put("key", "value"));
 }
 
-#[test]
+#[test_fork::test]
 fn a_held_feed_survives_a_checkpoint_after_the_store_has_failed() {
     // Some delays hit the sync of the directory, which fails the whole store.
     for delay_ms in (500..700).step_by(10) {
@@ -101,7 +101,7 @@ fn a_held_feed_survives_a_checkpoint_after_the_store_has_failed() {
     }
 }
 
-#[test]
+#[test_fork::test]
 fn a_hold_before_compacted_entries_without_commands_is_copied_to_a_new_member() {
     let test = async {
         let node = single().log_keep(0, 0).start().await.unwrap();
@@ -124,7 +124,7 @@ fn a_hold_before_compacted_entries_without_commands_is_copied_to_a_new_member() 
     simulate(1, |machine| until_power_cut(machine, test));
 }
 
-#[test]
+#[test_fork::test]
 fn repeating_a_hold_on_a_member_with_a_copy_leaves_the_hold_in_place() {
     let test = async {
         let node = single().log_keep(0, 0).start().await.unwrap();

@@ -46,7 +46,7 @@ fn has_foreign_file(host: &Host) -> bool {
     host.group_dir(7).expect("a data directory").join(FOREIGN_FILE).exists()
 }
 
-#[test]
+#[test_fork::test]
 fn a_group_can_be_extracted_after_its_import_and_a_power_cut() {
     for seed in 0..12 {
         let test = |machine: Machine| {
@@ -63,7 +63,7 @@ fn a_group_can_be_extracted_after_its_import_and_a_power_cut() {
     }
 }
 
-#[test]
+#[test_fork::test]
 fn an_unfinished_import_that_was_moved_away_does_not_replace_later_writes() {
     const UNFINISHED: &str = "/data/node/import/7";
 
@@ -90,7 +90,7 @@ fn an_unfinished_import_that_was_moved_away_does_not_replace_later_writes() {
     }
 }
 
-#[test]
+#[test_fork::test]
 fn an_import_takes_no_files_from_the_copy_of_a_failed_one() {
     simulate(1, |machine| {
         until_power_cut(machine, async {
@@ -103,7 +103,7 @@ fn an_import_takes_no_files_from_the_copy_of_a_failed_one() {
     });
 }
 
-#[test]
+#[test_fork::test]
 fn a_new_group_takes_no_files_from_a_deletion_whose_last_sync_failed() {
     const MARKED: &str = "/data/node/groups/7.deleting";
 

@@ -31,7 +31,7 @@ async fn cancel_while_opening(builder: Builder) -> Arc<AtomicBool> {
     has_opened
 }
 
-#[test]
+#[test_fork::test]
 fn a_cancelled_start_keeps_its_directory_until_the_state_machine_has_opened() {
     let test = async {
         let has_opened = cancel_while_opening(single()).await;
@@ -44,7 +44,7 @@ fn a_cancelled_start_keeps_its_directory_until_the_state_machine_has_opened() {
     simulate(1, |machine| until_power_cut(machine, test));
 }
 
-#[test]
+#[test_fork::test]
 fn a_cancelled_start_keeps_its_group_until_the_state_machine_has_opened() {
     let test = async {
         let host = host().await;
@@ -57,7 +57,7 @@ fn a_cancelled_start_keeps_its_group_until_the_state_machine_has_opened() {
     simulate(1, |machine| until_power_cut(machine, test));
 }
 
-#[test]
+#[test_fork::test]
 fn a_cancelled_start_keeps_its_group_until_the_store_has_opened() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -70,7 +70,7 @@ fn a_cancelled_start_keeps_its_group_until_the_store_has_opened() {
     });
 }
 
-#[test]
+#[test_fork::test]
 fn a_wait_for_readiness_that_a_stop_ends_reports_no_panic() {
     let test = async {
         let host = host().await;

@@ -1,5 +1,7 @@
 //! Directed tests of faults that need exact control of a disk, a limit or a schedule. Each runs
 //! real nodes on the simulated kernel.
+//!
+//! Each test has its own process, because the threads of other tests could change its schedule.
 
 #![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
 

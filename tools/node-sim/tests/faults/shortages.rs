@@ -28,7 +28,7 @@ async fn leader_in_memory() -> Node {
     leader
 }
 
-#[test]
+#[test_fork::test]
 fn a_new_member_waits_for_the_space_of_its_first_state() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -57,7 +57,7 @@ async fn removed_without_space(machine: Machine) -> Node {
     member
 }
 
-#[test]
+#[test_fork::test]
 fn a_removed_member_waits_for_the_space_of_its_identity() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -69,7 +69,7 @@ fn a_removed_member_waits_for_the_space_of_its_identity() {
     });
 }
 
-#[test]
+#[test_fork::test]
 fn a_stop_ends_the_wait_and_reports_the_identity_that_is_not_stored() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -90,7 +90,7 @@ async fn submit(node: &Node, numbers: Range<u8>, length: usize) {
     let _some_are_refused = timeout(2 * SECOND, commands.join_all()).await;
 }
 
-#[test]
+#[test_fork::test]
 fn a_write_of_several_batches_waits_for_a_descriptor_for_its_segment() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -117,7 +117,7 @@ async fn group_with_hold(machine: Machine) -> (Host, Node) {
     (host, node)
 }
 
-#[test]
+#[test_fork::test]
 fn the_retries_of_a_refused_write_do_not_count_towards_a_hold() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -134,7 +134,7 @@ fn the_retries_of_a_refused_write_do_not_count_towards_a_hold() {
     });
 }
 
-#[test]
+#[test_fork::test]
 fn a_hold_advances_on_a_host_without_free_space() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -151,7 +151,7 @@ fn a_hold_advances_on_a_host_without_free_space() {
     });
 }
 
-#[test]
+#[test_fork::test]
 fn deletions_are_refused_before_they_use_up_the_reserve_of_a_host() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -174,7 +174,7 @@ fn deletions_are_refused_before_they_use_up_the_reserve_of_a_host() {
     });
 }
 
-#[test]
+#[test_fork::test]
 fn ordinary_commands_are_refused_before_they_use_up_the_reserve_of_a_host() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -203,7 +203,7 @@ fn ordinary_commands_are_refused_before_they_use_up_the_reserve_of_a_host() {
     });
 }
 
-#[test]
+#[test_fork::test]
 fn a_member_waits_for_a_descriptor_to_restore_a_snapshot() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -231,7 +231,7 @@ fn segments() -> usize {
     files.filter(|file| file.file_name().to_string_lossy().starts_with("log-")).count()
 }
 
-#[test]
+#[test_fork::test]
 fn a_host_without_space_for_a_further_segment_keeps_recycling_its_own() {
     simulate(1, |machine| {
         until_power_cut(machine, async move {
@@ -258,7 +258,7 @@ fn a_host_without_space_for_a_further_segment_keeps_recycling_its_own() {
     });
 }
 
-#[test]
+#[test_fork::test]
 fn a_group_runs_on_without_a_descriptor_to_sync_the_name_of_a_snapshot() {
     for delay_ms in (0..200).step_by(10) {
         let test = move |machine: Machine| async move {

@@ -214,6 +214,21 @@ fn the_simulator_sends_every_notice() {
 }
 
 #[test]
+fn tests_on_the_simulated_kernel_have_their_own_process() {
+    let mut broken = Vec::new();
+    for directory in ["tools/sim-kernel/tests", "tools/node-sim/tests/faults"] {
+        for entry in fs::read_dir(root().join(directory)).unwrap() {
+            let path = entry.unwrap().path();
+            let is_source = path.extension().is_some_and(|extension| extension == "rs");
+            if is_source && fs::read_to_string(&path).unwrap().contains("#[test]") {
+                broken.push(format!("{}: replace #[test] with #[test_fork::test]", path.display()));
+            }
+        }
+    }
+    assert_kept(&broken);
+}
+
+#[test]
 fn source_comments_use_standard_terms() {
     let mut broken = Vec::new();
     for dir in crate_dirs() {
