@@ -95,6 +95,8 @@ pub(crate) struct Snapshots {
 impl Snapshots {
     /// Starts a member's snapshots with the newest one in its store.
     pub(crate) fn start(&mut self, newest: SnapshotInfo) {
+        // Backups that a restart has interrupted can resume with this snapshot.
+        self.backups.mark_offered(newest.meta.position.index);
         self.schedule = Schedule::new(newest);
     }
 

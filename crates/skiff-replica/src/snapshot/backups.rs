@@ -5,6 +5,10 @@
 //! the snapshot, so that newer ones do not remove its file. Each chunk request renews the pin, and
 //! the pin of an abandoned backup expires. After the last chunk of its only backup, a pin no longer
 //! keeps the file, but still serves the retry of that chunk while the file exists.
+//!
+//! Requests do not name their backup, and a backup can resume after its pin has expired or the node
+//! has restarted. A pin is therefore released early only if no other backup can have received the
+//! snapshot's description. In all other cases the file stays until the pin expires.
 
 use std::{collections::BTreeMap, mem};
 
@@ -31,6 +35,8 @@ pub(super) struct Backups {
     waiters: Vec<Waiter>,
     /// The snapshots that backups are reading, whose files must stay.
     pins: BTreeMap<Index, Pin>,
+    /// Backups may have received the description of any snapshot up to this index.
+    offered: Index,
     /// The chunks being read, by the ID of the read.
     reads: BTreeMap<u64, ChunkRead>,
     /// The requests that wait for the rate limit.
@@ -56,8 +62,7 @@ struct Pin {
     chunk_at: Instant,
     /// The content comes from the driver's stream, not from a file.
     is_stream: bool,
-    /// A backup has started while another one was reading. Requests do not name their backup, so
-    /// the end of the last one is then unknown.
+    /// Several backups may be reading, so the end of the last one is unknown.
     is_shared: bool,
     /// The only backup has read its last chunk.
     is_finished: bool,
@@ -84,6 +89,11 @@ struct Throttled {
 }
 
 impl Backups {
+    /// Records that a backup may have received the description of the snapshot at `index`.
+    pub(super) fn mark_offered(&mut self, index: Index) {
+        self.offered = self.offered.max(index);
+    }
+
     /// The snapshots whose files must stay.
     pub(super) fn positions(&self) -> impl Iterator<Item = Position> {
         let files = self.pins.values().filter(|pin| !pin.is_stream && !pin.is_finished);
@@ -199,8 +209,10 @@ impl Backups {
     ) {
         let mut response = BytesMut::new();
         wire::encode(&cx.local.envelope(NodeId::default(), offer(0, &info, None)), &mut response);
-        let is_read = self.pins.get(&info.meta.position.index).is_some_and(|pin| !pin.is_finished);
-        self.pin(info, is_stream, &cx.local).is_shared = is_read;
+        let index = info.meta.position.index;
+        let was_offered = index <= self.offered;
+        self.mark_offered(index);
+        self.pin(info, is_stream, &cx.local).is_shared = was_offered;
         cx.respond(token, response.freeze());
     }
 
@@ -208,7 +220,9 @@ impl Backups {
         let index = info.meta.position.index;
         let until = local.now.after(local.timeouts.backup_idle);
         let previous = self.pins.remove(&index);
-        let is_shared = previous.as_ref().is_some_and(|pin| pin.is_shared);
+        // If one backup resumes without a pin, others may resume too. For a new backup,
+        // `start_backup` sets the value.
+        let is_shared = previous.as_ref().is_none_or(|pin| pin.is_shared);
         let chunk_at = previous.map_or(local.now, |pin| pin.chunk_at.max(local.now));
         let pin = Pin { info, until, chunk_at, is_stream, is_shared, is_finished: false };
         self.pins.entry(index).or_insert(pin)

@@ -270,6 +270,98 @@ fn snapshot_file_is_retained_while_a_backup_reads_it() {
     assert_eq!(error.code(), "ESNAPSHOTGONE", "{error}");
 }
 
+/// Returns whether the node serves a chunk of the offered snapshot.
+fn is_served(world: &mut World, name: &str, offer: &Offer, offset: u64, bytes_max: u32) -> bool {
+    let call = world.call(name, chunk(Some(offer.position), offset, bytes_max), TIMEOUT);
+    matches!(world.wait(&call), Answer::Encoded(_))
+}
+
+/// Requests two snapshots, which displace the current snapshot unless a backup has pinned that.
+fn request_two_snapshots(world: &mut World, name: &str) {
+    let leader = world.elect();
+    for _ in 0..2 {
+        command(world, &leader, 1);
+        world.run(SECOND);
+        world.call(name, Call::Snapshot, 40 * SECOND);
+        world.run(SECOND);
+    }
+}
+
+/// A cluster of the node `a`, and a backup that has read the first byte of its snapshot.
+fn backup_in_progress() -> (World, Offer) {
+    let mut world = World::new();
+    world.add("a", Spec::peers(&["a"]));
+    world.elect();
+    command(&mut world, "a", 1);
+    let offer = begin(&mut world, "a");
+    assert!(is_served(&mut world, "a", &offer, 0, 1));
+    (world, offer)
+}
+
+#[test]
+fn a_single_backup_releases_its_snapshot_with_the_last_chunk() {
+    let (mut world, offer) = backup_in_progress();
+    assert!(is_served(&mut world, "a", &offer, 1, u32::MAX));
+    request_two_snapshots(&mut world, "a");
+    assert!(!is_served(&mut world, "a", &offer, 1, u32::MAX));
+}
+
+#[test]
+fn backups_that_resume_after_a_restart_share_their_snapshot() {
+    let (mut world, offer) = backup_in_progress();
+    assert_eq!(begin(&mut world, "a").position, offer.position);
+    world.crash("a");
+    world.start("a");
+    world.elect();
+
+    // These look like the requests of one backup, but the slower backup still needs the rest.
+    assert!(is_served(&mut world, "a", &offer, 0, 1));
+    assert!(is_served(&mut world, "a", &offer, 1, u32::MAX));
+    request_two_snapshots(&mut world, "a");
+    assert!(is_served(&mut world, "a", &offer, 1, u32::MAX));
+}
+
+#[test]
+fn a_backup_that_resumes_beside_a_new_one_shares_its_snapshot() {
+    let (mut world, offer) = backup_in_progress();
+    // The first backup pauses until its pin has expired.
+    world.run(15 * SECOND);
+    assert_eq!(begin(&mut world, "a").position, offer.position);
+
+    assert!(is_served(&mut world, "a", &offer, 1, u32::MAX));
+    request_two_snapshots(&mut world, "a");
+    assert!(is_served(&mut world, "a", &offer, 0, u32::MAX));
+}
+
+#[test]
+fn a_new_backup_after_a_restart_does_not_end_a_resumed_one() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let follower = followers(&world, &leader)[0].clone();
+    command(&mut world, &leader, 1);
+    let offer = begin(&mut world, &follower);
+    // The restart of a follower appends no entry, so the new backup gets the same snapshot.
+    world.crash(&follower);
+    world.start(&follower);
+    world.run(SECOND);
+    assert_eq!(begin(&mut world, &follower).position, offer.position);
+
+    assert!(is_served(&mut world, &follower, &offer, 0, u32::MAX));
+    request_two_snapshots(&mut world, &follower);
+    assert!(is_served(&mut world, &follower, &offer, 0, u32::MAX));
+}
+
+#[test]
+fn the_retry_of_a_last_chunk_does_not_end_the_next_backup() {
+    let (mut world, offer) = backup_in_progress();
+    assert!(is_served(&mut world, "a", &offer, 1, u32::MAX));
+    assert_eq!(begin(&mut world, "a").position, offer.position);
+
+    assert!(is_served(&mut world, "a", &offer, 1, u32::MAX));
+    request_two_snapshots(&mut world, "a");
+    assert!(is_served(&mut world, "a", &offer, 0, u32::MAX));
+}
+
 /// A follower can receive a snapshot while a client copies an older one. Reporting that as a read
 /// failure would make the client abandon its backup.
 #[test]

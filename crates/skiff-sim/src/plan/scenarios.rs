@@ -61,6 +61,7 @@ impl Scenario {
         Self { name: "kept-awake", make: kept_awake },
         Self { name: "trimmed-log", make: trimmed_log },
         Self { name: "delayed-inputs", make: delayed_inputs },
+        Self { name: "resumed-backups", make: resumed_backups },
     ];
 
     /// Looks up a scenario by name.
@@ -374,6 +375,21 @@ fn delayed_inputs(mut draft: Draft) -> Draft {
         Cut::Isolate(LEADER),
         2 * LONG,
     )
+}
+
+/// A restart interrupts slow backups of one snapshot. They resume and finish at different times,
+/// while a requested snapshot waits to displace the backups' snapshot.
+fn resumed_backups(mut draft: Draft) -> Draft {
+    let who = Who::Node(1);
+    for _ in 0..8 {
+        draft = draft.fault(START, Fault::BackUp { who, piece: 1 });
+    }
+    let crash_at = START + draft.random.u64(5 * MS..40 * MS);
+    let resumed_at = crash_at + draft.random.u64(50 * MS..250 * MS);
+    for number in 0..10 {
+        draft = draft.fault(resumed_at + number * 10 * MS, Fault::Snapshot { who });
+    }
+    draft.fault(crash_at, Fault::Crash { who, power: false, down: MS }).calls(Request::Command)
 }
 
 /// A plan under construction.
