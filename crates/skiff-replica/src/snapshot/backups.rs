@@ -300,9 +300,11 @@ impl Backups {
     ) -> Option<Position> {
         let ChunkRead { token, position, left } = self.reads.remove(&id)?;
         if let Some(bytes) = result.as_ref().ok().filter(|bytes| !bytes.is_empty()) {
+            // A request that has timed out gets no chunk, and its retry needs the file.
+            let is_answered = cx.requests.stage(token).is_some();
             cx.respond(token, bytes.clone());
             if let Some(pin) = self.pins.get_mut(&position.index) {
-                pin.is_finished = bytes.len() as u64 >= left && !pin.is_shared;
+                pin.is_finished = is_answered && bytes.len() as u64 >= left && !pin.is_shared;
             }
         } else {
             let reason =

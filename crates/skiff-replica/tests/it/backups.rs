@@ -307,6 +307,17 @@ fn a_single_backup_releases_its_snapshot_with_the_last_chunk() {
 }
 
 #[test]
+fn a_last_chunk_that_timed_out_can_be_retried() {
+    let (mut world, offer) = backup_in_progress();
+    world.spec("a").disk = 500 * MS;
+    let last = world.call("a", chunk(Some(offer.position), 1, u32::MAX), 100 * MS);
+    assert!(matches!(world.wait(&last), Answer::Refused(_)));
+    world.spec("a").disk = MS;
+    request_two_snapshots(&mut world, "a");
+    assert!(is_served(&mut world, "a", &offer, 1, u32::MAX));
+}
+
+#[test]
 fn backups_that_resume_after_a_restart_share_their_snapshot() {
     let (mut world, offer) = backup_in_progress();
     assert_eq!(begin(&mut world, "a").position, offer.position);
