@@ -7,6 +7,7 @@ use skiff_test_support::{finish, output_text};
 const CHECKS: &str = r#"#!/bin/sh
 case $1 in
     --list) printf '%s\n' $SLICES ;;
+    --optimised) echo b ;;
     gate) exit "$GATE" ;;
     fail) exit 3 ;;
     hang) sleep 100 ;;
@@ -55,6 +56,12 @@ fn only_the_default_run_skips_slices_that_could_pass_the_deadline() {
     let short = [("SKIFF_CI_DEADLINE", "479")];
     assert_run(&[], &short, 0, "gate passed, a skipped, b skipped, c skipped");
     assert_run(&["--all"], &short, 0, "gate passed, a passed, b passed, c passed");
+}
+
+#[test]
+fn a_slice_with_an_optimised_build_needs_twice_the_time_to_start() {
+    let short = [("SKIFF_CI_DEADLINE", "959")];
+    assert_run(&[], &short, 0, "gate passed, a passed, b skipped, c passed");
 }
 
 #[test]
