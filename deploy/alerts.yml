@@ -42,9 +42,11 @@ groups:
         annotations:
           summary: "The nodes of {{ $labels.job }} belong to {{ $value }} instances with separate data"
       - alert: SkiffNoLeader
-        # The second operand covers a cluster whose nodes are all down.
+        # The last operand covers a job whose targets are all down, or export none of these series.
         expr: >-
-          (max by (job) (skiff_state{state="leader"}) or 0 * max by (job) (up{job=~"skiff.*"})) == 0
+          max by (job) (
+            skiff_state{state="leader"} or skiff_host_groups{state="leading"} or 0 * up{job=~"skiff.*"}
+          ) == 0
         for: 1m
         labels:
           severity: critical
@@ -64,10 +66,21 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }} has corrupt data and could lose writes if it restarts"
+      - alert: SkiffLeaderTaskStuck
+        expr: skiff_condition{code="leader-task-stuck"} == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A leader task on {{ $labels.node }} does not end, and cannot run there again"
       - alert: SkiffLimitApproaching
-        # The rule above and the TLS rules below cover the excluded codes.
+        # The excluded codes have rules of their own.
         expr: >-
-          skiff_condition{impact="warning",code!~"data-unsaved|certificate-expiring|ca-expiring|tls-reload-failed"} == 1
+          skiff_condition{
+            impact="warning",
+            code!~"data-unsaved|leader-task-stuck|replica-missing",
+            code!~"certificate-expiring|ca-expiring|tls-reload-failed"
+          } == 1
         for: 5m
         labels:
           severity: warning
@@ -89,8 +102,14 @@ groups:
         annotations:
           summary: "{{ $labels.node }} has no connection to {{ $labels.peer }}"
       - alert: SkiffFrequentElections
-        # A rolling restart of three nodes causes up to three changes.
-        expr: max by (job) (increase(skiff_leader_changes_total[15m])) > 6
+        # A rolling restart of three nodes causes up to three changes. A host sums the changes of its
+        # groups, so the first operand takes their average.
+        expr: >-
+          max by (job) (
+            increase(skiff_leader_changes_total[15m])
+              / ignoring (state) max_over_time(skiff_host_groups{state="running"}[15m])
+            or increase(skiff_leader_changes_total[15m])
+          ) > 6
         for: 5m
         labels:
           severity: warning
@@ -110,6 +129,24 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }} does not apply committed entries"
+
+  - name: skiff-hosts
+    rules:
+      - alert: SkiffGroupsUnderreplicated
+        expr: skiff_host_groups_underreplicated > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} groups of {{ $labels.node }} lack a replica on some host"
+      - alert: SkiffGroupsUnready
+        # By default, a host exports neither the conditions nor the leaders of single groups.
+        expr: skiff_host_groups{state="running"} - ignoring (state) skiff_host_groups{state="ready"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.node }} are not ready"
 
   - name: skiff-storage
     rules:

@@ -469,3 +469,96 @@ tests:
           - exp_labels: { job: skiff-replaced, severity: warning }
             exp_annotations:
               summary: No node of skiff-replaced reports the age of its backups any more
+
+  - name: a stuck leader task has an alert of its own
+    interval: 1m
+    input_series:
+      - series: 'skiff_condition{node="a",code="leader-task-stuck",impact="warning"}'
+        values: 0 1x6
+    alert_rule_test:
+      - { eval_time: 1m, alertname: SkiffLeaderTaskStuck, exp_alerts: [] }
+      - { eval_time: 7m, alertname: SkiffLimitApproaching, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: SkiffLeaderTaskStuck
+        exp_alerts:
+          - exp_labels: { node: a, code: leader-task-stuck, impact: warning, severity: warning }
+            exp_annotations:
+              summary: A leader task on a does not end, and cannot run there again
+
+  - name: hosts lead groups, and then none
+    interval: 1m
+    input_series:
+      - series: 'up{job="skiff",instance="a:9464"}'
+        values: 1x6
+      - series: 'skiff_host_groups{job="skiff",node="a",state="leading"}'
+        values: 8x3 0x2
+      - series: 'skiff_host_groups{job="skiff",node="b",state="leading"}'
+        values: 0x6
+    alert_rule_test:
+      - { eval_time: 3m, alertname: SkiffNoLeader, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: SkiffNoLeader
+        exp_alerts:
+          - exp_labels: { job: skiff, severity: critical }
+            exp_annotations:
+              summary: No node of skiff reports that it is the leader
+
+  - name: repeated elections on hosts, but not a rolling restart or a drained host
+    interval: 1m
+    input_series:
+      - series: 'skiff_leader_changes_total{job="skiff",node="a"}'
+        values: 100x15 200 300 400 400x20 400+100x20
+      - series: 'skiff_host_groups{job="skiff",node="a",state="running"}'
+        values: 100x60
+      - series: 'skiff_leader_changes_total{job="skiff",node="b"}'
+        values: 100x15 200x44
+      - series: 'skiff_host_groups{job="skiff",node="b",state="running"}'
+        values: 100x16 0x43
+      - series: 'skiff_leader_changes_total{job="skiff-detailed",node="a",group="7"}'
+        values: 1x39 1+1x20
+      - series: 'skiff_host_groups{job="skiff-detailed",node="a",state="running"}'
+        values: 100x60
+    alert_rule_test:
+      - { eval_time: 25m, alertname: SkiffFrequentElections, exp_alerts: [] }
+      - eval_time: 59m
+        alertname: SkiffFrequentElections
+        exp_alerts:
+          - exp_labels: { job: skiff, severity: warning }
+            exp_annotations:
+              summary: The leader of skiff keeps changing
+          - exp_labels: { job: skiff-detailed, severity: warning }
+            exp_annotations:
+              summary: The leader of skiff-detailed keeps changing
+
+  - name: groups lack a replica for longer than a restart
+    interval: 1m
+    input_series:
+      - series: 'skiff_host_groups_underreplicated{job="skiff",node="a"}'
+        values: 8 8 0 8x6
+      - series: 'skiff_condition{node="a",group="7",code="replica-missing",impact="warning"}'
+        values: 1 1 0 1x6
+    alert_rule_test:
+      - { eval_time: 7m, alertname: SkiffGroupsUnderreplicated, exp_alerts: [] }
+      - { eval_time: 9m, alertname: SkiffLimitApproaching, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: SkiffGroupsUnderreplicated
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: critical }
+            exp_annotations:
+              summary: 8 groups of a lack a replica on some host
+
+  - name: some replicas of a host are not ready
+    interval: 1m
+    input_series:
+      - series: 'skiff_host_groups{job="skiff",node="a",state="running"}'
+        values: 8x7
+      - series: 'skiff_host_groups{job="skiff",node="a",state="ready"}'
+        values: 0 8 6x5
+    alert_rule_test:
+      - { eval_time: 6m, alertname: SkiffGroupsUnready, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: SkiffGroupsUnready
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: warning }
+            exp_annotations:
+              summary: 2 replicas on a are not ready

@@ -23,7 +23,12 @@ fn every_metric_in_the_alert_rules_exists() {
     assert!(names.len() > 15, "{names:?}");
     // The program adds these to the library's metrics. Their own tests read them from a node.
     let of_program = [BACKUP_METRIC, INSTANCE_METRIC];
-    for name in names.into_iter().filter(|name| !of_program.contains(name)) {
+    // Only hosts have these. The CI slice `health` raises their alerts.
+    let of_host = ["skiff_host_groups", "skiff_host_groups_underreplicated"];
+    for name in names {
+        if of_program.contains(&name) || of_host.contains(&name) {
+            continue;
+        }
         let name = name.strip_suffix("_bucket").unwrap_or(name);
         assert!(skiff::METRICS.iter().any(|metric| metric.name == name), "{name}");
     }
