@@ -132,6 +132,7 @@ impl Problem<'_> {
                 let remedy = "find out which instance the clients should use, and stop the other";
                 Condition::new("two-instances", Warning, conflict, remedy)
             }
+            Self::ReplicaMissing { name, is_own } => of_missing_replica(name, is_own),
             Self::QuotaLow { used, limit } => {
                 let problem =
                     format!("the quota is nearly reached: {used} of {limit} bytes are used");
@@ -229,6 +230,21 @@ fn of_unready(cause: UnreadyCause, reason: &str) -> Condition {
         }
     };
     Condition::new(code, Impact::Unready, reason, remedy)
+}
+
+/// Only a warning, because the other replicas serve as long as they have a quorum.
+fn of_missing_replica(name: &str, is_own: bool) -> Condition {
+    const CODE: &str = "replica-missing";
+    if is_own {
+        let problem = format!("the replica on `{name}` has not joined its group");
+        let remedy = "start the group on its other hosts; if it runs there, invite this replica \
+                      with `replace` or `add_voter`, or delete the replica";
+        return Condition::new(CODE, Impact::Warning, problem, remedy);
+    }
+    let problem = format!("the group's member `{name}` is not connected");
+    let remedy = "start that host and its replica, and check the network; if the replica's data \
+                  is gone, start an empty replica and `replace` the member";
+    Condition::new(CODE, Impact::Warning, problem, remedy)
 }
 
 fn of_expiry(

@@ -39,6 +39,8 @@ pub enum Problem<'a> {
     WritesRefused { reason: &'a str },
     /// Another instance has used a member's name or address, but this node stays ready.
     OtherInstance { conflict: &'a str },
+    /// A group on a host lacks the replica with this name.
+    ReplicaMissing { name: &'a str, is_own: bool },
     /// The node's own disk is too full for writes.
     DiskFull { reason: Option<&'a str> },
     /// The disk is full, except for these bytes that are preallocated for the log.
@@ -110,6 +112,7 @@ impl<'a> Problem<'a> {
         if let Some(conflict) = status.conflicts.first().filter(|_| status.unready.is_none()) {
             problems.push(Self::OtherInstance { conflict });
         }
+        problems.extend(missing_replicas(status));
         problems.extend(disk_space(status));
         problems.extend(disk_speed(status));
         let pending_ms = status.pending_apply_ms.filter(|ms| *ms > STUCK_MS);
@@ -142,6 +145,29 @@ fn unready(status: &Status) -> Option<Problem<'_>> {
         UnreadyCause::FilesLost
     };
     Some(Problem::Unready { cause, reason })
+}
+
+/// The replicas that a group lacks. A standalone node has metrics for each of its peers instead.
+///
+/// Only connections count, and not the time since the last message, because a sleeping group sends
+/// none.
+pub(crate) fn missing_replicas(status: &Status) -> Vec<Problem<'_>> {
+    if status.group.is_none() {
+        return Vec::new();
+    }
+    match status.standing() {
+        NodeStanding::Fresh | NodeStanding::Lost => {
+            vec![Problem::ReplicaMissing { name: &status.id, is_own: true }]
+        }
+        // A disconnected peer has a name only if it is a member. An empty replica with a member's
+        // name and address has another node ID, so it is a separate peer and hides nothing.
+        NodeStanding::Member => {
+            let disconnected = status.peers.iter().filter(|peer| !peer.connected);
+            let names = disconnected.filter_map(|peer| peer.id.as_deref());
+            names.map(|name| Problem::ReplicaMissing { name, is_own: false }).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn disk_space(status: &Status) -> Option<Problem<'_>> {

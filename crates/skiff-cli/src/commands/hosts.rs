@@ -1,5 +1,7 @@
 //! `skiff hosts`: a summary of each host of groups.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use clap::Args;
 use serde_json::json;
 use skiff::{GroupStatus, HostStatus};
@@ -13,11 +15,15 @@ use crate::{
 /// The most groups that one line names.
 const NAMED_MAX: usize = 10;
 
+const REPLICA_REMEDY: &str = "\
+Start these hosts and their replicas. If a replica's data is gone, start it empty and run
+`skiff member replace NAME ADDRESS --group N`. `skiff doctor --group N` examines one group.";
+
 #[derive(Args, Debug)]
 #[command(after_help = "\
 A host is a program that runs many Raft groups with the library's `Host`. Asks each address in
---nodes, and wakes no group. Exit code 1 if a host does not respond. For one group, use
-`skiff status --group N` or `skiff doctor --group N`.
+--nodes, and wakes no group. Exit code 1 if a host does not respond, or a group lacks a replica.
+For one group, use `skiff status --group N` or `skiff doctor --group N`.
 
 Example:
   skiff hosts --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
@@ -72,7 +78,27 @@ pub(crate) async fn run(Hosts { mut nodes, json }: Hosts) -> Result<(), Failure>
     if !json && !hosts.is_empty() {
         print(&hosts);
     }
+    errors.extend(missing_replicas(&hosts));
     if errors.is_empty() { Ok(()) } else { Err(Failure::failed(errors.join("\n"))) }
+}
+
+/// A line for each host whose replicas are missing, and then the remedy.
+fn missing_replicas(hosts: &[HostStatus]) -> Vec<String> {
+    let mut missing = BTreeMap::<&str, BTreeSet<u64>>::new();
+    for replica in hosts.iter().flat_map(|host| &host.groups) {
+        for name in &replica.missing_replicas {
+            missing.entry(name).or_default().insert(replica.group);
+        }
+    }
+    let mut lines = Vec::new();
+    for (name, groups) in missing {
+        let groups = list(groups.into_iter()).unwrap_or_default();
+        lines.push(format!("groups that lack their replica on {}: {groups}", escaped(name)));
+    }
+    if !lines.is_empty() {
+        lines.push(REPLICA_REMEDY.to_owned());
+    }
+    lines
 }
 
 fn print(hosts: &[HostStatus]) {

@@ -65,8 +65,12 @@ fn one_group_is_inspected_backed_up_and_recovered() {
     let (host, _nodes) = runtime.block_on(start(0));
     expect("get key --group 7 --timeout 20s", 0, "seventh");
     expect("doctor --group 7", 0, "healthy");
-    expect("hosts", 0, "not ready on a: 8");
-    expect("hosts", 0, "`a` cannot connect to");
+    expect("hosts", 1, "not ready on a: 8");
+    expect("hosts", 1, "`a` cannot connect to");
+    expect("hosts", 1, "groups that lack their replica on b: 8");
+    expect("hosts --json", 1, r#""missing_replicas":["b"]"#);
+    expect("hosts --group 7", 0, "ASLEEP");
+    expect("doctor", 1, "check them all with `skiff hosts`");
     runtime.block_on(host.stop()).unwrap();
 
     let segment = dir.path().join("b/journal/log-00000000000000000001");

@@ -65,7 +65,8 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
             }
             Body::Request(request) => {
                 let message = format!(
-                    "{address} is a host of groups: name one with `Client::group` or --group"
+                    "{address} is a host of groups: name one with `Client::group` or --group, or \
+                     check them all with `skiff hosts`"
                 );
                 reply(refusal(request.id, "EGROUP", message));
             }

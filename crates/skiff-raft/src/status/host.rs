@@ -5,6 +5,7 @@ use skiff_replica::transport::{ConnectionError, TlsStatus};
 use skiff_wal::journal::StoredGroup;
 
 use super::{NodeStanding, Role, Status};
+use crate::problem::{self, Problem};
 
 /// The status of a [`Host`](crate::Host).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,10 +47,24 @@ pub struct GroupStatus {
     pub standing: String,
     /// The size of its log on disk.
     pub log_bytes: u64,
+    /// The names of the members that this replica is not connected to, or its own name until it has
+    /// joined the group. Sorted, and empty if the replica does not run.
+    #[doc(alias = "underreplicated")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_replicas: Vec<String>,
 }
 
 impl GroupStatus {
     pub(crate) fn of(group: u64, status: &Status) -> Self {
+        let mut missing_replicas = Vec::new();
+        for problem in problem::missing_replicas(status) {
+            if let Problem::ReplicaMissing { name, .. } = problem {
+                missing_replicas.push(name.to_owned());
+            }
+        }
+        // During a replacement, two members can have one name.
+        missing_replicas.sort();
+        missing_replicas.dedup();
         Self {
             group,
             running: true,
@@ -59,6 +74,7 @@ impl GroupStatus {
             disk_full: status.disk_full,
             standing: status.standing.clone(),
             log_bytes: status.log_bytes.unwrap_or(0),
+            missing_replicas,
         }
     }
 

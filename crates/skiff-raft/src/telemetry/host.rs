@@ -6,6 +6,7 @@ use super::metrics::{NodeMetrics, Scope, label_of};
 use crate::status::{GroupStatus, HostStatus, Status};
 
 const NAME: &str = "skiff_host_groups";
+const UNDERREPLICATED: &str = "skiff_host_groups_underreplicated";
 
 type Predicate = fn(&GroupStatus) -> bool;
 
@@ -20,6 +21,7 @@ const STATES: [(&str, Predicate); 5] = [
 pub(crate) struct HostMetrics {
     shared: NodeMetrics,
     groups: [Gauge; STATES.len()],
+    underreplicated: Gauge,
 }
 
 impl HostMetrics {
@@ -27,7 +29,9 @@ impl HostMetrics {
         metrics::describe_gauge!(NAME, "Number of groups on a host, by state; the states overlap");
         let groups = STATES
             .map(|(state, _)| metrics::gauge!(NAME, "node" => label_of(name), "state" => state));
-        Self { shared: NodeMetrics::scoped(name, Scope::Host), groups }
+        metrics::describe_gauge!(UNDERREPLICATED, "Number of groups on a host that lack a replica");
+        let underreplicated = metrics::gauge!(UNDERREPLICATED, "node" => label_of(name));
+        Self { shared: NodeMetrics::scoped(name, Scope::Host), groups, underreplicated }
     }
 
     /// `status` describes the host's disk and certificates.
@@ -40,6 +44,8 @@ impl HostMetrics {
     pub(crate) fn count(&self, status: &HostStatus) -> [usize; STATES.len()] {
         let counts = STATES.map(|(_, holds)| status.count(holds));
         self.groups.iter().zip(counts).for_each(|(gauge, count)| gauge.set(count as f64));
+        let underreplicated = status.count(|group| !group.missing_replicas.is_empty());
+        self.underreplicated.set(underreplicated as f64);
         counts
     }
 }

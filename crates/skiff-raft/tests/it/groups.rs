@@ -2,6 +2,7 @@
 
 mod clients;
 mod corruption;
+mod health;
 #[cfg(unix)]
 mod sharded;
 
