@@ -8,15 +8,29 @@
 //!
 //! Type `create` into each, once. Then type `put KEY VALUE`, `get KEY` or `status` into any. To move
 //! shard 7 from `a` to a fourth host, start that with the same list, and type `adopt 7 a` into it.
+//!
+//! With `HTTP_ADDRESS=127.0.0.1:9464` in its environment, a host serves `/metrics` for Prometheus,
+//! and the readiness of each replica at `/readyz/SHARD`.
 
-use std::{collections::BTreeMap, env, error::Error, time::Duration};
+use std::{collections::BTreeMap, env, error::Error, sync::Arc, time::Duration};
 
+use axum::{
+    Router,
+    extract::{Path, State},
+    http::StatusCode,
+    routing::get,
+};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use serde::{Deserialize, Serialize};
 use skiff::{
     At, Builder, Client, Consistency, Host, HostError, MemberChange, Node, NodeStanding, Queries,
     StartError, StateMachine,
 };
-use tokio::io::{AsyncBufReadExt, BufReader, stdin};
+use tokio::{
+    io::{AsyncBufReadExt, BufReader, stdin},
+    net::TcpListener,
+    sync::Mutex,
+};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -48,6 +62,7 @@ struct Store {
     /// The hosts on which the shards are created.
     first_hosts: Vec<String>,
     shards: u64,
+    replicas: Arc<Mutex<BTreeMap<u64, Node<Shard>>>>,
 }
 
 impl Store {
@@ -72,7 +87,7 @@ impl Store {
     /// Restarts a replica that finds its data corrupt, so that it repairs it. Deletes a replica that
     /// has moved to another host.
     async fn supervise(&self, shard: u64, mut node: Node<Shard>) -> Result {
-        while node.watch().wait_for(|it| it.standing() == NodeStanding::Removed).await.is_none() {
+        while !self.serve(shard, &node).await {
             match node.stop().await {
                 Err(error) if error.is_damage() => {
                     node = self.builder(shard).forbid_bootstrap().start().await?
@@ -82,6 +97,14 @@ impl Store {
         }
         node.stop().await?;
         Ok(self.host.delete(shard).await?)
+    }
+
+    /// Offers a replica to the probe until it stops or is removed. Returns true if it was removed.
+    async fn serve(&self, shard: u64, node: &Node<Shard>) -> bool {
+        self.replicas.lock().await.insert(shard, node.clone());
+        let removal = node.watch().wait_for(|it| it.standing() == NodeStanding::Removed).await;
+        self.replicas.lock().await.remove(&shard);
+        removal.is_some()
     }
 
     /// The hash must be the same in every process and release, which the standard library's is not.
@@ -129,6 +152,49 @@ impl Store {
     }
 }
 
+async fn readiness(State(store): State<Store>, Path(shard): Path<u64>) -> (StatusCode, String) {
+    let Some(node) = store.replicas.lock().await.get(&shard).cloned() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, format!("shard {shard} does not run here\n"));
+    };
+    match node.readiness(Duration::from_secs(1)).await {
+        Ok(conditions) => {
+            let lines: Vec<_> =
+                conditions.iter().map(|it| format!("{}: {it}\n", it.code)).collect();
+            (StatusCode::OK, format!("ok\n{}", lines.concat()))
+        }
+        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
+    }
+}
+
+struct Monitoring {
+    listener: TcpListener,
+    metrics: PrometheusHandle,
+}
+
+impl Monitoring {
+    /// Call this before the host starts, which is when it registers its metrics.
+    async fn from_environment() -> Result<Option<Self>> {
+        let Ok(address) = env::var("HTTP_ADDRESS") else { return Ok(None) };
+        let listener = TcpListener::bind(address).await?;
+        // Without buckets, durations become summaries, which the alert rules cannot use.
+        let recorder = PrometheusBuilder::new().set_buckets(&[0.001, 0.01, 0.1, 1.0])?;
+        Ok(Some(Self { listener, metrics: recorder.install_recorder()? }))
+    }
+
+    async fn serve(self, store: Store) {
+        let metrics = self.metrics.clone();
+        let router = Router::new()
+            .route("/metrics", get(|| async move { metrics.render() }))
+            .route("/readyz/{shard}", get(readiness));
+        tokio::spawn(axum::serve(self.listener, router.with_state(store)).into_future());
+        // Samples would otherwise accumulate while nothing scrapes them.
+        loop {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            self.metrics.run_upkeep();
+        }
+    }
+}
+
 #[tokio::main]
 async fn main() -> Result {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
@@ -137,11 +203,15 @@ async fn main() -> Result {
         return Err("usage: sharded_kv NAME ADDRESS DIRECTORY SHARDS HOSTS [ADVERTISE]".into());
     };
     let shards = shards.parse::<std::num::NonZeroU64>()?.get();
+    let monitoring = Monitoring::from_environment().await?;
     let host = Host::builder().id(name).listen(listen).data_dir(dir);
     let host = host.advertise(advertise.first().unwrap_or(listen)).start().await?;
     let first_hosts: Vec<_> = hosts.split(',').map(String::from).collect();
     let client = Client::new("skiff", &first_hosts)?.with_timeout(Duration::from_secs(10));
-    let store = Store { host, client, first_hosts, shards };
+    let store = Store { host, client, first_hosts, shards, replicas: Arc::default() };
+    if let Some(monitoring) = monitoring {
+        tokio::spawn(monitoring.serve(store.clone()));
+    }
 
     for stored in store.host.status().groups {
         match &*stored.standing {
