@@ -101,6 +101,9 @@ pub struct ConnectionError {
     /// Whether the process at the address does not run the group that was asked for.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_group: bool,
+    /// With `no_group`: whether the host stores that group or is starting it, so that it may run soon.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub group_stored: bool,
     /// The cause.
     pub reason: String,
 }

@@ -8,12 +8,12 @@ use skiff_replica::{
     MemberChange, Outcome, ReadError, Refused, SnapshotError, TakenSnapshot, TransferError,
     transport::Ask,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{
     Client,
-    cluster::RETRY_DELAY,
-    link::Attempt,
+    cluster::{Cluster, RETRY_DELAY},
+    link::{Attempt, FAILURE_POLL},
     retry::{Policy, Route},
 };
 use crate::{
@@ -30,7 +30,7 @@ impl<M> Client<M> {
     ///
     /// # Errors
     ///
-    /// If the node does not respond in time.
+    /// If the node does not respond in time, or its host does not run the group.
     pub async fn status(&self, address: &str) -> Result<Status, ReadError> {
         self.ask_json(address, &Ask::Status).await
     }
@@ -42,7 +42,13 @@ impl<M> Client<M> {
     ) -> Result<T, ReadError> {
         let deadline = Instant::now() + self.timeout;
         let cluster = self.target(deadline).await;
-        match cluster.retry_at(address, ask, deadline).await {
+        // Other requests wait for a stored group. Here, that it does not run is the answer.
+        let attempt = tokio::select! {
+            biased;
+            attempt = cluster.retry_at(address, ask, deadline) => attempt,
+            refused = await_failure(cluster, address) => return Err(refused.into()),
+        };
+        match attempt {
             Attempt::Answered(answer) => serde_json::from_slice(&answer?)
                 .map_err(|error| ReadError::Undecodable { reason: error.to_string() }),
             Attempt::NotSent | Attempt::Lost => Err(ReadError::Disconnected),
@@ -269,6 +275,16 @@ impl<M> Client<M> {
         let deadline = Instant::now() + self.timeout;
         let cluster = self.target(deadline).await;
         cluster.retry(ask, Route::LEADER, Policy::IfNotApplied, deadline).await.1.into_result()
+    }
+}
+
+/// Returns once TLS prevents the connection to an address, or the group does not run there.
+async fn await_failure(cluster: &Cluster, address: &str) -> Refused {
+    loop {
+        sleep(FAILURE_POLL).await;
+        if let Some(refused) = cluster.link(address).ok().and_then(|link| link.lasting_failure()) {
+            return refused;
+        }
     }
 }
 

@@ -100,7 +100,8 @@ impl<M> Client<M> {
     /// settings. All groups share one connection to each host. Each group's leader and sessions are
     /// remembered, so this can be called for every request.
     ///
-    /// If no address leads to a host that runs the group, requests fail with the code `EGROUP`.
+    /// A request waits until its timeout for a group that a host stores but has not started. If no
+    /// host at these addresses has the group, the request fails early, with the code `EGROUP`.
     ///
     /// The returned handle keeps to one instance of the group. After the group is created again,
     /// recovered or imported, its requests fail with the code `EOTHERINSTANCE`. A new handle reaches

@@ -185,7 +185,7 @@ impl Link {
     /// Waits for the node's hello. Returns whether the node accepts requests by `until`.
     pub(super) async fn wait_up(&self, until: Instant) -> bool {
         let mut node = self.state.node.subscribe();
-        while self.lasting_failure().is_none() {
+        while self.final_failure().is_none() {
             let known = node.wait_for(|node| !matches!(node, Node::Unknown));
             let poll = until.min(Instant::now() + FAILURE_POLL);
             if tokio::time::timeout_at(poll, known).await.is_ok() || poll == until {
@@ -196,16 +196,24 @@ impl Link {
     }
 
     /// The error to report if TLS prevents the connection, or the group does not run there.
-    fn lasting_failure(&self) -> Option<Refused> {
+    pub(super) fn lasting_failure(&self) -> Option<Refused> {
+        self.lasting_error().map(connection_refusal)
+    }
+
+    /// Like `lasting_failure`, except for a stored group. That may start at any moment, so requests
+    /// wait for it as for a node that is down.
+    fn final_failure(&self) -> Option<Refused> {
+        self.lasting_error().filter(|error| !error.group_stored).map(connection_refusal)
+    }
+
+    /// The cause of such a failure, once it has lasted for [`FAILURE_GRACE`].
+    fn lasting_error(&self) -> Option<ConnectionError> {
         let is_down = !self.state.connected.load(Ordering::Relaxed);
         let error =
             self.connection.last_error().filter(|error| (error.tls || error.no_group) && is_down);
         let mut since = self.state.fails_since.lock().unwrap_or_else(PoisonError::into_inner);
         *since = error.is_some().then(|| since.unwrap_or_else(Instant::now));
-        let (ConnectionError { address, reason, tls, .. }, since) = error.zip(*since)?;
-        let message = || format!("cannot connect to {address}: {reason}");
-        (since.elapsed() >= FAILURE_GRACE)
-            .then(|| refusal(if tls { TLS_FAILED } else { "EGROUP" }, message()))
+        error.filter(|_| since.is_some_and(|since| since.elapsed() >= FAILURE_GRACE))
     }
 
     /// The record for a new link to the same address, if that might reach another node and is due.
@@ -299,7 +307,7 @@ impl Link {
                 OTHER_INSTANCE,
                 self.state.instances.describe_conflict(*theirs, address),
             )),
-            Node::Unknown => self.lasting_failure(),
+            Node::Unknown => self.final_failure(),
             Node::Up(_) | Node::Leaving => None,
         }
     }
@@ -481,6 +489,11 @@ impl State {
 /// A node that is new or has lost its data may not know its instance.
 fn instance_of(hello: &Hello) -> Option<InstanceId> {
     hello.instance.map(InstanceId).filter(|instance| *instance != InstanceId::UNKNOWN)
+}
+
+fn connection_refusal(ConnectionError { address, reason, tls, .. }: ConnectionError) -> Refused {
+    let code = if tls { TLS_FAILED } else { "EGROUP" };
+    refusal(code, format!("cannot connect to {address}: {reason}"))
 }
 
 /// A final rejection of a request that was never sent.

@@ -194,6 +194,10 @@ impl HostBuilder {
             working: watch::Sender::default(),
             has_stopped,
         });
+        // This precedes listening, so that no client takes a stored group for an unknown one.
+        for stored in host.journal().map(|journal| journal.groups()).unwrap_or_default() {
+            host.publish_stored(stored.group);
+        }
         // The handler answers the messages that name no group.
         host.mux.listen(local, handler::of(&host))?;
         // The periodic tasks, which end with the host. `monitor` publishes its metrics, `space`

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Mutex, atomic::Ordering::Relaxed},
 };
 
+use skiff_replica::Standing;
 use skiff_wal::journal::Journal;
 use tokio::sync::watch;
 
@@ -79,7 +80,16 @@ impl Hosting {
             return Err(HostError::TooManyGroups { limit });
         }
         register.groups.insert(group, None);
+        drop(register);
+        // A group that is starting may be new, or have its own store.
+        self.mux.set_stored(group, true);
         Ok(Reservation { host: Arc::clone(self), group })
+    }
+
+    /// Has clients wait for a group if the journal has a replica that can be started.
+    pub(crate) fn publish_stored(&self, group: u64) {
+        let standing = self.journal().and_then(|journal| journal.standing(group));
+        self.mux.set_stored(group, standing.is_some_and(|it| it != Standing::Removed));
     }
 
     /// Refuses the options of a group that belong to its host.
@@ -152,6 +162,8 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         // A driver that panics does not shut its transport down.
         self.host.mux.stop_accepting(self.group);
+        // The number is still reserved, so this cannot undo the work of the next reservation.
+        self.host.publish_stored(self.group);
         let _running = lock(&self.host.register).groups.remove(&self.group);
         self.host.budgets.has_changed.store(true, Relaxed);
     }

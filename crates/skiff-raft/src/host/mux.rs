@@ -29,7 +29,8 @@
 //!
 //! Group 9 of host `a` dials host `b` before its replica there has started:
 //!
-//! 1. `a` sends `Open(9)` on channel 2. `b` records the channel, and replies `Absent`.
+//! 1. `a` sends `Open(9)` on channel 2. `b` records the channel, and replies `Absent`, or
+//!    `Stored` if it has the group's data.
 //! 2. Group 9 starts on `b`, which sends `Opened`. The node on `a` gets `Up`, and sends its hello.
 //! 3. That first envelope makes `b` pass the channel to its node, as an accepted connection.
 //! 4. Group 9 stops on `b`, which sends `Close`. The node on `a` gets `Down`, and `a` opens the
@@ -117,9 +118,23 @@ impl Mux {
         }
     }
 
+    /// Sets whether clients should wait for a group while it does not run. Calls for one group must
+    /// not overlap.
+    pub(crate) fn set_stored(&self, group: u64, is_stored: bool) {
+        let mut stored = lock(&self.listeners.stored);
+        let has_changed = if is_stored { stored.insert(group) } else { stored.remove(&group) };
+        // A trunk takes this lock while it holds its own.
+        drop(stored);
+        if has_changed {
+            for trunk in self.accepted_trunks() {
+                trunk.update(|channels| channels.set_stored(group, is_stored));
+            }
+        }
+    }
+
     /// Closes the channels that a group has accepted, and reports it as absent from now on.
     pub(crate) fn stop_accepting(&self, group: u64) {
-        let Some(_listener) = lock(&self.listeners).remove(&group) else { return };
+        let Some(_listener) = lock(&self.listeners.running).remove(&group) else { return };
         for trunk in self.accepted_trunks() {
             let inboxes = trunk.update(|channels| channels.stopped(group));
             // An inbox may own a channel, whose drop takes the trunk's lock.
@@ -181,7 +196,7 @@ impl Transport for GroupTransport {
         let listener = Listener { accepted, client_commands: self.client_commands };
         // The listener comes first. A concurrent `Open` then either finds it, or is already recorded
         // as absent and gets its `Opened` below.
-        lock(&self.mux.listeners).insert(self.group, listener);
+        lock(&self.mux.listeners.running).insert(self.group, listener);
         for trunk in self.mux.accepted_trunks() {
             trunk.update(|channels| channels.started(self.group));
         }

@@ -157,7 +157,8 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
             return Ok(Body::Channel(match step {
                 1 => Channel::Open(group),
                 2 => Channel::Opened,
-                3 => Channel::Absent,
+                3 if group == 0 => Channel::Absent,
+                3 => Channel::Stored(group),
                 4 => Channel::Close,
                 // Unlike an unknown body, this closes the connection.
                 _ => return Err(WireError::Malformed("channel: unknown step")),

@@ -88,6 +88,7 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
                 Channel::Open(group) => (1, *group),
                 Channel::Opened => (2, 0),
                 Channel::Absent => (3, 0),
+                Channel::Stored(group) => (3, *group),
                 Channel::Close => (4, 0),
             };
             message::encode(body::CHANNEL, &pb::Channel { step, group }, out);

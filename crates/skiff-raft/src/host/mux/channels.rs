@@ -10,7 +10,7 @@
 //! | End | From | Event | To |
 //! |---|---|---|---|
 //! | dialling | | `open` | `Down` |
-//! | dialling | `Down` | receives `Absent` | `Absent` |
+//! | dialling | `Down`, `Absent` | receives `Absent` or `Stored` | `Absent` |
 //! | dialling | `Down`, `Absent` | receives `Opened` | `Up` |
 //! | dialling | any | receives `Close`, or the trunk fails | `Down`, with a new number |
 //! | accepting | | receives `Open` | `Unused`, or `Absent` if the group does not run |
@@ -44,8 +44,13 @@ pub(super) struct Listener {
     pub(super) client_commands: bool,
 }
 
-/// The running groups by number, shared by all accepted trunks.
-pub(super) type Listeners = Mutex<HashMap<u64, Listener>>;
+/// The groups of this host, shared by all accepted trunks.
+#[derive(Default)]
+pub(super) struct Listeners {
+    pub(super) running: Mutex<HashMap<u64, Listener>>,
+    /// The groups that a client should wait for while they do not run.
+    pub(super) stored: Mutex<BTreeSet<u64>>,
+}
 
 /// The name of a channel, which stays when it reopens. Keys sort by group first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,8 +63,10 @@ pub(super) struct Key {
 pub(super) enum Phase {
     #[default]
     Down,
-    /// The group does not run at the accepting end.
-    Absent,
+    /// The group does not run at the accepting end, which may store it nonetheless.
+    Absent {
+        is_stored: bool,
+    },
     /// The accepting end waits for the first envelope, so that an unused channel wakes no group.
     Unused,
     Up,
@@ -191,10 +198,22 @@ impl Channels {
     pub(super) fn started(&mut self, group: u64) {
         for key in self.of_group(group) {
             let Some(end) = self.ends.get_mut(&key) else { continue };
-            if end.phase == Phase::Absent {
+            if matches!(end.phase, Phase::Absent { .. }) {
                 end.phase = Phase::Unused;
                 let number = end.number;
                 self.send(number, Channel::Opened);
+            }
+        }
+    }
+
+    /// A group was created or deleted on this host. Notifies the diallers that wait for it.
+    pub(super) fn set_stored(&mut self, group: u64, is_stored: bool) {
+        for key in self.of_group(group) {
+            let Some(end) = self.ends.get_mut(&key) else { continue };
+            if matches!(end.phase, Phase::Absent { .. }) {
+                end.phase = Phase::Absent { is_stored };
+                let number = end.number;
+                self.send(number, absence(group, is_stored));
             }
         }
     }
@@ -257,7 +276,7 @@ impl Channels {
         let Some(end) = self.ends.get(&key) else { return };
         match end.phase {
             // No node is listening. Senders repeat what they need after `Up`.
-            Phase::Down | Phase::Absent => {}
+            Phase::Down | Phase::Absent { .. } => {}
             // Bulk data has its own lane, so a large request can overtake its client's hello. The
             // node would reject it, so it waits.
             Phase::Unused if matches!(envelope.body, Body::Request(_)) && envelope.is_bulk() => {
@@ -275,12 +294,13 @@ impl Channels {
         // A faulty dialler may reuse the number of a channel that is down, but still has a handle.
         let reply = if is_full || self.ends.contains_key(&key) {
             Channel::Close
-        } else if lock(listeners).contains_key(&key.group) {
+        } else if lock(&listeners.running).contains_key(&key.group) {
             self.insert(key, Phase::Unused);
             Channel::Opened
         } else {
-            self.insert(key, Phase::Absent);
-            Channel::Absent
+            let is_stored = lock(&listeners.stored).contains(&key.group);
+            self.insert(key, Phase::Absent { is_stored });
+            absence(key.group, is_stored)
         };
         self.send(key.first_number, reply);
     }
@@ -290,8 +310,10 @@ impl Channels {
         let Some(end) = self.ends.get_mut(&key) else { return };
         match (step, end.phase) {
             (Channel::Close, _) => self.down(key, "the peer closed the channel"),
-            (Channel::Absent, Phase::Down) => end.phase = Phase::Absent,
-            (Channel::Opened, Phase::Down | Phase::Absent) if self.is_dialler => {
+            (Channel::Absent | Channel::Stored(_), Phase::Down | Phase::Absent { .. }) => {
+                end.phase = Phase::Absent { is_stored: step != Channel::Absent };
+            }
+            (Channel::Opened, Phase::Down | Phase::Absent { .. }) if self.is_dialler => {
                 end.phase = Phase::Up;
                 self.effects.push_back(Effect::Signal(key, Signal::Up));
             }
@@ -314,7 +336,7 @@ impl Channels {
     fn accept(&mut self, key: Key, first: Envelope, listeners: &Listeners) {
         let Some(end) = self.ends.get_mut(&key) else { return };
         // Without a listener the group is stopping, and `stopped` will close the channel.
-        let Some(listener) = lock(listeners).get(&key.group).cloned() else { return };
+        let Some(listener) = lock(&listeners.running).get(&key.group).cloned() else { return };
         end.phase = Phase::Up;
         end.refuses_commands = !listener.client_commands;
         let held = mem::take(&mut end.held);
@@ -388,6 +410,11 @@ impl Channels {
     fn send(&mut self, number: u64, step: Channel) {
         self.effects.push_back(Effect::Send(Control { number, step }));
     }
+}
+
+/// The reply for a group that does not run.
+const fn absence(group: u64, is_stored: bool) -> Channel {
+    if is_stored { Channel::Stored(group) } else { Channel::Absent }
 }
 
 fn content_len(envelopes: &[Envelope]) -> usize {

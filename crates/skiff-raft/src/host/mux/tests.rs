@@ -124,7 +124,8 @@ fn a_bulk_request_waits_for_the_hello_that_it_overtook() {
     let open = Body::Channel(Channel::Open(7));
     let hello = Body::Hello(Box::default());
     let envelopes = [(1, &open), (1, &request), (1, &hello)];
-    let listeners = Mutex::new([(7, listener)].into());
+    let listeners = Listeners::default();
+    lock(&listeners.running).insert(7, listener);
     assert!(received(&mut Channels::default(), &listeners, &envelopes) == [hello, request]);
 }
 

@@ -311,8 +311,13 @@ impl Connection for ChannelHandle {
 
     fn last_error(&self) -> Option<ConnectionError> {
         let phase = self.status()?.phase;
-        let reason = if phase == Phase::Absent {
-            let group = self.key.group;
+        let group = self.key.group;
+        let is_stored = phase == Phase::Absent { is_stored: true };
+        let reason = if is_stored {
+            format!(
+                "group {group} is stored on this host, but does not run; wait for it, or start it"
+            )
+        } else if matches!(phase, Phase::Absent { .. }) {
             format!("group {group} does not run on this host; check its number, or start it")
         } else if self.trunk.is_standalone.load(Relaxed) {
             STANDALONE.to_owned()
@@ -323,6 +328,7 @@ impl Connection for ChannelHandle {
         error.address = self.trunk.address.clone();
         error.reason = reason;
         error.no_group = true;
+        error.group_stored = is_stored;
         Some(error)
     }
 }

@@ -1,4 +1,6 @@
-//! Clients of a group whose number is used again, for another instance.
+//! Clients of a group whose number is used again, or whose replicas restart or are replaced.
+
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use skiff::{Client, Consistency, Host, Node, Outcome, recover::Recovery};
@@ -20,6 +22,13 @@ async fn delete(host: &Host, node: &Node<Counter>, group: u64) {
 async fn value(node: &Node<Counter>) -> i64 {
     let read = async || node.read(Consistency::Linearizable, |counter| counter.value).await;
     eventually("a read", read).await
+}
+
+/// Asserts that a command waits for its whole timeout, and has no effect.
+async fn assert_times_out(handle: &Client<Counter>) {
+    let handle = handle.clone().with_timeout(Duration::from_secs(2));
+    let error = handle.command(1_000).await.unwrap_err();
+    assert_eq!((error.code(), error.outcome()), ("ETIMEOUT", Outcome::NotApplied), "{error}");
 }
 
 /// Asserts that a command of this handle to group 1 has no effect, and that the error has a remedy.
@@ -140,7 +149,7 @@ async fn handles_survive_a_restart_of_the_same_instance() {
     node.stop().await.unwrap();
 
     let during_outage = client.group(1);
-    assert_eq!(client.group(1).command(1).await.unwrap_err().code(), "EGROUP");
+    assert_times_out(&client.group(1)).await;
     let _node = alone(counter(&host, 1)).await;
     let connected = async || old.status(&site.addresses[0]).await;
     eventually("a connection", connected).await;
@@ -167,4 +176,28 @@ async fn an_old_handle_sends_nothing_to_a_replica_that_has_no_instance_yet() {
     eventually("a connection", async || old.status(&site.addresses[0]).await).await;
     let ((), _second) = tokio::join!(biased; assert_refused(&old), create(&hosts[1]));
     assert_eq!(value(&waiting).await, 0);
+}
+
+#[tokio::test]
+async fn a_request_waits_for_a_stored_group_until_it_starts_or_is_deleted() {
+    let site = Site::new();
+    let host = site.builder(0).start().await.unwrap();
+    let _nodes = join_all([1, 2].map(|group| alone(counter(&host, group)))).await;
+    host.stop().await.unwrap();
+    let hosts = join_all((0..2).map(async |at| site.builder(at).start().await.unwrap())).await;
+    let client = client_of(&site, 2);
+    let [started, deleted, unknown] = [1, 2, 3].map(|group| client.group(group));
+    assert_eq!(unknown.command(1).await.unwrap_err().code(), "EGROUP");
+
+    let operate = async {
+        assert_times_out(&started).await;
+        let error = started.status(hosts[0].address()).await.unwrap_err();
+        assert_eq!(error.code(), "EGROUP");
+        assert!(error.to_string().contains("is stored"), "{error}");
+        hosts[0].force_delete(2).await.unwrap();
+        alone(counter(&hosts[0], 1)).await
+    };
+    let (written, refused, _node) = tokio::join!(started.command(1), deleted.command(1), operate);
+    assert_eq!(written, Ok(1));
+    assert_eq!(refused.unwrap_err().code(), "EGROUP");
 }

@@ -72,8 +72,9 @@ fn any_body() -> BoxedStrategy<Body> {
         1 => (number(), number(), content()).prop_map(|(first, last, content)| {
             Body::FeedChunk(Box::new(FeedChunk { first: Index(first), last: Index(last), content }))
         }),
-        1 => (number(), 0..4_usize).prop_map(|(group, at)| {
-            Body::Channel([Channel::Open(group), Channel::Opened, Channel::Absent, Channel::Close][at])
+        1 => (number(), 0..5_usize).prop_map(|(group, at)| {
+            use Channel::{Absent, Close, Open, Opened, Stored};
+            Body::Channel([Open(group), Opened, Absent, Close, Stored(group.max(1))][at])
         }),
         1 => any_offer().prop_map(|it| Body::Offer(Box::new(it))),
         1 => any_chunk().prop_map(|it| Body::Piece(Box::new(it))),
