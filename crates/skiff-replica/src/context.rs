@@ -1,9 +1,12 @@
 //! Bundles the lower components for the upper ones.
 
+mod drain;
+
 use bytes::Bytes;
 use skiff_core::Token;
 use skiff_transport::Body;
 
+use self::drain::Drain;
 use crate::{
     error::Refused,
     local::Local,
@@ -20,11 +23,18 @@ pub(crate) struct Context {
     pub(crate) peers: Peers,
     pub(crate) log: LogIo,
     pub(crate) requests: Requests,
+    pub(crate) drain: Drain,
 }
 
 impl Context {
     pub(crate) fn new(local: Local, log: LogIo) -> Self {
-        Self { peers: Peers::new(&local), local, log, requests: Requests::default() }
+        Self {
+            peers: Peers::new(&local),
+            local,
+            log,
+            requests: Requests::default(),
+            drain: Drain::default(),
+        }
     }
 
     pub(crate) const fn links(&self) -> &Links {
@@ -60,6 +70,13 @@ impl Context {
         if let Err(reason) = self.requests.defer(token, operation, &self.local) {
             self.refuse(token, reason);
         }
+    }
+
+    /// Asks the leader tasks to end for a planned change of leader, and returns whether that change
+    /// must still wait for them.
+    pub(crate) fn awaits_leader_tasks(&mut self, request: Option<Token>) -> bool {
+        let deadline = request.and_then(|token| self.requests.deadline_of(token));
+        self.drain.delays(deadline, &self.local)
     }
 
     fn deliver(&mut self, reply: Option<Reply>) {

@@ -88,4 +88,8 @@ pub enum Notice {
     /// Internal. The state of the store's own reserve. Send it before each [`Input::Room`].
     #[doc(hidden)]
     StoreReserve(StoreReserve),
+    /// Internal; not a stable API. While a leader task may be running, the nanoseconds for which a
+    /// planned change of leader waits for the task to end.
+    #[doc(hidden)]
+    LeaderTasks(Option<u64>),
 }

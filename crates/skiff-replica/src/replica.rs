@@ -283,6 +283,9 @@ impl Replica {
             self.check_replay();
         }
         self.follow_membership();
+        if self.transfers.is_shutdown_pending {
+            self.begin_shutdown();
+        }
         if self.removal.is_some() || self.shutdown.is_some() {
             self.continue_removal();
             self.continue_shutdown();
@@ -322,6 +325,7 @@ impl Replica {
             Phase::Member(member) => {
                 let stall = member.stall_deadline(&self.cx.local);
                 let stall = stall.into_iter().chain(self.transfers.deadline());
+                let stall = stall.chain(self.cx.drain.deadline());
                 (
                     // The core's election and heartbeat timers are ignored during sleep.
                     self.sleep.wakes_at(&self.cx).or_else(|| member.raft.deadline()),

@@ -44,6 +44,9 @@ pub(crate) fn check_address(change: &ChangeRequest) -> Option<Refused> {
 /// Starts a change on the leader; elsewhere forwards it or defers it.
 pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &mut Context) {
     if raft.is_leader() {
+        if retires_leader(&change, raft) && cx.awaits_leader_tasks(Some(token)) {
+            return cx.defer(token, Operation::Change(change));
+        }
         return match change {
             ChangeRequest::Member(change) => start(token, change, raft, cx),
             ChangeRequest::Demote { name } => demote(token, name, raft, cx),
@@ -64,6 +67,28 @@ pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &m
         }
         None => cx.defer(token, Operation::Change(change)),
     }
+}
+
+/// Whether a change removes or demotes this leader. The core refuses that for the last voter.
+fn retires_leader(change: &ChangeRequest, raft: &Raft) -> bool {
+    let (ChangeRequest::Member(MemberChange::Remove { name }) | ChangeRequest::Demote { name }) =
+        change
+    else {
+        return false;
+    };
+    let members = raft.membership();
+    members.voters.len() > 1 && member_named(members, name) == Some(raft.id())
+}
+
+/// Whether an open request removes or demotes this leader.
+pub(super) fn is_retirement_requested(raft: &Raft, cx: &Context) -> bool {
+    let requests = cx.requests.find(|stage| match stage {
+        Stage::Deferred(Operation::Change(change)) | Stage::Changing(change) => {
+            retires_leader(change, raft)
+        }
+        _ => false,
+    });
+    !requests.is_empty()
 }
 
 /// On the leader, passes a change to the core, or invites the node that it names.

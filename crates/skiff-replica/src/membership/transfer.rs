@@ -1,9 +1,10 @@
 //! Decides when a leader needs a successor, and starts the transfer.
 //!
-//! A transfer to a named voter starts at once. Otherwise `reason` says why this node should stop
+//! A transfer to a named voter needs no search. Otherwise `reason` says why this node should stop
 //! leading, a `Search` polls the voters for their progress, and `successor` ranks them. The reason
 //! is derived again at each call, so a search ends by itself when its cause does. Transfers by
-//! priority need no search, and `Placement` paces them.
+//! priority need no search, and `Placement` paces them. A transfer that no fault has caused first
+//! waits for the leader tasks to end; see `context::drain`.
 //!
 //! A *priority* is an operator's preference for a node as the leader. A *last resort* is a node
 //! that should lead only while no other voter can. A *host* is a process that runs nodes of many
@@ -15,6 +16,7 @@ use std::{collections::BTreeMap, mem};
 use skiff_core::{self as core, Index, Instant, NodeId, Raft, Term, Token, TransferFailure};
 
 use super::{
+    changes,
     fitness::Application,
     placement::Placement,
     search::{Choice, Search},
@@ -43,6 +45,19 @@ pub(crate) struct Transfers {
     tried: BTreeMap<NodeId, Instant>,
     /// Whether this leader's disk is full, and commands wait for its first search for a successor.
     defers_commands: bool,
+    /// A transfer with a known target that waits for the leader tasks.
+    pending: Option<Pending>,
+    /// Whether `search` has found a voter, and waits for the leader tasks.
+    is_choice_pending: bool,
+    /// Whether a graceful shutdown waits for the leader tasks.
+    pub(crate) is_shutdown_pending: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Pending {
+    to: NodeId,
+    /// `None` for a transfer by priority.
+    request: Option<Token>,
 }
 
 impl Transfers {
@@ -55,7 +70,9 @@ impl Transfers {
         cx: &mut Context,
     ) {
         let failure = |why| Refused::NotTransferred { why };
-        let is_busy = self.request.is_some() || raft.transferring().is_some();
+        let is_busy = self.request.is_some()
+            || self.pending.is_some_and(|pending| pending.request.is_some())
+            || raft.transferring().is_some();
         match to.map(|name| member_named(raft.membership(), name)) {
             _ if !raft.is_leader() => {
                 cx.refuse(token, Refused::NotLeader { leader: View::of(raft).leader() })
@@ -68,9 +85,15 @@ impl Transfers {
             to => {
                 cx.requests.advance(token, Stage::Transferring);
                 match to.flatten() {
-                    Some(to) => start(token, to, raft, cx),
-                    // `advance` chooses the target.
-                    None => self.request = Some(token),
+                    Some(to) if to == raft.id() => start(token, to, raft, cx),
+                    Some(to) => {
+                        self.start_after_tasks(Pending { to, request: Some(token) }, raft, cx)
+                    }
+                    // `advance` chooses the target. The request replaces a transfer by priority.
+                    None => {
+                        self.request = Some(token);
+                        self.pending = None;
+                    }
                 }
             }
         }
@@ -93,9 +116,39 @@ impl Transfers {
 
     /// Starts a transfer by priority if one is due. Called once per hello interval.
     pub(crate) fn place(&mut self, raft: &mut Raft, cx: &Context) {
-        if let Some(to) = self.placement.check(raft, cx).filter(|_| self.search.is_none()) {
-            self.placement.record_attempt(to, cx);
-            start(Token::ZERO, to, raft, cx);
+        let due = self.placement.check(raft, cx).filter(|_| self.search.is_none());
+        match (self.pending, due) {
+            // The voter is no longer preferred. Without a backoff, an unstable one would interrupt
+            // the leader tasks again and again.
+            (Some(Pending { to, request: None }), _) if due != Some(to) => {
+                self.placement.record_attempt(to, cx);
+                self.pending = None;
+            }
+            (None, Some(to)) if cx.drain.has_tasks() => {
+                self.pending = Some(Pending { to, request: None });
+            }
+            (None, Some(to)) => self.start_by_priority(to, raft, cx),
+            _ => {}
+        }
+    }
+
+    fn start_by_priority(&mut self, to: NodeId, raft: &mut Raft, cx: &Context) {
+        self.placement.record_attempt(to, cx);
+        start(Token::ZERO, to, raft, cx);
+    }
+
+    /// Starts a transfer, or keeps it pending while it must wait for the leader tasks.
+    fn start_after_tasks(&mut self, transfer: Pending, raft: &mut Raft, cx: &mut Context) {
+        let Pending { to, request } = transfer;
+        // A transfer that is bound to fail must not end the tasks.
+        let is_possible = raft.possible_successors().any(|(id, _)| id == to);
+        if is_possible && cx.awaits_leader_tasks(request) {
+            self.pending = Some(transfer);
+            return;
+        }
+        match request {
+            Some(token) => start(token, to, raft, cx),
+            None => self.start_by_priority(to, raft, cx),
         }
     }
 
@@ -118,6 +171,37 @@ impl Transfers {
         cx: &mut Context,
     ) {
         self.discard_outdated(&mut member.raft, is_stopping, cx);
+        // The request may have expired or been cancelled.
+        if let Some(transfer) = self.pending.take()
+            && transfer.request.is_none_or(|token| cx.requests.stage(token).is_some())
+        {
+            self.start_after_tasks(transfer, &mut member.raft, cx);
+        }
+        self.continue_search(member, application, is_stopping, cx);
+        self.is_choice_pending &= self.search.is_some();
+        if cx.drain.is_active() && self.is_change_pending(&member.raft, cx) {
+            cx.drain.schedule_check(&cx.local);
+        } else {
+            cx.drain.end();
+        }
+    }
+
+    /// Whether a planned change of leader still needs the leader tasks to end, or to stay ended.
+    fn is_change_pending(&self, raft: &Raft, cx: &Context) -> bool {
+        raft.is_leader()
+            && (self.pending.is_some()
+                || self.is_choice_pending
+                || self.is_shutdown_pending
+                || changes::is_retirement_requested(raft, cx))
+    }
+
+    fn continue_search(
+        &mut self,
+        member: &mut Member,
+        application: &Application,
+        is_stopping: bool,
+        cx: &mut Context,
+    ) {
         let now = cx.local.now;
         // The search is stored again only at the end, so each early return ends it.
         let previous = self.search.take();
@@ -143,11 +227,16 @@ impl Transfers {
             one.failed_at = self.tried.get(&one.id).copied();
             one.is_backing_off = self.placement.is_backing_off(one.id, cx);
         }
+        // A shutdown has already waited for the leader tasks, and a fault cannot wait.
+        let is_planned = matches!(reason, Reason::Request | Reason::LastResort);
         match search.choose(&mut candidates, &cx.local) {
             // The core is about to give up leadership by itself, because this node is no longer a
             // voter or its disk is failing. It only needs a nominee. The search goes on, in case
             // that voter fails in the meantime.
             Choice::Voter(to) if reason == Reason::Retirement => member.raft.nominate(now, to),
+            Choice::Voter(_) if is_planned && cx.awaits_leader_tasks(self.request) => {
+                self.is_choice_pending = true;
+            }
             Choice::Voter(to) => {
                 self.tried.insert(to, now);
                 // These reasons persist, so a target that does not keep the leadership would be
@@ -159,6 +248,7 @@ impl Transfers {
                 return start(self.request.take().unwrap_or(Token::ZERO), to, &mut member.raft, cx);
             }
             Choice::Nobody => {
+                self.is_choice_pending = false;
                 // A caller gets its answer now. For any other reason, the search continues.
                 if let Some(token) = self.request.take() {
                     return cx

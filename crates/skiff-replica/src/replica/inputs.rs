@@ -20,7 +20,6 @@ use crate::{
     bootstrap::Bootstrap,
     error::ReplicaError,
     input::Input,
-    membership::shutdown::Shutdown,
     repair::RepairServer,
     types::{MachineErrorKind, is_remote},
 };
@@ -32,16 +31,7 @@ impl Replica {
         match input {
             Input::Timeout => self.tick()?,
             // A graceful shutdown begins. `finish_step` continues it after each step.
-            Input::Leave => {
-                if let Some(member) = self.phase.member() {
-                    // The state machine's timer runs on log time, the clock that leaders record in
-                    // entries. The time since the last entry would be lost if all nodes stopped, so
-                    // a leader with a timer may append one more.
-                    self.timer.record_before_stop(member, cx);
-                }
-                // A repeated request must not extend the shutdown's deadline.
-                self.shutdown = self.shutdown.or_else(|| Some(Shutdown::new(&cx.local)))
-            }
+            Input::Leave => self.begin_shutdown(),
             Input::Stop => self.stop(Ok(())),
             // The node is superseded: a recovered or restored cluster has replaced its own. It has
             // stopped dialling for good.

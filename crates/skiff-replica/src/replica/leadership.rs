@@ -1,12 +1,48 @@
 //! Dispatches the settings and reports that decide which node leads.
 
-use skiff_core::Instant;
+use skiff_core::{Instant, Raft, Term};
 use skiff_transport::{Body, Fitness, Profile};
 
 use super::{Replica, phase::Phase};
-use crate::{membership::fitness, settings::APPLICATION_API, types::LinkId};
+use crate::{
+    membership::{fitness, shutdown::Shutdown},
+    settings::APPLICATION_API,
+    types::LinkId,
+};
 
 impl Replica {
+    /// The term in which leader tasks may run: this node leads, has caught up, and is not about to
+    /// give up its leadership. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leader_task_term(&self) -> Option<Term> {
+        let raft = self.raft().filter(|raft| raft.is_caught_up_leader())?;
+        let is_ending = self.cx.drain.is_active()
+            || self.shutdown.is_some()
+            || raft.transferring().is_some()
+            || !raft.membership().voters.contains(&raft.id());
+        (!is_ending).then(|| raft.term())
+    }
+
+    /// Begins a requested graceful shutdown, unless it must still wait for the leader tasks.
+    pub(super) fn begin_shutdown(&mut self) {
+        let must_wait =
+            self.raft().is_some_and(Raft::is_leader) && self.cx.awaits_leader_tasks(None);
+        self.transfers.is_shutdown_pending = must_wait;
+        if must_wait {
+            return;
+        }
+        let cx = &mut self.cx;
+        if let Some(member) = self.phase.member() {
+            // The state machine's timer runs on log time, the clock that leaders record in entries.
+            // The time since the last entry would be lost if all nodes stopped, so a leader with a
+            // timer may append one more.
+            self.timer.record_before_stop(member, cx);
+        }
+        // A repeated request must not extend the shutdown's deadline.
+        self.shutdown = self.shutdown.or_else(|| Some(Shutdown::new(&cx.local)));
+    }
+
     /// Continues the search for a successor, if this node leads and has a reason to stop leading.
     /// Called with each timeout, and with the events that should not wait for one.
     pub(super) fn seek_successor(&mut self) {

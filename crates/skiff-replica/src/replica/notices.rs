@@ -62,6 +62,13 @@ impl Replica {
             }
 
             // These notices start or complete work.
+            Notice::LeaderTasks(timeout) => self.step_with(now, |replica| {
+                replica.cx.drain.set_tasks(timeout);
+                if replica.cx.drain.is_active() {
+                    replica.route_deferred();
+                    replica.seek_successor();
+                }
+            }),
             Notice::TrimLog => self.step_with(now, Self::reclaim_log),
             // The driver has skipped a sync of the state machine, so it must be requested again.
             Notice::CheckpointPostponed(index) => self.step_with(now, |replica| {

@@ -1,5 +1,7 @@
 //! The choice of a successor, by health, apply backlog and priority.
 
+mod leader_tasks;
+
 use skiff_replica::{Call, Event, Input, MemberChange, storage::DiskSpace};
 
 use crate::world::{MS, SECOND, Spec, TIMEOUT, World};

@@ -3,6 +3,7 @@
 //! - A leader appends no client's command while its files are detached or its quota is reached.
 //! - A leader keeps its uncommitted entries within a lowered memory limit.
 //! - A leader does not sleep while it is kept awake.
+//! - A leader starts no planned change of leader while a leader task is finishing.
 //! - The writes during a measurement of the free space are deducted from its result.
 //! - A follower that is asked to trim its log compacts all that its snapshot allows.
 
@@ -87,6 +88,13 @@ impl Notices {
             must(base >= index, || {
                 format!("a trimmed log starts after {base}, but could start after {index}")
             })?;
+        }
+        if self.active.iter().any(|it| it.restriction == Restriction::FinishingTask)
+            && let Some(raft) = replica.raft().filter(|raft| raft.is_leader())
+        {
+            let stays =
+                raft.transferring().is_none() && raft.membership().voters.contains(&raft.id());
+            must(stays, || "the leader does not wait for its leader task".to_owned())?;
         }
         let is_kept_awake = self.active.iter().any(|it| it.restriction == Restriction::KeptAwake);
         let is_sleeping_leader = replica.is_asleep() && replica.raft().is_some_and(Raft::is_leader);

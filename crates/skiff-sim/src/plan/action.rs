@@ -75,6 +75,9 @@ pub enum Restriction {
     SlowMeasurement,
     /// The feed holds of other groups take the host's whole allowance, and may drain its reserve.
     CrowdedHost,
+    /// A leader task is finishing its job, so the node must not give up its leadership. The plan
+    /// must have no fault that forces a transfer, and no request that spends half its timeout.
+    FinishingTask,
 }
 
 impl Action {

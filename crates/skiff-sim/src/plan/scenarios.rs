@@ -62,6 +62,7 @@ impl Scenario {
         Self { name: "trimmed-log", make: trimmed_log },
         Self { name: "delayed-inputs", make: delayed_inputs },
         Self { name: "resumed-backups", make: resumed_backups },
+        Self { name: "finishing-task", make: finishing_task },
     ];
 
     /// Looks up a scenario by name.
@@ -359,6 +360,15 @@ fn kept_awake(mut draft: Draft) -> Draft {
     let restriction = Restriction::KeptAwake;
     draft.plan.add(START + LONG, Action::Restrict { target: LEADER, restriction, nanos: LONG });
     draft.with(Feature::Sleep)
+}
+
+/// A transfer is requested while a leader task still sends commands.
+fn finishing_task(mut draft: Draft) -> Draft {
+    let restriction = Restriction::FinishingTask;
+    draft.plan.add(START, Action::Restrict { target: LEADER, restriction, nanos: 100 * MS });
+    let at = START + draft.random.u64(20 * MS..80 * MS);
+    let transfer = Fault::Transfer { ask: LEADER, to: Successor::Node(Who::Node(1)) };
+    draft.fault(at, transfer).calls(Request::Command)
 }
 
 /// A follower has a long trailing window when its host needs the space.

@@ -34,6 +34,7 @@ impl Node {
             // The limit reaches only a running core. A real driver therefore repeats the notice.
             Restriction::MemoryLimit(_) if self.raft().is_none() => return,
             Restriction::MemoryLimit(bytes) => self.notify(cx, Notice::MemoryLimit(bytes)),
+            Restriction::FinishingTask => self.notify(cx, Notice::LeaderTasks(Some(u64::MAX))),
             Restriction::KeptAwake => {
                 self.notify(cx, Notice::PreventSleep(true));
                 let Some(process) = &mut self.process else { return };
@@ -80,6 +81,7 @@ impl Node {
             Restriction::FilesDetached => Notice::Detached(None),
             Restriction::QuotaReached => Notice::QuotaUsage(0),
             Restriction::MemoryLimit(_) => Notice::MemoryLimit(cx.plan.knobs.uncommitted_bytes),
+            Restriction::FinishingTask => Notice::LeaderTasks(None),
             Restriction::KeptAwake => Notice::PreventSleep(false),
             Restriction::SlowMeasurement => return self.finish_measurement(cx),
             Restriction::CrowdedHost => {

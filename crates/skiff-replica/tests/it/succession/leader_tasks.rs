@@ -1,0 +1,112 @@
+//! A planned change of leader waits for the leader tasks.
+
+use skiff_replica::{Call, Input, Notice};
+
+use super::{CAUSES, cluster};
+use crate::world::{MS, SECOND, World};
+
+const LONG: u64 = 600 * SECOND;
+
+const PLANNED: [fn(&mut World); 6] = [
+    |world| world.input("a", Input::Leave),
+    |world| drop(world.call("a", Call::Transfer(None), LONG)),
+    |world| drop(world.call("a", Call::Transfer(Some("b".into())), LONG)),
+    |world| drop(world.call("a", Call::Leave, LONG)),
+    |world| world.notify("b", Notice::Priority(1)),
+    |world| world.notify("a", Notice::LastResort(true)),
+];
+
+/// A cluster whose leader `a` runs a task, and waits this long for it.
+fn with_task(timeout: u64) -> World {
+    let mut world = cluster(|_, _| {});
+    world.notify("a", Notice::LeaderTasks(Some(timeout)));
+    world
+}
+
+fn may_run(world: &mut World) -> bool {
+    world.node_mut("a").running.as_ref().unwrap().replica.leader_task_term().is_some()
+}
+
+fn has_successor(world: &World) -> bool {
+    world.leader().is_some_and(|leader| leader != "a")
+}
+
+#[test]
+fn a_leader_serves_until_its_task_has_ended() {
+    for cause in PLANNED {
+        let mut world = with_task(LONG);
+        cause(&mut world);
+        world.run(4 * SECOND);
+        world.command("a", 1);
+        world.run(100 * MS);
+        assert_eq!(world.elect(), "a");
+        assert_eq!(world.value("a"), 1);
+        assert!(!may_run(&mut world));
+        world.notify("a", Notice::LeaderTasks(None));
+        world.run(200 * MS);
+        assert!(has_successor(&world));
+    }
+}
+
+#[test]
+fn the_wait_for_a_task_is_bounded() {
+    for cause in PLANNED {
+        let mut world = with_task(SECOND);
+        cause(&mut world);
+        world.run(900 * MS);
+        assert_eq!(world.elect(), "a");
+        world.run(3 * SECOND);
+        assert!(has_successor(&world));
+    }
+}
+
+#[test]
+fn a_request_waits_for_half_of_its_timeout() {
+    for call in [Call::Transfer(None), Call::Transfer(Some("b".into())), Call::Leave] {
+        let mut world = with_task(LONG);
+        world.call("a", call, 2 * SECOND);
+        world.run(900 * MS);
+        assert_eq!(world.elect(), "a");
+        world.run(400 * MS);
+        assert!(has_successor(&world));
+    }
+}
+
+#[test]
+fn a_fault_does_not_wait_for_a_task() {
+    for cause in &CAUSES[3..] {
+        let mut world = with_task(LONG);
+        cause(&mut world);
+        world.run(20 * SECOND);
+        assert!(has_successor(&world));
+    }
+}
+
+#[test]
+fn a_task_may_run_again_after_a_preference_is_withdrawn() {
+    for (name, set, reset) in [
+        ("b", Notice::Priority(1), Notice::Priority(0)),
+        ("a", Notice::LastResort(true), Notice::LastResort(false)),
+    ] {
+        let mut world = with_task(LONG);
+        world.notify(name, set);
+        world.run(4 * SECOND);
+        assert!(!may_run(&mut world));
+        world.notify(name, reset);
+        world.run(SECOND);
+        assert!(may_run(&mut world));
+    }
+}
+
+#[test]
+fn a_transfer_that_changes_nothing_does_not_end_a_task() {
+    let mut world = with_task(LONG);
+    world.crash("c");
+    world.run(2 * SECOND);
+    for name in ["a", "c", "unknown"] {
+        let call = world.call("a", Call::Transfer(Some(name.into())), LONG);
+        world.run(10 * MS);
+        assert!(world.answer(&call).is_some());
+        assert!(may_run(&mut world));
+    }
+}
