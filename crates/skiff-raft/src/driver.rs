@@ -35,6 +35,7 @@
 //! | `machine` | The state machine's task, and the batches in flight to it |
 //! | `callers` | The reply channels of local requests |
 //! | `publisher` | The lease and the leadership, which a `Node` reads without asking the driver |
+//! | `leader_tasks` | The runs of leader tasks: when they must end, and whether one is stuck |
 //! | `telemetry` | The status, events, logs and metrics |
 //! | `share` | For a group on a host, its part of the host's budgets |
 //!
@@ -89,6 +90,7 @@ pub(crate) mod feed_copy;
 mod final_snapshot;
 mod inputs;
 mod jobs;
+pub(crate) mod leader_tasks;
 pub(crate) mod machine;
 pub(crate) mod mailbox;
 mod memory;
@@ -109,6 +111,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use self::{
     callers::Callers,
     final_snapshot::FinalSnapshot,
+    leader_tasks::LeaderTasks,
     machine::MachineLane,
     mailbox::{BATCH_MAX, Mailbox, Message, Receiver},
     memory::Memory,
@@ -133,6 +136,7 @@ pub(crate) struct Components {
     pub(crate) callers: Callers,
     pub(crate) telemetry: Telemetry,
     pub(crate) publisher: Publisher,
+    pub(crate) leader_tasks: LeaderTasks,
     /// Present if the node is a group on a host.
     pub(crate) share: Option<Share>,
 }
@@ -145,6 +149,7 @@ pub(crate) struct Driver {
     callers: Callers,
     telemetry: Telemetry,
     publisher: Publisher,
+    leader_tasks: LeaderTasks,
     share: Option<Share>,
     memory: Memory,
     mailbox: Mailbox,
@@ -179,8 +184,16 @@ impl Driver {
         clock: Clock,
         slow_apply: Duration,
     ) -> Self {
-        let Components { network, storage, machine, callers, telemetry, publisher, share } =
-            components;
+        let Components {
+            network,
+            storage,
+            machine,
+            callers,
+            telemetry,
+            publisher,
+            leader_tasks,
+            share,
+        } = components;
         let now = clock.now();
         replica.notify(now, Notice::WallClock(unix_time()));
         Self {
@@ -191,6 +204,7 @@ impl Driver {
             callers,
             telemetry,
             publisher,
+            leader_tasks,
             share,
             memory: Memory::default(),
             interval: nanos(TICK_INTERVAL),
@@ -231,6 +245,7 @@ impl Driver {
             // `tick` does the periodic work if it is due, and returns when it must be called again
             // at the latest.
             let tick = self.tick();
+            let tick = self.leader_tasks.deadline().map_or(tick, |at| at.min(tick));
             let deadline = self.replica.deadline().map_or(tick, |at| at.min(tick));
             // Thousands of idle groups must not each keep the buffers of their last burst.
             if self.activity == Activity::Resting {
@@ -454,6 +469,20 @@ impl Driver {
             let store = self.storage.feed();
             self.storage.workers().spawn_blocking(move || log.history.save(&*store));
         }
+    }
+
+    /// Returns whether a change of the leader tasks may have given the replica new jobs.
+    fn update_leader_tasks(&mut self) -> bool {
+        if !self.publisher.has_leader_task() && self.leader_tasks.is_idle() {
+            return false;
+        }
+        let was_stuck = self.leader_tasks.is_stuck();
+        let has_changed = self.leader_tasks.update(&mut self.replica, self.now);
+        if self.leader_tasks.is_stuck() != was_stuck {
+            self.telemetry.report("skiff-leader-tasks", self.leader_tasks.conditions());
+            self.publish_status();
+        }
+        has_changed
     }
 
     fn step_if(&mut self, result: Option<Input>) {

@@ -33,7 +33,9 @@ pub use feed::{Changes, Cursor, Feed, FeedError, FeedItem};
 pub use host::{Host, HostBuilder};
 #[doc(hidden)]
 pub use interrupt::Interrupt;
-pub use node::{Builder, Events, Idle, IntoAddress, Leadership, Node, Session, Submitted, Watch};
+pub use node::{
+    Builder, EndSignal, Events, Idle, IntoAddress, Leadership, Node, Session, Submitted, Watch,
+};
 pub use options::{IdGenerator, Options, OptionsError};
 #[doc(hidden)]
 pub use problem::{CertificateRole, Problem, UnreadyCause};

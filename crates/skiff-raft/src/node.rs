@@ -23,7 +23,7 @@ pub use self::{
     address::IntoAddress,
     builder::{Builder, Idle},
     events::{Events, Watch},
-    leadership::Leadership,
+    leadership::{EndSignal, Leadership},
     session::Session,
     submitted::Submitted,
 };
@@ -354,6 +354,8 @@ impl<M: Snapshots> Node<M> {
     /// handled as on any follower. If the transfer has not completed within
     /// `max_election_timeout`, this node remains the leader.
     ///
+    /// The transfer first waits for [graceful leader tasks](Self::while_leader_graceful).
+    ///
     /// Only the leader can start a transfer. Does nothing if the named member already leads.
     ///
     /// # Errors
@@ -452,6 +454,7 @@ impl<M: Snapshots> Node<M> {
     /// The node first transfers leadership if it leads, finishes the requests in flight, and
     /// redirects its clients. This takes at most 5 times `max_election_timeout`. Closing its files
     /// may then take 10 s, and a durable state machine has another 30 s for its final checkpoint.
+    /// Before all that, a leader waits for its [graceful tasks](Self::while_leader_graceful).
     ///
     /// On `Ok`, the data directory is free, and the node runs no more code of the state machine.
     ///

@@ -51,6 +51,9 @@ impl Driver {
                 self.deferred_stops.push(stop);
             }
             Message::Input(input) => self.step(input),
+            Message::Notice(Notice::Available(is_available)) => {
+                self.leader_tasks.set_available(is_available, &mut self.replica, self.now);
+            }
             Message::Notice(notice) => self.notify(notice),
             Message::CheckSpace => self.storage.check_space(self.now),
             // The sender waits for this drop, which shows that its earlier messages are handled.

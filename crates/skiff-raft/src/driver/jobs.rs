@@ -42,8 +42,11 @@ impl Driver {
             // them before the job runs. For example, the lease must be withdrawn before the message
             // that ends it is sent.
             self.publisher.publish(&self.replica);
-            let Some(task) = task else { break };
-            self.run_task(task, &mut entries);
+            if let Some(task) = task {
+                self.run_task(task, &mut entries);
+            } else if !self.update_leader_tasks() {
+                break;
+            }
         }
         while let Some(task) = self.replica.next_feed_task() {
             self.run_feed_task(task);

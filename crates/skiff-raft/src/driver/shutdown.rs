@@ -7,7 +7,7 @@ use skiff_replica::LEAVING_TIMEOUTS;
 use skiff_replica::Input;
 use tokio::{sync::watch, time::timeout_at};
 
-use super::{mailbox::Mailbox, workers::WorkersWatch};
+use super::{leader_tasks::Runs, mailbox::Mailbox, workers::WorkersWatch};
 use crate::{clock::deadline_after, error::NodeError, options::Options};
 
 /// The longest wait for snapshots that are being written.
@@ -31,6 +31,8 @@ pub(crate) struct Stopper {
     /// The driver's result, once it has ended.
     pub(crate) ended: watch::Receiver<Option<Result<(), NodeError>>>,
     pub(crate) workers: WorkersWatch,
+    pub(crate) runs: Runs,
+    /// The timeout without the wait for leader tasks.
     pub(crate) timeout: Duration,
 }
 
@@ -38,9 +40,10 @@ impl Stopper {
     /// Requests a graceful shutdown, and waits for the driver and then for its workers. Both waits
     /// share one deadline. The driver's own error takes precedence over late workers.
     pub(crate) async fn stop(self) -> Result<(), NodeError> {
+        let timeout = self.timeout.saturating_add(self.runs.grace().unwrap_or_default());
         self.mailbox.control(Input::Leave);
-        let deadline = deadline_after(self.timeout);
-        let late = |_| NodeError::StopTimeout(self.timeout);
+        let deadline = deadline_after(timeout);
+        let late = |_| NodeError::StopTimeout(timeout);
         let ended = timeout_at(deadline, self.stopped()).await.map_err(late)?;
         let released = timeout_at(deadline, self.workers.all_ended()).await;
         ended.and_then(|()| released.map_err(late))

@@ -8,9 +8,14 @@ use std::{
 };
 
 use skiff_replica::{Notice, Snapshots, Term};
+use tokio::sync::watch;
 
 use super::Node;
-use crate::{error::NodeError, status::Role};
+use crate::{
+    driver::leader_tasks::{Registry, Runs},
+    error::NodeError,
+    status::Role,
+};
 
 /// How often a leader tries to transfer leadership after its task has panicked.
 const TRANSFER_ATTEMPTS: usize = 3;
@@ -24,6 +29,26 @@ pub struct Leadership {
     ///
     /// A restore or recovery creates a new [instance](Node::instance), whose tokens may be lower.
     pub token: u64,
+}
+
+/// Asks a run of [`Node::while_leader_graceful`] to finish its current job and return.
+#[derive(Clone, Debug)]
+pub struct EndSignal {
+    /// The request closes this channel, so it cannot be taken back.
+    channel: watch::Receiver<()>,
+}
+
+impl EndSignal {
+    /// Whether the run should end, or has ended.
+    #[must_use]
+    pub fn is_requested(&self) -> bool {
+        self.channel.has_changed().is_err()
+    }
+
+    /// Waits until the run should end, or has ended. Cancel safe.
+    pub async fn requested(&self) {
+        let _closed = self.channel.clone().changed().await;
+    }
 }
 
 impl<M: Snapshots> Node<M> {
@@ -40,7 +65,8 @@ impl<M: Snapshots> Node<M> {
     /// run's result.
     ///
     /// A run starts once the state machine has applied every entry of earlier leaders. Its future is
-    /// dropped when leadership ends, for whatever reason.
+    /// dropped when leadership ends, for whatever reason. To let a run finish its job before a
+    /// planned change of leader, use [`while_leader_graceful`](Self::while_leader_graceful).
     ///
     /// Runs on two nodes can overlap: a leader that is cut off notices that only after
     /// `max_election_timeout`, and a paused one only when it resumes. So pass the
@@ -84,13 +110,63 @@ impl<M: Snapshots> Node<M> {
             let leads = leadership.wait_for(Option::is_some).await.map(|term| *term);
             let Ok(Some(term)) = leads else { return Err(self.stop_error().await) };
             let ended = async { leadership.wait_for(|now| *now != Some(term)).await.is_ok() };
-            let run = async { task(Leadership { token: term.0 }).await };
+            let run = async {
+                let _registered = self.shared.stopper.runs.begin(term, false);
+                task(Leadership { token: term.0 }).await
+            };
             let panic = tokio::select! {
                 // The task is not polled again once leadership has ended.
                 biased;
                 _ = ended => continue,
                 result = catch_panic(run) => match result {
                     Ok(output) => return Ok(output),
+                    Err(panic) => panic,
+                },
+            };
+            self.resign(term).await;
+            resume_unwind(panic);
+        }
+    }
+
+    /// Like [`while_leader`](Self::while_leader), but a planned change of leader first asks the run
+    /// to end, and waits until it has returned. The node leads meanwhile, so commands work.
+    ///
+    /// The planned changes are a graceful shutdown, a requested transfer, a transfer by priority or
+    /// from a last resort, and the leader's removal or demotion. They wait for at most the
+    /// [stall timeout](crate::Builder::stall_timeout), or 5 s if that is off. A request waits for at
+    /// most half of its own timeout. The run is still dropped as soon as leadership ends.
+    ///
+    /// The result of a run that was asked to end is discarded. If the change fails or is cancelled,
+    /// a new run starts with the same token. A run that itself awaits such a change delays it by
+    /// the whole wait.
+    ///
+    /// # Errors
+    ///
+    /// As [`while_leader`](Self::while_leader).
+    ///
+    /// # Panics
+    ///
+    /// As [`while_leader`](Self::while_leader).
+    pub async fn while_leader_graceful<F: Future>(
+        &self,
+        mut task: impl FnMut(Leadership, EndSignal) -> F,
+    ) -> Result<F::Output, NodeError> {
+        let runs = &self.shared.stopper.runs;
+        let mut leadership = self.shared.leadership.clone();
+        let mut registry = runs.subscribe();
+        // The driver issues a permit when it sees the new subscriber.
+        self.shared.mailbox.input(skiff_replica::Input::Timeout);
+        loop {
+            let leads = leadership.wait_for(Option::is_some).await.map(|term| *term);
+            let Ok(Some(term)) = leads else { return Err(self.stop_error().await) };
+            let ended = async { leadership.wait_for(|now| *now != Some(term)).await.is_ok() };
+            let run = run_gracefully(&mut task, term, runs, &mut registry);
+            let panic = tokio::select! {
+                biased;
+                _ = ended => continue,
+                result = catch_panic(run) => match result {
+                    Ok(Some(output)) => return Ok(output),
+                    Ok(None) => continue,
                     Err(panic) => panic,
                 },
             };
@@ -136,6 +212,38 @@ impl<M: Snapshots> Node<M> {
             tokio::time::sleep(self.options().heartbeat_interval).await;
         }
     }
+}
+
+/// Makes one run once `term` has a permit. Returns `None` if the permit was withdrawn meanwhile.
+async fn run_gracefully<F: Future>(
+    task: impl FnOnce(Leadership, EndSignal) -> F,
+    term: Term,
+    runs: &Runs,
+    registry: &mut watch::Receiver<Registry>,
+) -> Option<F::Output> {
+    let is_permitted = |registry: &Registry| registry.permit == Some(term);
+    drop(registry.wait_for(is_permitted).await);
+    let _registered = runs.begin(term, true)?;
+    let (request, channel) = watch::channel(());
+    let mut run = pin!(task(Leadership { token: term.0 }, EndSignal { channel }));
+    tokio::select! {
+        biased;
+        _ = registry.wait_for(|registry| !is_permitted(registry)) => {}
+        output = &mut run => return Some(output),
+    }
+    drop(request);
+    // If the change fails, a run that never returns must not keep the next one from starting. It
+    // stays until then, because dropping it would cancel a change that it has requested itself.
+    let overdue = async {
+        tokio::time::sleep(runs.grace().unwrap_or_default()).await;
+        drop(registry.wait_for(is_permitted).await);
+    };
+    tokio::select! {
+        biased;
+        _ = run => {}
+        () = overdue => {}
+    }
+    None
 }
 
 async fn catch_panic<F: Future>(future: F) -> std::thread::Result<F::Output> {

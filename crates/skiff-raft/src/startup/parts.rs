@@ -11,6 +11,7 @@ use crate::{
     driver::{
         Components, Driver,
         callers::Callers,
+        leader_tasks::{LeaderTasks, Runs},
         machine::{Hooks, Initial, MachineLane, MachineSetup},
         mailbox::{Mailbox, Receiver},
         network::Network,
@@ -105,8 +106,18 @@ impl Parts {
         let publisher = Publisher::new(clock, Arc::clone(&applied));
         let permits = publisher.permits();
         let leadership = publisher.leadership();
-        let components =
-            Components { network, storage, machine, callers, telemetry, publisher, share };
+        let runs = Runs::new(options.stall_timeout, mailbox.clone());
+        let leader_tasks = LeaderTasks::new(runs.clone());
+        let components = Components {
+            network,
+            storage,
+            machine,
+            callers,
+            telemetry,
+            publisher,
+            leader_tasks,
+            share,
+        };
         // A tick reports a batch as slow if it has been running for more than
         // `max_election_timeout`.
         let driver =
@@ -114,7 +125,7 @@ impl Parts {
         let (end, ended) = watch::channel(None);
         let driver = Box::pin(Box::new(driver).run(inbox));
         let task = DriverTask { driver, clock, end, workers: workers.clone() };
-        let stopper = Stopper { mailbox: mailbox.clone(), ended, workers, timeout };
+        let stopper = Stopper { mailbox: mailbox.clone(), ended, workers, runs, timeout };
         placement.spawn(task, Running { status: watched.clone(), stopper: stopper.clone() });
         RunningNode {
             name,

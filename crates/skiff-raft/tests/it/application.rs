@@ -2,6 +2,7 @@
 
 mod cursors;
 mod feed;
+mod graceful_tasks;
 mod holds;
 mod leadership;
 mod placement;
