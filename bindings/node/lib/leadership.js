@@ -1,7 +1,7 @@
 'use strict';
 
 const { failure } = require('./failure');
-const watchRun = require('./stuck-run');
+const { STALL_TIMEOUT, watchRun } = require('./stuck-run');
 const { Notifier, aborted, sharedController } = require('./wait');
 
 /** @import { Backend } from './application' */
@@ -13,14 +13,67 @@ const INTERRUPTIONS = ['ENOTLEADER', 'ESTOPPED', 'ETIMEOUT', 'EDISCONNECTED'];
 class Leadership extends Notifier {
   /** @type {{ token: number } | undefined} A new object for each period of leadership. */
   current;
+  /** @type {Set<{ token: number }>} The runs that have not settled. */
+  #runs = new Set();
+  #settled = new Notifier();
+  #isClosed = false;
 
   /** @param {number | undefined} token */
   set(token) {
+    if (this.#isClosed) token = undefined;
     if (token === this.current?.token) return;
     this.current = token === undefined ? undefined : { token };
     this.notify();
   }
+
+  /**
+   * @param {number} token
+   * @returns {() => void} To be called when the run has settled.
+   */
+  addRun(token) {
+    const run = { token };
+    this.#runs.add(run);
+    return () => {
+      this.#runs.delete(run);
+      this.#settled.notify();
+    };
+  }
+
+  /**
+   * Whether a run of this term has not settled. A stuck run of an earlier term delays nothing.
+   * @param {number | undefined} token
+   */
+  hasRuns(token) {
+    return [...this.#runs].some((run) => run.token === token);
+  }
+
+  /**
+   * Waits until the runs of this term have settled, or a limit is reached. Never rejects.
+   * @param {number | undefined} token
+   * @param {import('./wait').Limits} limits
+   */
+  settled(token, limits) {
+    return this.#settled.until(() => !this.hasRuns(token), limits).catch(() => {});
+  }
+
+  /** Aborts the runs, and starts no more. */
+  close() {
+    this.#isClosed = true;
+    this.set(undefined);
+  }
 }
+
+/**
+ * Ends the leader tasks before a stop, while their commands still work.
+ * @param {Backend} backend
+ * @param {() => void} stop Called at once if there is no run to wait for.
+ */
+const stopAfterRuns = ({ leadership, lifetime, node }, stop) => {
+  const term = node.currentTerm();
+  if (!leadership.hasRuns(term)) return stop();
+  leadership.close();
+  leadership.settled(term, { lifetime, timeout: node.options.stallTimeout || STALL_TIMEOUT }).then(stop);
+};
 
 /**
  * Whether a task failed only because its leadership ended.
@@ -46,12 +99,14 @@ const run = async (backend, task, period, signal) => {
   const subscriptions = [leadership.subscribe(lose), membership.subscribe(lose)];
   signal?.addEventListener('abort', cancel);
   const unwatch = watchRun(backend, period.token, controller.signal);
+  const removeRun = leadership.addRun(period.token);
   try {
     const result = await task({ token: period.token, signal: controller.signal });
     return controller.signal.aborted ? undefined : { result };
   } catch (error) {
     // The steps below abort the signal and take time, but the run has settled.
     unwatch();
+    removeRun();
     // A command can fail for the loss of leadership before the news of it arrives.
     if (!controller.signal.aborted && !(await backend.leads(period.token))) lose();
     if (!controller.signal.aborted) {
@@ -63,6 +118,7 @@ const run = async (backend, task, period, signal) => {
     return undefined;
   } finally {
     unwatch();
+    removeRun();
     for (const unsubscribe of subscriptions) unsubscribe();
     signal?.removeEventListener('abort', cancel);
     // Ends any work that the task left running.
@@ -94,4 +150,4 @@ const whileLeader = async (backend, task, signal) => {
   }
 };
 
-module.exports = { Leadership, whileLeader };
+module.exports = { Leadership, stopAfterRuns, whileLeader };

@@ -63,6 +63,17 @@ class NativeBackend {
     this.roleChanged(this.node.state.name);
   }
 
+  /**
+   * Aborts the runs before a planned change of leader. The addon limits its wait for the ticket.
+   * @param {number} ticket
+   */
+  async endRuns(ticket) {
+    const token = this.#token;
+    this.lead(undefined);
+    await this.leadership.settled(token, { lifetime: this.lifetime });
+    this.#call({ do: 'runsEnded', ticket })(() => {});
+  }
+
   /** @param {string} state */
   roleChanged(state) {
     const isCurrent = state === 'leader' && (this.#token ?? -1) >= this.#engine.term;

@@ -253,6 +253,11 @@ class Native {
     this.backend.lead(token ?? undefined);
   }
 
+  /** @param {{ ticket: number }} job */
+  endRuns({ ticket }) {
+    this.backend.endRuns(ticket);
+  }
+
   // An answer that is no JSON tells the machine that it failed, and why.
   answer(promise, ticket) {
     promise.then(

@@ -11,6 +11,7 @@ const bindContext = require('./context');
 const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { featureOptions } = require('./feature-options');
+const { stopAfterRuns } = require('./leadership');
 const { ignoredMembershipOptions } = require('./membership-options');
 const readOptions = require('./options');
 const { MILLISECONDS, check } = readOptions;
@@ -206,9 +207,14 @@ Node.prototype.stop = function stop(done) {
   if (done === undefined) return new Promise((resolve) => this.stop(resolve));
   if (typeof done !== 'function') throw new TypeError('callback must be a function');
   if (!this.ending) {
-    this.ending = new Promise((resolve) => this.engine.stop(resolve));
-    this.end();
-    this.enterStopped(this.state.name === 'leader');
+    // This is set first, because a listener may call `stop` again.
+    let stopped;
+    this.ending = new Promise((resolve) => (stopped = resolve));
+    stopAfterRuns(this.engine.backend, () => {
+      this.engine.stop(stopped);
+      this.end();
+      this.enterStopped(this.state.name === 'leader');
+    });
   }
   this.ending.then(() => done());
 };

@@ -41,4 +41,4 @@ const watchRun = (backend, token, signal) => {
   };
 };
 
-module.exports = watchRun;
+module.exports = { STALL_TIMEOUT, watchRun };

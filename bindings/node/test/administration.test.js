@@ -70,7 +70,8 @@ test('a client and a follower send commands, queries and administrative requests
 });
 
 test('a task follows leadership with increasing tokens, and its runs never overlap', async (t) => {
-  const nodes = await trio(t, counter);
+  // The first run outlasts the transfer's wait, which must not make its node unavailable.
+  const nodes = await trio(t, () => ({ ...counter(), stallTimeout: 0 }));
   const first = await until(() => nodes.find((node) => node.role === 'leader'));
   const client = connect(t, { peers: [first.address] });
   const second = nodes.find((node) => node !== first);

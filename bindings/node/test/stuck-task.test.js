@@ -74,3 +74,14 @@ test('with stallTimeout 0, a stuck run is not reported', async (t) => {
   assert(!(await isUnavailable(nodes[0])));
   for (const settle of settles) await settle();
 });
+
+test('a stuck run is a condition until it settles', async (t) => {
+  const warnings = stuckWarnings(t);
+  const node = await single(t, { stallTimeout: 100 });
+  const codes = async () => ((await node.status()).conditions ?? []).map(({ code }) => code);
+  const settle = await cancelStuckRun(node);
+  await eventually(() => warnings().length > 0);
+  assert.deepStrictEqual(await codes(), ['leader-task-stuck']);
+  await settle();
+  assert.deepStrictEqual(await codes(), []);
+});

@@ -2,19 +2,13 @@
 //! JavaScript names by a number.
 
 use std::{
-    collections::HashMap,
-    future::{pending, poll_fn},
-    mem,
-    pin::pin,
-    sync::Arc,
-    task::Poll,
-    time::Duration,
+    collections::HashMap, future::poll_fn, mem, pin::pin, sync::Arc, task::Poll, time::Duration,
 };
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use skiff::{CommandError, Cursor, Feed, FeedError, FeedItem, Index, Node, Outcome};
+use skiff::{CommandError, Cursor, EndSignal, Feed, FeedError, FeedItem, Index, Node, Outcome};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,
@@ -84,6 +78,8 @@ pub(crate) struct Handles {
     open: HashMap<u64, Handle>,
     /// JavaScript's applied index when the node was *excluded*, that is removed or superseded.
     excluded_at: watch::Sender<Option<Index>>,
+    /// The highest ticket of a `Job::EndRuns` that JavaScript has returned.
+    runs_ended: watch::Sender<u64>,
 }
 
 struct Handle {
@@ -113,7 +109,9 @@ impl Handles {
                 let excluded_at = self.excluded_at.subscribe();
                 tokio::spawn(feed(node, from, link, token, received, excluded_at))
             }
-            Open::Leadership => tokio::spawn(leadership(node, link, token)),
+            Open::Leadership => {
+                tokio::spawn(leadership(node, link, token, self.runs_ended.subscribe()))
+            }
         };
         self.open.insert(handle, Handle { steps, task });
     }
@@ -124,6 +122,11 @@ impl Handles {
             let closed = CommandError::Stopped { outcome: Outcome::NotApplied, position: None };
             settle(link, token, Err(closed.into()));
         }
+    }
+
+    /// JavaScript's runs have settled, for each `Job::EndRuns` up to this ticket.
+    pub(crate) fn runs_ended(&self, ticket: u64) {
+        self.runs_ended.send_modify(|highest| *highest = ticket.max(*highest));
     }
 
     /// Ends the handle's task. Its pending requests get no answer.
@@ -281,7 +284,12 @@ async fn next_item<P: Profile>(
 }
 
 /// Reports when this node starts to lead with a current state machine, and when that ends.
-async fn leadership<P: Profile>(node: Node<Machine<P>>, link: Arc<Link>, token: u32) {
+async fn leadership<P: Profile>(
+    node: Node<Machine<P>>,
+    link: Arc<Link>,
+    token: u32,
+    runs_ended: watch::Receiver<u64>,
+) {
     struct Leading(Arc<Link>);
 
     impl Drop for Leading {
@@ -291,14 +299,20 @@ async fn leadership<P: Profile>(node: Node<Machine<P>>, link: Arc<Link>, token: 
     }
 
     settle(&link, token, Ok(Bytes::new()));
-    let lead = |leadership: skiff::Leadership| {
+    let mut ticket = 0;
+    let lead = |leadership: skiff::Leadership, end: EndSignal| {
         link.put(Job::Lead { token: Some(leadership.token) });
         let leading = Leading(Arc::clone(&link));
+        let mut runs_ended = runs_ended.clone();
+        // A term can have several runs, and a late answer must not end the wait of the next one.
+        ticket += 1;
         async move {
-            let _leading = leading;
-            pending::<()>().await;
+            end.requested().await;
+            leading.0.put(Job::EndRuns { ticket });
+            drop(runs_ended.wait_for(|ended| *ended >= ticket).await);
+            drop(leading);
         }
     };
     // A failure is reported when the node ends.
-    let _stopped = node.while_leader(lead).await;
+    let _stopped = node.while_leader_graceful(lead).await;
 }

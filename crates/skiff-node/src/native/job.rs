@@ -120,6 +120,10 @@ pub(crate) enum Job {
     Lead {
         token: Option<u64>,
     },
+    /// Abort the runs of the leader tasks, and return the ticket once they have settled.
+    EndRuns {
+        ticket: u64,
+    },
     /// The conditions that the node waits for changed.
     Waiting {
         reasons: Vec<String>,

@@ -49,6 +49,7 @@ pub(crate) enum Call {
     SetLastResort { value: bool },
     SetAvailable { value: bool },
     SetTaskStuck { value: bool },
+    RunsEnded { ticket: u64 },
     Resign { term: u64 },
     HoldFeed { name: String, cursor: Cursor },
     ReleaseFeed { name: String },
@@ -125,8 +126,18 @@ pub(crate) async fn serve<P: Profile>(
                     settle(&link, token, Ok(Bytes::new()));
                     continue;
                 }
+                Call::RunsEnded { ticket } => {
+                    handles.runs_ended(ticket);
+                    settle(&link, token, Ok(Bytes::new()));
+                    continue;
+                }
                 _ => Request::Call(call),
             },
+            // JavaScript has already waited for its runs, or has ended. It returns no more tickets.
+            (_, Request::Stop) => {
+                handles.runs_ended(u64::MAX);
+                Request::Stop
+            }
             (_, request) => request,
         };
         let mut running = Box::pin(async move {
@@ -196,6 +207,7 @@ async fn execute_call<P: Profile>(node: &Node<Machine<P>>, call: Call) -> Result
         // `serve` has handled these.
         Call::SetAvailable { .. }
         | Call::SetTaskStuck { .. }
+        | Call::RunsEnded { .. }
         | Call::EndFeeds { .. }
         | Call::Open { .. }
         | Call::Step { .. }

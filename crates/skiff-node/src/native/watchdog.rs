@@ -3,7 +3,7 @@
 
 use std::{future::pending, time::Duration};
 
-use skiff::{Node, Role};
+use skiff::{Condition, Impact, Node, Role};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::{job::Job, link::Link, machine::Machine, profile::Profile};
@@ -58,6 +58,15 @@ impl<P: Profile> Watchdog<P> {
 
     pub(crate) fn set_task_stuck(&mut self, is_stuck: bool) {
         self.is_task_stuck = is_stuck;
+        let mut conditions = Vec::new();
+        if is_stuck {
+            let problem = "a whileLeader run has not settled within options.stallTimeout after its \
+                           signal aborted, so the task cannot run again on this node";
+            let remedy = "restart the process; pass the signal to everything that the task awaits, \
+                          or raise stallTimeout";
+            conditions.push(Condition::new("leader-task-stuck", Impact::Warning, problem, remedy));
+        }
+        self.node.report("whileLeader", conditions);
         self.report();
     }
 
