@@ -1,6 +1,6 @@
 //! The addresses that `skiff serve` accepts and refuses.
 
-use crate::common::{Cluster, Server, output_text, path, skiff};
+use crate::common::{Cluster, Server, free_address, output_text, path, skiff};
 
 #[test]
 fn an_unusable_address_is_refused_before_anything_is_written() {
@@ -65,4 +65,16 @@ fn the_start_line_shows_the_bound_address_if_it_differs() {
     assert!(is_loopback && !line.contains(":0)"), "{line}");
     let line = Server::start(&["--dev", "--listen", "127.0.0.1:0"]).wait_for_line("listens on");
     assert!(!line.contains("bound to"), "{line}");
+}
+
+#[test]
+fn a_write_succeeds_through_a_follower_whose_leader_the_client_cannot_reach() {
+    let mut cluster = Cluster::of(2);
+    // Nothing listens at the leader's advertised address, but the leader dials the learner.
+    cluster.serve(0, &["--bootstrap", "--advertise", &free_address()]);
+    cluster.serve(1, &["--wait"]);
+    let learner = cluster.address(1);
+    Cluster::ok_at(cluster.address(0), &["member", "add", "--learner", learner]);
+    Cluster::ok_at(learner, &["put", "k", "v"]);
+    assert_eq!(Cluster::ok_at(learner, &["get", "k"]).trim(), "v");
 }

@@ -290,6 +290,16 @@ impl Cluster {
         }
     }
 
+    /// Whether this client is connected to the node that advertises `address`, or is about to be.
+    pub(super) async fn can_reach(&self, address: &str, deadline: Instant) -> bool {
+        let Ok(link) = self.link(&self.connected_at(address)) else { return false };
+        if link.is_expected() {
+            link.wait_up(deadline.min(Instant::now() + RETRY_DELAY)).await;
+        }
+        // From outside the cluster's network, the address may lead to another node.
+        link.is_at(address)
+    }
+
     /// Maps a node's advertised address to the address at which this client is connected to it. The
     /// advertised one may be unreachable from outside the cluster.
     fn connected_at(&self, address: &str) -> String {

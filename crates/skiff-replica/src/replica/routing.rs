@@ -17,7 +17,7 @@
 
 use bytes::Bytes;
 use skiff_core::{self as core, Instant, NodeId, Raft, Reject, Token};
-use skiff_transport::{Answer, Ask, Consistency, Envelope, Request, SessionAsk};
+use skiff_transport::{Answer, Ask, Consistency, Envelope, Request};
 
 use super::{Replica, phase::Phase, report};
 use crate::{
@@ -39,9 +39,14 @@ impl Replica {
     pub(super) fn remote_request(&mut self, link: LinkId, request: Request) {
         let Request { id, mut timeout_ms, hops, ask } = request;
         let is_indexed = matches!(ask, Ask::IndexedCommand(_));
-        let Some(operation) = Operation::from_ask(ask, &self.cx.local) else {
-            return self.cx.peers.count_dropped();
+        let operation = match ask {
+            // The client cannot reach the leader, so the request takes the route of a command.
+            Ask::ForwardedTime if !self.raft().is_some_and(Raft::is_leader) => {
+                Some(Operation::Command(Proposal::LOG_TIME))
+            }
+            ask => Operation::from_ask(ask, &self.cx.local),
         };
+        let Some(operation) = operation else { return self.cx.peers.count_dropped() };
         // These time out with a specific reason, which must reach the client before its deadline.
         if let Operation::Change(_) = operation {
             timeout_ms -= timeout_ms / 16;
@@ -193,12 +198,8 @@ impl Replica {
                 if member.is_time_committed(time, cx.local.timeouts.election) {
                     return cx.respond(token, Bytes::copy_from_slice(&time.0.to_le_bytes()));
                 }
-                // Otherwise an entry must record the time first. Ending session 0, which never
-                // exists, has no effect, and its response is the entry's time.
-                self.route(
-                    token,
-                    Operation::Command(Proposal::Session(SessionAsk::End { session: 0 })),
-                );
+                // Otherwise an entry must record the time first.
+                self.route(token, Operation::Command(Proposal::LOG_TIME));
             }
             // Only the leader serves these requests. The remaining cases, a transfer on a node
             // without a running core and the time on any node but the leader, are redirected.

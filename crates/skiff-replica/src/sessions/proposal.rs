@@ -24,6 +24,9 @@ pub(crate) enum Proposal {
 }
 
 impl Proposal {
+    /// Ends session 0, which never exists. That has no effect, and the response is the entry's time.
+    pub(crate) const LOG_TIME: Self = Self::Session(SessionAsk::End { session: 0 });
+
     /// The approximate size in bytes.
     pub(crate) fn size(&self) -> usize {
         match self {
@@ -86,6 +89,8 @@ impl From<Proposal> for Ask {
     fn from(proposal: Proposal) -> Self {
         match proposal {
             Proposal::Command(command) => Self::Command(command),
+            // On the wire, a request to end session 0 would be read as one to open a session.
+            Proposal::Session(SessionAsk::End { session: 0 }) => Self::Time,
             Proposal::Session(ask) => Self::Session(ask),
             Proposal::Digest => Self::Compare,
             Proposal::Hold(change) => Self::Hold(change.encode()),

@@ -31,8 +31,9 @@ pub(super) fn authorize(identity: &Identity, envelope: &Envelope) -> Verdict {
 const fn required_role(ask: &Ask) -> Role {
     match ask {
         Ask::Query { .. } | Ask::Status | Ask::HostStatus | Ask::Fate { .. } => Role::Read,
+        Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_) => Role::Write,
         // Asking for the time can append an entry.
-        Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_) | Ask::Time => Role::Write,
+        Ask::Time | Ask::ForwardedTime => Role::Write,
         Ask::Change(_)
         | Ask::Demote { .. }
         | Ask::Transfer { .. }

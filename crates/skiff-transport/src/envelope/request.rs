@@ -79,6 +79,9 @@ pub enum Ask {
     Hold(Bytes),
     /// Returns the status of a host and its groups, as JSON.
     HostStatus,
+    /// Like [`Time`](Self::Time), but a follower that forwards commands forwards this request too.
+    /// Earlier releases read it as `Time`.
+    ForwardedTime,
 }
 
 impl Ask {

@@ -274,7 +274,8 @@ fn request(request: &Request) -> pb::Request {
         // The status of a process that runs many groups. It differs from `Status` only in its field
         // number.
         Ask::HostStatus => pb::request::Ask::HostStatus(pb::Status {}),
-        Ask::Time => pb::request::Ask::LogTime(pb::LogTime {}),
+        Ask::Time => pb::request::Ask::LogTime(pb::LogTime { forward: false }),
+        Ask::ForwardedTime => pb::request::Ask::LogTime(pb::LogTime { forward: true }),
         Ask::Backup { position: at, offset, bytes_max } => {
             // Without a position, the request starts a backup. With one, it reads a chunk of that
             // snapshot.

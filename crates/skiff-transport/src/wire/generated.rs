@@ -344,7 +344,11 @@ pub mod request {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct LogTime {}
+pub struct LogTime {
+    /// Asks a follower to forward the request to the leader, instead of redirecting the client.
+    #[prost(bool, tag = "1")]
+    pub forward: bool,
+}
 /// If `until` is set, runs a single command at most once. Otherwise: without `session`, opens a
 /// session; with `session` alone, closes it; with `session` and `number`, runs a command in it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

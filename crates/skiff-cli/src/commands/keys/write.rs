@@ -1,13 +1,20 @@
 //! Executes a write, and explains its failure.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use skiff::{Client, CommandError, Outcome};
 use skiff_kv::{Command, Kv, Response};
 
 use crate::{
     connect::{Nodes, causes},
+    diagnosis::survey_within,
     error::{Exit, Failure},
+    output::escaped,
 };
+
+/// How long a failed write waits for the statuses that explain the failure.
+const SURVEY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Executes a command and returns the key's previous value.
 pub(super) async fn write(nodes: &Nodes, command: Command) -> Result<Option<Bytes>, Failure> {
@@ -24,23 +31,18 @@ pub(super) async fn execute(nodes: &Nodes, command: Command) -> Result<Response,
     match client.command_once(command).await {
         Ok(Response::Refused(refusal)) => Err(Failure::usage(refusal)),
         Ok(response) => Ok(response),
-        Err(error) => Err(write_error(nodes, &client, &error)),
+        Err(error) => Err(write_error(nodes, &client, &error).await),
     }
 }
 
-fn write_error(nodes: &Nodes, client: &Client<Kv>, error: &CommandError) -> Failure {
+async fn write_error(nodes: &Nodes, client: &Client<Kv>, error: &CommandError) -> Failure {
     let flags = nodes.flags();
-    let timeout = nodes.timeout;
     match error.outcome() {
         // `NotLeader` means that the client reached only non-leaders until the timeout.
         Outcome::NotApplied
             if matches!(error, CommandError::Timeout { .. } | CommandError::NotLeader { .. }) =>
         {
-            Failure::failed(format!(
-                "no leader was found within {timeout:?}; nothing was written. Check `skiff status \
-                 {flags}`{}",
-                causes(client)
-            ))
+            unserved(nodes, client).await
         }
         Outcome::NotApplied => Failure::failed(format!("{error}; nothing was written")),
         Outcome::Unknown => Failure::new(
@@ -55,6 +57,27 @@ fn write_error(nodes: &Nodes, client: &Client<Kv>, error: &CommandError) -> Fail
             format!("the write was applied, but its response is unavailable: {error}"),
         ),
     }
+}
+
+/// Explains a write that no node accepted in time. The client's error does not show whether the
+/// cluster lacks a leader, or has one that cannot commit, so this asks the nodes.
+async fn unserved(nodes: &Nodes, client: &Client<Kv>) -> Failure {
+    let flags = nodes.flags();
+    let timeout = nodes.timeout;
+    let causes = causes(client);
+    let limit = timeout.min(SURVEY_TIMEOUT);
+    let survey = survey_within(&client.clone().with_timeout(limit), &nodes.nodes, limit).await;
+    let Some(leader) = survey.statuses().find_map(|status| status.leader.as_deref()) else {
+        return Failure::failed(format!(
+            "no leader was found within {timeout:?}; nothing was written. Check `skiff status \
+             {flags}`{causes}"
+        ));
+    };
+    Failure::failed(format!(
+        "the leader `{}` could not be reached or could not commit within {timeout:?}; nothing was \
+         written. Check `skiff doctor {flags}`{causes}",
+        escaped(leader)
+    ))
 }
 
 pub(super) fn unexpected() -> Failure {
