@@ -3,6 +3,7 @@
 //!
 //! - `agreement` decides whether a set of new nodes may create a cluster. They become its
 //!   *founders*.
+//! - `duplicates` keeps one node from counting as two of them.
 //! - `genesis` sends the initial state to a new node, and verifies it there.
 //! - `joining` makes that state and the node's membership durable, in an order that survives a
 //!   crash.
@@ -10,6 +11,7 @@
 //! - `rejoin` gives a node that has lost data a new ID, under which it asks for admission.
 
 mod agreement;
+pub(crate) mod duplicates;
 mod genesis;
 mod joining;
 mod rejoin;

@@ -468,4 +468,15 @@ pub enum Refusal {
         "the peer is a host of groups, but this node is standalone: check the address, or start this node with `Host::group`"
     )]
     Host,
+    /// Two addresses of a new node's peer list lead to one node, so another node may be missing.
+    #[error(
+        "both this address and {other} lead to `{name}`: correct the DNS record or the route, or list each node only once"
+    )]
+    #[non_exhaustive]
+    ListedTwice {
+        /// The name of the node that answered.
+        name: String,
+        /// The other address in the peer list.
+        other: String,
+    },
 }

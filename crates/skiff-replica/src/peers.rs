@@ -200,6 +200,11 @@ impl Peers {
         }
     }
 
+    /// Dials `address` again later, if it has led to this node itself.
+    pub(crate) fn doubt_own(&mut self, address: &str, local: &Local) {
+        self.links.unmark_own(address, local.now.after(local.timeouts.redial));
+    }
+
     /// Closes the connection of a rejected peer.
     pub(crate) fn reject(&mut self, link: LinkId, reason: &Refusal, local: &mut Local) {
         self.links.set_rejection(link, reason.to_string());

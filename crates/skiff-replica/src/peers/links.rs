@@ -228,14 +228,17 @@ impl Links {
 
     /// Returns whether this node dialled the connection.
     pub(super) fn mark_own(&mut self, link: LinkId) -> bool {
-        self.dial_of(link).map(|dial| dial.is_own = true).is_some()
+        let Some(dial) = self.dial_of(link) else { return false };
+        dial.is_own = true;
+        dial.rejection = None;
+        true
     }
 
     /// Dials an address again that once led to this node itself.
-    pub(super) fn unmark_own(&mut self, address: &str, now: Instant) {
+    pub(super) fn unmark_own(&mut self, address: &str, redial_at: Instant) {
         for dial in self.dials.iter_mut().filter(|dial| dial.is_own && dial.address == address) {
             dial.is_own = false;
-            dial.redial_at = Some(now);
+            dial.redial_at = Some(redial_at);
         }
     }
 
@@ -275,9 +278,14 @@ impl Links {
         self.dials.push(Dial { address, is_listed: true, is_own: true, ..Dial::default() });
     }
 
-    fn connect(&mut self, at: usize) -> Option<LinkId> {
+    /// An unused ID for an outgoing connection.
+    pub(super) const fn next_id(&mut self) -> LinkId {
         self.last_dialled += 1;
-        let link = LinkId::Dialled(self.last_dialled);
+        LinkId::Dialled(self.last_dialled)
+    }
+
+    fn connect(&mut self, at: usize) -> Option<LinkId> {
+        let link = self.next_id();
         let dial = self.dials.get_mut(at)?;
         dial.link = Some(link);
         dial.redial_at = None;

@@ -23,6 +23,7 @@ use skiff_transport::{Admission, Body, Genesis, Offer, Signal};
 
 use super::{Replica, phase::Phase, report};
 use crate::{
+    bootstrap::duplicates,
     error::{Refused, ReplicaError},
     event::{Event, Refusal},
     membership::{self, admission, changes, removal, shutdown::Shutdown},
@@ -289,10 +290,13 @@ impl Replica {
         {
             return self.reject(link, &dialled, reason);
         }
+        if !matches!(verdict, Verdict::Reject(_)) && self.reject_duplicate(link, &dialled, &peer) {
+            return;
+        }
         match verdict {
             // A client's hello proves nothing about the node whose ID it carries.
             Verdict::Accept if peer.is_client() => {
-                self.cx.peers.accept(link, peer, view, &mut self.cx.local);
+                self.cx.peers.accept(link, peer, self.phase.view(), &mut self.cx.local);
             }
             Verdict::Accept => self.accept(link, peer),
             Verdict::Replace(replaced) => {
@@ -457,6 +461,19 @@ impl Replica {
         }
         // Unlike `reject`, `linger` does not report the rejection.
         self.cx.peers.report(&address, reason, &mut self.cx.local);
+    }
+
+    /// Rejects a new node that two addresses of the peer list lead to. Returns whether it did.
+    fn reject_duplicate(&mut self, link: LinkId, dialled: &str, peer: &Peer) -> bool {
+        let Some(entry) = duplicates::other_entry(dialled, peer, &self.cx) else { return false };
+        let other = entry.address.clone();
+        // If the node advertises neither address, either may be wrong, so both are resolved again.
+        if other != peer.hello.address {
+            self.close_all(Vec::from_iter(entry.link), REJECTED, true);
+            self.cx.peers.doubt_own(&other, &self.cx.local);
+        }
+        self.reject(link, dialled, Refusal::ListedTwice { name: peer.hello.name.clone(), other });
+        true
     }
 
     /// Closes the connection of a rejected peer at once, and reports the reason.

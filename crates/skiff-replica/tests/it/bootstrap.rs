@@ -530,3 +530,44 @@ fn instance_id_is_stable_across_restarts() {
     serves(&mut world, &["a", "b", "c"]);
     assert_eq!(instances(&world), [drawn].into());
 }
+
+#[test]
+fn a_name_that_leads_to_another_listed_node_blocks_the_bootstrap_until_it_is_corrected() {
+    let names = ["a", "b", "c"];
+    for (wrong, advertises_name) in [("a", true), ("b", true), ("a", false), ("b", false)] {
+        let mut world = World::new();
+        world.alias("c:1", wrong);
+        for name in names {
+            // The wrong name comes first, so that it is also the first to connect.
+            let mut spec = Spec::peers(&["c", "b", "a"]);
+            if !advertises_name {
+                world.alias(&format!("ip-of-{name}:1"), name);
+                spec.address = Some(format!("ip-of-{name}:1"));
+            }
+            world.prepare(name, spec);
+        }
+        world.start("a");
+        world.start("b");
+        world.run(20 * SECOND);
+        for name in ["a", "b"] {
+            let status = world.status(name);
+            assert_eq!(status.standing, Standing::Fresh);
+            let waits: String = status.waiting_for.iter().map(ToString::to_string).collect();
+            assert!(waits.contains(&format!("lead to `{wrong}`")), "{waits}");
+        }
+        world.alias("c:1", "c");
+        world.start("c");
+        serves(&mut world, &names);
+    }
+}
+
+#[test]
+fn two_names_of_a_member_do_not_keep_a_node_from_joining() {
+    let mut world = World::new();
+    world.add("a", Spec { bootstrap: true, ..Spec::default() });
+    world.elect();
+    world.alias("service:1", "a");
+    world.alias("balancer:1", "a");
+    world.add("b", Spec::peers(&["service", "balancer"]));
+    serves(&mut world, &["a", "b"]);
+}
