@@ -26,9 +26,9 @@ use std::{
 };
 
 use skiff_replica::{
-    Admission, Index, Input, Lineage, Opened, Outcome, Policy, Refused, Replica, Settings,
+    Admission, Index, Input, Lineage, Notice, Opened, Outcome, Policy, Refused, Replica, Settings,
     Standing, Start, Term,
-    core::NodeId,
+    core::{Membership, NodeId},
     storage::{
         MemoryPersistence, OnLostData, Opening, Persistence, SnapshotInfo, Store, StoreError,
         Successor,
@@ -177,7 +177,7 @@ impl Startup {
             Some(dir) => Provider::new(DiskPersistence::new(dir)),
             None => Provider::new(MemoryPersistence::new()),
         });
-        let (mut store, mut start) =
+        let Loaded { mut store, mut start, former_members, .. } =
             self.open_store(provider.persistence, reservation.clone()).await?;
         let options = self.options;
         let machine_type = self.machine.machine_type;
@@ -235,6 +235,9 @@ impl Startup {
         // The replica can still refuse the stored data. The transport must then stop listening.
         let mut replica = Replica::with_policy(clock.now(), settings, self.policy, start)
             .inspect_err(|_| transport.shutdown())?;
+        if let Some(members) = former_members {
+            replica.notify(clock.now(), Notice::FormerMembers(members));
+        }
         for input in initial_inputs(&options, self.joined) {
             replica.step(clock.now(), input);
         }
@@ -306,7 +309,7 @@ impl Startup {
         &mut self,
         persistence: Arc<dyn Persistence>,
         reservation: Option<Arc<Reservation>>,
-    ) -> Result<(Store, Start), StartError> {
+    ) -> Result<Loaded, StartError> {
         let options = &self.options;
         if options.has_tls() && options.listen.is_none() && !self.is_init {
             return Err(OptionsError::TlsWithoutListen.into());
@@ -315,25 +318,35 @@ impl Startup {
         if options.data_dir.as_ref().is_some_and(|dir| !dir.join("IDENTITY").exists()) {
             options.check_new_names()?;
         }
-        let (store, start, successor) = open(options, persistence, reservation).await?;
-        self.policy.successor = successor;
+        let loaded = open(options, persistence, reservation).await?;
+        self.policy.successor = loaded.successor;
+        let identity = &loaded.start.identity;
         // With another provider, only the opened store shows whether the node is new.
-        if start.identity.standing == Standing::Fresh && start.identity.instance.is_none() {
+        if identity.standing == Standing::Fresh && identity.instance.is_none() {
             options.check_new_names()?;
         } else if self.is_init {
-            return Err(StartError::AlreadyInitialised { name: start.identity.name });
+            return Err(StartError::AlreadyInitialised { name: identity.name.clone() });
         }
-        Ok((store, start))
+        Ok(loaded)
     }
 }
 
-/// Opens and loads the store on a blocking thread. Also returns the replica's starting point, and
-/// the record of an instance that has superseded this one, if there is any.
+/// An open store, with the contents that a start needs.
+struct Loaded {
+    store: Store,
+    start: Start,
+    /// The instance that has superseded this one.
+    successor: Option<Successor>,
+    /// The members of the cluster that the store was restored or recovered from.
+    former_members: Option<Box<Membership>>,
+}
+
+/// Opens and loads the store on a blocking thread.
 async fn open(
     options: &Options,
     persistence: Arc<dyn Persistence>,
     reservation: Option<Arc<Reservation>>,
-) -> Result<(Store, Start, Option<Successor>), StartError> {
+) -> Result<Loaded, StartError> {
     let opening = Opening {
         cluster: options.cluster.clone(),
         name: options.id.clone(),
@@ -365,7 +378,17 @@ async fn open(
             let _retried_after_the_next_snapshot = store.snapshots.remove_stubs();
         }
         let successor = store.log.successor()?;
-        Ok::<_, StoreError>((store, start.or_lost(opening.on_lost_data), successor))
+        // A host starts thousands of groups, most of which cannot have this record.
+        let mut former_members = None;
+        if store.identity.instance.is_some_and(|instance| !Lineage::of(instance).is_initial()) {
+            match store.log.former_members() {
+                Ok(members) => former_members = members.map(Box::new),
+                // No data depends on the record, and this may be the cluster's only member.
+                Err(error) => tracing::warn!(%error, "a second restore will not be detected"),
+            }
+        }
+        let start = start.or_lost(opening.on_lost_data);
+        Ok::<_, StoreError>(Loaded { store, start, successor, former_members })
     };
     // A result that no caller awaits is dropped in order, so the store closes first.
     let job = tokio::task::spawn_blocking(move || (open(), reservation));

@@ -75,8 +75,22 @@ impl Lineage {
 
     /// Whether this instance is a later generation of `other`'s family, or of one restored from it.
     pub(crate) const fn supersedes(self, other: Self) -> bool {
-        let is_restored = self.family & PARENT_MASK == other.family >> 32;
-        (self.shares_log_with(other) || is_restored) && self.is_later_than(other)
+        (self.shares_log_with(other) || self.is_restored_from(other)) && self.is_later_than(other)
+    }
+
+    /// Whether both instances were recovered or restored from one cluster, and `other` is not
+    /// merely a predecessor of this one.
+    pub(crate) const fn competes_with(self, other: Self) -> bool {
+        // This holds within one family too.
+        let has_same_parent = self.family & PARENT_MASK == other.family & PARENT_MASK;
+        let is_related =
+            has_same_parent || self.is_restored_from(other) || other.is_restored_from(self);
+        is_related && !self.is_initial() && !other.is_initial() && !self.supersedes(other)
+    }
+
+    /// Whether this instance's family began with a backup of `other`'s family.
+    const fn is_restored_from(self, other: Self) -> bool {
+        self.family & PARENT_MASK == other.family >> 32
     }
 
     /// Whether only recoveries lie between the two instances.
@@ -90,8 +104,10 @@ impl Lineage {
         self.shares_log_with(other) && is_later
     }
 
-    /// Whether this instance began without another instance's data.
-    pub(crate) const fn is_initial(self) -> bool {
+    /// Whether this instance began without another instance's data. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_initial(self) -> bool {
         self.generation == 0
     }
 

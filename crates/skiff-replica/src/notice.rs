@@ -1,7 +1,7 @@
 //! Facts and settings that a driver passes to a replica, apart from its inputs.
 
 use bytes::Bytes;
-use skiff_core::{Index, LogTime};
+use skiff_core::{Index, LogTime, Membership};
 use skiff_storage::StoreReserve;
 
 use crate::{
@@ -92,4 +92,8 @@ pub enum Notice {
     /// planned change of leader waits for the task to end.
     #[doc(hidden)]
     LeaderTasks(Option<u64>),
+    /// Internal. The members of the cluster that this node was restored or recovered from. Send it
+    /// once, at the start.
+    #[doc(hidden)]
+    FormerMembers(Box<Membership>),
 }

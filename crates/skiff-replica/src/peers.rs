@@ -15,6 +15,7 @@ mod handshake;
 mod instances;
 mod links;
 mod rejections;
+mod siblings;
 mod status;
 
 use std::collections::BTreeSet;
@@ -27,7 +28,7 @@ pub(crate) use self::{
     instances::{recorded_successor, supersession},
     links::{Dial, Links, Peer},
 };
-use self::{instances::Conflicts, rejections::Rejections};
+use self::{instances::Conflicts, rejections::Rejections, siblings::Siblings};
 use crate::{
     event::{Event, Refusal},
     job::Job,
@@ -41,6 +42,7 @@ pub(crate) struct Peers {
     links: Links,
     rejections: Rejections,
     conflicts: Conflicts,
+    siblings: Siblings,
     next_hello_at: Instant,
 }
 
@@ -65,6 +67,7 @@ impl Peers {
             links: Links::default(),
             rejections: Rejections::default(),
             conflicts: Conflicts::default(),
+            siblings: Siblings::default(),
             next_hello_at: local.now.after(local.timeouts.election),
         }
     }
@@ -90,12 +93,19 @@ impl Peers {
     }
 
     pub(crate) fn deadline(&self, is_asleep: bool) -> Option<Instant> {
-        let hello = self.links.open().next().filter(|_| !is_asleep).map(|_| self.next_hello_at);
-        hello.into_iter().chain(self.links.deadline()).min()
+        let periodic = if is_asleep {
+            // No other timer would advance the clock, so the conflict would outlast its expiry.
+            self.conflicts.next_expiry()
+        } else {
+            self.links.open().next().map(|_| self.next_hello_at)
+        };
+        periodic.into_iter().chain(self.links.deadline()).chain(self.siblings.deadline()).min()
     }
 
     /// Closes connections that timed out, and redials addresses that are due.
-    pub(crate) fn tick(&mut self, local: &mut Local) {
+    pub(crate) fn tick(&mut self, view: View<'_>, local: &mut Local) {
+        self.conflicts.expire(local.now);
+        self.siblings.tick(view, &mut self.links, local);
         for link in self.links.due_to_close(local.now, local.timeouts.handshake) {
             self.close(link, true, local);
         }
@@ -142,6 +152,10 @@ impl Peers {
     }
 
     pub(crate) fn connect_failed(&mut self, link: LinkId, reason: String, local: &mut Local) {
+        // A former member's address may be in the notation of another transport.
+        if self.is_probe(link) {
+            return;
+        }
         let address = self.links.address(link);
         self.links.set_rejection(link, reason.clone());
         self.links.forget(link, None);

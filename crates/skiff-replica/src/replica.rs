@@ -386,6 +386,14 @@ impl Replica {
         report::peers(self.phase.view(), self.raft().map(Raft::status).as_ref(), &self.cx)
     }
 
+    /// Whether the node dials this address only to look for another instance, so that a failure to
+    /// connect is no problem. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_probes(&self, address: &str) -> bool {
+        self.cx.peers.only_probes(address)
+    }
+
     /// The current leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {

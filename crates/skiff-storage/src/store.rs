@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf, sync::Arc};
 
-use skiff_core::{Entry, Index, Position, Run, Write};
+use skiff_core::{Entry, Index, Membership, Position, Run, Write};
 
 use crate::{
     error::StoreError,
@@ -192,6 +192,13 @@ pub trait LogStore: Send {
     fn set_successor(&mut self, successor: Successor) -> Result<(), StoreError> {
         let _ = successor;
         Err(StoreError::Misuse("this store does not implement `set_successor`".to_owned()))
+    }
+
+    /// The members of the cluster that this store was restored or recovered from. May block.
+    /// Internal; not a stable API.
+    #[doc(hidden)]
+    fn former_members(&self) -> Result<Option<Membership>, StoreError> {
+        Ok(None)
     }
 }
 

@@ -6,6 +6,7 @@
 
 pub(crate) mod file_watch;
 pub(crate) mod files;
+pub(crate) mod former_members;
 pub(crate) mod monitor;
 pub(crate) mod quarantine;
 pub(crate) mod start_space;

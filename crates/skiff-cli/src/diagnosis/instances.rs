@@ -58,6 +58,9 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
             own.flat_map(|status| &status.members).find(is_taken).map(|one| one.name.clone());
         return Some(Finding { node, ..finding });
     }
+    // A node that was restored or recovered lists no member that could be replaced.
+    let is_each_alone = survey.statuses().all(|status| status.members.len() <= 1);
+    let command = if is_each_alone { "add ADDRESS" } else { "replace NAME NEW_ADDRESS" };
     Some(Finding::critical(
         "two-instances",
         format!("two instances of the cluster are running, with separate data ({evidence})"),
@@ -65,7 +68,7 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
             survey,
             "stop the nodes of the wrong instance and keep their data directories, which may hold \
              the only copy of some writes. Start each on a new directory with --wait, then run",
-            format!("skiff member replace NAME NEW_ADDRESS {}", survey.flags),
+            format!("skiff member {command} {}", survey.flags),
         ),
     ))
 }

@@ -8,6 +8,7 @@ mod findings;
 mod machines;
 #[cfg(target_os = "linux")]
 mod network;
+mod one_cluster;
 mod tls;
 
 use std::sync::{

@@ -157,6 +157,8 @@ impl Driver {
     /// concern the whole process and are costly, so a group adds them only on request.
     pub(super) fn status(&mut self, with_process: bool) -> Status {
         self.telemetry.report_rescue(&self.replica);
+        let mut connection_errors = self.network.transport().connection_errors();
+        connection_errors.retain(|error| !self.replica.only_probes(&error.address));
         let status = Status {
             uptime_ms: Some(self.now.since(self.started_at) / MILLISECOND),
             data_bytes: self.storage.data_bytes(),
@@ -169,7 +171,7 @@ impl Driver {
             group: self.replica.group(),
             asleep: self.replica.is_asleep(),
             tls: with_process.then(|| self.network.transport().tls_status()).flatten(),
-            connection_errors: self.network.transport().connection_errors(),
+            connection_errors,
             ..self.telemetry.describe(&self.replica)
         };
         Status { conditions: self.telemetry.conditions(&status), ..status }

@@ -34,8 +34,16 @@ const CONFLICTS_MAX: usize = 16;
 pub(super) struct Conflicts(BTreeMap<(InstanceId, bool), (Conflict, Instant)>);
 
 impl Conflicts {
-    fn record(&mut self, conflict: Conflict, local: &mut Local) {
-        self.0.retain(|_, (_, expiry)| local.now < *expiry);
+    pub(super) fn next_expiry(&self) -> Option<Instant> {
+        self.0.values().map(|(_, expiry)| *expiry).min()
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.0.retain(|_, (_, expiry)| now < *expiry);
+    }
+
+    pub(super) fn record(&mut self, conflict: Conflict, local: &mut Local) {
+        self.expire(local.now);
         let Conflict { instance, description, fails_readiness } = conflict.clone();
         let key = (instance, fails_readiness);
         let expiry = local.now.after(local.timeouts.conflict);

@@ -242,7 +242,7 @@ impl Replica {
         while let Some(token) = self.cx.requests.take_expired(now) {
             self.expire(token);
         }
-        self.cx.peers.tick(&mut self.cx.local);
+        self.cx.peers.tick(self.phase.view(), &mut self.cx.local);
         if self.cx.peers.next_hello_at() <= now {
             // A diverged node has stayed up for one hello interval, so that its peers got its
             // digest.

@@ -284,6 +284,7 @@ impl Replica {
     pub(super) fn exit_superseded(&mut self, successor: InstanceId) {
         self.exit(Exit::Superseded(successor));
         self.refuse_all();
+        self.cx.peers.stop_probing(&mut self.cx.local);
         let dialled = self.cx.peers.undial(None);
         self.close_all(dialled, "this node is superseded", false);
         let Conflict { instance, description, .. } = supersession(successor, &self.cx.local);
@@ -328,6 +329,7 @@ impl Replica {
         // Only a removal is left. The node stays up, and keeps its clients' connections.
         let name = local.identity.name.clone();
         let node = local.id();
+        self.cx.peers.stop_probing(&mut self.cx.local);
         let dialled = self.cx.peers.undial(None);
         let reason = "this node was removed from the cluster";
         self.close_all(dialled, reason, false);
@@ -394,6 +396,7 @@ impl Replica {
             _ => {}
         }
         self.refuse_all();
+        self.cx.peers.stop_probing(&mut self.cx.local);
         for link in self.cx.peers.links().all() {
             self.cx.local.push(Job::Close { link });
         }

@@ -40,6 +40,7 @@ impl Replica {
     pub(super) fn signal(&mut self, link: LinkId, signal: Signal) -> Result<(), ReplicaError> {
         let cx = &mut self.cx;
         match signal {
+            _ if cx.peers.is_probe(link) => cx.peers.probe_signalled(link, &signal, &mut cx.local),
             Signal::Up => {
                 // The previous connection is gone, even if no signal said so.
                 self.disconnected(link, "the peer reconnected");
@@ -413,6 +414,10 @@ impl Replica {
                 let contested = members.and_then(|members| {
                     member_at(members, &address).or_else(|| member_named(members, &peer.hello.name))
                 });
+                let is_listed = self.cx.links().listed().any(|dial| dial.link == Some(link));
+                if is_listed && contested.is_none() {
+                    self.cx.peers.check_for_sibling(&address, &peer.hello, &mut self.cx.local);
+                }
                 // Each side shows its membership if the other contests one of its members, so that
                 // the other can find out whether it was bootstrapped by mistake. The link lingers
                 // even if this node has nothing to show, since the peer may have. A peer that is no

@@ -42,6 +42,11 @@ impl Replica {
             Notice::WallClock(unix_time) => self.environment.set_wall_clock(now, unix_time),
             // The holds of other nodes on the same volume compete for its space.
             Notice::OtherHolds(others) => self.retention.set_others(others),
+            // A superseded node serves nothing and dials no address.
+            Notice::FormerMembers(_) if self.phase.superseded_by().is_some() => {}
+            Notice::FormerMembers(former) => {
+                self.cx.peers.look_for_siblings(*former, &self.cx.local);
+            }
 
             // These notices may change the node's profile. `change_profile` runs a step, sends a
             // changed profile to the peers at once, and lets a leader seek a successor.

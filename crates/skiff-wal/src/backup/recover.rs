@@ -25,6 +25,7 @@ use crate::{
     directory::{
         Directory,
         files::MACHINE_PREFIX,
+        former_members,
         quarantine::{self, QUARANTINE},
         successor,
     },
@@ -223,23 +224,29 @@ fn stage<D: Disk>(
     let changed = || StoreError::Other("the directory changed during the recovery".to_owned());
     // A membership records the feature level: the set of protocol features that the cluster uses.
     // The level never falls. The membership entries become no-ops below, so a first pass finds the
-    // level that they reached.
+    // last one, with the level that they reached and the members that the old instance had.
     //
     // `create_member` takes the higher of this level and the snapshot's. From level 5 on
     // (`INHERITED_LEVEL` in `restore`), the data may contain feed holds, which earlier releases
     // cannot read, so the new membership inherits the level to keep those releases out. Below that,
     // it starts without a level, like that of a new cluster.
-    let mut level = 0;
+    let mut latest = None;
     survivor.entries(|entry| {
         if let Payload::Membership(members) = entry.payload {
-            level = members.level;
+            latest = Some(*members);
         }
         Ok::<(), StoreError>(())
     })?;
     // This creates an empty log, and copies the snapshot with `member` as its only member. `None`
     // means that the staged directory has another owner, although the caller has cleared it.
     let mut opened =
-        create_member(staging.clone(), survivor.snapshot(), level, member)?.ok_or_else(changed)?;
+        create_member(staging.clone(), survivor.snapshot(), latest, member)?.ok_or_else(changed)?;
+    // A node that is recovered again while it is alone knows its former peers only by this record.
+    if former_members::read(staging)?.is_none()
+        && let Ok(Some(former)) = former_members::read(&staging.0)
+    {
+        former_members::record(staging, &former, &member.name)?;
+    }
     // The survivor's own term and vote concern only the old instance. The new term just must not be
     // below that of the last entry.
     let hard_state = HardState { term: last.term, vote: None };

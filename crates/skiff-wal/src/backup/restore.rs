@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use super::{Backup, BackupReader, CHUNK};
 use crate::{
-    directory::files,
+    directory::{files, former_members},
     disk::Disk,
     format::identity,
     recovery::open::Opened,
@@ -93,7 +93,7 @@ pub fn restore<D: Disk>(
 ) -> Result<Identity, RestoreError> {
     list_empty(&disk)?;
     backup.verify()?;
-    close(&disk, create_member(disk.clone(), backup, 0, restore)?)
+    close(&disk, create_member(disk.clone(), backup, None, restore)?)
 }
 
 /// Like [`restore`], but reads the backup only once. If that fails, the files that were created are
@@ -162,15 +162,18 @@ fn roll_back<D: Disk>(disk: &D, node: NodeId, keeps_lock_file: bool) -> Option<(
 }
 
 /// Creates the directory of a sole member with this snapshot. `None` if another process created a
-/// directory there first. `level` is the feature level of the entries that will follow.
+/// directory there first. `latest` is the last membership in the entries that will follow.
 pub(super) fn create_member<D: Disk>(
     disk: D,
     backup: &dyn SnapshotSource,
-    level: u32,
+    latest: Option<Membership>,
     restore: &Restore,
 ) -> Result<Option<Opened<D>>, StoreError> {
     let mut info = backup.info().clone();
-    info.meta.membership.level = info.meta.membership.level.max(level);
+    if let Some(latest) = latest {
+        let level = info.meta.membership.level.max(latest.level);
+        info.meta.membership = Membership { level, ..latest };
+    }
     create_from(disk, &info, &mut |offset| backup.read_at(offset, CHUNK), restore)
 }
 
@@ -188,7 +191,7 @@ fn create_from<D: Disk>(
         ..Opening::default()
     };
     let options = restore.options;
-    let opened = Log::open(disk, &opening, options)?;
+    let opened = Log::open(disk.clone(), &opening, options)?;
     // The directory was found empty without a lock, so another process may have used it since.
     let is_ours = opened.identity == opening.fresh() && opened.identity.node == restore.node;
     if !is_ours {
@@ -199,6 +202,8 @@ fn create_from<D: Disk>(
     let instance = Some(restore.instance);
     let identity = Identity { standing: Standing::Member, instance, ..opened.identity.clone() };
     opened.log.identify(&identity)?;
+    // This precedes the snapshot, so that every directory that can start has the record.
+    former_members::record(&disk, &info.meta.membership, &restore.name)?;
     let mut sink = opened.snapshots.begin(&meta(&info.meta, restore))?;
     let mut offset = 0;
     loop {

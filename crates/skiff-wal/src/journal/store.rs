@@ -2,7 +2,7 @@
 
 use std::{panic::AssertUnwindSafe, sync::Arc};
 
-use skiff_core::{Entry, Index, Position, Write};
+use skiff_core::{Entry, Index, Membership, Position, Write};
 use skiff_storage::{
     DiskSpace, Done, FeedStore, Identity, LogReader, LogStore, MissingData, OnLostData, Opening,
     Persistence, Recovered, Span, Standing, Store, StoreError, StoreReserve, Successor, Written,
@@ -17,7 +17,7 @@ use super::{
     writer::Change,
 };
 use crate::{
-    directory::{Directory, file_watch::FileWatch, successor},
+    directory::{Directory, file_watch::FileWatch, former_members, successor},
     disk::files::FileDisk,
     feed::FeedFiles,
     snapshot::Snapshots,
@@ -198,6 +198,10 @@ impl LogStore for GroupLog {
 
     fn successor(&self) -> Result<Option<Successor>, StoreError> {
         successor::read(self.directory.disk())
+    }
+
+    fn former_members(&self) -> Result<Option<Membership>, StoreError> {
+        former_members::read(self.directory.disk())
     }
 
     fn set_successor(&mut self, successor: Successor) -> Result<(), StoreError> {

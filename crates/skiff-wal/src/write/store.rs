@@ -14,7 +14,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use skiff_core::{Entry, Position, Write};
+use skiff_core::{Entry, Membership, Position, Write};
 use skiff_storage::{
     Done, FeedStore, Identity, LogReader, LogStore, Opening, Persistence, Recovered, Span, Store,
     StoreError, Successor, Written,
@@ -22,7 +22,7 @@ use skiff_storage::{
 
 use crate::{
     directory::{
-        Directory,
+        Directory, former_members,
         monitor::Monitor,
         start_space::{self, StartSpace},
         successor,
@@ -252,6 +252,10 @@ impl<D: Disk> LogStore for DiskLog<D> {
 
     fn successor(&self) -> Result<Option<Successor>, StoreError> {
         successor::read(self.directory.disk())
+    }
+
+    fn former_members(&self) -> Result<Option<Membership>, StoreError> {
+        former_members::read(self.directory.disk())
     }
 
     fn set_successor(&mut self, successor: Successor) -> Result<(), StoreError> {

@@ -1,0 +1,190 @@
+//! Finds other instances that were restored or recovered from the same cluster as this one.
+//!
+//! # The problem
+//!
+//! A restore or recovery creates a new *instance* of the cluster, with one member. If an operator
+//! runs it on every member, each node leads a cluster of its own. These *siblings* do not list each
+//! other, so they would never meet, and each would look healthy while their data drifts apart.
+//!
+//! # The design
+//!
+//! The restore or recovery records the *former members*. A node that has a former member's name and
+//! address *probes* the addresses of the others: it connects, reads the hello, and disconnects. It
+//! introduces itself as a client, so that a new node there does not take it for a cluster to join.
+//! A node that finds a sibling fails its readiness until that sibling has stopped.
+//!
+//! A copy for tests has a sibling's lineage too, and any node can claim a name. So a sibling counts
+//! only if this node has dialled it, at the address that it advertises, and if both have the names
+//! of former members. An address of the user's peer list qualifies too, for a cluster that was
+//! restored on other machines.
+//!
+//! An address is probed until a member or another cluster has it, or until the cluster has its
+//! former size.
+//!
+//! # An example
+//!
+//! A backup of `a`, `b` and `c` is restored on `a` and on `b`. Each finds the other, and both are
+//! unready. The operator starts `b` on an empty directory, and the conflict on `a` expires. Once `b`
+//! and `c` are added, `a` stops probing.
+
+use skiff_core::{Instant, Membership, Node};
+use skiff_storage::InstanceId;
+use skiff_transport::{Body, Envelope, Hello, Signal, Standing};
+
+use super::{Links, Peers};
+use crate::{
+    job::Job,
+    lineage::Lineage,
+    local::Local,
+    status::Conflict,
+    types::LinkId,
+    view::{View, member_at},
+};
+
+#[derive(Debug, Default)]
+pub(super) struct Siblings {
+    /// The other former members. Empty unless this node has the name of one.
+    former: Vec<Node>,
+    probes: Vec<Probe>,
+}
+
+#[derive(Debug)]
+struct Probe {
+    address: String,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Due(Instant),
+    /// The transport retries until a node answers.
+    Connecting(LinkId),
+}
+
+impl Siblings {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let due = self.probes.iter().filter_map(|probe| match probe.stage {
+            Stage::Due(at) => Some(at),
+            Stage::Connecting(_) => None,
+        });
+        due.min()
+    }
+
+    /// Ends the probes that are no longer needed, and starts those that are due.
+    pub(super) fn tick(&mut self, view: View<'_>, links: &mut Links, local: &mut Local) {
+        if let Some(members) = view.members {
+            if members.nodes.len() > self.former.len() {
+                return self.end(local);
+            }
+            let is_taken = |probe: &mut Probe| member_at(members, &probe.address).is_some();
+            for probe in self.probes.extract_if(.., is_taken) {
+                probe.close(local);
+            }
+        }
+        for probe in &mut self.probes {
+            if matches!(probe.stage, Stage::Due(at) if at <= local.now) {
+                let link = links.next_id();
+                probe.stage = Stage::Connecting(link);
+                local.push(Job::Connect { link, address: probe.address.clone() });
+            }
+        }
+    }
+
+    fn end(&mut self, local: &mut Local) {
+        self.former.clear();
+        for probe in self.probes.drain(..) {
+            probe.close(local);
+        }
+    }
+}
+
+impl Probe {
+    fn close(&self, local: &mut Local) {
+        if let Stage::Connecting(link) = self.stage {
+            local.push(Job::Close { link });
+        }
+    }
+}
+
+impl Peers {
+    /// Starts to look for siblings, if this node has taken the place of one of the `former` members.
+    pub(crate) fn look_for_siblings(&mut self, former: Membership, local: &Local) {
+        let (own, others): (Vec<Node>, Vec<Node>) =
+            former.nodes.into_values().partition(|node| node.name == local.identity.name);
+        if own.is_empty() {
+            return;
+        }
+        if own.iter().any(|node| node.address == local.settings.address) {
+            for node in others.iter().filter(|node| !node.address.is_empty()) {
+                let probe = Probe { address: node.address.clone(), stage: Stage::Due(local.now) };
+                self.siblings.probes.push(probe);
+            }
+        }
+        self.siblings.former = others;
+    }
+
+    pub(crate) fn stop_probing(&mut self, local: &mut Local) {
+        self.siblings.end(local);
+    }
+
+    pub(crate) fn is_probe(&self, link: LinkId) -> bool {
+        self.siblings.probes.iter().any(|probe| probe.stage == Stage::Connecting(link))
+    }
+
+    /// Whether this node dials `address` only to probe it.
+    pub(crate) fn only_probes(&self, address: &str) -> bool {
+        self.siblings.probes.iter().any(|probe| probe.address == address)
+            && self.links.dials().iter().all(|dial| dial.address != address)
+    }
+
+    /// Handles a signal on the connection of a probe.
+    pub(crate) fn probe_signalled(&mut self, link: LinkId, signal: &Signal, local: &mut Local) {
+        match signal {
+            // A group on a host learns of a connection only through its first message.
+            Signal::Up => {
+                let cluster = local.identity.cluster.clone();
+                let hello = Hello { cluster, standing: Standing::Client, ..Hello::default() };
+                self.send(link, Body::Hello(Box::new(hello)), local);
+            }
+            Signal::Received(Envelope { body: Body::Hello(hello), .. }) => {
+                self.probe_answered(link, hello, local);
+            }
+            Signal::Received(_) | Signal::Down(_) => {}
+        }
+    }
+
+    fn probe_answered(&mut self, link: LinkId, hello: &Hello, local: &mut Local) {
+        let mut probes = self.siblings.probes.iter_mut();
+        let Some(probe) = probes.find(|it| it.stage == Stage::Connecting(link)) else { return };
+        // A client that stays connected would delay the other node's graceful shutdown.
+        probe.close(local);
+        probe.stage = Stage::Due(local.now.after(local.timeouts.redial));
+        let address = probe.address.clone();
+        // A node of another cluster would log every probe as a rejection.
+        if hello.cluster != local.identity.cluster {
+            return self.siblings.probes.retain(|probe| probe.address != address);
+        }
+        self.check_for_sibling(&address, hello, local);
+    }
+
+    /// Records a conflict if the node that this one has found by dialling `address` is a sibling.
+    pub(crate) fn check_for_sibling(&mut self, address: &str, hello: &Hello, local: &mut Local) {
+        let ours = local.instance();
+        let Some(theirs) = hello.instance.map(InstanceId) else { return };
+        let is_sibling = hello.standing == Standing::Member
+            && theirs != ours
+            && Lineage::of(ours).competes_with(Lineage::of(theirs));
+        let is_in_place = hello.address == address
+            && self.siblings.former.iter().any(|node| node.name == hello.name);
+        if !is_sibling || !is_in_place {
+            return;
+        }
+        let description = format!(
+            "this node (instance {ours}) and `{}` at {address} (instance {theirs}) were restored \
+             or recovered separately, so they are two clusters with separate data",
+            hello.name.escape_debug()
+        );
+        let conflict = Conflict { instance: theirs, description, fails_readiness: true };
+        self.conflicts.record(conflict, local);
+    }
+}
