@@ -18,6 +18,7 @@
 
 mod conditions;
 mod distant_timer_trial;
+mod one_cluster;
 mod progress;
 mod sleep_trial;
 mod stability;
@@ -149,6 +150,7 @@ impl Liveness {
             }
             clients.check_changes(&cluster.cx)?;
             successors::check(cluster, &self.conditions.healthy)?;
+            one_cluster::check(cluster, &self.conditions.healthy)?;
         }
         Ok(())
     }

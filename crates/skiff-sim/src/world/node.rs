@@ -240,7 +240,7 @@ impl Node {
         let address = cx.network.address(node);
         let starts = *starts;
         let wipes = *wipes;
-        Launcher { plan, workload, settings, node, address, now, starts, wipes }
+        Launcher { plan, workload, settings, node, address, now, starts, wipes, instance: None }
     }
 
     pub(crate) fn record_applied(&mut self) {

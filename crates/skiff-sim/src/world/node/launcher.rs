@@ -1,7 +1,7 @@
 //! Derives a node's identities and settings from the plan, and opens its log and its replica.
 
 use skiff_replica::{
-    Instant, Replica, Start,
+    InstanceId, Instant, Replica, Start,
     core::NodeId,
     storage::{OnLostData, Opening, StoreError},
 };
@@ -23,6 +23,8 @@ pub(crate) struct Launcher<'w> {
     pub(crate) now: Instant,
     pub(crate) starts: u64,
     pub(crate) wipes: u64,
+    /// The ID of the instance that the node may bootstrap, if it is not to be random.
+    pub(crate) instance: Option<InstanceId>,
 }
 
 impl Launcher<'_> {
@@ -53,7 +55,8 @@ impl Launcher<'_> {
         let knobs = &self.plan.knobs;
         let mut config = knobs.config(seed);
         config.min_election_timeout = min_election_timeout.unwrap_or(config.min_election_timeout);
-        let mut settings = self.workload.settings(config, mix(seed ^ 7), wide(seed));
+        let instance = self.instance.map_or_else(|| wide(seed), |instance| instance.0);
+        let mut settings = self.workload.settings(config, mix(seed ^ 7), instance);
         settings.address.clone_from(&self.address);
         settings.named = true;
         settings.has_peers = self.plan.node_count() > 1;

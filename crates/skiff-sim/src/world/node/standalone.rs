@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use skiff_replica::{Input, Instant, Job, Replica, Task};
+use skiff_replica::{Input, Instant, Job, Notice, Replica, Task};
 use skiff_wal::{Opened, disk::sim::SimDisk};
 
 use super::{launcher::Launcher, machine::Machine, process::Process, snapshots::SnapshotJob};
@@ -27,6 +27,10 @@ impl Standalone {
 
     pub(crate) const fn machine(&self) -> &Machine {
         &self.process.machine
+    }
+
+    pub(crate) fn notify(&mut self, notice: Notice) {
+        self.process.replica.notify(self.now, notice);
     }
 
     /// Steps the replica, and runs its storage and state machine jobs. Returns all of its jobs.
