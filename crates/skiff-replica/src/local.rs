@@ -24,6 +24,8 @@ pub(crate) struct Timeouts {
     pub(crate) election: u64,
     /// A peer that is silent for longer counts as down.
     pub(crate) peer_silence: u64,
+    /// A voter should store an entry, and a leader commit it, within this time.
+    pub(crate) progress: u64,
     /// An accepted connection must send a hello within this time.
     pub(crate) handshake: u64,
     /// The delay before a rejected address is dialled again.
@@ -61,10 +63,11 @@ pub(crate) struct Timeouts {
 }
 
 impl Timeouts {
-    const fn new(election: u64) -> Self {
+    fn new(election: u64) -> Self {
         Self {
             election,
             peer_silence: election.saturating_mul(3),
+            progress: election.saturating_mul(10).max(3 * SECOND),
             handshake: election.saturating_mul(40),
             redial: election.saturating_mul(4),
             address_gossip: election.saturating_mul(4),

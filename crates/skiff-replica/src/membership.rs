@@ -6,6 +6,7 @@ pub(crate) mod changes;
 pub(crate) mod fitness;
 pub(crate) mod peer_list;
 mod placement;
+pub(crate) mod progress;
 pub(crate) mod removal;
 mod search;
 pub(crate) mod shutdown;

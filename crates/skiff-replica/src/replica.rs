@@ -48,8 +48,8 @@ use crate::{
     local::Local,
     log_io::LogIo,
     membership::{
-        Roster, fitness::Application, peer_list::PeerListCheck, shutdown::Shutdown,
-        transfer::Transfers,
+        Roster, fitness::Application, peer_list::PeerListCheck, progress::Progress,
+        shutdown::Shutdown, transfer::Transfers,
     },
     peers::recorded_successor,
     policy::Policy,
@@ -80,6 +80,7 @@ pub struct Replica {
     /// The memberships seen at the end of the last step, to detect changes.
     roster: Roster,
     peer_list: PeerListCheck,
+    progress: Progress,
     /// Leadership transfers. Snapshot transfers belong to `snapshots`.
     transfers: Transfers,
     application: Application,
@@ -160,6 +161,7 @@ impl Replica {
             bootstrap: Bootstrap::new(founders, &local),
             roster: Roster::default(),
             peer_list: PeerListCheck::default(),
+            progress: Progress::default(),
             transfers: Transfers::default(),
             application: Application::default(),
             timer: Timer::default(),
@@ -365,7 +367,7 @@ impl Replica {
     /// The node's status.
     #[must_use]
     pub fn status(&self) -> Status {
-        report::status(&self.phase, &self.bootstrap, &self.snapshots, &self.cx)
+        report::status(&self.phase, &self.bootstrap, &self.snapshots, &self.progress, &self.cx)
     }
 
     /// Conditions that restrict what the node serves.
@@ -376,6 +378,7 @@ impl Replica {
             self.is_replaying(),
             &self.application,
             &self.retention,
+            &self.progress,
             &self.cx,
         )
     }

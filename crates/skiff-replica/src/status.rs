@@ -9,7 +9,10 @@
 //! instance ID. A node agrees to no bootstrap while a peer belongs to an instance or is rejoining
 //! one, because that would create a second cluster beside the existing data.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use skiff_core::{self as core, Index, NodeId, Position, StateName, Term};
 use skiff_storage::{DiskSpace, InstanceId, Standing};
@@ -39,7 +42,7 @@ pub struct Status {
     pub leader: Option<Leader>,
     /// Whether this node is a voter.
     pub voter: bool,
-    /// Fault tolerance: the number of connected voters in excess of a majority. Leader only.
+    /// Fault tolerance: the connected voters that keep up, in excess of a majority. Leader only.
     pub tolerates: Option<usize>,
     /// The first index in the log, or the next index if the log is empty.
     pub first: Index,
@@ -159,6 +162,12 @@ pub struct Health {
     pub feed_holds: Vec<HeldLog>,
     /// The instance that has [superseded](crate::Event::Superseded) this node's.
     pub superseded_by: Option<InstanceId>,
+    /// The connected voters that lack an entry older than ten times `max_election_timeout`, and at
+    /// least 3 s, although they have had that time and free space to store it. Leader only.
+    pub lagging: BTreeSet<NodeId>,
+    /// Nanoseconds for which this leader has committed none of its waiting entries, once that
+    /// exceeds the same limit.
+    pub commit_stalled: Option<u64>,
 }
 
 /// The log that a node keeps for a feed hold.

@@ -203,6 +203,11 @@ impl Links {
         self.links.iter().filter(move |(_, link)| matches(link)).map(|(id, link)| (*id, link))
     }
 
+    /// When the oldest open connection of a node came up.
+    pub(crate) fn connected_since(&self, node: NodeId) -> Option<Instant> {
+        self.of_node(node).map(|(_, link)| link.up_since).min()
+    }
+
     /// The address of the other end, for messages.
     pub(crate) fn address(&self, link: LinkId) -> String {
         let advertised = self.claimed(link).map(|peer| &peer.hello.address);

@@ -592,6 +592,7 @@ impl Replica {
         }
         if let Some(member) = self.phase.member() {
             self.peer_list.check(&member.raft, &mut self.cx);
+            self.progress.observe(&member.raft, &self.cx.local);
             member.append_due_digest(&self.cx);
             self.transfers.place(&mut member.raft, &self.cx);
         }

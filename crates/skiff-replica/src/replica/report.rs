@@ -17,7 +17,7 @@ use crate::{
     apply::Retention,
     bootstrap::Bootstrap,
     context::Context,
-    membership::{self, admission, fitness::Application},
+    membership::{self, admission, fitness::Application, progress::Progress},
     peers::{addresses, supersession},
     requests::validation::full_quorum,
     snapshot::Snapshots,
@@ -35,6 +35,7 @@ pub(super) fn status(
     phase: &Phase,
     bootstrap: &Bootstrap,
     snapshots: &Snapshots,
+    progress: &Progress,
     cx: &Context,
 ) -> Status {
     let identity = &cx.local.identity;
@@ -65,7 +66,10 @@ pub(super) fn status(
         leader: view.leader(),
         voter: view.is_voter(identity.node),
         // How many more voters may fail without a loss of quorum.
-        tolerates: view.raft.filter(|raft| raft.is_leader()).map(|raft| fault_tolerance(raft, cx)),
+        tolerates: view
+            .raft
+            .filter(|raft| raft.is_leader())
+            .map(|raft| fault_tolerance(raft, progress, cx)),
         first: core.as_ref().map_or(Index::ZERO, |core| core.base.index.next()),
         snapshot: core.as_ref().map_or(Index::ZERO, |core| core.snapshot.index),
         room: cx.space().room().cloned(),
@@ -98,6 +102,7 @@ pub(super) fn health(
     replaying: bool,
     application: &Application,
     retention: &Retention,
+    progress: &Progress,
     cx: &Context,
 ) -> Health {
     let view = phase.view();
@@ -142,6 +147,8 @@ pub(super) fn health(
         superseded_by: phase.superseded_by(),
         admission: admission::policy(&cx.local),
         machine_versions: versions.collect(),
+        lagging: view.raft.map(|raft| lagging_voters(raft, progress, cx)).unwrap_or_default(),
+        commit_stalled: view.raft.and_then(|raft| progress.commit_stalled_for(raft, &cx.local)),
         // How long the state machine has made no progress, once that exceeds its timeout.
         stalled: if let Phase::Member(member) = phase {
             member.stalled_for(cx.local.now)
@@ -168,11 +175,37 @@ pub(super) fn peers(view: View<'_>, core: Option<&core::Status>, cx: &Context) -
     peers.map(|peer| PeerStatus { progress: peer.node.and_then(progress), ..peer }).collect()
 }
 
-/// How many more of the connected, writable voters may fail. In a joint membership, the lower of
-/// both halves.
-fn fault_tolerance(raft: &Raft, cx: &Context) -> usize {
+/// Whether a peer is connected, and reports no full disk.
+fn is_writable(peer: NodeId, cx: &Context) -> bool {
+    cx.links().hello_of(peer).is_some_and(|hello| !hello.full)
+}
+
+/// On a leader: the other voters that do not keep up, although they are writable, and have been
+/// connected for long enough to catch up after a restart.
+fn lagging_voters(raft: &Raft, progress: &Progress, cx: &Context) -> BTreeSet<NodeId> {
+    let mut lagging = BTreeSet::new();
+    for (id, peer) in raft.status().peers {
+        let Some(since) = cx.links().connected_since(id) else { continue };
+        let should_keep_up = raft.membership().is_voter(id)
+            && is_writable(id, cx)
+            && cx.local.now.since(since) >= cx.local.timeouts.progress;
+        if should_keep_up && !progress.keeps_up(peer.matched, raft) {
+            lagging.insert(id);
+        }
+    }
+    lagging
+}
+
+/// How many more may fail of the voters that are connected and writable, and keep up. In a joint
+/// membership, the lower of both halves.
+fn fault_tolerance(raft: &Raft, progress: &Progress, cx: &Context) -> usize {
+    let peers = raft.status().peers;
     let is_up = |id: &&NodeId| {
-        **id == cx.local.id() || cx.links().hello_of(**id).is_some_and(|hello| !hello.full)
+        if **id == cx.local.id() {
+            return progress.keeps_up(raft.durable(), raft);
+        }
+        is_writable(**id, cx)
+            && peers.get(id).is_some_and(|peer| progress.keeps_up(peer.matched, raft))
     };
     let spare = |voters: &BTreeSet<NodeId>| {
         voters.iter().filter(is_up).count().saturating_sub(quorum::majority(voters.len()))

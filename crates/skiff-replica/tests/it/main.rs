@@ -24,6 +24,7 @@ mod ordering;
 mod peer_list;
 mod peers;
 mod pitfalls;
+mod progress;
 mod remote_requests;
 mod repair;
 mod replacement;

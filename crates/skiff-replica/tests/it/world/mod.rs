@@ -545,6 +545,12 @@ impl World {
                 false => Some(envelope),
             };
             let Some(envelope) = envelope else { return };
+            if let Body::Raft { message: skiff_core::Message::Append(append), .. } = &envelope.body
+                && self.nodes[&other].spec.drops_entries
+                && !append.entries.is_empty()
+            {
+                return;
+            }
             let run = self.nodes[&other].run;
             // As on TCP, later messages can overtake a large request.
             let is_bulk = matches!(envelope.body, Body::Request(_)) && envelope.is_bulk();

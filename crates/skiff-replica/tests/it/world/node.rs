@@ -46,6 +46,8 @@ pub(crate) struct Spec {
     pub(crate) disk: u64,
     /// Whether the disk is full, so that writes are refused.
     pub(crate) full: bool,
+    /// Whether the network drops the Appends to this node that have entries.
+    pub(crate) drops_entries: bool,
     /// Whether the next read of log entries fails.
     pub(crate) unreadable: bool,
     /// Every read of this entry fails.
