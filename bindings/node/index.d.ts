@@ -298,6 +298,8 @@ declare namespace Node {
     transfer: { index: number; kept: number; size: number } | null;
     /** Whether this node's own connection to the member's address is up. */
     address_reachable: boolean | null;
+    /** Set on the leader for a voter that lags too much to count as fault tolerance. */
+    lagging?: boolean;
     /** Why this node rejected the node at the address. */
     rejection: string | null;
   }
@@ -379,6 +381,8 @@ declare namespace Node {
     admission: 'open' | 'invitation';
     /** Milliseconds without progress of the state machine, once they exceed `stallTimeout`. */
     stalled_ms: number | null;
+    /** Set on a leader that cannot commit its entries. */
+    commit_stalled_ms?: number;
     /** Milliseconds since the state machine last made progress, while it has entries to apply. */
     pending_apply_ms: number | null;
     /** The version of the Rust library. */

@@ -144,6 +144,23 @@ impl Problem<'_> {
                 );
                 Condition::new("quota-reached", Degraded, problem, RAISE_QUOTA)
             }
+            Self::CannotCommit { ms } => {
+                let problem = format!(
+                    "the leader has committed nothing for {} s, because no majority stores its \
+                     entries",
+                    ms / 1000
+                );
+                let remedy = "start the stopped voters, and check the disks and the network's MTU \
+                              of those that lag";
+                Condition::new("cannot-commit", Impact::Unready, problem, remedy)
+            }
+            Self::VoterLagging { name } => {
+                let problem =
+                    format!("the voter `{name}` lags, and does not count as fault tolerance");
+                let remedy = "stop no other voter; unless the lag shrinks, check that voter's disk \
+                              and the network's MTU";
+                Condition::new("member-lagging", Warning, problem, remedy)
+            }
             // The problems of a hold are only warnings, because reads and writes continue.
             Self::HoldCopying(FeedHoldStatus { name, index, .. }) => {
                 let problem = format!(

@@ -51,6 +51,10 @@ pub enum Problem<'a> {
     DiskSlow { ms: u64, is_pending: bool },
     /// The state machine has made no progress for this long, although it has entries to apply.
     MachineStuck { ms: u64 },
+    /// The leader has committed none of its waiting entries for this long.
+    CannotCommit { ms: u64 },
+    /// The leader is connected to this voter, but cannot count on it for a quorum.
+    VoterLagging { name: &'a str },
     /// A member has not applied the log that it started with.
     Replaying,
     /// Four fifths of the quota are used.
@@ -121,6 +125,11 @@ impl<'a> Problem<'a> {
         }
         if status.replaying && status.standing() == NodeStanding::Member {
             problems.push(Self::Replaying);
+        }
+        problems.extend(cannot_commit(status));
+        // A voter that receives a snapshot is expected to lag.
+        for peer in status.peers.iter().filter(|peer| peer.lagging && peer.transfer.is_none()) {
+            problems.push(Self::VoterLagging { name: peer.id.as_ref().unwrap_or(&peer.address) });
         }
         problems.extend(quota(status));
         problems.extend(status.feed_holds.iter().filter_map(feed_hold));
@@ -195,6 +204,13 @@ fn disk_speed(status: &Status) -> Option<Problem<'_>> {
     }
     let write = status.recent_write.filter(|write| is_slow(write, TYPICAL_WRITE_MS))?;
     Some(Problem::DiskSlow { ms: write.ms, is_pending: false })
+}
+
+pub(crate) fn cannot_commit(status: &Status) -> Option<Problem<'_>> {
+    let ms = status.commit_stalled_ms?;
+    // A leader without space stays ready, so that clients can read and free space.
+    let is_explained = status.unready.is_some() || status.writes_refused.is_some();
+    (!is_explained).then_some(Problem::CannotCommit { ms })
 }
 
 fn quota(status: &Status) -> Option<Problem<'_>> {

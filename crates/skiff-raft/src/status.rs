@@ -74,8 +74,8 @@ pub struct Status {
     pub disk_total_bytes: Option<u64>,
     /// The number of voters.
     pub voters: usize,
-    /// How many more of the connected voters can fail without losing quorum. Known only to the
-    /// leader.
+    /// How many more of the connected voters can fail without losing quorum. A
+    /// [lagging](PeerStatus::lagging) voter does not count. Known only to the leader.
     pub tolerates: Option<usize>,
     /// All members that this node knows of, including itself.
     #[serde(default)]
@@ -168,6 +168,10 @@ pub struct Status {
     /// Whether the node has stopped its timers because its group is idle.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub asleep: bool,
+    /// Milliseconds for which this leader has committed none of its waiting entries, once that
+    /// exceeds both ten times `max_election_timeout` and 3 s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit_stalled_ms: Option<u64>,
 }
 
 /// One write to the log, including its sync.
@@ -245,6 +249,10 @@ pub struct PeerStatus {
     pub address_reachable: Option<bool>,
     /// Why this node rejected the node that it found at the address.
     pub rejection: Option<String>,
+    /// Whether it is a connected voter with free space, but lacks an entry that is older than both
+    /// ten times `max_election_timeout` and 3 s. Known only to the leader.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lagging: bool,
 }
 
 /// The progress of a snapshot transfer.
@@ -329,6 +337,7 @@ impl Status {
                 // keeps `true` if either answers.
                 let is_reached = health.reached.get(&peer.address) == Some(&node);
                 peer.address_reachable = peer.address_reachable.max(Some(is_reached));
+                peer.lagging |= peer.connected && health.lagging.contains(&node);
             }
         }
         for peer in &mut status.peers {
@@ -353,6 +362,7 @@ impl Status {
             lease_ms: health.lease.map(|nanos| nanos / MILLISECOND),
             replaying: health.replaying,
             stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
+            commit_stalled_ms: health.commit_stalled.map(|nanos| nanos / MILLISECOND),
             writes_refused: health.writes_refused,
             // The first reason that applies. `detached` means that the store's files were deleted,
             // moved, replaced or truncated while the node ran.

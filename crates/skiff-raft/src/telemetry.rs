@@ -137,11 +137,13 @@ impl Drop for Telemetry {
             status.waiting_calls = 0;
             status.tolerates = None;
             status.stalled_ms = None;
+            status.commit_stalled_ms = None;
             status.lease_ms = None;
             status.pending_write = None;
             status.pending_apply_ms = None;
             for peer in &mut status.peers {
                 peer.connected = false;
+                peer.lagging = false;
                 peer.address_reachable = peer.address_reachable.and(Some(false));
             }
             status.tls.iter_mut().for_each(|tls| tls.links.clear());

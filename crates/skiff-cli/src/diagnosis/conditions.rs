@@ -29,6 +29,7 @@ fn rules() -> Vec<(&'static str, Rule)> {
     use Rule::{Generic, Omit, Specific};
     vec![
         ("ca-revoked", Specific("skiff cert show TLS_DIR".into())),
+        ("cannot-commit", Specific(SameNodes("skiff status"))),
         ("data-unsaved", Specific(SameNodes("skiff backup FILE"))),
         ("disk-hung", Specific("dmesg --level=err,warn".into())),
         ("engine-files-displaced", Specific("systemctl restart skiff".into())),

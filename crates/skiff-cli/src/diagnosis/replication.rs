@@ -119,14 +119,17 @@ fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
     let lacks = leader.committed.saturating_sub(member.status.map_or(matched, |own| own.durable));
     // A new leader does not know yet what its followers have, and counts their lag from zero.
     let is_unmatched = matched == 0 && peer.transfer.is_none();
-    if lacks == 0 || (is_unmatched && lacks <= LAG_ENTRIES) {
-        return None;
-    }
+    let is_behind = lacks > 0 && !(is_unmatched && lacks <= LAG_ENTRIES);
     let limit = election_timeout_ms(cluster.survey).saturating_mul(LAG_TIMEOUTS).max(LAG_MIN_MS);
     let is_late = match peer.trails_by_ms {
         Some(ms) => ms > limit,
         None => entries > LAG_ENTRIES || peer.transfer.is_some(),
     };
+    // The leader's own verdict covers neither learners nor earlier releases.
+    let is_lagging = peer.lagging || (is_behind && is_late);
+    if !is_lagging {
+        return None;
+    }
     let noun = if entries == 1 { "entry" } else { "entries" };
     let mut problem = format!("`{}` is {entries} {noun} behind the leader", member.name);
     if let Some(ms) = peer.trails_by_ms {
@@ -140,11 +143,10 @@ fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
     let rate = cluster.survey.setting(Setting::SnapshotRate);
     let wait = cluster.survey.setting(Setting::Wait);
     let remedy = format!(
-        "wait if the lag shrinks. Otherwise check the member's network and the leader's {rate}, or \
-         replace the member with a node started with {wait}"
+        "wait if the lag shrinks. If the member receives heartbeats but no entries, check the \
+         network's MTU: large packets may be dropped. Otherwise check the member's bandwidth and \
+         the leader's {rate}, or replace the member with a node started with {wait}"
     );
     let command = cluster.replace_command(member.name);
-    is_late.then(|| {
-        Finding::warning("member-lagging", problem, cluster.survey.remedy(remedy, command))
-    })
+    Some(Finding::warning("member-lagging", problem, cluster.survey.remedy(remedy, command)))
 }

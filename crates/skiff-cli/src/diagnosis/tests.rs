@@ -259,3 +259,28 @@ fn tls_problems_name_the_node_or_the_step() {
     });
     assert!(matches!(&found[..], [one] if one.node.as_deref() == Some("b")), "{found:?}");
 }
+
+#[test]
+fn a_leader_that_cannot_commit_is_critical_and_its_lagging_voters_are_named() {
+    let stalled = |all: &mut Vec<Value>| {
+        all[0]["commit_stalled_ms"] = json!(5_000);
+        for peer in all[0]["peers"].as_array_mut().unwrap() {
+            peer["trails_by"] = json!(1);
+            peer["lagging"] = json!(true);
+        }
+        let status = serde_json::from_value(all[0].clone()).unwrap();
+        let problems = skiff::Problem::all(&status, NOW).into_iter();
+        all[0]["conditions"] = json!(Vec::from_iter(problems.filter_map(|one| one.condition())));
+    };
+    assert_eq!(codes(stalled), ["member-lagging", "member-lagging", "cannot-commit"]);
+    let found = findings(stalled);
+    assert!(found[0].remedy.contains("MTU"));
+    assert_eq!(found[2].severity, Severity::Critical);
+
+    // Clients must still reach a full cluster, to free space.
+    let when_full = codes(|all| {
+        all[0]["writes_refused"] = json!("no space");
+        stalled(all);
+    });
+    assert!(!when_full.contains(&"cannot-commit"), "{when_full:?}");
+}

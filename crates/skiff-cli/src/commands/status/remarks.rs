@@ -107,6 +107,9 @@ fn problems(survey: &Survey, status: &Status, remarks: &mut Vec<String>) {
                 remarks
                     .push(format!("the state machine of `{id}` has made no progress for {time}"));
             }
+            Problem::VoterLagging { name } => {
+                remarks.push(format!("`{name}` lags, and does not count as fault tolerance"));
+            }
             Problem::Replaying => {
                 remarks.push(format!("`{id}` has not replayed its log since it started"));
             }
