@@ -412,7 +412,7 @@ impl fmt::Display for Waiting {
                 "log entries {first} to {last} are corrupt, and every other voter has lost them \
                  too: restore the corrupt file on any voter from a copy, and restart that voter"
             ),
-            Self::Founding => f.write_str("this node is storing the cluster's initial state"),
+            Self::Founding => f.write_str("this node is joining the cluster"),
             Self::Admission { name, address, instance, reason } => {
                 write!(
                     f,

@@ -7,6 +7,7 @@ mod tls;
 
 use clap::Args;
 use serde_json::json;
+use skiff::ReadError;
 
 pub(crate) use self::priorities::preferred_over;
 use crate::{
@@ -41,10 +42,19 @@ pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
     let client = args.nodes.client()?;
     let replies = if args.json && !args.all {
         let replies = query_statuses(&client, &args.nodes.nodes).await;
+        let causes = client.connection_errors();
         for (address, reply) in &replies {
             output::json(&match reply {
                 Ok(status) => json!({ "address": address, "status": status }),
-                Err(error) => json!({ "address": address, "error": error.to_string() }),
+                Err(error) => {
+                    // These two errors show only that the node did not respond, but not why.
+                    let is_vague = matches!(error, ReadError::Timeout | ReadError::Disconnected);
+                    let text = match causes.iter().find(|cause| cause.address == *address) {
+                        Some(cause) if is_vague => format!("cannot connect: {}", cause.reason),
+                        _ => error.to_string(),
+                    };
+                    json!({ "address": address, "error": text })
+                }
             })?;
         }
         replies

@@ -13,6 +13,13 @@ fn the_doctor_names_a_closed_port() {
 }
 
 #[test]
+fn status_names_a_closed_port_in_json() {
+    let output = skiff(&["status", "--json", "--nodes", &free_address()]);
+    let line = String::from_utf8(output.stdout).unwrap();
+    assert!(line.contains("refused"), "{line}");
+}
+
+#[test]
 fn status_says_that_a_wiped_member_is_gone() {
     let mut cluster = Cluster::new();
     let dir = cluster.dir(0);
