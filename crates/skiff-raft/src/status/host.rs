@@ -35,7 +35,7 @@ pub struct GroupStatus {
     pub group: u64,
     /// Whether the replica runs.
     pub running: bool,
-    /// Whether it is [ready](Status::is_ready).
+    /// Whether it is [ready](Status::is_ready), and is not a leader that cannot commit.
     pub ready: bool,
     /// Whether it is the leader.
     pub leading: bool,
@@ -68,7 +68,7 @@ impl GroupStatus {
         Self {
             group,
             running: true,
-            ready: status.is_ready(),
+            ready: status.is_ready() && problem::cannot_commit(status).is_none(),
             leading: status.role() == Role::Leader,
             asleep: status.asleep,
             disk_full: status.disk_full,

@@ -484,3 +484,35 @@ async fn roles_and_closed_state_machines_hold_on_a_host() {
     assert_eq!(client("admin/app").group(2).command(5).await.unwrap_err().code(), "EDENIED");
     assert!(client("read/app").host_status(&site.addresses[0]).await.unwrap().tls.is_some());
 }
+
+#[tokio::test]
+async fn a_group_that_is_restored_on_two_hosts_is_unready_until_one_stops() {
+    let site = Site::new();
+    let file = site.dir.path().join("backup");
+    let hosts = site.three(1).await;
+    site.client().group(1).backup(&file, false, |_, _| ()).await.unwrap();
+    for (host, _) in hosts {
+        host.stop().await.unwrap();
+    }
+    let mut restored = Vec::new();
+    for (at, name) in ["a", "b"].into_iter().enumerate() {
+        fs::remove_dir_all(site.dir.path().join(name)).unwrap();
+        let dir = site.dir.path().join(format!("restored-{name}"));
+        let address = site.addresses[at].clone();
+        let member = skiff::backup::Restore { name: name.into(), address, cluster: None };
+        skiff::backup::restore::<Counter>(&file, &dir, &member).unwrap();
+        let host = site.builder(at).start().await.unwrap();
+        host.import(1, &dir).await.unwrap();
+        let node = fast_counter(&host, 1).forbid_bootstrap().start().await.unwrap();
+        restored.push((host, node));
+    }
+    let is_ready = |host: &Host| host.status().count(|it| it.ready) == 1;
+    for (host, node) in &restored {
+        until(node, |status| status.conditions.iter().any(|it| it.code == "two-instances")).await;
+        eventually("an unready group", async || !is_ready(host)).await;
+    }
+    restored[1].0.stop().await.unwrap();
+    Wait::within(3 * TIMEOUT)
+        .eventually_async("readiness", async || is_ready(&restored[0].0))
+        .await;
+}
