@@ -105,6 +105,8 @@ pub(crate) struct Requests {
     abandoned: BTreeMap<Token, usize>,
     /// Membership changes that a previous leader may have started.
     in_doubt: BTreeSet<Token>,
+    /// When each repeated replacement began to wait for a message from its new member.
+    awaiting_member: BTreeMap<Token, Instant>,
     /// Commands whose encoded response starts with their index.
     indexed: BTreeSet<Token>,
     /// After the state machine failed, a committed command may never be applied.
@@ -270,6 +272,7 @@ impl Requests {
         let stage = self.ring_mut(token).close(token)?;
         self.waiting_bytes -= stage.size();
         self.in_doubt.remove(&token);
+        self.awaiting_member.remove(&token);
         self.indexed.remove(&token);
         let origin = if is_remote(token) { self.origins.remove(&token) } else { None };
         self.remote_bytes -= origin.map_or(0, |origin| origin.bytes);
@@ -349,6 +352,11 @@ impl Requests {
 
     pub(crate) fn is_in_doubt(&self, token: Token) -> bool {
         self.in_doubt.contains(&token)
+    }
+
+    /// Records that a request waits for a message from a member. Returns when it first did.
+    pub(crate) fn await_member(&mut self, token: Token, now: Instant) -> Instant {
+        *self.awaiting_member.entry(token).or_insert(now)
     }
 
     /// The unfinished requests whose stage matches.

@@ -21,7 +21,7 @@ use crate::{
     context::Context,
     error::{ChangeRejection, Outcome, Refused},
     event::Refusal,
-    peers::Links,
+    peers::{Links, Peer},
     requests::{ChangeRequest, Operation, Stage, validation::lacks_application_api},
     settings::APPLICATION_API,
     types::LinkId,
@@ -102,7 +102,20 @@ fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) 
         };
         members = containing;
     }
-    match resolve(&change, members, cx.links()) {
+    let resolved = match replacement_in_place(&change, members, cx) {
+        // The connection may be left over from the lost member, which must not pass for its own
+        // replacement.
+        Some((id, _)) if !is_heard_since_request(id, token, cx) => {
+            return cx.defer(token, Operation::Change(change.into()));
+        }
+        Some((id, node)) => {
+            // While the promotion is pending, this is the same change as the first request's.
+            let old = members.wishes.get(&id).copied().flatten().unwrap_or(id);
+            Ok(Some(Change::Replace { old, id, node }))
+        }
+        None => resolve(&change, members, cx.links()),
+    };
+    match resolved {
         Ok(Some(resolved)) => {
             cx.requests.advance(token, Stage::Changing(change.into()));
             raft.step(cx.local.now, core::Input::ChangeMembership { token, change: resolved });
@@ -114,6 +127,33 @@ fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) 
         }
         Err((why, message)) => cx.refuse(token, Refused::Change { why, message }),
     }
+}
+
+/// The new member of a replacement under the same name that has begun or finished: the node at the
+/// address, if it is a member with that name. It may be the leader by now.
+fn replacement_in_place(
+    change: &MemberChange,
+    members: &Membership,
+    cx: &Context,
+) -> Option<(NodeId, Node)> {
+    let MemberChange::Replace { name, address } = change else { return None };
+    let is_own = *address == cx.local.settings.address;
+    let id = if is_own { cx.local.id() } else { peer_at(address, cx.links())?.1.node };
+    let node = members.nodes.get(&id).filter(|node| node.name == *name)?;
+    Some((id, node.clone()))
+}
+
+/// Whether a member has sent a message since the first call for this request.
+fn is_heard_since_request(id: NodeId, token: Token, cx: &mut Context) -> bool {
+    let since = cx.requests.await_member(token, cx.local.now);
+    id == cx.local.id() || cx.links().of_node(id).any(|(_, link)| link.heard_at > since)
+}
+
+/// The connected node at an address. A request may spell the address differently than the node
+/// advertises it.
+fn peer_at<'a>(address: &str, links: &'a Links) -> Option<(LinkId, &'a Peer)> {
+    let mut peers = links.peers();
+    peers.find(|(link, peer)| peer.hello.address == address || links.dialled_at(*link) == address)
 }
 
 /// The latest membership if it has this member, or else the committed one. A member whose removal is
@@ -260,12 +300,8 @@ fn node_at(
     links: &Links,
 ) -> Result<Option<(NodeId, Node)>, Invalid> {
     let known = known_at(address, members).filter(|(id, _)| Some(*id) != old);
-    let mut peers = links.peers();
-    // The request may spell the address differently than the node advertises it.
-    let peer = peers
-        .find(|(link, peer)| peer.hello.address == address || links.dialled_at(*link) == address);
     // The membership identifies a member even while it is disconnected.
-    let Some((link, peer)) = peer else { return Ok(known) };
+    let Some((link, peer)) = peer_at(address, links) else { return Ok(known) };
     let name = peer.hello.name.clone();
     let level = peer.hello.feature_level;
     match newcomer(link, links) {

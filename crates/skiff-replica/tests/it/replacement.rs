@@ -174,3 +174,46 @@ fn stale_leader_does_not_report_an_unknown_member_as_removed() {
     world.run(SECOND);
     assert!(is_reported(&world, link));
 }
+
+fn replace(world: &mut World, through: &str, name: &str, address: &str) -> CallId {
+    let change = MemberChange::Replace { name: name.to_owned(), address: address.to_owned() };
+    world.call(through, Call::Change(change), 5 * SECOND)
+}
+
+#[test]
+fn replacement_under_the_same_name_can_be_repeated_at_every_step() {
+    let steps: [fn(&Membership) -> bool; 3] =
+        [|it| !it.wishes.is_empty(), Membership::is_joint, |it| it.nodes.len() == 3];
+    for last in 0..steps.len() {
+        let mut world = World::of_three();
+        let leader = world.elect();
+        let (old, other, first) = replaced(&mut world, &leader);
+        for has_reached in &steps[..=last] {
+            world.until("the next step", |world| has_reached(&members(world, &leader)));
+        }
+        let retry = replace(&mut world, &other, &old, "x:1");
+        assert_eq!(world.wait(&retry), Answer::Encoded(Bytes::new()), "step {last}");
+        assert!(members(&world, &leader).voters.contains(&world.status("x").node));
+        assert_eq!(world.wait(&first), Answer::Encoded(Bytes::new()));
+
+        world.run(SECOND);
+        let transfer = world.call(&leader, Call::Transfer(Some(old.clone())), 5 * SECOND);
+        assert_eq!(world.wait(&transfer), Answer::Encoded(Bytes::new()));
+        let retry = replace(&mut world, "x", &old, "x:1");
+        assert_eq!(world.wait(&retry), Answer::Encoded(Bytes::new()), "the new member leads");
+    }
+}
+
+/// After a power cut, a member's connections stay open for a while.
+#[test]
+fn a_dead_member_does_not_pass_for_its_own_replacement() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let dead = followers(&world, &leader).remove(0);
+    // Only the dead member's end of each connection is closed.
+    world.node_mut(&dead).crash();
+    world.run(20 * MS);
+    assert!(world.status(&leader).peers.iter().all(|peer| peer.connected));
+    let call = replace(&mut world, &leader, &dead, &format!("{dead}:1"));
+    assert!(matches!(world.wait(&call), Answer::Refused(_)));
+}

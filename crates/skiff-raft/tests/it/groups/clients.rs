@@ -201,3 +201,21 @@ async fn a_request_waits_for_a_stored_group_until_it_starts_or_is_deleted() {
     assert_eq!(written, Ok(1));
     assert_eq!(refused.unwrap_err().code(), "EGROUP");
 }
+
+#[tokio::test]
+async fn a_replacement_under_the_same_name_succeeds_and_can_be_repeated() {
+    let site = Site::new();
+    let hosts = site.three(12).await;
+    let (host, nodes) = &hosts[2];
+    let client = site.client();
+    let replace = async |(group, old)| {
+        delete(host, old, group).await;
+        let new = fast_counter(host, group).forbid_bootstrap().start().await.unwrap();
+        for attempt in 1..=3 {
+            let result = client.group(group).replace("c", host.address()).await;
+            assert_eq!(result, Ok(()), "group {group}, attempt {attempt}");
+        }
+        eventually("a voter", async || new.status().await.voter).await;
+    };
+    join_all((1..).zip(nodes).map(replace)).await;
+}
