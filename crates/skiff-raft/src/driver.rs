@@ -296,6 +296,9 @@ impl Driver {
             // The messages may have postponed the replica's deadline, so it is read again. A
             // deadline that they have only just made due may wait for the next iteration.
             if deadline <= self.now && self.replica.deadline().is_some_and(|at| at <= self.now) {
+                // A deadline can change the status without ending the sleep, as when a conflict
+                // expires.
+                self.activity.end_rest();
                 self.step(Input::Timeout);
             }
         }
