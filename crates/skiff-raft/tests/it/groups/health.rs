@@ -1,12 +1,13 @@
-//! What a host reports about groups that lack a replica.
+//! What a host reports about groups that lack a replica, or have met another instance.
 
 use std::fs;
 
 use futures_util::future::join_all;
 use skiff::{Host, Node};
+use skiff_test_support::Wait;
 
 use super::{Site, fast_counter, settled};
-use crate::common::{Counter, eventually};
+use crate::common::{Counter, TIMEOUT, eventually};
 
 /// Waits until every group of the host lacks exactly these replicas.
 async fn await_missing(host: &Host, names: &[&str]) {
@@ -53,12 +54,44 @@ async fn a_wiped_host_is_missing_from_its_groups_until_it_is_replaced() {
     await_gauge("c", 2).await;
 
     for group in [1, 2] {
-        // Only the effect matters here.
-        _ = site.client().group(group).replace("c", wiped.address()).await;
+        site.client().group(group).replace("c", wiped.address()).await.unwrap();
     }
     for host in [survivor, &hosts[1].0, &wiped] {
         await_missing(host, &[]).await;
         await_gauge(host.id(), 0).await;
     }
     assert!(!has_condition(&nodes[0]).await);
+}
+
+#[tokio::test]
+async fn a_sleeping_replica_becomes_ready_once_an_old_instance_is_deleted() {
+    let site = Site::new();
+    // This host has no directory, so stopping a replica deletes it.
+    let host = Host::builder().id("a").listen(&site.addresses[0]).start().await.unwrap();
+    let partner = site.builder(1).start().await.unwrap();
+    let stale = site.builder(2).start().await.unwrap();
+    // The host's check of a group's files refreshes its status too. With this many groups, one round
+    // of those checks outlasts the test.
+    let idle = async |group| host.group(group).forbid_bootstrap().start().await.unwrap();
+    let _idle = join_all((2..1_000).map(idle)).await;
+    let create = async |other: &Host| {
+        let peers = [host.address(), other.address()];
+        let start = async |on| fast_counter(on, 1).peers(peers).start().await.unwrap();
+        let nodes = join_all([&host, other].map(start)).await;
+        settled(other).await;
+        nodes
+    };
+    for node in create(&stale).await {
+        node.stop().await.unwrap();
+    }
+    let _nodes = create(&partner).await;
+    // This asks only the host, because `Node::status` would refresh the status itself.
+    let is_ready = async || host.status().groups[0].ready;
+    eventually("readiness", is_ready).await;
+
+    let old = fast_counter(&stale, 1).forbid_bootstrap().start().await.unwrap();
+    eventually("the conflict", async || !is_ready().await).await;
+    old.stop().await.unwrap();
+    stale.force_delete(1).await.unwrap();
+    Wait::within(3 * TIMEOUT).eventually_async("the conflict to expire", is_ready).await;
 }
