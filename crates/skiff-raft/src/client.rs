@@ -5,6 +5,7 @@ mod backup;
 mod balancer;
 mod cluster;
 mod commands;
+mod forwarding;
 mod groups;
 mod hedging;
 mod instances;

@@ -61,6 +61,8 @@ pub(crate) struct Origin {
     id: u64,
     /// How often the request was forwarded before it arrived here.
     hops: u32,
+    /// The client cannot reach the leader, so a redirection would not help it.
+    must_forward: bool,
     /// The request's share of `remote_bytes`.
     bytes: usize,
 }
@@ -164,7 +166,13 @@ impl Requests {
         // The size before this request counts, so a request larger than the budget can still be
         // served.
         let bytes = self.remote_bytes;
-        let token = self.register_remote(Origin { link, id, hops, bytes: operation.size() });
+        let token = self.register_remote(Origin {
+            link,
+            id,
+            hops,
+            must_forward: false,
+            bytes: operation.size(),
+        });
         let deadline = local.now.after(timeout_ms.min(TIMEOUT_MAX_MS) * MILLISECOND);
         let is_command = matches!(operation, Operation::Command(_));
         // A follower marks an ordered command by forwarding it with no hops left.
@@ -179,7 +187,8 @@ impl Requests {
 
     /// Opens a request of the replica's own, which ends when the connection does.
     pub(crate) fn open_internal(&mut self, link: LinkId, stage: Stage, deadline: Instant) -> Token {
-        let token = self.register_remote(Origin { link, id: 0, hops: 0, bytes: 0 });
+        let token =
+            self.register_remote(Origin { link, id: 0, hops: 0, must_forward: false, bytes: 0 });
         self.open(token, deadline, false);
         self.advance(token, stage);
         token
@@ -468,7 +477,8 @@ mod tests {
     #[test]
     fn apply_completes_local_requests_but_not_remote_ones() {
         let mut requests = Requests::default();
-        let origin = Origin { link: LinkId::Accepted(1), id: 7, hops: 0, bytes: 5 };
+        let origin =
+            Origin { link: LinkId::Accepted(1), id: 7, hops: 0, must_forward: false, bytes: 5 };
         let remote = requests.register_remote(origin);
         for token in [Token(1), remote] {
             requests.open(token, Instant(10), false);

@@ -88,7 +88,7 @@ impl Inbound {
     /// commands.
     fn is_forbidden_command(&self, ask: &Ask, socket: &Socket) -> bool {
         !self.shared.settings.client_commands
-            && matches!(ask, Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_))
+            && matches!(ask.operation(), Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_))
             && socket.proof().is_some_and(|proof| proof.is_client())
     }
 

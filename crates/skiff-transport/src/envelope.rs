@@ -60,7 +60,7 @@ impl Envelope {
     #[must_use]
     pub fn content_len(&self) -> usize {
         match &self.body {
-            Body::Request(request) => match &request.ask {
+            Body::Request(request) => match request.ask.operation() {
                 Ask::Command(bytes)
                 | Ask::IndexedCommand(bytes)
                 | Ask::Hold(bytes)

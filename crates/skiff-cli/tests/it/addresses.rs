@@ -1,6 +1,9 @@
 //! The addresses that `skiff serve` accepts and refuses.
 
-use crate::common::{Cluster, Server, free_address, output_text, path, skiff};
+use skiff::Client;
+use skiff_kv::{Command, Kv};
+
+use crate::common::{Cluster, Relay, Server, TIMEOUT, free_address, output_text, path, skiff};
 
 #[test]
 fn an_unusable_address_is_refused_before_anything_is_written() {
@@ -77,4 +80,13 @@ fn a_write_succeeds_through_a_follower_whose_leader_the_client_cannot_reach() {
     Cluster::ok_at(cluster.address(0), &["member", "add", "--learner", learner]);
     Cluster::ok_at(learner, &["put", "k", "v"]);
     assert_eq!(Cluster::ok_at(learner, &["get", "k"]).trim(), "v");
+
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let forwarded_port = Relay::to(&[learner]);
+        let plain =
+            Client::<Kv>::new("skiff", [&forwarded_port.address]).unwrap().with_timeout(TIMEOUT);
+        plain.command(Command::put("k", vec![0; 100_000])).await.unwrap();
+        plain.exactly_once(TIMEOUT).command(Command::put("k", "in a session")).await.unwrap();
+    });
+    assert_eq!(Cluster::ok_at(learner, &["get", "k"]).trim(), "in a session");
 }

@@ -21,6 +21,11 @@ impl Redials {
         Self { dialled_at: Instant::now(), previous: String::new(), delay: DELAY_MIN }
     }
 
+    /// Whether the previous connection led to the node `advertised` too.
+    pub(super) fn has_just_reached(&self, advertised: &str) -> bool {
+        advertised == self.previous
+    }
+
     /// Returns the record for the next connection, if this one to the node `advertised` is old
     /// enough to be replaced.
     pub(super) fn next(&self, advertised: &str) -> Option<Self> {

@@ -355,7 +355,7 @@ impl Cluster {
 
     /// Replaces the link to an address that may be a load balancer. The old link closes when its
     /// last request ends.
-    fn redial(&self, address: &str) {
+    pub(super) fn redial(&self, address: &str) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(link) = links.get_mut(address) else { return };
         if let Some(Ok(new)) = link.redial().map(|redials| self.dial(address, redials)) {

@@ -226,6 +226,13 @@ impl Link {
         }
     }
 
+    /// Whether the address may be that of a load balancer, so that a new link may reach another node.
+    pub(super) fn may_be_balanced(&self) -> bool {
+        let node = self.state.node.borrow();
+        let Node::Up(advertised) = &*node else { return false };
+        *advertised != self.state.address && !self.redials.has_just_reached(advertised)
+    }
+
     /// Whether the node is connected and accepts requests.
     pub(super) fn is_up(&self) -> bool {
         matches!(*self.state.node.borrow(), Node::Up(_))

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     cluster::{Cluster, RETRY_DELAY},
-    link::{Attempt, Link},
+    link::Attempt,
 };
 use crate::response::merge_outcome;
 
@@ -153,10 +153,17 @@ impl Cluster {
                     if link.may_join_another_instance() {
                         return Ok((address, Attempt::NotSent));
                     }
-                    let attempt = match ask {
-                        Ask::Time => self.ask_time(&link, deadline).await,
-                        ask => link.submit(ask, version, deadline).await,
-                    };
+                    let mut attempt = link.submit(ask.clone(), version, deadline).await;
+                    if let Attempt::Answered(Err(Refused::NotLeader { leader: Some(leader) })) =
+                        &attempt
+                        && ask.is_forwardable()
+                    {
+                        // Boxed, so that this rare path does not enlarge every request's future.
+                        let forward =
+                            Box::pin(self.forward(&address, &link, leader, ask, deadline));
+                        let forwarded = forward.await;
+                        attempt = forwarded.unwrap_or(attempt);
+                    }
                     (address, attempt)
                 }
                 Route::Hedged => {
@@ -181,26 +188,6 @@ impl Cluster {
             })
         };
         sent.await.unwrap_or_else(|refused| (String::new(), Attempt::Answered(Err(refused))))
-    }
-
-    /// Asks a node for the log time. A follower redirects that request, which lets the client find
-    /// the leader. If the client cannot reach the leader, it has the follower forward the request.
-    async fn ask_time(&self, link: &Link, deadline: Instant) -> Attempt {
-        let attempt = link.ask(Ask::Time, deadline).await;
-        let Attempt::Answered(Err(Refused::NotLeader { leader: Some(leader) })) = &attempt else {
-            return attempt;
-        };
-        if self.can_reach(&leader.address, deadline).await {
-            return attempt;
-        }
-        // The leader may have just failed. The client must then have time left to find the next.
-        let now = Instant::now();
-        let timeout = deadline.saturating_duration_since(now) / 4;
-        match link.ask(Ask::ForwardedTime, now + timeout).await {
-            // The caller may fall back on a command that needs no time if the disk is full.
-            answer @ Attempt::Answered(Ok(_) | Err(Refused::Full { .. })) => answer,
-            _ => attempt,
-        }
     }
 
     /// Chooses the node to contact after a failed attempt at `address`.

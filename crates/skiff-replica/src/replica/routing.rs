@@ -39,9 +39,14 @@ impl Replica {
     pub(super) fn remote_request(&mut self, link: LinkId, request: Request) {
         let Request { id, mut timeout_ms, hops, ask } = request;
         let is_indexed = matches!(ask, Ask::IndexedCommand(_));
+        let must_forward = matches!(ask, Ask::Forward(_));
+        let ask = match ask {
+            Ask::Forward(inner) if inner.is_forwardable() => *inner,
+            ask => ask,
+        };
         let operation = match ask {
-            // The client cannot reach the leader, so the request takes the route of a command.
-            Ask::ForwardedTime if !self.raft().is_some_and(Raft::is_leader) => {
+            // Only a command has a route to the leader.
+            Ask::Time if must_forward && !self.raft().is_some_and(Raft::is_leader) => {
                 Some(Operation::Command(Proposal::LOG_TIME))
             }
             ask => Operation::from_ask(ask, &self.cx.local),
@@ -64,6 +69,9 @@ impl Replica {
             (token, Ok(deadline)) => {
                 if is_indexed {
                     cx.requests.set_indexed(token);
+                }
+                if must_forward {
+                    cx.requests.force_forwarding(token);
                 }
                 self.handle_request(token, operation, deadline);
             }

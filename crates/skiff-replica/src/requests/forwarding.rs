@@ -27,15 +27,24 @@ impl Requests {
         local.settings.forward && self.has_hops_left(token, local)
     }
 
-    /// Like [`may_forward`](Self::may_forward), but changes of feed holds are always forwarded.
+    /// Like [`may_forward`](Self::may_forward), but changes of feed holds are always forwarded, as
+    /// are the commands of a client that asks for it.
     pub(crate) fn may_forward_proposal(
         &self,
         token: Token,
         proposal: &Proposal,
         local: &Local,
     ) -> bool {
-        (local.settings.forward || matches!(proposal, Proposal::Hold(_)))
+        let must_forward = || self.origins.get(&token).is_some_and(|origin| origin.must_forward);
+        (local.settings.forward || must_forward() || matches!(proposal, Proposal::Hold(_)))
             && self.has_hops_left(token, local)
+    }
+
+    /// Lets a remote command be forwarded even if forwarding is off.
+    pub(crate) fn force_forwarding(&mut self, token: Token) {
+        if let Some(origin) = self.origins.get_mut(&token) {
+            origin.must_forward = true;
+        }
     }
 
     fn hops(&self, token: Token) -> u32 {

@@ -123,7 +123,7 @@ impl LocalRequest {
             }
             Ask::Snapshot => Call::Snapshot,
             Ask::Compare if local.settings.feature_level >= DIGESTS => Call::Compare,
-            Ask::Time | Ask::ForwardedTime => Call::Time,
+            Ask::Time => Call::Time,
             Ask::Backup { position, offset, bytes_max } => {
                 Call::Backup { position, offset, bytes_max }
             }

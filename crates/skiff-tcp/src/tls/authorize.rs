@@ -12,7 +12,7 @@ pub(super) fn authorize(identity: &Identity, envelope: &Envelope) -> Verdict {
     }
     match &envelope.body {
         Body::Hello(hello) => check_hello(identity, hello),
-        Body::Request(request) => match required_role(&request.ask) {
+        Body::Request(request) => match required_role(request.ask.operation()) {
             needed if identity.role >= needed => Verdict::Allow,
             needed => Verdict::Deny(format!(
                 "permission denied: the request needs the {needed} role, and the certificate \
@@ -31,9 +31,8 @@ pub(super) fn authorize(identity: &Identity, envelope: &Envelope) -> Verdict {
 const fn required_role(ask: &Ask) -> Role {
     match ask {
         Ask::Query { .. } | Ask::Status | Ask::HostStatus | Ask::Fate { .. } => Role::Read,
-        Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_) => Role::Write,
         // Asking for the time can append an entry.
-        Ask::Time | Ask::ForwardedTime => Role::Write,
+        Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_) | Ask::Time => Role::Write,
         Ask::Change(_)
         | Ask::Demote { .. }
         | Ask::Transfer { .. }

@@ -79,15 +79,30 @@ pub enum Ask {
     Hold(Bytes),
     /// Returns the status of a host and its groups, as JSON.
     HostStatus,
-    /// Like [`Time`](Self::Time), but a follower that forwards commands forwards this request too.
-    /// Earlier releases read it as `Time`.
-    ForwardedTime,
+    /// A [`Command`](Self::Command), [`Session`](Self::Session) or [`Time`](Self::Time) from a
+    /// client that cannot reach the leader. A follower forwards it, whatever its own settings.
+    /// Earlier releases receive only the inner operation.
+    Forward(Box<Self>),
 }
 
 impl Ask {
     /// As the `offset` of a [`Backup`](Self::Backup) without a position: back up the state that the
     /// node has applied, without consulting a quorum.
     pub const LOCAL_BACKUP: u64 = u64::MAX;
+
+    /// The operation without a [`Forward`](Self::Forward) around it. A transport that restricts
+    /// operations must check this one.
+    #[must_use]
+    pub fn operation(&self) -> &Self {
+        if let Self::Forward(inner) = self { inner } else { self }
+    }
+
+    /// Whether a [`Forward`](Self::Forward) may hold this operation. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_forwardable(&self) -> bool {
+        matches!(self, Self::Command(_) | Self::Session(_) | Self::Time)
+    }
 }
 
 /// A client session operation (dissertation 6.3).

@@ -433,8 +433,7 @@ fn request(part: Bytes) -> Result<Request, WireError> {
         Some(pb::request::Ask::Snapshot(pb::TakeSnapshot {})) => Ask::Snapshot,
         Some(pb::request::Ask::Compare(pb::Compare {})) => Ask::Compare,
         Some(pb::request::Ask::HostStatus(pb::Status {})) => Ask::HostStatus,
-        Some(pb::request::Ask::LogTime(pb::LogTime { forward: false })) => Ask::Time,
-        Some(pb::request::Ask::LogTime(pb::LogTime { forward: true })) => Ask::ForwardedTime,
+        Some(pb::request::Ask::LogTime(pb::LogTime {})) => Ask::Time,
         Some(pb::request::Ask::Backup(pb::Backup { position, offset, bytes_max })) => {
             let position = position.map(|position| core_position(Some(position)));
             Ask::Backup { position, offset, bytes_max }
@@ -446,6 +445,7 @@ fn request(part: Bytes) -> Result<Request, WireError> {
         Some(pb::request::Ask::Change(it)) => Ask::Change(change(it)?),
         None => return Err(unknown_variant("request", part)),
     };
+    let ask = if it.forward && ask.is_forwardable() { Ask::Forward(Box::new(ask)) } else { ask };
     Ok(Request { id: it.id, timeout_ms: it.timeout_ms, hops: it.hops, ask })
 }
 

@@ -248,7 +248,17 @@ fn genesis(genesis: &Genesis) -> pb::Genesis {
 /// replica's other ordered commands, has already set `hops` to the limit: on a second hop, a later
 /// command could overtake it.
 fn request(request: &Request) -> pb::Request {
-    let ask = match &request.ask {
+    pb::Request {
+        id: request.id,
+        timeout_ms: request.timeout_ms,
+        hops: request.hops,
+        forward: matches!(request.ask, Ask::Forward(_)),
+        ask: Some(operation(&request.ask)),
+    }
+}
+
+fn operation(ask: &Ask) -> pb::request::Ask {
+    match ask {
         Ask::Command(command) => pb::request::Ask::Command(command.clone()),
         Ask::Session(ask) => pb::request::Ask::Session(session(ask)),
         Ask::Query { query, consistency } => {
@@ -274,8 +284,7 @@ fn request(request: &Request) -> pb::Request {
         // The status of a process that runs many groups. It differs from `Status` only in its field
         // number.
         Ask::HostStatus => pb::request::Ask::HostStatus(pb::Status {}),
-        Ask::Time => pb::request::Ask::LogTime(pb::LogTime { forward: false }),
-        Ask::ForwardedTime => pb::request::Ask::LogTime(pb::LogTime { forward: true }),
+        Ask::Time => pb::request::Ask::LogTime(pb::LogTime {}),
         Ask::Backup { position: at, offset, bytes_max } => {
             // Without a position, the request starts a backup. With one, it reads a chunk of that
             // snapshot.
@@ -297,12 +306,7 @@ fn request(request: &Request) -> pb::Request {
         Ask::Hold(change) => pb::request::Ask::Hold(change.clone()),
         // A command whose response starts with its log index.
         Ask::IndexedCommand(command) => pb::request::Ask::IndexedCommand(command.clone()),
-    };
-    pb::Request {
-        id: request.id,
-        timeout_ms: request.timeout_ms,
-        hops: request.hops,
-        ask: Some(ask),
+        Ask::Forward(ask) => operation(ask),
     }
 }
 

@@ -298,6 +298,9 @@ pub struct Request {
     pub timeout_ms: u64,
     #[prost(uint32, tag = "3")]
     pub hops: u32,
+    /// Asks a follower to forward the request to the leader, instead of redirecting the client.
+    #[prost(bool, tag = "4")]
+    pub forward: bool,
     #[prost(
         oneof = "request::Ask",
         tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33, 36, 37"
@@ -344,11 +347,7 @@ pub mod request {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct LogTime {
-    /// Asks a follower to forward the request to the leader, instead of redirecting the client.
-    #[prost(bool, tag = "1")]
-    pub forward: bool,
-}
+pub struct LogTime {}
 /// If `until` is set, runs a single command at most once. Otherwise: without `session`, opens a
 /// session; with `session` alone, closes it; with `session` and `number`, runs a command in it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -186,9 +186,9 @@ impl Node {
         if let Body::Request(request) = &envelope.body {
             let may = matches!(
                 request.ask,
-                Ask::Command(_) | Ask::Session(_) | Ask::Change(_) | Ask::Compare
+                Ask::Command(_) | Ask::Session(_) | Ask::Time | Ask::Change(_) | Ask::Compare
             );
-            assert!(may, "only commands, changes and comparisons are forwarded");
+            assert!(may, "only commands, the time, changes and comparisons are forwarded");
             assert!(request.hops <= self.settings.hops_max, "the hop limit is exceeded");
             self.forwarded.push(request.id);
         }

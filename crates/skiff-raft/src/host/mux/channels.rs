@@ -421,6 +421,6 @@ fn content_len(envelopes: &[Envelope]) -> usize {
     envelopes.iter().map(Envelope::content_len).sum()
 }
 
-const fn is_command(request: &Request) -> bool {
-    matches!(request.ask, Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_))
+fn is_command(request: &Request) -> bool {
+    matches!(request.ask.operation(), Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_))
 }

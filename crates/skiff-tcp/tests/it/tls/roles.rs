@@ -99,6 +99,22 @@ fn each_role_sends_exactly_its_messages() {
 }
 
 #[test]
+fn a_request_to_forward_needs_the_role_of_its_operation() {
+    let ca = Ca::new("CA");
+    let mut tried = 0;
+    for (name, mut example) in examples() {
+        let Body::Request(request) = &mut example.body else { continue };
+        if request.ask.is_forwardable() {
+            request.ask = skiff_transport::Ask::Forward(Box::new(request.ask.clone()));
+            assert!(matches!(delivery(&ca, Role::Read, &example), Delivery::Denied(_)), "{name}");
+            assert_eq!(delivery(&ca, Role::Write, &example), Delivery::Delivered, "{name}");
+            tried += 1;
+        }
+    }
+    assert!(tried >= 3);
+}
+
+#[test]
 fn a_hello_must_match_the_certificate() {
     let ca = Ca::new("CA");
     for role in ROLES {

@@ -289,7 +289,7 @@ fn any_request() -> BoxedStrategy<Request> {
             Ask::Session(SessionAsk::Single { key, until, command })
         }),
         Just(Ask::Time),
-        Just(Ask::ForwardedTime),
+        Just(Ask::Forward(Box::new(Ask::Time))),
         Just(Ask::HostStatus),
         "[a-z]{0,9}".prop_map(|name| Ask::Demote { name }),
         any::<Vec<u8>>().prop_map(|command| Ask::IndexedCommand(command.into())),

@@ -1,0 +1,64 @@
+//! Writes through a follower when the client cannot reach the leader.
+//!
+//! A follower redirects a write to the leader's advertised address. That address may be useless to
+//! the client, for example outside a container network or behind a forwarded port. The client then
+//! asks the follower to forward the write.
+//!
+//! But the leader is also unreachable if it has just failed. A command that the follower forwarded
+//! then would end with an unknown outcome, although waiting for the election is safe. So the client
+//! first has the follower fetch the log time, which proves that a leader responds.
+
+use skiff_replica::{Leader, Refused, transport::Ask};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    cluster::{Cluster, RETRY_DELAY},
+    link::{Attempt, Link},
+};
+
+impl Cluster {
+    /// Sends `ask` through the follower at `address`, which has redirected it to `leader`. `None` if
+    /// it was not sent: the client may yet reach a leader itself, or the follower did not reach one.
+    pub(super) async fn forward(
+        &self,
+        address: &str,
+        link: &Link,
+        leader: &Leader,
+        ask: Ask,
+        deadline: Instant,
+    ) -> Option<Attempt> {
+        if link.may_be_balanced() || self.can_reach(&leader.address, deadline).await {
+            return None;
+        }
+        let time = tokio::select! {
+            biased;
+            time = link.ask(Ask::Forward(Box::new(Ask::Time)), deadline) => time,
+            // A request to a leader that has lost power would stay unanswered after the election.
+            () = await_change_of_leader(link, leader, deadline) => return None,
+        };
+        // A leader with a full disk cannot record the time, but accepts commands that free space.
+        let has_responded = matches!(time, Attempt::Answered(Ok(_) | Err(Refused::Full { .. })));
+        // A slow handshake with the leader may have finished meanwhile.
+        if !has_responded || self.can_reach(&leader.address, Instant::now()).await {
+            return None;
+        }
+        // A load balancer can choose one node twice, so the search for the leader goes on.
+        self.redial(address);
+        if ask == Ask::Time {
+            return Some(time);
+        }
+        Some(link.ask(Ask::Forward(Box::new(ask)), deadline).await)
+    }
+}
+
+/// Returns once the follower on `link` no longer redirects to `leader`.
+async fn await_change_of_leader(link: &Link, leader: &Leader, deadline: Instant) {
+    loop {
+        sleep(RETRY_DELAY).await;
+        match link.ask(Ask::Time, deadline).await {
+            Attempt::Answered(Err(Refused::NotLeader { leader: Some(hint) }))
+                if hint == *leader => {}
+            _ => return,
+        }
+    }
+}
