@@ -57,9 +57,9 @@ def wait_for(subject: str, probe: Callable[[], T | None], timeout: float = 30) -
     return value
 
 
-def http_get(port: int, path: str) -> tuple[int, str]:
+def http_get(port: int, path: str, host: str = HOST) -> tuple[int, str]:
     """Returns the status and the body. The status is 0 if there is no response."""
-    connection = http.client.HTTPConnection(HOST, port, timeout=5)
+    connection = http.client.HTTPConnection(host, port, timeout=5)
     try:
         connection.request("GET", path)
         response = connection.getresponse()
