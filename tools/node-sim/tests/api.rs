@@ -29,7 +29,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("Node::probe", DEPRECATED),
     ("Node::resign", "internal; `while_leader` calls it when its task panics"),
     ("Node::state", DEPRECATED),
-    ("Node::while_leader_graceful", "the scenario `finishing-task` of skiff-sim checks the wait"),
+    ("Node::while_leader_graceful", "no simulator runs its permit; `graceful_tasks.rs` tests it"),
 ];
 
 fn sources(directory: &Path) -> Vec<String> {

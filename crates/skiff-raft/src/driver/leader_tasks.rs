@@ -144,11 +144,15 @@ impl LeaderTasks {
     /// Publishes the permit, and reports the runs to the replica. Returns whether anything has
     /// changed, in which case the replica may have new jobs.
     pub(super) fn update(&mut self, replica: &mut Replica, now: Instant) -> bool {
-        let grace = self.runs.grace();
-        let permit = replica.leader_task_term().filter(|_| grace.is_some());
+        let mut grace = None;
         let leads = replica.raft().filter(|raft| raft.is_leader()).map(|raft| raft.term());
-        let mut summary = Summary { may_run: permit.is_some(), ..Summary::default() };
+        let mut summary = Summary::default();
         self.runs.registry.send_if_modified(|registry| {
+            // The tasks are counted under the lock. Otherwise a new one could start a run on the
+            // old permit, only to have that permit withdrawn and its result discarded.
+            grace = self.runs.grace();
+            let permit = replica.leader_task_term().filter(|_| grace.is_some());
+            summary.may_run = permit.is_some();
             for run in registry.runs.values_mut() {
                 if leads == Some(run.term) {
                     summary.may_run |= run.is_graceful;

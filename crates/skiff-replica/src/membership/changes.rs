@@ -16,7 +16,7 @@ use bytes::Bytes;
 use skiff_core::{self as core, Change, Membership, Node, NodeId, Raft, Reject, Token};
 use skiff_transport::{Joins, MemberChange, Newcomer, Standing};
 
-use super::admission::newcomer;
+use super::{admission::newcomer, successor};
 use crate::{
     context::Context,
     error::{ChangeRejection, Outcome, Refused},
@@ -44,7 +44,10 @@ pub(crate) fn check_address(change: &ChangeRequest) -> Option<Refused> {
 /// Starts a change on the leader; elsewhere forwards it or defers it.
 pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &mut Context) {
     if raft.is_leader() {
-        if retires_leader(&change, raft) && cx.awaits_leader_tasks(Some(token)) {
+        if retires_leader(&change, raft)
+            && can_retire(&change, raft, cx)
+            && cx.awaits_leader_tasks(Some(token))
+        {
             return cx.defer(token, Operation::Change(change));
         }
         return match change {
@@ -78,6 +81,31 @@ fn retires_leader(change: &ChangeRequest, raft: &Raft) -> bool {
     };
     let members = raft.membership();
     members.voters.len() > 1 && member_named(members, name) == Some(raft.id())
+}
+
+/// Whether this leader's removal or demotion is likely to begin. One that is bound to be refused
+/// must not end the leader tasks. The core still makes the decision.
+fn can_retire(change: &ChangeRequest, raft: &Raft, cx: &Context) -> bool {
+    let members = raft.membership();
+    let remaining = members.voters.len() - 1;
+    let reachable = raft.possible_successors().filter(|(id, _)| successor::stays(*id, cx));
+    let has_quorum = reachable.count() > remaining / 2;
+    let is_settled = !members.is_joint() && *members == raft.committed_membership().1;
+    let rivals = cx.requests.find(|stage| match stage {
+        // A request whose learner only awaits its promotion blocks no other change.
+        Stage::Changing(ChangeRequest::Member(other)) if address_of(other).is_some() => !is_settled,
+        Stage::Changing(_) => true,
+        _ => false,
+    });
+    let is_too_old = matches!(change, ChangeRequest::Demote { .. })
+        && is_too_old_to_demote(raft.id(), members, cx);
+    has_quorum && rivals.is_empty() && !is_too_old
+}
+
+/// An older release that is elected during its demotion would keep leading as a learner.
+fn is_too_old_to_demote(id: NodeId, members: &Membership, cx: &Context) -> bool {
+    let is_old = |node| cx.peers.feature_level(id, node, &cx.local) < APPLICATION_API;
+    members.is_voter(id) && members.nodes.get(&id).is_some_and(is_old)
 }
 
 /// Whether an open request removes or demotes this leader.
@@ -181,17 +209,15 @@ pub(crate) fn absence_checked(
 
 fn demote(token: Token, name: String, raft: &mut Raft, cx: &mut Context) {
     let members = raft.membership();
-    // An older release that is elected during its demotion would keep leading as a learner.
-    let is_old = |id, node| cx.peers.feature_level(id, node, &cx.local) < APPLICATION_API;
-    let found = find(&name, members).and_then(|id| match members.nodes.get(&id) {
-        Some(node) if members.is_voter(id) && is_old(id, node) => Err((
+    let found = match find(&name, members) {
+        Ok(id) if is_too_old_to_demote(id, members, cx) => Err((
             ChangeRejection::TooOld,
             format!(
                 "`{name}` is not known to run a release that can be demoted: upgrade and start it"
             ),
         )),
-        _ => Ok(id),
-    });
+        found => found,
+    };
     match found {
         Ok(id) => {
             cx.requests.advance(token, Stage::Changing(ChangeRequest::Demote { name }));

@@ -75,6 +75,11 @@ impl Search {
         self.poll_at
     }
 
+    /// Whether a voter has qualified in this period or the previous one.
+    pub(super) const fn has_recent_voter(&self) -> bool {
+        self.found_at.is_some()
+    }
+
     pub(super) fn record(&mut self, from: NodeId, applied: Index) {
         self.period.applied.insert(from, applied);
     }

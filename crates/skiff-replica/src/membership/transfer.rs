@@ -228,7 +228,8 @@ impl Transfers {
             one.is_backing_off = self.placement.is_backing_off(one.id, cx);
         }
         // A shutdown has already waited for the leader tasks, and a fault cannot wait.
-        let is_planned = matches!(reason, Reason::Request | Reason::LastResort);
+        let is_planned = matches!(reason, Reason::Request | Reason::LastResort)
+            && urgent_reason(member, application, cx).is_none();
         match search.choose(&mut candidates, &cx.local) {
             // The core is about to give up leadership by itself, because this node is no longer a
             // voter or its disk is failing. It only needs a nominee. The search goes on, in case
@@ -248,7 +249,9 @@ impl Transfers {
                 return start(self.request.take().unwrap_or(Token::ZERO), to, &mut member.raft, cx);
             }
             Choice::Nobody => {
-                self.is_choice_pending = false;
+                // A voter that lags slightly qualifies only late in each period. The tasks must not
+                // start again in between, or the wait for them would never reach its limit.
+                self.is_choice_pending &= search.has_recent_voter();
                 // A caller gets its answer now. For any other reason, the search continues.
                 if let Some(token) = self.request.take() {
                     return cx
@@ -280,14 +283,8 @@ impl Transfers {
             Some(Reason::Request)
         } else if is_stopping {
             successor::is_electable(raft, cx).then_some(Reason::Shutdown)
-        } else if raft.needs_nominee() {
-            Some(Reason::Retirement)
-        } else if cx.log.cannot_append() {
-            Some(Reason::Disk)
-        } else if let Some(on) = member.overdue(&cx.local) {
-            Some(Reason::Stuck { on })
-        } else if application.is_unavailable() {
-            Some(Reason::Unavailable)
+        } else if let Some(reason) = urgent_reason(member, application, cx) {
+            Some(reason)
         } else {
             cx.local.policy.last_resort.then_some(Reason::LastResort)
         }
@@ -316,6 +313,21 @@ impl Transfers {
         {
             raft.abort_transfer();
         }
+    }
+}
+
+/// The first reason to seek a successor that cannot wait for the leader tasks.
+fn urgent_reason(member: &Member, application: &Application, cx: &Context) -> Option<Reason> {
+    if member.raft.needs_nominee() {
+        Some(Reason::Retirement)
+    } else if cx.log.cannot_append() {
+        Some(Reason::Disk)
+    } else if let Some(on) = member.overdue(&cx.local) {
+        Some(Reason::Stuck { on })
+    } else if application.is_unavailable() {
+        Some(Reason::Unavailable)
+    } else {
+        None
     }
 }
 

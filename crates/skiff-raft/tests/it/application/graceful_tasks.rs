@@ -160,3 +160,15 @@ async fn a_stuck_run_is_a_condition_and_makes_its_node_unavailable() {
     eventually("the recovery", async || !leader.status().await.unavailable).await;
     assert_eq!(leader.status().await.conditions, []);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consecutive_calls_run_once_each() {
+    let node = Node::builder().start().await.unwrap();
+    for _ in 0..2_000 {
+        let task = node.while_leader_graceful(|_, end| async move {
+            tokio::task::yield_now().await;
+            assert!(!end.is_requested());
+        });
+        task.await.unwrap();
+    }
+}

@@ -110,3 +110,49 @@ fn a_transfer_that_changes_nothing_does_not_end_a_task() {
         assert!(may_run(&mut world));
     }
 }
+
+#[test]
+fn a_last_resort_with_lagging_voters_ends_its_task_once() {
+    for lag in [120, 160, 200, 240] {
+        let mut world = with_task(2 * SECOND);
+        world.spec("b").machine = lag * MS;
+        world.spec("c").machine = lag * MS;
+        world.notify("a", Notice::LastResort(true));
+        let mut has_ended = false;
+        for _ in 0..400 {
+            world.command("a", 1);
+            world.run(10 * MS);
+            let is_permitted = may_run(&mut world);
+            assert!(!(has_ended && is_permitted), "restarted with a lag of {lag} ms");
+            has_ended |= !is_permitted;
+        }
+        assert!(has_successor(&world), "no successor with a lag of {lag} ms");
+    }
+}
+
+#[test]
+fn a_fault_ends_the_wait_of_a_planned_change() {
+    let unavailable: fn(&mut World) = |world| world.notify("a", Notice::Available(false));
+    for cause in PLANNED {
+        for fault in CAUSES[3..].iter().chain([&unavailable]) {
+            let mut world = with_task(LONG);
+            cause(&mut world);
+            world.run(SECOND);
+            fault(&mut world);
+            world.run(20 * SECOND);
+            assert!(has_successor(&world));
+        }
+    }
+}
+
+#[test]
+fn a_removal_that_cannot_begin_does_not_end_a_task() {
+    let mut world = with_task(LONG);
+    world.crash("c");
+    world.run(2 * SECOND);
+    let call = world.call("a", Call::Leave, LONG);
+    while world.answer(&call).is_none() {
+        world.run(10 * MS);
+        assert!(may_run(&mut world));
+    }
+}
