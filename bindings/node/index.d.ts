@@ -917,7 +917,8 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
    * previous run has settled. Settles like the first run that ends while the node still leads.
    * If that run throws, the node first transfers leadership to another voter, if it can.
    * A planned change of leader, such as `stop()` or a transfer, aborts the run's signal first, and
-   * waits up to `stallTimeout` for the run to settle. The run's commands work meanwhile.
+   * waits up to `stallTimeout` for the run to settle. A transfer waits at most half of
+   * `commandTimeout`, so 1.5 s by default. The run's commands work meanwhile.
    * If the node is stopped first, resolves with `undefined` once the current run has settled.
    * Rejects with `EREMOVED` if another member or a client removes the node.
    */

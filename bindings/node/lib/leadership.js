@@ -13,6 +13,8 @@ const INTERRUPTIONS = ['ENOTLEADER', 'ESTOPPED', 'ETIMEOUT', 'EDISCONNECTED'];
 class Leadership extends Notifier {
   /** @type {{ token: number } | undefined} A new object for each period of leadership. */
   current;
+  /** @type {WeakSet<object>} The errors of this node's own admin requests. */
+  refusals = new WeakSet();
   /** @type {Set<{ token: number }>} The runs that have not settled. */
   #runs = new Set();
   #settled = new Notifier();
@@ -66,11 +68,11 @@ class Leadership extends Notifier {
 /**
  * Ends the leader tasks before a stop, while their commands still work.
  * @param {Backend} backend
- * @param {() => void} stop Called at once if there is no run to wait for.
+ * @param {() => void} stop Called at once if there is no run to wait for, or after a fatal error.
  */
 const stopAfterRuns = ({ leadership, lifetime, node }, stop) => {
   const term = node.currentTerm();
-  if (!leadership.hasRuns(term)) return stop();
+  if (node.halted || !leadership.hasRuns(term)) return stop();
   leadership.close();
   leadership.settled(term, { lifetime, timeout: node.options.stallTimeout || STALL_TIMEOUT }).then(stop);
 };
@@ -109,7 +111,10 @@ const run = async (backend, task, period, signal) => {
     removeRun();
     // A command can fail for the loss of leadership before the news of it arrives.
     if (!controller.signal.aborted && !(await backend.leads(period.token))) lose();
-    if (!controller.signal.aborted) {
+    // A change that the run itself requested may have aborted it and then failed. A new run would
+    // repeat the job and the request without end.
+    const isRefused = leadership.refusals.has(Object(error)) && !signal?.aborted && !node.ending;
+    if (!controller.signal.aborted || (isRefused && (await backend.leads(period.token)))) {
       controller.abort();
       await backend.resign(period.token);
       throw error;

@@ -257,6 +257,8 @@ class Locks {
   #attempts = new Set();
   /** The calls of `withoutWaiters` in progress. */
   #pauses = 0;
+  /** The calls of `withWaiters` that override those. */
+  #overrides = 0;
   #resumed = new Notifier();
 
   /** @param {Host} host */
@@ -329,6 +331,23 @@ class Locks {
   }
 
   /**
+   * If the waiters are paused, lets them into their queues until `until` resolves.
+   * @param {() => Promise<unknown>} until Must not reject.
+   */
+  async withWaiters(until) {
+    if (this.#pauses === 0) return;
+    this.#overrides++;
+    this.#resumed.notify();
+    await until();
+    this.#overrides--;
+    if (this.#isPaused()) await this.withoutWaiters(async () => {});
+  }
+
+  #isPaused() {
+    return this.#pauses > 0 && this.#overrides === 0;
+  }
+
+  /**
    * @param {string} name
    * @param {number} ttl
    * @param {boolean} waits
@@ -341,7 +360,7 @@ class Locks {
     let attempt = newAttempt();
     const begin = async () => {
       for (;;) {
-        while (this.#pauses > 0) await this.#resumed.until(() => this.#pauses === 0, { signal: giveUp.signal });
+        while (this.#isPaused()) await this.#resumed.until(() => !this.#isPaused(), { signal: giveUp.signal });
         const grant = await this.#contend(attempt, waits);
         if (grant !== undefined || giveUp.signal.aborted) return grant ?? null;
         // A new owner, so that the withdrawal of the old claim cannot remove the new one.

@@ -6,10 +6,14 @@ const { Leadership } = require('./leadership');
 const Membership = require('./membership');
 const { Responses } = require('./results');
 const StateMachine = require('./state-machine');
+const { STALL_TIMEOUT } = require('./stuck-run');
 const { Lifetime, Progress, wait } = require('./wait');
 
 /** @import { Backend } from './application' */
 /** @import { Start } from './wait' */
+
+/** The addon's default of `changeTimeout`, in milliseconds. */
+const CHANGE_TIMEOUT = 30_000;
 
 /** Closes the addon's side of a session or feed that was dropped without being ended. */
 const forgotten = new FinalizationRegistry((/** @type {() => void} */ close) => close());
@@ -70,7 +74,15 @@ class NativeBackend {
   async endRuns(ticket) {
     const token = this.#token;
     this.lead(undefined);
-    await this.leadership.settled(token, { lifetime: this.lifetime });
+    const { leadership, lifetime } = this;
+    if (leadership.hasRuns(token)) {
+      // `depart` pauses the lock waiters, but a run may need a lock to finish. They get half of the
+      // addon's wait, so that they are out of their queues again before the removal.
+      const { stallTimeout, changeTimeout } = this.node.options;
+      const limit = Math.min(stallTimeout || STALL_TIMEOUT, (changeTimeout ?? CHANGE_TIMEOUT) / 2);
+      await this.#engine.locks?.withWaiters(() => leadership.settled(token, { lifetime, timeout: limit / 2 }));
+    }
+    await leadership.settled(token, { lifetime });
     this.#call({ do: 'runsEnded', ticket })(() => {});
   }
 
@@ -191,7 +203,17 @@ class NativeBackend {
   /** @type {Backend['admin']} */
   admin(method, request) {
     const removesItself = method === 'remove' && 'name' in request && request.name === this.node.id;
-    return removesItself ? this.depart(request) : wait(this.#call(request));
+    return removesItself ? this.depart(request) : this.#administer(request);
+  }
+
+  /** @param {object} request */
+  async #administer(request) {
+    try {
+      return await wait(this.#call(request));
+    } catch (/** @type {any} */ error) {
+      this.leadership.refusals.add(error);
+      throw error;
+    }
   }
 
   /**
@@ -203,7 +225,7 @@ class NativeBackend {
     const send = async () => {
       this.membership.departures++;
       try {
-        await wait(this.#call(request));
+        await this.#administer(request);
         // The response can precede the addon's report of the removal.
         this.#engine.removed();
       } finally {

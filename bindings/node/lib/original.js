@@ -342,6 +342,8 @@ class Original {
   halt({ message }) {
     this.node.enterStopped(true);
     this.node.stop();
+    // An earlier `stop` may still wait for a leader task.
+    this.node.end();
     this.node.report(failure(message, 'ESTOPPED'));
   }
 }

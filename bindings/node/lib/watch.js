@@ -19,8 +19,8 @@ module.exports = function watch(node, ended) {
   let wake = () => {};
   const listeners = Object.entries(EVENTS).map(([type, read]) => {
     const heard = (...args) => {
-      // After `stop`, the end of the iteration is the last event.
-      if (node.ending && type !== 'error') return;
+      // Once the shutdown has begun, the end of the iteration is the last event.
+      if (node.engine.stopped && type !== 'error') return;
       if (waiting.length === BACKLOG) missed += waiting.splice(0, 1).length;
       waiting.push({ type, ...read(...args) });
       wake();

@@ -67,7 +67,61 @@ test('a run can await a transfer', async (t) => {
   await transfer;
 });
 
+test('a run that fails with its own refused change is not repeated', { concurrency: true }, async (t) => {
+  const changes = { leave: (leader) => leader.leave(), transfer: (leader, other) => leader.transferLeadership(other.id) };
+  const check = ([name, change]) =>
+    t.test(name, async (t) => {
+      const nodes = await trio(t, () => ({ ...OPTIONS, commandTimeout: 6000, changeTimeout: 6000 }));
+      let runs = 0;
+      const task = (node) => async ({ signal }) => {
+        if (++runs > 1) return;
+        const other = nodes.find((one) => one !== node);
+        // The change becomes impossible only after it has aborted the run.
+        signal.addEventListener('abort', () => other.stop());
+        await change(node, other);
+      };
+      await eventually(() => nodes.some((node) => node.role === 'leader'));
+      const leader = nodes.find((node) => node.role === 'leader');
+      await assert.rejects(leader.whileLeader(task(leader)));
+      assert.strictEqual(runs, 1);
+    });
+  await Promise.all(Object.entries(changes).map(check));
+});
+
+test('a run can take a lock while leave waits for it', async (t) => {
+  const takeLock = async () => {
+    const lock = await leader.lock('job', { ttl: 60_000, timeout: 10_000 });
+    await lock.release();
+  };
+  const nodes = await trio(t, () => ({ ...OPTIONS, forwardCommands: true, locks: true }));
+  const { log, leader } = await work(nodes, () => log.length === 1 && takeLock());
+  await takeLock();
+  await leader.leave();
+  assert.deepStrictEqual(log.slice(0, 2), ['start', 'recorded']);
+});
+
+test('providers: a fatal error does not wait for a run', async (t) => {
+  for (const isStopping of [false, true]) {
+    const node = await Object.fromEntries(modes).providers(t, { stallTimeout: 3000 });
+    node.on('error', () => {});
+    await work([node], () => node.ended);
+    if (isStopping) node.stop();
+    node.engine.halt({ message: 'fatal' });
+    await sleep(0);
+    assert.ok(node.engine.stopped);
+  }
+});
+
 for (const [mode, create] of modes) {
+  test(`${mode}: watch reports events while stop waits for a run`, async (t) => {
+    const { leader } = await work([await create(t, { stallTimeout: 60_000 })], () => leader.command(0));
+    const events = leader.watch();
+    await leader.stop();
+    const types = new Set();
+    for await (const { type } of events) types.add(type);
+    assert.deepStrictEqual([...types], ['applied log']);
+  });
+
   test(`${mode}: a sole node stops after its run has recorded its job`, async (t) => {
     const { log, leader } = await work([await create(t, { stallTimeout: 60_000 })], () => sleep(50));
     await leader.stop();
