@@ -176,10 +176,10 @@ pub enum Channel {
     Absent,
     /// Either side ends the channel.
     Close,
-    /// Like `Absent`, but the host stores or is starting this group, whose number is not zero. An
-    /// older release reads it as `Absent`. Internal; not a stable API.
+    /// Like `Absent`, but the host stores or is starting the group. An older release reads it as
+    /// `Absent`. Internal; not a stable API.
     #[doc(hidden)]
-    Stored(u64),
+    Stored,
 }
 
 /// The body of [`Body::Profile`].

@@ -125,6 +125,8 @@ impl<M> Client<M> {
         for _ in 0..ROUNDS_MAX {
             // The loop appends the leaders that nodes name, so it cannot use an iterator.
             let mut addresses = self.cluster.addresses.clone();
+            // A node that is down, or a group that has not started, would use up a whole timeout.
+            addresses.sort_by_cached_key(|at| !cluster.link(at).is_ok_and(|link| link.is_up()));
             let mut tried = 0;
             while let Some(address) = addresses.get(tried).cloned() {
                 tried += 1;

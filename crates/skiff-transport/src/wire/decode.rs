@@ -153,12 +153,12 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
         // bytes.
         body::WAKE => return Ok(pb::Wake::decode(part).map(|_| Body::Wake)?),
         body::CHANNEL => {
-            let pb::Channel { step, group } = pb::Channel::decode(part)?;
+            let pb::Channel { step, group, stored } = pb::Channel::decode(part)?;
             return Ok(Body::Channel(match step {
                 1 => Channel::Open(group),
                 2 => Channel::Opened,
-                3 if group == 0 => Channel::Absent,
-                3 => Channel::Stored(group),
+                3 if stored => Channel::Stored,
+                3 => Channel::Absent,
                 4 => Channel::Close,
                 // Unlike an unknown body, this closes the connection.
                 _ => return Err(WireError::Malformed("channel: unknown step")),

@@ -87,11 +87,11 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
             let (step, group) = match it {
                 Channel::Open(group) => (1, *group),
                 Channel::Opened => (2, 0),
-                Channel::Absent => (3, 0),
-                Channel::Stored(group) => (3, *group),
+                Channel::Absent | Channel::Stored => (3, 0),
                 Channel::Close => (4, 0),
             };
-            message::encode(body::CHANNEL, &pb::Channel { step, group }, out);
+            let stored = matches!(envelope.body, Body::Channel(Channel::Stored));
+            message::encode(body::CHANNEL, &pb::Channel { step, group, stored }, out);
         }
         Body::FeedFetch(it) => {
             let it = pb::FeedFetch { first: it.first.0, last: it.last.0 };

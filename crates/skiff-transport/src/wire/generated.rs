@@ -648,6 +648,9 @@ pub struct Channel {
     /// The group to open.
     #[prost(uint64, tag = "2")]
     pub group: u64,
+    /// With absent: the host stores the group, or is starting it.
+    #[prost(bool, tag = "3")]
+    pub stored: bool,
 }
 /// Asks for a range of the feed. Sent only to a member whose profile has `feed_first`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

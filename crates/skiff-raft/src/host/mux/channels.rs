@@ -213,7 +213,7 @@ impl Channels {
             if matches!(end.phase, Phase::Absent { .. }) {
                 end.phase = Phase::Absent { is_stored };
                 let number = end.number;
-                self.send(number, absence(group, is_stored));
+                self.send(number, absence(is_stored));
             }
         }
     }
@@ -300,7 +300,7 @@ impl Channels {
         } else {
             let is_stored = lock(&listeners.stored).contains(&key.group);
             self.insert(key, Phase::Absent { is_stored });
-            absence(key.group, is_stored)
+            absence(is_stored)
         };
         self.send(key.first_number, reply);
     }
@@ -310,7 +310,7 @@ impl Channels {
         let Some(end) = self.ends.get_mut(&key) else { return };
         match (step, end.phase) {
             (Channel::Close, _) => self.down(key, "the peer closed the channel"),
-            (Channel::Absent | Channel::Stored(_), Phase::Down | Phase::Absent { .. }) => {
+            (Channel::Absent | Channel::Stored, Phase::Down | Phase::Absent { .. }) => {
                 end.phase = Phase::Absent { is_stored: step != Channel::Absent };
             }
             (Channel::Opened, Phase::Down | Phase::Absent { .. }) if self.is_dialler => {
@@ -413,8 +413,8 @@ impl Channels {
 }
 
 /// The reply for a group that does not run.
-const fn absence(group: u64, is_stored: bool) -> Channel {
-    if is_stored { Channel::Stored(group) } else { Channel::Absent }
+const fn absence(is_stored: bool) -> Channel {
+    if is_stored { Channel::Stored } else { Channel::Absent }
 }
 
 fn content_len(envelopes: &[Envelope]) -> usize {

@@ -74,7 +74,7 @@ fn any_body() -> BoxedStrategy<Body> {
         }),
         1 => (number(), 0..5_usize).prop_map(|(group, at)| {
             use Channel::{Absent, Close, Open, Opened, Stored};
-            Body::Channel([Open(group), Opened, Absent, Close, Stored(group.max(1))][at])
+            Body::Channel([Open(group), Opened, Absent, Close, Stored][at])
         }),
         1 => any_offer().prop_map(|it| Body::Offer(Box::new(it))),
         1 => any_chunk().prop_map(|it| Body::Piece(Box::new(it))),
