@@ -1,5 +1,7 @@
 //! `skiff member`: lists and changes the cluster's membership.
 
+mod progress;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -167,7 +169,19 @@ async fn remove(MemberRemove { name, nodes }: MemberRemove) -> Result<(), Failur
 async fn replace(MemberReplace { name, address, nodes }: MemberReplace) -> Result<(), Failure> {
     let change = MemberChange::Replace { name: name.clone(), address: address.to_string() };
     let client = nodes.client()?;
+    let before = client.clone().with_timeout(STATUS_TIMEOUT).status(address.as_str()).await;
     complete(&client, &nodes, client.change(change)).await?;
+    // This may be a repetition. But an operator who gave the old address by mistake must not
+    // believe that the old node can be retired.
+    let is_unchanged = |status: Status| {
+        let namesakes = status.members.iter().filter(|member| member.name == name);
+        namesakes.map(|member| &member.node).eq([&status.node])
+    };
+    if before.is_ok_and(is_unchanged) {
+        let name = escaped(&name);
+        output::line(format_args!("the node at {address} is already `{name}`; nothing changed"));
+        return Ok(());
+    }
     output::line(format_args!("the node at {address} replaced `{}`", escaped(&name)));
     note_valid_certificate(&nodes, &name);
     note_unstored_host_name(client, &address).await;
@@ -203,14 +217,18 @@ async fn note_unstored_host_name(client: Client<Kv>, given: &Address) {
     }
 }
 
-/// Waits for a change. If the leader does not complete it in time, the error includes what the
-/// leader is waiting for.
+/// Waits for a change, and shows its progress. If the leader does not complete it in time, the
+/// error includes what the leader is waiting for.
 async fn complete(
     client: &Client<Kv>,
     nodes: &Nodes,
     change: impl Future<Output = Result<(), ChangeError>>,
 ) -> Result<(), Failure> {
-    let Err(error) = change.await else { return Ok(()) };
+    let result = tokio::select! {
+        result = change => result,
+        never = progress::show(client, nodes) => match never {},
+    };
+    let Err(error) = result else { return Ok(()) };
     let failure = change_error(nodes, &error);
     if !matches!(error, ChangeError::Timeout { begun: true }) {
         return Err(failure);

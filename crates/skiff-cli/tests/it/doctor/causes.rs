@@ -53,3 +53,24 @@ fn an_addition_that_times_out_names_the_voter_that_is_down() {
         })
     });
 }
+
+#[test]
+fn a_slow_addition_shows_its_progress() {
+    let mut cluster = Cluster::of(2);
+    cluster.serve(0, &["--bootstrap", "--log-keep=0,0B", "--snapshot-rate=64KiB"]);
+    for key in 0..40 {
+        cluster.ok(&["put", &key.to_string(), &"v".repeat(30_000)]);
+    }
+    cluster.ok(&["snapshot", "take"]);
+    cluster.serve(1, &["--wait"]);
+    let add = ["member", "add", cluster.address(1), "--timeout=60s", "--nodes", cluster.address(0)];
+    let mut adding = crate::common::Server::spawn(crate::common::command(&add));
+    adding.wait_for_line("waiting: `n1` has received");
+}
+
+#[test]
+fn replacing_a_running_member_with_itself_says_that_nothing_changed() {
+    let cluster = Cluster::bootstrapped();
+    let text = cluster.ok(&["member", "replace", "n2", cluster.address(2)]);
+    assert!(text.contains("is already `n2`; nothing changed"), "{text}");
+}

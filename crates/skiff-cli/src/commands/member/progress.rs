@@ -1,0 +1,57 @@
+//! Shows what a slow membership change is waiting for.
+
+use std::{convert::Infallible, time::Duration};
+
+use indicatif::HumanBytes;
+use skiff::{Client, MemberRole, Status};
+use skiff_kv::Kv;
+
+use super::STATUS_TIMEOUT;
+use crate::{
+    connect::Nodes,
+    diagnosis::survey,
+    output::{self, escaped},
+};
+
+/// Most changes complete within this time, and so print no progress.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Prints a line on stderr whenever the leader's view of the change differs from the last one.
+pub(super) async fn show(client: &Client<Kv>, nodes: &Nodes) -> Infallible {
+    let client = client.clone().with_timeout(STATUS_TIMEOUT);
+    let mut shown = String::new();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let survey = survey(&client, &nodes.nodes).await;
+        let line = survey.leader().map_or_else(|| "no leader responds".to_owned(), describe);
+        if line != shown {
+            output::note(format_args!("waiting: {}", escaped(&line)));
+            shown = line;
+        }
+    }
+}
+
+fn describe(leader: &Status) -> String {
+    let mut reasons = leader.waiting_for.clone();
+    for member in leader.members.iter().filter(|member| member.role() == MemberRole::Joining) {
+        let name = &member.name;
+        // A voter that is being replaced may have the same address.
+        let peer = leader.peers.iter().find(|peer| peer.address == member.address && !peer.voter);
+        let Some(peer) = peer.filter(|peer| peer.connected) else {
+            reasons.push(format!("`{name}` is not connected"));
+            continue;
+        };
+        if let Some(transfer) = peer.transfer {
+            let kept = HumanBytes(transfer.kept);
+            let size = HumanBytes(transfer.size);
+            reasons.push(format!("`{name}` has received {kept} of a snapshot of {size}"));
+        } else if let Some(matched) = peer.matched.filter(|matched| *matched < leader.committed) {
+            reasons.push(format!("`{name}` has {matched} of {} entries", leader.committed));
+        }
+    }
+    if reasons.is_empty() {
+        return "the leader needs a response from the node concerned, or from a majority"
+            .to_owned();
+    }
+    reasons.join("; ")
+}
