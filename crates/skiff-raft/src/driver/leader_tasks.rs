@@ -157,7 +157,7 @@ impl LeaderTasks {
                 if leads == Some(run.term) {
                     summary.may_run |= run.is_graceful;
                 } else if let Some(timeout) = self.runs.stall_timeout {
-                    let at = *run.stuck_at.get_or_insert(now.after(nanos(timeout)));
+                    let at = *run.stuck_at.get_or_insert_with(|| now.after(nanos(timeout)));
                     if at <= now {
                         run.is_stuck = true;
                         summary.is_stuck = true;

@@ -48,7 +48,8 @@ impl Drain {
     pub(crate) fn delays(&mut self, deadline: Option<Instant>, local: &Local) -> bool {
         let Some(timeout) = self.timeout else { return false };
         let now = local.now;
-        let active = self.active.get_or_insert(Active { since: now, check_at: next_check(local) });
+        let active =
+            self.active.get_or_insert_with(|| Active { since: now, check_at: next_check(local) });
         let waited = now.since(active.since);
         // A request keeps half of its time, or a task that never ends would make it fail.
         waited < timeout && deadline.is_none_or(|deadline| waited < deadline.since(now))

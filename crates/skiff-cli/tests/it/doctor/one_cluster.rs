@@ -82,7 +82,7 @@ fn a_recovered_node_finds_a_second_recovery_or_a_restore() {
 #[test]
 fn nodes_that_are_restored_at_new_addresses_find_each_other_as_peers() {
     let mut cluster = stopped();
-    cluster.addresses = Cluster::new().addresses.clone();
+    cluster.addresses = Cluster::new().addresses;
     for node in 0..2 {
         restore(&cluster, node);
         cluster.start(node);

@@ -105,7 +105,7 @@ fn a_request_to_forward_needs_the_role_of_its_operation() {
     for (name, mut example) in examples() {
         let Body::Request(request) = &mut example.body else { continue };
         if request.ask.is_forwardable() {
-            request.ask = skiff_transport::Ask::Forward(Box::new(request.ask.clone()));
+            request.ask = Ask::Forward(Box::new(request.ask.clone()));
             assert!(matches!(delivery(&ca, Role::Read, &example), Delivery::Denied(_)), "{name}");
             assert_eq!(delivery(&ca, Role::Write, &example), Delivery::Delivered, "{name}");
             tried += 1;
