@@ -112,7 +112,7 @@ class Job:
         require(0 <= elapsed <= delay + ALLOWANCE, message)
         self.verified(message)
 
-    def active(self) -> list[Series]:
+    def _active(self) -> list[Series]:
         """Returns the alerts that are firing or pending."""
         # One write that waited for a CPU keeps this alert pending, but only for half of its delay.
         return self.query('ALERTS{} unless ALERTS{alertname="SkiffSlowDisk"}')
@@ -122,7 +122,7 @@ class Job:
         # The rules must have seen the present state.
         time.sleep(2 * INTERVAL)
         deadline = time.monotonic() + ALLOWANCE
-        while active := self.active():
+        while active := self._active():
             require(time.monotonic() < deadline, f"alerts are still active: {active}")
             time.sleep(1)
 

@@ -272,12 +272,10 @@ def healthy(lab: Lab) -> None:
         for node in [*cluster.nodes, copy]:
             status, body = lab.probe(node.ip)
             require(body.strip() == "ok", f"the probe of {node.name} returned {status}: {body}")
-        # A pending alert would fire during a longer transfer.
-        alerts = lab.job.active()
-        require(not alerts, f"alerts are pending: {alerts}")
+        # An alert that stays pending would fire during a longer transfer.
+        lab.job.await_silence()
         report = lab.workspace.attempt(cluster.command("doctor", "--json"))
         findings += json.loads(report.stdout)["findings"]
-        time.sleep(3)
     adding.require_success()
     elapsed = time.monotonic() - started
     require(elapsed > 120, f"a transfer of {elapsed:.0f} s is too short for most alerts to fire")
@@ -302,20 +300,19 @@ def healthy_hosts(lab: Lab) -> None:
         host.execute("put k v")
 
 
+# These wait for a delay of five minutes.
+LONG = (voter_stores_nothing, wiped_host, hosts_without_quorum, targets_disappear)
+# From the longest to the shortest, because they start one after the other.
+SHORT = (
+    healthy,
+    restored_everywhere,
+    broken_configuration,
+    cannot_commit,
+    wrong_dns,
+    stuck_leader_task,
+    healthy_hosts,
+    backup_metric_disappears,
+)
 SITUATIONS: dict[str, Callable[[Lab], None]] = {
-    situation.__name__.replace("_", "-"): situation
-    for situation in (
-        restored_everywhere,
-        voter_stores_nothing,
-        cannot_commit,
-        wrong_dns,
-        broken_configuration,
-        wiped_host,
-        hosts_without_quorum,
-        stuck_leader_task,
-        targets_disappear,
-        backup_metric_disappears,
-        healthy,
-        healthy_hosts,
-    )
+    situation.__name__.replace("_", "-"): situation for situation in (*LONG, *SHORT)
 }
