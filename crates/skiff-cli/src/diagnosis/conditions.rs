@@ -49,6 +49,7 @@ fn rules() -> Vec<(&'static str, Rule)> {
         ("feed-hold-copying", Generic),
         ("feed-hold-lagging", Generic),
         ("feed-hold-lost", Generic),
+        ("leader-task-stuck", Specific(SameNodes("skiff status"))),
         ("memory-low", Specific("systemctl set-property skiff MemoryMax=SIZE".into())),
         ("quota-low", Specific(KeyValue("skiff delete KEY"))),
         ("quota-reached", Specific(KeyValue("skiff delete KEY"))),

@@ -18,7 +18,9 @@ struct Version<'a> {
 
 pub(super) fn check(cluster: &Cluster<'_>) -> Option<Finding> {
     let mut versions = BTreeMap::<_, Vec<_>>::new();
-    for status in cluster.statuses().filter(|status| !status.members.is_empty()) {
+    // A node that is still joining does not list itself, and so shows no state machine version.
+    let lists_itself = |status: &&Status| status.members.iter().any(|it| it.node == status.node);
+    for status in cluster.statuses().filter(lists_itself) {
         versions.entry(Version::of(status)).or_default().push(&status.id);
     }
     if versions.len() < 2 {
