@@ -96,7 +96,7 @@ const isInterruption = (error, signal) =>
 const run = async (backend, task, period, signal) => {
   const { leadership, membership, node } = backend;
   const controller = sharedController();
-  const lose = () => controller.abort(failure(`leadership of term ${period.token} has ended`, 'ENOTLEADER'));
+  const lose = () => controller.abort(failure(`leadership of term ${period.token} is ending`, 'ENOTLEADER'));
   const cancel = () => controller.abort(signal?.reason);
   const subscriptions = [leadership.subscribe(lose), membership.subscribe(lose)];
   signal?.addEventListener('abort', cancel);

@@ -236,7 +236,7 @@ fn of_unready(cause: UnreadyCause, reason: &str) -> Condition {
              --clear-superseded-mark in `skiff recover --help`",
         ),
         UnreadyCause::TwoInstances => {
-            ("two-instances", "stop the nodes of the wrong instance, and keep their data")
+            ("two-instances", "choose one instance, stop the other nodes, and keep their data")
         }
         UnreadyCause::DiskHung => (
             "disk-hung",

@@ -226,7 +226,7 @@ async fn complete(
 ) -> Result<(), Failure> {
     let result = tokio::select! {
         result = change => result,
-        never = progress::show(client, nodes) => match never {},
+        never = progress::show(client.clone().with_timeout(STATUS_TIMEOUT), nodes) => match never {},
     };
     let Err(error) = result else { return Ok(()) };
     let failure = change_error(nodes, &error);
@@ -248,7 +248,10 @@ fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
         // The leader may have started the change, and may still complete it.
         ChangeError::Timeout { begun: true } | ChangeError::Disconnected => Failure::new(
             Exit::Unknown,
-            format!("{error}. Check its progress with `skiff member list {flags}`"),
+            format!(
+                "{error}. Repeat the command with a longer --timeout to follow its progress, or \
+                 check `skiff member list {flags}`"
+            ),
         ),
         ChangeError::NotLeader { .. } | ChangeError::Timeout { .. } => Failure::failed(format!(
             "no leader was found within {:?}; nothing was changed. Check `skiff status {flags}`",

@@ -19,7 +19,8 @@ pub(super) fn without_members(survey: &Survey) -> Vec<Finding> {
             "not-formed",
             format!("no node that responded is a member of a cluster ({conditions})"),
             survey.remedy(
-                "for a new cluster, start the peers that the nodes wait for. If the cluster exists, \
+                "for a new cluster, start the peers that the nodes wait for, or correct their \
+                 addresses. If the cluster exists, \
                  give --nodes the address of a member. To add a node to that cluster",
                 Command::OtherNodes("skiff member add NEW_ADDRESS --nodes MEMBER_ADDRESS"),
             ),

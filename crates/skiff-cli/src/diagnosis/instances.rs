@@ -66,8 +66,8 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
         format!("two instances of the cluster are running, with separate data ({evidence})"),
         retire_instance(
             survey,
-            "stop the nodes of the wrong instance and keep their data directories, which may hold \
-             the only copy of some writes. Start each on a new directory with --wait, then run",
+            "choose one instance. Stop the other nodes and keep their data directories, which may \
+             hold the only copy of some writes. Start each on a new directory with --wait, then run",
             format!("skiff member {command} {}", survey.flags),
         ),
     ))

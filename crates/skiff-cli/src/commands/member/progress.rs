@@ -6,9 +6,8 @@ use indicatif::HumanBytes;
 use skiff::{Client, MemberRole, Status};
 use skiff_kv::Kv;
 
-use super::STATUS_TIMEOUT;
 use crate::{
-    connect::Nodes,
+    connect::{Nodes, connection_error},
     diagnosis::survey,
     output::{self, escaped},
 };
@@ -17,8 +16,7 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Prints a line on stderr whenever the leader's view of the change differs from the last one.
-pub(super) async fn show(client: &Client<Kv>, nodes: &Nodes) -> Infallible {
-    let client = client.clone().with_timeout(STATUS_TIMEOUT);
+pub(super) async fn show(client: Client<Kv>, nodes: &Nodes) -> Infallible {
     let mut shown = String::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -48,6 +46,10 @@ fn describe(leader: &Status) -> String {
         } else if let Some(matched) = peer.matched.filter(|matched| *matched < leader.committed) {
             reasons.push(format!("`{name}` has {matched} of {} entries", leader.committed));
         }
+    }
+    // An invited node that does not respond is no member yet.
+    for error in leader.connection_errors.iter().filter(|error| !error.incoming) {
+        reasons.push(connection_error(&leader.id, error));
     }
     if reasons.is_empty() {
         return "the leader needs a response from the node concerned, or from a majority"

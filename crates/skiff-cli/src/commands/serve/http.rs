@@ -9,12 +9,13 @@ use std::{
 
 use hyper::StatusCode;
 use metrics_exporter_prometheus::PrometheusHandle;
-use skiff::{Address, Node, Snapshots};
+use skiff::{Address, Node, ReadinessError, Snapshots};
 use skiff_etcd::Server;
 use tokio::{net::TcpListener, time::timeout};
 
 use crate::{
     error::{Exit, Failure},
+    output::escaped,
     status_page::{
         self, Monitor, Source,
         listener::{self, Request, Response},
@@ -152,7 +153,19 @@ async fn check_readiness<M: Snapshots>(
     etcd: Option<&Server>,
 ) -> Result<String, String> {
     let node = node.ok_or("the node is starting")?;
-    let conditions = node.readiness(PROBE_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let conditions = match node.readiness(PROBE_TIMEOUT).await {
+        Ok(conditions) => conditions,
+        // A node outside a cluster knows no leader, but the operator needs to know why.
+        Err(error @ ReadinessError::Read(_)) => {
+            let mut text = error.to_string();
+            let status = timeout(PROBE_TIMEOUT, node.status()).await.unwrap_or_default();
+            for reason in &status.waiting_for {
+                text += &format!("\nwaiting: {}", escaped(reason));
+            }
+            return Err(text);
+        }
+        Err(error) => return Err(error.to_string()),
+    };
     if let Some(etcd) = etcd
         && let Some(probe) = etcd.probe("/readyz/serializable_read", None).await
         && !probe.is_ok

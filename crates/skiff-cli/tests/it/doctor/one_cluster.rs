@@ -9,7 +9,10 @@ use super::{
     findings::{healthy, induced, only},
     run,
 };
-use crate::common::{Cluster, name, path};
+use crate::{
+    common::{Cluster, eventually, free_address, name, path},
+    http_server::ask,
+};
 
 /// Three stopped members, whose backup is in the place of a fourth node's directory.
 fn stopped() -> Cluster {
@@ -95,11 +98,16 @@ fn a_peer_address_that_leads_to_another_peer_creates_no_cluster() {
     let mut cluster = Cluster::new();
     let runtime = Runtime::new().unwrap();
     relay(&runtime, cluster.address(2), cluster.address(0));
-    cluster.start(0);
+    let http = free_address();
+    cluster.start_with(0, &["--metrics", &http]);
     cluster.start(1);
     induced(&["--nodes", cluster.address(1)], |findings| {
         findings.iter().any(|one| one.code == "not-formed" && one.problem.contains("lead to `n0`"))
     });
+    eventually(
+        "the probe's reason",
+        || matches!(ask(&http, "GET", "/readyz"), (503, why) if why.contains("lead to `n0`")),
+    );
     drop(runtime);
     cluster.start(2);
     cluster.server(0).wait_for_line("member of a cluster of 3");
