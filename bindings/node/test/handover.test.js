@@ -71,7 +71,7 @@ test('a run that fails with its own refused change is not repeated', { concurren
   const changes = { leave: (leader) => leader.leave(), transfer: (leader, other) => leader.transferLeadership(other.id) };
   const check = ([name, change]) =>
     t.test(name, async (t) => {
-      const nodes = await trio(t, () => ({ ...OPTIONS, commandTimeout: 6000, changeTimeout: 6000 }));
+      const nodes = await trio(t, () => ({ ...OPTIONS, commandTimeout: 6000, changeTimeout: 12_000 }));
       let runs = 0;
       const task = (node) => async ({ signal }) => {
         if (++runs > 1) return;

@@ -44,8 +44,10 @@ pub(crate) fn check_address(change: &ChangeRequest) -> Option<Refused> {
 /// Starts a change on the leader; elsewhere forwards it or defers it.
 pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &mut Context) {
     if raft.is_leader() {
+        // A wait that has begun continues. Otherwise a voter's shutdown would start the change at
+        // the worst moment: while the core still counts on that voter for the new quorum.
         if retires_leader(&change, raft)
-            && can_retire(&change, raft, cx)
+            && (cx.drain.is_active() || can_retire(&change, raft, cx))
             && cx.awaits_leader_tasks(Some(token))
         {
             return cx.defer(token, Operation::Change(change));
