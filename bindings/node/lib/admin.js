@@ -1,6 +1,7 @@
 'use strict';
 
 const check = require('./arguments');
+const { exemptDuring } = require('./run-context');
 
 /**
  * The administrative methods that nodes and clients have in common.
@@ -19,17 +20,19 @@ const adminMethods = (call) => ({
     return call(this, 'promote', { do: 'promote', name: check.text('id', id) });
   },
   async demote(id) {
-    return call(this, 'demote', { do: 'demote', name: check.text('id', id) });
+    const name = check.text('id', id);
+    return exemptDuring(name, () => call(this, 'demote', { do: 'demote', name }));
   },
   async remove(id) {
-    return call(this, 'remove', { do: 'remove', name: check.text('id', id) });
+    const name = check.text('id', id);
+    return exemptDuring(name, () => call(this, 'remove', { do: 'remove', name }));
   },
   async replace(id, address) {
     return call(this, 'replace', { do: 'replace', name: check.text('id', id), address: check.address('address', address) });
   },
   async transferLeadership(id) {
     const to = id === undefined || id === null ? null : check.text('id', id);
-    return call(this, 'transferLeadership', { do: 'transfer', to });
+    return exemptDuring(undefined, () => call(this, 'transferLeadership', { do: 'transfer', to }));
   },
   async outcome(position) {
     return call(this, 'outcome', { do: 'outcome', position: check.position(position) });

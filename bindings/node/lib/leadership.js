@@ -1,6 +1,7 @@
 'use strict';
 
 const { failure } = require('./failure');
+const { enterRun, exitRun } = require('./run-context');
 const { STALL_TIMEOUT, watchRun } = require('./stuck-run');
 const { Notifier, aborted, sharedController } = require('./wait');
 
@@ -15,7 +16,7 @@ class Leadership extends Notifier {
   current;
   /** @type {WeakSet<object>} The errors of this node's own admin requests. */
   refusals = new WeakSet();
-  /** @type {Set<{ token: number }>} The runs that have not settled. */
+  /** @type {Set<{ token: number, requests: number }>} The unsettled runs, with the number of their own changes of leader in flight. */
   #runs = new Set();
   #settled = new Notifier();
   #isClosed = false;
@@ -30,27 +31,39 @@ class Leadership extends Notifier {
 
   /**
    * @param {number} token
-   * @returns {() => void} To be called when the run has settled.
+   * @param {{ id: string }} node
+   * @returns {import('./run-context').Run & { remove(): void }} Call `remove` when the run has settled.
    */
-  addRun(token) {
-    const run = { token };
-    this.#runs.add(run);
-    return () => {
-      this.#runs.delete(run);
-      this.#settled.notify();
+  addRun(token, node) {
+    const run = {
+      token,
+      node,
+      requests: 0,
+      countRequests: (/** @type {1 | -1} */ change) => {
+        run.requests += change;
+        this.#settled.notify();
+      },
+      remove: () => {
+        exitRun(run);
+        this.#runs.delete(run);
+        this.#settled.notify();
+      },
     };
+    this.#runs.add(run);
+    return run;
   }
 
   /**
-   * Whether a run of this term has not settled. A stuck run of an earlier term delays nothing.
+   * Whether a change of leader has to wait for a run of this term. A stuck run of an earlier term
+   * delays nothing, nor does a run that has itself requested a change.
    * @param {number | undefined} token
    */
   hasRuns(token) {
-    return [...this.#runs].some((run) => run.token === token);
+    return [...this.#runs].some((run) => run.token === token && run.requests === 0);
   }
 
   /**
-   * Waits until the runs of this term have settled, or a limit is reached. Never rejects.
+   * Waits until no run of this term delays a change, or a limit is reached. Never rejects.
    * @param {number | undefined} token
    * @param {import('./wait').Limits} limits
    */
@@ -101,14 +114,14 @@ const run = async (backend, task, period, signal) => {
   const subscriptions = [leadership.subscribe(lose), membership.subscribe(lose)];
   signal?.addEventListener('abort', cancel);
   const unwatch = watchRun(backend, period.token, controller.signal);
-  const removeRun = leadership.addRun(period.token);
+  const thisRun = leadership.addRun(period.token, node);
   try {
-    const result = await task({ token: period.token, signal: controller.signal });
+    const result = await enterRun(thisRun, () => task({ token: period.token, signal: controller.signal }));
     return controller.signal.aborted ? undefined : { result };
   } catch (error) {
     // The steps below abort the signal and take time, but the run has settled.
     unwatch();
-    removeRun();
+    thisRun.remove();
     // A command can fail for the loss of leadership before the news of it arrives.
     if (!controller.signal.aborted && !(await backend.leads(period.token))) lose();
     // A change that the run itself requested may have aborted it and then failed. A new run would
@@ -123,7 +136,7 @@ const run = async (backend, task, period, signal) => {
     return undefined;
   } finally {
     unwatch();
-    removeRun();
+    thisRun.remove();
     for (const unsubscribe of subscriptions) unsubscribe();
     signal?.removeEventListener('abort', cancel);
     // Ends any work that the task left running.

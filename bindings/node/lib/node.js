@@ -19,6 +19,7 @@ const Native = require('./native');
 const Original = require('./original');
 const toPath = require('./paths');
 const { tell } = require('./provider');
+const { exemptDuring, exemptFromStop } = require('./run-context');
 const { Tls, hasTls, tlsOf } = require('./tls');
 const { asyncDispose, wait } = require('./wait');
 const watch = require('./watch');
@@ -155,7 +156,7 @@ Node.prototype.status = function status() {
 
 // Has this node removed from the cluster. The others go on without it.
 Node.prototype.leave = function leave() {
-  return ask(this, 'leave');
+  return exemptDuring(this.id, () => ask(this, 'leave'));
 };
 
 // Reads the TLS directory now. If that fails, the previous credentials stay in effect.
@@ -206,6 +207,8 @@ Node.prototype.watch = function () {
 Node.prototype.stop = function stop(done) {
   if (done === undefined) return new Promise((resolve) => this.stop(resolve));
   if (typeof done !== 'function') throw new TypeError('callback must be a function');
+  // Also for a repeated call: a run may await a stop that is already waiting for the run.
+  exemptFromStop(this);
   if (!this.ending) {
     // This is set first, because a listener may call `stop` again.
     let stopped;
