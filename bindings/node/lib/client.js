@@ -5,7 +5,7 @@ const adminMethods = require('./admin');
 const check = require('./arguments');
 const { showCallers } = require('./callers');
 const { encode, encodeCommand, encodingOf } = require('./encoding');
-const explain = require('./explain');
+const { explainFields } = require('./explain');
 const { failure, judged } = require('./failure');
 const Locks = require('./lock');
 const { clientHost } = require('./lock-hosts');
@@ -135,7 +135,7 @@ class Client {
   /** @param {unknown} address */
   async status(address) {
     const status = await this.#call({ do: 'status', address: check.address('address', address) });
-    return { ...status, waiting_for: status.waiting_for.map(explain) };
+    return explainFields(status);
   }
 
   /** @param {unknown} address */

@@ -1,21 +1,70 @@
 'use strict';
 
-/**
- * Restates the remedies in a message of the Rust library as options of this package.
- * @param {string} message
- */
+// Restates the remedies in the Rust library's messages for JavaScript.
+//
+// The addon rewrites the errors whose type it can see. Other messages exist only as text, for
+// example because another member sent them, so this module replaces phrases. No behaviour depends
+// on the result. `test/remedies.test.js` checks the flags and commands against the library's source.
+// A command without an equivalent in this package, such as `skiff cert`, stays.
+
+/** @type {[phrase: string | RegExp, replacement: string][]} Applied in order, so specific phrases come first. */
+const PHRASES = [
+  // Options.
+  [/with `?--rejoin`?/g, 'with the option rejoin: true'],
+  ['without --learner', 'without the option learner'],
+  ['(--peers)', '(options.peers)'],
+  ['(`--tls DIR`)', '(the option tls)'],
+  ['with `--tls`', 'with the option tls'],
+  ['`Builder::timers(false)` or --no-timers', 'the option timers: false'],
+  ['lease_reads', 'leaseReads'],
+  ['max_command_bytes', 'maxCommandBytes'],
+  ['max_queue_bytes', 'maxQueueBytes'],
+  ['or bootstrap a single-node', 'or set bootstrap: true to bootstrap a single-node'],
+  ['`skiff init` first, on a new directory', 'a first start without the option forbidBootstrap'],
+  [', to a state machine with that `VERSION`', ''],
+
+  // Membership.
+  ['with `skiff member add`', 'with addVoter(address) on a member'],
+  [/run `skiff member add ([^` ]+)`/g, 'call addVoter("$1") on a member'],
+  [/run `skiff member remove ([^`]+)` or `skiff member replace \1 ADDRESS`/g, 'call remove("$1") or replace("$1", address) on a member'],
+  [/run `skiff member replace ([^`]+) ([^` ]+)`/g, 'call replace("$1", "$2") on a member'],
+
+  // Recovery.
+  ['see `--skip` in `skiff recover --help`', 'see the option skip of Node.recover(dataDir)'],
+  ['see `skiff recover --help`', 'see Node.recover(dataDir)'],
+  ['run `skiff recover`', 'call Node.recover(dataDir)'],
+  ['`skiff recover`', 'Node.recover(dataDir)'],
+
+  // Groups, which this package cannot run.
+  [', or start this node with `Host::group`', ''],
+  ['open it with `Host`, or name a group with --group', 'this package cannot open it, so use another dataDir'],
+];
+
+/** @param {string} message */
 const explain = (message) => {
+  let text = message;
+  for (const [phrase, replacement] of PHRASES) text = text.replaceAll(phrase, replacement);
   // The library knows the `v8` encoding only as version 1 of the state machine.
-  if (/\bversion 1\b/.test(message) && message.includes('machine')) {
-    return `${message} (version 1 is the v8 encoding: restart that node with the option encoding: 'v8')`;
+  if (/\bversion 1\b/.test(text) && text.includes('machine')) {
+    return `${text} (version 1 is the v8 encoding: restart that node with the option encoding: 'v8')`;
   }
-  return message
-    .replace(/with `?--rejoin`?/g, 'with the option rejoin: true')
-    .replace('`Builder::timers(false)`', 'the option timers: false')
-    .replace('lease_reads', 'leaseReads')
-    .replace('max_command_bytes', 'maxCommandBytes')
-    .replace('max_queue_bytes', 'maxQueueBytes')
-    .replace('or bootstrap a single-node', 'or set bootstrap: true to bootstrap a single-node');
+  return text;
 };
 
-module.exports = explain;
+/** The fields that hold a message or a list of messages. Others hold names and paths, which must not change. */
+const MESSAGE_FIELDS = new Set(['conflicts', 'message', 'problem', 'reason', 'rejection', 'remedy', 'unready', 'waiting_for', 'writes_refused']);
+
+/**
+ * Copies a status or the details of an event, with every message restated.
+ * @param {any} value
+ * @param {string} [field] The name of the field that holds the value.
+ * @returns {any}
+ */
+const explainFields = (value, field = '') => {
+  if (typeof value === 'string') return MESSAGE_FIELDS.has(field) ? explain(value) : value;
+  if (Array.isArray(value)) return value.map((item) => explainFields(item, field));
+  if (typeof value !== 'object' || value === null) return value;
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, explainFields(item, name)]));
+};
+
+module.exports = { explain, explainFields };

@@ -2,7 +2,7 @@
 
 const { Native: Core } = require('./addon');
 const { LOCK_MARKER } = require('./encoding');
-const explain = require('./explain');
+const { explain, explainFields } = require('./explain');
 const { failure, notLeader } = require('./failure');
 const { addonOptions } = require('./feature-options');
 const initialId = require('./initial-id');
@@ -128,7 +128,7 @@ class Native {
   }
 
   status(done) {
-    const answered = (error, status) => done(error, status && { ...status, waiting_for: this.peers.withCause(status.waiting_for.map(explain)) });
+    const answered = (error, status) => done(error, status && explainFields({ ...status, waiting_for: this.peers.withCause(status.waiting_for) }));
     this.call({ do: 'status' }, answered);
   }
 
@@ -336,7 +336,7 @@ class Native {
   }
 
   alert({ code, message }) {
-    if (!this.stopped) this.node.report(failure(message, code));
+    if (!this.stopped) this.node.report(failure(explain(message), code));
   }
 
   warn({ code, message }) {
@@ -350,11 +350,13 @@ class Native {
   }
 
   tell({ event, values }) {
-    this.emit(event, ...values);
+    const [peer, reason] = values;
+    if (event === 'refused' || event === 'disconnected') this.emit(event, peer, explain(reason));
+    else this.emit(event, ...values);
   }
 
   notify({ event, details }) {
-    this.emit(event, details);
+    this.emit(event, explainFields(details));
   }
 
   waiting({ reasons, routine }) {

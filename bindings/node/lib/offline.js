@@ -5,6 +5,7 @@
 const addon = require('./addon');
 const { addressOptions } = require('./addresses');
 const { showCallers } = require('./callers');
+const { explain } = require('./explain');
 const { failure } = require('./failure');
 const readOptions = require('./options');
 const toPath = require('./paths');
@@ -23,7 +24,7 @@ const run = async (start) => {
     start(core);
     await new Promise((resolve) => (wake = () => resolve(undefined)));
     const [{ error, result }] = JSON.parse(core.take());
-    if (error) throw failure(error.message, error.code);
+    if (error) throw failure(explain(error.message), error.code);
     return result;
   } finally {
     core.close();

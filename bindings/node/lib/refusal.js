@@ -1,6 +1,6 @@
 'use strict';
 
-const explain = require('./explain');
+const { explain } = require('./explain');
 const { failure, notLeader } = require('./failure');
 
 /**

@@ -71,7 +71,7 @@ test('a cluster created by invitation keeps a newcomer waiting until it is opene
   const closed = await single(t, options);
   assert.strictEqual((await closed.status()).admission, 'invitation');
   const newcomer = start(t, { listen: '127.0.0.1:0', peers: [closed.address] });
-  await new Promise((resolve) => newcomer.on('waiting', (...reasons) => /skiff member add/.test(reasons.join()) && resolve()));
+  await new Promise((resolve) => newcomer.on('waiting', (...reasons) => /addVoter\(/.test(reasons.join()) && resolve()));
   assert.deepStrictEqual(closed.peers, []);
   await newcomer.stop();
   await closed.stop();

@@ -1,10 +1,13 @@
 'use strict';
 
 const assert = require('node:assert');
+const fs = require('node:fs');
+const path = require('node:path');
 const { test } = require('node:test');
 
 const Node = require('..');
-const { directory, single, warningsOf } = require('./support/native');
+const { explain } = require('../lib/explain');
+const { directory, eventually, single, warningsOf } = require('./support/native');
 const { heard, start } = require('./support/nodes');
 const addresses = require('./support/ports');
 
@@ -55,4 +58,49 @@ test('peers without listen or transport names that mistake', async (t) => {
   assert.match((await heard(node, 'waiting'))[0], /options\.listen is not set/);
   assert.match((await node.status()).waiting_for[0], /options\.listen is not set/);
   await assert.rejects(node.ready({ timeout: 1 }), names('ETIMEOUT', /options\.listen is not set/));
+});
+
+test('a node that waits for an invitation names addVoter, on both sides', async (t) => {
+  const leader = await single(t, { admission: 'invitation' });
+  const pending = heard(leader, 'admission pending');
+  const node = start(t, { listen: '127.0.0.1:0', peers: [leader.address] }).on('waiting', () => {});
+  const [{ reason, address }] = await pending;
+  const remedy = `call addVoter("${address}") on a member`;
+  assert.ok(reason.endsWith(remedy), reason);
+  await eventually(async () => (await node.status()).waiting_for.join().includes(remedy));
+});
+
+test('a node that may not bootstrap names the option, also to a client', async (t) => {
+  const node = start(t, { listen: '127.0.0.1:0', forbidBootstrap: true }).on('waiting', () => {});
+  await eventually(() => node.address);
+  const client = new Node.Client({ peers: [node.address], commandTimeout: 60_000 });
+  t.after(() => client.close());
+  await eventually(async () => (await node.status()).waiting_for.join().includes('forbidden'));
+  for (const status of [await node.status(), await client.status(node.address)]) {
+    assert.match(status.waiting_for.join(), /addVoter\(address\).*option forbidBootstrap/);
+  }
+});
+
+/** The string literals of the crates whose messages reach JavaScript. */
+function* libraryMessages() {
+  for (const crate of ['raft', 'replica', 'storage', 'tcp', 'transport', 'wal']) {
+    const root = path.join(__dirname, `../../../crates/skiff-${crate}/src`);
+    for (const file of fs.readdirSync(root, { recursive: true })) {
+      // The package has no hosts of groups, and none of the library's logs or metrics.
+      if (!file.endsWith('.rs') || /tests|conformance|compat|host|journal|telemetry|metrics/.test(file)) continue;
+      const [source] = fs.readFileSync(path.join(root, file), 'utf8').split('mod tests {');
+      const code = source.replace(/^\s*\/\/.*|'"'/gm, '');
+      for (const [, text] of code.matchAll(/"((?:[^"\\]|\\.)*)"/gs)) yield text.replace(/\\\n\s*/g, '');
+    }
+  }
+}
+
+test('every flag and command in a message of the library is restated, unless JavaScript has no equivalent', () => {
+  const programOnly = /`skiff (cert|log verify)[^`]*`|--clear-superseded-mark in `skiff recover --help`| --group \{group\}/g;
+  // The addon replaces these by their type, as the tests above and those of TLS check.
+  const replacedByAddon = /`--insecure`|`--advertise`/;
+  const namesProgram = (text) => /[ `(]--[a-z]|`skiff /.test(text.replace(programOnly, ''));
+  const messages = [...libraryMessages()].filter((text) => namesProgram(text) && !replacedByAddon.test(text));
+  assert.ok(messages.length > 0);
+  assert.deepStrictEqual(messages.map(explain).filter(namesProgram), []);
 });
