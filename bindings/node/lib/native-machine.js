@@ -184,11 +184,12 @@ class NativeMachine {
   /** @returns {Error | undefined} Why this node's options rule out comparisons, if they do. */
   digestRefusal() {
     const options = this.#options;
-    // Equal states can be split differently, and another member may hash a whole snapshot. A hash of
-    // the parts would then stop a healthy member as diverged.
-    if (typeof options.digest === 'function' || options.snapshot || typeof options.snapshotParts !== 'function') return undefined;
-    const remedy = 'once no member has options.snapshot, set options.digest on every member';
-    return failure(`a state in parts cannot be compared: ${remedy}`, 'EDIGEST');
+    if (typeof options.digest === 'function' || typeof options.restoreParts !== 'function') return undefined;
+    // Parts are not hashed, because equal states can be split differently. Nor is `snapshot()`: once
+    // this node can read parts, another member may have switched to parts and `digest()`. A hash does
+    // not show which function it covers, so a healthy minority would stop as diverged.
+    const problem = 'options.digest is not set, and a node with options.restoreParts needs it for comparisons';
+    return failure(`${problem}: add options.digest once every member has options.restoreParts`, 'EDIGEST');
   }
 
   async digest() {

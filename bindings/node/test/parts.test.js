@@ -222,7 +222,8 @@ test('a cluster switches to parts node by node, and no comparison mistakes that 
   await assert.rejects(unprepared.replayed(), { message: /options\.restore is missing/ });
   await unprepared.stop();
 
-  const lists = [list(whole), list((state) => ({ ...whole(state), snapshotParts: null })), list((state) => ({ ...whole(state), snapshot: null }))];
+  const hashed = (state) => ({ ...whole(state), digest: () => state.items });
+  const lists = [list(hashed), list((state) => ({ ...hashed(state), snapshotParts: null })), list((state) => ({ ...whole(state), snapshot: null }))];
   const a = await ready(t, { ...options, ...lists[0].options });
   const join = (id, at) => ready(t, { id, listen: '127.0.0.1:0', peers: [a.address], learner: true, ...lists[at].options });
   const b = await join('b', 1);
@@ -248,12 +249,13 @@ test('a cluster switches to parts node by node, and no comparison mistakes that 
   await assert.rejects(outdated.replayed(), { message: /options\.restoreParts is missing/ });
 });
 
-test('no comparison stops a voter during the documented switch to parts and a digest', async (t) => {
-  const steps = [
-    (state) => ({ ...whole(state), snapshotParts: null }),
-    (state) => ({ ...whole(state), snapshot: null }),
-    (state) => ({ ...whole(state), snapshot: null, digest: () => state.items.length }),
-  ];
+const withoutParts = (state) => ({ ...whole(state), snapshotParts: null, restoreParts: null });
+const readingParts = (state) => ({ ...whole(state), snapshotParts: null });
+const writingParts = (state) => ({ ...whole(state), snapshot: null });
+const withDigest = (state) => ({ ...writingParts(state), digest: () => state.items.length });
+
+// Takes three voters through one rolling restart for each step, and compares after every restart.
+const rollOut = async (t, steps) => {
   const peers = await addresses(3);
   const shared = { peers, forwardCommands: true, commandTimeout: 60_000, minElectionTimeout: 600, maxElectionTimeout: 800 };
   const members = peers.map((listen, at) => ({ ...shared, id: 'abc'[at], listen, dataDir: directory() }));
@@ -290,15 +292,19 @@ test('no comparison stops a voter during the documented switch to parts and a di
   }
   const { equal } = await retried(() => nodes[0].compare());
   assert.deepStrictEqual([equal.sort(), faults], [['a', 'b', 'c'], []]);
-});
+};
+
+test('no comparison stops a voter when a digest is added after snapshotParts', (t) => rollOut(t, [readingParts, writingParts, withDigest]));
+
+test('no comparison stops a voter when a digest is added together with snapshotParts', (t) => rollOut(t, [withoutParts, readingParts, withDigest]));
 
 test('compare on a leader with parts and no digest fails with EDIGEST', async (t) => {
   const node = await single(t, list().options);
   node.on('error', () => {});
-  await assert.rejects(node.compare(), { code: 'EDIGEST', message: /^a state in parts cannot be compared: .* on every member$/ });
+  await assert.rejects(node.compare(), { code: 'EDIGEST', message: /^options\.digest is not set, .*: add options\.digest once every member has options\.restoreParts$/ });
   const client = new Node.Client({ peers: [node.address], commandTimeout: 60_000 });
   t.after(() => client.close());
-  await assert.rejects(client.compare(), { code: 'EUNSUPPORTED', message: /^comparing without a digest \(a state in parts/ });
+  await assert.rejects(client.compare(), { code: 'EUNSUPPORTED', message: /^comparing without a digest \(options\.digest is not set/ });
 });
 
 test('a restoreParts that throws or leaves parts unread stops the node', async (t) => {
