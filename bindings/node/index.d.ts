@@ -112,7 +112,7 @@ declare namespace Node {
      * values. Default: `json`.
      */
     encoding?: 'json' | 'v8' | null | undefined;
-    /** Returns a checksum or other value that represents the state. Default: the result of `snapshot`. */
+    /** Returns a checksum or other value that represents the state. Default: the result of `snapshot`, unless `restoreParts` is set. */
     digest?: (() => unknown) | null | undefined;
     /**
      * Returns the whole state. The snapshot fails if `encoding` would drop content, or if its text
@@ -919,6 +919,7 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
    * A planned change of leader, such as `stop()` or a transfer, aborts the run's signal first, and
    * waits up to `stallTimeout` for the run to settle. A transfer waits at most half of
    * `commandTimeout`, so 1.5 s by default. The run's commands work meanwhile.
+   * A change does not wait for the run that requested it.
    * If the node is stopped first, resolves with `undefined` once the current run has settled.
    * Rejects with `EREMOVED` if another member or a client removes the node.
    */
