@@ -41,6 +41,7 @@ pub(crate) fn log_for_group(event: &Event, may_warn: impl Fn() -> bool) {
             | PeerDisconnected { .. }
             | TransferStarted { .. }
             | TransferDone { .. }
+            | NeedsSnapshot { .. }
             | SnapshotTaken { .. }
             | LogCompacted { .. }
     );
@@ -217,19 +218,82 @@ pub(crate) fn log(event: &Event) {
             warn!(target: TARGET, reason, "the state machine's timer failed")
         }
         Event::Mended => warn!(target: TARGET, "repaired the log"),
-        // These faults are logged with their variant's name and fields. `Reverted` is a member that
-        // lost acknowledged entries, `NeedsSnapshot` a follower that needs entries which this node
-        // has compacted, `MendRefused` a log repair that lacks disk space, `LoadFailed` a failed
-        // read of log entries, which is retried, and `MachineReplaced` an initial state that gave
-        // way to that of the node that bootstrapped the cluster.
-        Event::Reverted { .. }
-        | Event::NeedsSnapshot { .. }
-        | Event::SlowDisk { .. }
-        | Event::MendRefused { .. }
-        | Event::LoadFailed { .. }
-        | Event::MachineReplaced { .. } => warn!(target: TARGET, ?event),
-        // `Loaded`, `ElectionTimeout`, `SnapshotStarted` and `Superseded`. The last comes with an
-        // `InstanceConflict`, which is logged as an error.
+        Event::Reverted { node, matched, last } => warn!(
+            target: TARGET,
+            "node {node} acknowledged entries up to index {matched}, but its log now ends at index \
+             {last}; check whether its disk loses writes or its data directory is an old copy"
+        ),
+        // This is normal for a new member, and for one that was stopped for a while.
+        Event::NeedsSnapshot { node, next } => info!(
+            target: TARGET,
+            "node {node} needs a snapshot, because the log no longer has entry {next}"
+        ),
+        Event::SlowDisk { .. } => warn!(
+            target: TARGET,
+            "the disk is slow: a log write has been pending for longer than an election timeout; \
+             check the device and the other programs that use it"
+        ),
+        Event::MendRefused { reason } => warn!(
+            target: TARGET,
+            "the repair of the log will be retried; free some disk space: {reason}"
+        ),
+        Event::LoadFailed { from } => warn!(
+            target: TARGET,
+            "reading the log from index {from} failed and will be retried; if this repeats, check \
+             the disk"
+        ),
+        Event::MachineReplaced { instance } => warn!(
+            target: TARGET,
+            %instance,
+            "this node's initial state was replaced by that of the node that bootstrapped the \
+             cluster; if that is unexpected, give every node the same initial state"
+        ),
+        Event::Loaded => debug!(target: TARGET, "loaded the persistent state"),
+        Event::ElectionTimeout => debug!(target: TARGET, "the election timeout elapsed"),
+        Event::SnapshotStarted { position } => {
+            debug!(target: TARGET, %position, "taking a snapshot");
+        }
+        // This comes with an `InstanceConflict`, which is logged as an error.
+        Event::Superseded { instance, .. } => {
+            debug!(target: TARGET, %instance, "another instance has superseded this node's");
+        }
+        // `Event` is not exhaustive.
         event => debug!(target: TARGET, ?event),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_replica::{
+        Index, InstanceId,
+        core::{NodeId, WriteId},
+    };
+
+    use super::*;
+
+    fn line(event: &Event) -> String {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt()
+            .with_max_level(tracing::Level::DEBUG)
+            .with_writer(file.reopen().unwrap());
+        tracing::subscriber::with_default(subscriber.finish(), || log(event));
+        std::fs::read_to_string(file.path()).unwrap()
+    }
+
+    #[test]
+    fn events_are_sentences_and_only_faults_are_warnings() {
+        let node = NodeId(1);
+        let index = Index(7);
+        for (event, level, text) in [
+            (Event::NeedsSnapshot { node, next: index }, "INFO", "needs a snapshot"),
+            (Event::Reverted { node, matched: Index(9), last: index }, "WARN", "ends at index 7"),
+            (Event::SlowDisk { write: WriteId(1) }, "WARN", "the disk is slow"),
+            (Event::MendRefused { reason: "full".to_owned() }, "WARN", "disk space: full"),
+            (Event::LoadFailed { from: index }, "WARN", "from index 7 failed"),
+            (Event::MachineReplaced { instance: InstanceId(1) }, "WARN", "initial state"),
+        ] {
+            let line = line(&event);
+            assert!(line.contains(level) && line.contains(text), "{line}");
+        }
     }
 }
