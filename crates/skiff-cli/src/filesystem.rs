@@ -1,8 +1,7 @@
 //! The owner and the use of a directory, and the properties of its file system.
 
 use std::{
-    fs::File,
-    io::{self, ErrorKind},
+    io,
     path::{self, Path, PathBuf},
     time::{Duration, SystemTime},
 };
@@ -96,14 +95,6 @@ pub(crate) fn check_replaceable(file: &Path) -> Result<(), Failure> {
 
 pub(crate) fn directory_of(file: &Path) -> io::Result<PathBuf> {
     Ok(path::absolute(file)?.with_file_name(""))
-}
-
-/// Whether the file system can sync the directory `dir`, which some network shares cannot. Any
-/// other failure counts as `true`, and is left for the real sync to report.
-pub(crate) fn can_sync_directory(dir: &Path) -> bool {
-    let Ok(opened) = File::open(dir) else { return true };
-    let Err(error) = opened.sync_all() else { return true };
-    !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported)
 }
 
 /// The warning for a complete file in a directory that cannot be synced.

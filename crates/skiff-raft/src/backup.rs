@@ -1,5 +1,6 @@
 //! Backs up a running cluster to a file, and restores a new cluster from such a file.
 
+mod publish;
 mod restore;
 mod stream;
 
@@ -21,8 +22,11 @@ use skiff_wal::backup::{BackupWriter, CompleteBackup};
 use thiserror::Error;
 use tokio::task::spawn_blocking;
 
+#[doc(hidden)]
+pub use self::publish::can_sync_directory;
 pub use self::restore::{Restore, RestoreError, Restored, restore, restore_from};
 pub(crate) use self::{
+    publish::publish,
     restore::{check_machine_format, is_valid_name},
     stream::Sink,
 };
@@ -129,7 +133,8 @@ impl Downloaded {
     pub(crate) async fn place(self, to: &Path, replaces: bool) -> Result<BackedUp, BackupError> {
         check_target_async(to, replaces).await?;
         let Self { backup, info, unfinished } = self;
-        blocking(move || backup.place().map(|()| drop(unfinished))).await?;
+        let to = to.to_owned();
+        blocking(move || publish(backup, &unfinished.0, &to).map(|()| drop(unfinished))).await?;
         Ok(BackedUp::of(&info))
     }
 }

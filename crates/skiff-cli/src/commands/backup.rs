@@ -13,7 +13,6 @@ mod interruptible;
 mod pipe;
 mod restore;
 mod tracked;
-mod unsynced;
 
 use std::{
     io::{self, ErrorKind},
@@ -37,7 +36,6 @@ use tokio::{fs::File, io::AsyncWriteExt, sync::oneshot};
 use self::{
     archive::Archive,
     pipe::{Output, Writer},
-    unsynced::Unfinished,
 };
 pub(crate) use self::{
     interruptible::Interruptible,
@@ -51,7 +49,6 @@ use crate::{
     error::{Exit, Failure},
     filesystem::{self, KeepOwner},
     group_copy::GroupCopy,
-    logging,
     machine::{Machine, only_copy},
     output::{self, Progress},
     parse::size,
@@ -113,8 +110,6 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
     if pipe.is_none() && args.keep.is_none() {
         filesystem::check_replaceable(&args.file)?;
     }
-    let is_unsynced =
-        pipe.is_none() && !filesystem::can_sync_directory(&filesystem::directory_of(&args.file)?);
     let is_stdout = pipe.as_ref().is_some_and(|pipe| pipe.is_stdout);
     let mut name = if is_stdout { "stdout".to_owned() } else { args.file.display().to_string() };
     let failed = match pipe {
@@ -129,10 +124,6 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
     let copy = async {
         match pipe {
             Some(pipe) => job.to_pipe(pipe.writer).await,
-            // If the name is taken, the library reports that before it writes.
-            None if is_unsynced && unsynced::is_available(&args.file, args.force) => {
-                job.to_unsynced_file(&args.file).await
-            }
             None => job.to_file(&args.file).await,
         }
     };
@@ -152,9 +143,6 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
         let pruned = archive.prune(date, done.instance, keep);
         deleted = pruned
             .with_context(|| format!("{name} is complete, but older backups cannot be deleted"))?;
-    }
-    if is_unsynced {
-        logging::warning(filesystem::unsynced_warning(&args.file));
     }
     let result = describe(&args, &name, &done, &deleted);
     match (args.quiet, is_stdout) {
@@ -206,14 +194,6 @@ impl Job<'_> {
             None => client.backup(to, force, progress).await,
         };
         copied.map_err(|error| self.download_error(&error, &client))
-    }
-
-    async fn to_unsynced_file(&self, to: &Path) -> Result<BackedUp, Failure> {
-        let file = Unfinished::create(to).map_err(|error| self.error(&error))?;
-        let done = self.to_pipe(file.writer()?).await?;
-        on_thread(file.verifier()?).await?.map_err(|error| self.error(&error))?;
-        file.place(self.args.force).map_err(|error| self.error(&error))?;
-        Ok(done)
     }
 
     async fn to_pipe(&self, mut to: Writer) -> Result<BackedUp, Failure> {

@@ -25,7 +25,8 @@ impl<M: Snapshots> Node<M> {
     /// every command acknowledged before this call. The file gets its name once it is complete,
     /// durable and verified. Takes at most the [backup timeout](crate::Options::backup_timeout).
     ///
-    /// Dropping the future leaves no file behind.
+    /// Dropping the future leaves no file behind. If the file system cannot sync a directory, the
+    /// file is kept, and a warning is logged that a crash could still lose its name.
     ///
     /// # Errors
     ///

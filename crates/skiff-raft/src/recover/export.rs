@@ -18,7 +18,7 @@ use tracing::warn;
 
 use super::{RecoverError, Recovery, read, require_full_snapshot};
 use crate::{
-    backup::{BackedUp, BackupError, check_machine_format, check_target},
+    backup::{BackedUp, BackupError, check_machine_format, check_target, publish},
     view_stream::ViewStream,
 };
 
@@ -127,10 +127,11 @@ pub(super) fn write(
         writer.write(&chunk).map_err(BackupError::from)?;
     }
     let backed_up = BackedUp::of(writer.accept_content());
+    let unfinished = writer.unfinished();
     let file = writer.complete().map_err(BackupError::from)?;
     // The rename replaces any file, and one may have appeared during a long replay or write.
     check_target(to, replaces)?;
-    file.place().map_err(BackupError::from)?;
+    publish(file, &unfinished, to).map_err(BackupError::from)?;
     Ok(backed_up)
 }
 

@@ -112,7 +112,7 @@ fn place(temporary: NamedTempFile, Export { file, force, .. }: &Export) -> io::R
     // Another process may have created the target since `create` checked it.
     if *force { temporary.persist(file) } else { temporary.persist_noclobber(file) }?;
     let dir = directory_of(file)?;
-    if !filesystem::can_sync_directory(&dir) {
+    if !skiff::backup::can_sync_directory(&dir) {
         logging::warning(filesystem::unsynced_warning(file));
         return Ok(());
     }

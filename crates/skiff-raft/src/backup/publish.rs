@@ -1,0 +1,44 @@
+//! Gives a verified backup its final name.
+//!
+//! A name is durable only once its directory is synced, so a new backup is normally deleted if that
+//! sync fails. But some network shares can never sync a directory. There the backup is only renamed,
+//! with a warning, because the alternative is to have no backup at all.
+
+use std::{
+    fs::{self, File},
+    io::ErrorKind,
+    path::Path,
+};
+
+use skiff_replica::storage::StoreError;
+use skiff_wal::backup::CompleteBackup;
+use tracing::warn;
+
+/// Renames `backup` from its temporary path `from` to its target `to`, replacing any file there.
+pub(crate) fn publish(backup: CompleteBackup, from: &Path, to: &Path) -> Result<(), StoreError> {
+    let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let dir = parent.unwrap_or_else(|| Path::new("."));
+    if can_sync_directory(dir) {
+        return backup.place();
+    }
+    // Dropping `backup` afterwards removes only the temporary name, if that still exists.
+    fs::rename(from, to).map_err(|error| StoreError::io("replace", to, error))?;
+    warn!(
+        target: "skiff::backup",
+        ?dir,
+        "the backup is complete, but its file system cannot sync a directory, so a crash could \
+         still lose its name; check that the file exists after a crash"
+    );
+    Ok(())
+}
+
+/// Whether the file system can sync the directory `dir`. Internal; not a stable API.
+///
+/// A failure of the disk counts as `true`, and is left for the real sync to report.
+#[doc(hidden)]
+#[must_use]
+pub fn can_sync_directory(dir: &Path) -> bool {
+    let Ok(opened) = File::open(dir) else { return true };
+    let Err(error) = opened.sync_all() else { return true };
+    !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported)
+}
