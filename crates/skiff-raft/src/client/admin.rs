@@ -195,7 +195,8 @@ impl<M> Client<M> {
     ///
     /// # Errors
     ///
-    /// As [`Node::transfer_leadership`](crate::Node::transfer_leadership).
+    /// As [`Node::transfer_leadership`](crate::Node::transfer_leadership). No follower forwards
+    /// this request. If the error names a leader, see [`Self::connection_errors`] for its address.
     pub async fn transfer_leadership(&self, to: Option<&str>) -> Result<(), TransferError> {
         let ask = Ask::Transfer { to: to.map(str::to_owned) };
         Ok(self.on_leader(&ask).await.map(drop)?)

@@ -213,8 +213,7 @@ impl Cluster {
             {
                 let known = self.connected_at(&leader.address);
                 self.prefer(known.clone());
-                // Wait only briefly: the hint may name a leader that is gone. `pick` passes over a
-                // preferred address that is not up.
+                // Wait only briefly: the hint may name a leader that is gone.
                 let is_up = match self.link(&known) {
                     Ok(link) => link.wait_up(pause).await,
                     Err(_) => false,
@@ -222,11 +221,11 @@ impl Cluster {
                 if !is_up {
                     // An unusable link fails at once. Without this, the retries would spin.
                     tokio::time::sleep_until(pause).await;
-                    // The leader may be reachable only through a load balancer at `address`, so
-                    // dial that again. Keep the link if another request has reached the leader
-                    // through it.
+                    // The next member may be able to forward the request, which one of an earlier
+                    // release cannot. Rotating also dials `address` again, in case it is a load
+                    // balancer. Keep the link if another request has reached the leader through it.
                     if self.connected_at(&leader.address) != address {
-                        self.redial(address);
+                        self.rotate(address);
                     }
                 }
             }

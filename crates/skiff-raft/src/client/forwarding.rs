@@ -7,6 +7,8 @@
 //! But the leader is also unreachable if it has just failed. A command that the follower forwarded
 //! then would end with an unknown outcome, although waiting for the election is safe. So the client
 //! first has the follower fetch the log time, which proves that a leader responds.
+//!
+//! A follower of an earlier release only redirects again. The retry then goes to the next address.
 
 use skiff_replica::{Leader, Refused, transport::Ask};
 use tokio::time::{Instant, sleep};
@@ -59,6 +61,78 @@ async fn await_change_of_leader(link: &Link, leader: &Leader, deadline: Instant)
             Attempt::Answered(Err(Refused::NotLeader { leader: Some(hint) }))
                 if hint == *leader => {}
             _ => return,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        sync::{Arc, OnceLock},
+        time::Duration,
+    };
+
+    use skiff_replica::transport::{
+        Answer, Body, Connection, Envelope, Hello, Inbox, NotSent, Signal, Transport,
+        TransportError,
+    };
+
+    use super::*;
+    use crate::client::retry::{Policy, Route};
+
+    /// The address `leader` never connects. Of the followers, only `new` forwards.
+    struct Network;
+
+    struct Member {
+        address: String,
+        inbox: OnceLock<Inbox>,
+    }
+
+    impl Transport for Network {
+        fn connect(&self, address: &str) -> Result<Arc<dyn Connection>, TransportError> {
+            Ok(Arc::new(Member { address: address.to_owned(), inbox: OnceLock::new() }))
+        }
+    }
+
+    impl Connection for Member {
+        fn send(&self, sent: Envelope) -> Result<(), NotSent> {
+            let body = match sent.body {
+                Body::Hello(hello) => {
+                    Body::Hello(Box::new(Hello { address: self.address.clone(), ..*hello }))
+                }
+                Body::Request(request) => {
+                    let leader = Leader { name: "a".to_owned(), address: "leader".to_owned() };
+                    let result = match request.ask {
+                        Ask::Forward(_) if self.address == "new" => Ok("done".into()),
+                        _ => Err(Refused::NotLeader { leader: Some(leader) }.into()),
+                    };
+                    Body::Answer(Box::new(Answer { id: request.id, result }))
+                }
+                _ => return Ok(()),
+            };
+            self.inbox.get().unwrap().tell(Signal::Received(Envelope { body, ..sent }));
+            Ok(())
+        }
+
+        fn listen(&self, to: Inbox) {
+            if self.address != "leader" {
+                self.inbox.get_or_init(|| to).tell(Signal::Up);
+            }
+        }
+
+        fn close(&self) {}
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_moves_on_to_a_follower_that_can_forward() {
+        for list in ["old,new", "old,older,new", "leader,old,new", "old,new,leader"] {
+            let addresses = list.split(',').map(str::to_owned).collect();
+            let cluster = Cluster::new(Arc::new(Network), "c".to_owned(), addresses).unwrap();
+            let deadline = Instant::now() + Duration::from_secs(3);
+            let ask = Ask::Command("write".into());
+            let (_, attempt) =
+                cluster.retry(&ask, Route::LEADER, Policy::IfNotApplied, deadline).await;
+            assert_eq!(attempt.into_result().expect(list), "done");
         }
     }
 }
