@@ -157,7 +157,8 @@ def wiped_host(lab: Lab) -> None:
     lab.job.expect("SkiffGroupsUnderreplicated", fault_time)
     lab.expect_probe(a.ip, 200, "replica-missing", path="/readyz/1")
     lab.expect_probe(c.ip, 503, path="/readyz/1")
-    lab.expect_finding(["skiff", "doctor", "--group=1", f"--nodes={hosts.addresses}"], "`c`")
+    doctor = ["skiff", "doctor", "--group=1", f"--nodes={hosts.addresses}"]
+    lab.expect_finding(doctor, "the replica on `c` is missing")
 
     for shard in range(1, SHARDS + 1):
         c.execute(f"adopt {shard} c")
@@ -285,10 +286,8 @@ def healthy(lab: Lab) -> None:
     require(installed, "the new member needed no snapshot")
     conditions = lab.job.query("max_over_time(skiff_condition{}[1h]) > 0")
     require(not conditions, f"healthy nodes had conditions: {conditions}")
+    require(not findings, f"false findings during the transfer: {findings}")
     lab.job.verified(f"a test copy, a rolling restart and a snapshot transfer of {elapsed:.0f} s")
-    for finding in findings:
-        shows_progress = finding["code"] == "member-lagging" and finding["node"] == "d"
-        require(shows_progress, f"a false finding during the transfer: {finding}")
 
 
 def healthy_hosts(lab: Lab) -> None:

@@ -145,6 +145,11 @@ impl Nodes {
         self.nodes.join(",")
     }
 
+    /// The path that `--config` named, quoted for a shell.
+    pub(crate) fn config_file(&self) -> Option<String> {
+        self.config.as_ref().map(|config| quoted(&config.path))
+    }
+
     /// The options that make a printed command reach the same cluster, quoted for a shell.
     pub(crate) fn flags(&self) -> String {
         let group = self.group.map(|group| format!(" --group {group}")).unwrap_or_default();

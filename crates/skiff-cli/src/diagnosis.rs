@@ -15,15 +15,18 @@ mod storage;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod transfers;
 mod versions;
 
 use self::cluster::Cluster;
 pub(crate) use self::{
+    access::unreachable_leader,
     cluster::{election_timeout_ms, is_in_contact},
     conditions::reported,
     finding::{Finding, Severity},
     instances::is_foreign,
     survey::{DISCOVERY_TIMEOUT, Refusal, Survey, SurveyedNode, survey, survey_within},
+    transfers::Transfers,
 };
 
 /// A node that has run for less than this may not have all its connections yet.

@@ -5,14 +5,15 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 use skiff::{
-    Client, CommitStatus, EntryPosition, Index, InstanceId, Term, TransferError, core::Position,
+    Client, CommandError, CommitStatus, EntryPosition, Index, InstanceId, Term, TransferError,
+    core::Position,
 };
 use skiff_kv::Kv;
 
 use super::status::preferred_over;
 use crate::{
-    connect::Nodes,
-    diagnosis::survey,
+    connect::{Nodes, causes},
+    diagnosis::{DISCOVERY_TIMEOUT, survey, unreachable_leader},
     error::{Exit, Failure},
     output,
 };
@@ -59,6 +60,9 @@ pub(crate) struct Outcome {
 pub(crate) async fn transfer(args: Transfer) -> Result<(), Failure> {
     let client = args.nodes.client()?;
     let result = client.transfer_leadership(args.to.as_deref()).await;
+    if matches!(result, Err(TransferError::NotLeader { .. } | TransferError::Timeout)) {
+        check_leader_address(&client, &args.nodes).await?;
+    }
     result.map_err(|error| transfer_error(&args, &error))?;
     let leader = leader(&client, &args.nodes).await.or_else(|| args.to.clone());
     match &leader {
@@ -70,6 +74,19 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Failure> {
         note_priority(client, &args.nodes, leader).await;
     }
     Ok(())
+}
+
+/// Fails if the leader's address is unreachable. That explains the failure of a request that no
+/// follower forwards.
+async fn check_leader_address(client: &Client<Kv>, nodes: &Nodes) -> Result<(), Failure> {
+    let limit = nodes.timeout.min(DISCOVERY_TIMEOUT);
+    let survey = survey(&client.clone().with_timeout(limit), &nodes.nodes).await;
+    let Some(cause) = unreachable_leader(&survey) else { return Ok(()) };
+    Err(Failure::failed(format!(
+        "this command needs a connection to the leader: {}{}",
+        output::escaped(&cause),
+        causes(client)
+    )))
 }
 
 /// Warns if the new leader will pass leadership on to a preferred voter.
@@ -116,7 +133,12 @@ fn transfer_error(args: &Transfer, error: &TransferError) -> Failure {
 }
 
 pub(crate) async fn compare(args: Compare) -> Result<(), Failure> {
-    let comparison = args.nodes.client()?.compare().await.map_err(Failure::failed)?;
+    let client = args.nodes.client()?;
+    let result = client.compare().await;
+    if matches!(result, Err(CommandError::NotLeader { .. } | CommandError::Timeout { .. })) {
+        check_leader_address(&client, &args.nodes).await?;
+    }
+    let comparison = result.map_err(Failure::failed)?;
     let names = |all: &[String]| output::escaped(&all.join(", "));
     if args.json {
         output::json(&comparison)?;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     connect::Nodes,
     diagnosis::{
-        DISCOVERY_TIMEOUT, Finding, Survey, SurveyedNode, diagnose, election_timeout_ms,
+        DISCOVERY_TIMEOUT, Finding, Survey, SurveyedNode, Transfers, diagnose, election_timeout_ms,
         is_in_contact, is_settled, survey, survey_within,
     },
     error::Failure,
@@ -49,6 +49,7 @@ pub(crate) async fn run(args: Doctor) -> Result<(), Failure> {
     let mut survey = confirmed_survey(&args.nodes.client()?, &args.nodes).await;
     survey.flags = args.nodes.flags();
     survey.access_flags = args.nodes.access_flags();
+    survey.config_file = args.nodes.config_file();
     survey.group = args.nodes.group;
     let findings = diagnose(&survey);
     let notes = notes(&survey);
@@ -77,8 +78,11 @@ async fn confirmed_survey(client: &Client<Kv>, nodes: &Nodes) -> Survey {
     }
     let timeouts = nodes.group.map_or(CONFIRMATION_TIMEOUTS, |_| GROUP_CONFIRMATION_TIMEOUTS);
     let period = election_timeout_ms(&latest).saturating_mul(timeouts);
-    let end = start + Duration::from_millis(period).clamp(CONFIRMATION_MIN, CONFIRMATION_MAX);
-    while !is_settled(&latest) {
+    let period = Duration::from_millis(period).clamp(CONFIRMATION_MIN, CONFIRMATION_MAX);
+    let mut end = start + period;
+    let mut transfers = Transfers::default();
+    let mut awaits_transfer = transfers.observe(&mut latest, Instant::now());
+    while awaits_transfer || !is_settled(&latest) {
         sleep(SURVEY_INTERVAL).await;
         // A member that the others hear may be too busy to respond quickly.
         let is_busy = |node: &SurveyedNode| {
@@ -86,7 +90,13 @@ async fn confirmed_survey(client: &Client<Kv>, nodes: &Nodes) -> Survey {
         };
         let limit = if latest.nodes.iter().any(is_busy) { BUSY_TIMEOUT } else { DISCOVERY_TIMEOUT };
         latest = survey_within(client, &nodes.nodes, limit).await;
-        if Instant::now() >= end {
+        let now = Instant::now();
+        awaits_transfer = transfers.observe(&mut latest, now);
+        if awaits_transfer {
+            // If the transfer ends next, the learner still needs time to fetch the later entries.
+            end = (now + period).min(start + CONFIRMATION_MAX);
+        }
+        if now >= end {
             break;
         }
     }
@@ -127,5 +137,9 @@ fn notes(survey: &Survey) -> Vec<String> {
         };
         Some(format!("{} does not lead to a member: {reason}", node.address))
     };
-    outsiders.filter_map(note).collect()
+    let mut notes: Vec<_> = outsiders.filter_map(note).collect();
+    for name in &survey.catching_up {
+        notes.push(format!("the learner `{name}` is receiving a snapshot"));
+    }
+    notes
 }

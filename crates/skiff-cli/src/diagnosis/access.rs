@@ -1,7 +1,9 @@
 //! Nodes that the doctor cannot query, and connections that TLS refuses.
 
 use super::{
-    Finding, Refusal, Survey, SurveyedNode, cluster::Cluster, finding::is_explained,
+    Finding, Refusal, Survey, SurveyedNode,
+    cluster::{Cluster, is_in_contact},
+    finding::is_explained,
     remedy::Command,
 };
 
@@ -41,11 +43,32 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
                 format!("skiff hosts --json --nodes ADDRESSES{}", survey.access_flags),
             ),
         )
+    } else if let (Some(file), None) = (&survey.config_file, survey.group) {
+        let remedy = "to check the other members, add --nodes with their addresses. If this host's \
+                      node is a stopped service, read `journalctl -u skiff`, and run `systemctl \
+                      start skiff`. Without a service, run as the node's user";
+        let command = format!("skiff serve --config {file}");
+        Finding::critical("no-response", problem, survey.remedy(remedy, command))
     } else {
         let remedy = "check the addresses, and give those of more members. If the nodes are \
                       stopped, start each with its usual options";
-        Finding::critical("no-response", problem, survey.remedy(remedy, Command::serve("")))
+        Finding::critical("no-response", problem, survey.remedy(remedy, Command::Serve("")))
     })
+}
+
+/// The cause and the remedy, if the members hear from their leader but this program cannot query it.
+pub(crate) fn unreachable_leader(survey: &Survey) -> Option<String> {
+    let follower = survey.reference()?;
+    let name = follower.leader.as_ref()?;
+    let address = follower.leader_address.as_ref().filter(|address| !address.is_empty())?;
+    let has_responded = survey.statuses().any(|status| status.id == *name);
+    if has_responded || !is_in_contact(survey, name) {
+        return None;
+    }
+    Some(format!(
+        "`{name}` leads, but its address {address} is unreachable from here; add an address that \
+         leads to `{name}` to --nodes, or run the command on that node's host"
+    ))
 }
 
 /// Members with which TLS handshakes fail.

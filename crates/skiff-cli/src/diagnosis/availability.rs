@@ -3,12 +3,15 @@
 use skiff::{MemberRole, NodeStanding, Status};
 
 use super::{
-    Finding, Severity, Survey,
+    Finding, Refusal, Severity, Survey,
     cluster::{Cluster, Member},
     finding::is_explained,
-    remedy::{Command, Setting},
+    remedy::{Command, Remedy, Setting},
 };
-use crate::output::text::{HumanDuration, count, names};
+use crate::output::{
+    quoted,
+    text::{HumanDuration, count, names},
+};
 
 /// The findings if no node that responded is a working member.
 pub(super) fn without_members(survey: &Survey) -> Vec<Finding> {
@@ -72,17 +75,54 @@ pub(super) fn absent_members(cluster: &Cluster<'_>, findings: &mut Vec<Finding>)
         } else {
             "member-down"
         };
-        let remedy = format!(
-            "start or reconnect `{}`, or wait if it is rejoining. If it is gone for good, start an \
-             empty node with {} and run",
-            member.name,
-            cluster.survey.setting(Setting::Wait)
-        );
-        let command = cluster.replace_command(member.name);
-        findings.push(
-            Finding::warning(code, problem, cluster.survey.remedy(remedy, command)).on(member.name),
-        );
+        let remedy = remedy_for_absence(cluster, member);
+        findings.push(Finding::warning(code, problem, remedy).on(member.name));
     }
+}
+
+/// What a running host has in place of a member's replica.
+enum MissingReplica {
+    /// The group does not run there. The host may still store it.
+    NotStarted,
+    /// A new replica waits for an invitation.
+    Empty,
+}
+
+/// Returns `None` unless the member belongs to a group, and its host runs without its replica.
+fn missing_replica(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<MissingReplica> {
+    if cluster.survey.group.is_none() || member.status.is_some() {
+        return None;
+    }
+    let address = &member.entry.address;
+    if let Some(other) = cluster.survey.statuses().find(|status| status.address == *address) {
+        return (other.standing() == NodeStanding::Fresh).then_some(MissingReplica::Empty);
+    }
+    let refusal = cluster.failed_query(member).and_then(|node| node.refusal);
+    // The other members may reach a host that this program cannot.
+    let mut errors = cluster.statuses().flat_map(|status| &status.connection_errors);
+    let is_reported = errors.any(|error| error.no_group && error.address == *address);
+    (refusal == Some(Refusal::Group) || is_reported).then_some(MissingReplica::NotStarted)
+}
+
+fn remedy_for_absence(cluster: &Cluster<'_>, member: &Member<'_>) -> Remedy {
+    let name = member.name;
+    let wait = cluster.survey.setting(Setting::Wait);
+    let Some(missing) = missing_replica(cluster, member) else {
+        let advice = format!(
+            "start or reconnect `{name}`, or wait if it is rejoining. If it is gone for good, \
+             start an empty node with {wait} and run"
+        );
+        return cluster.survey.remedy(advice, cluster.replace_command(name));
+    };
+    let advice = match missing {
+        MissingReplica::NotStarted => format!(
+            "start the group on that host with {wait}. If the host has lost the replica's data, \
+             then also run"
+        ),
+        MissingReplica::Empty => "let the empty replica take the lost one's place".to_owned(),
+    };
+    let command = cluster.member_command("replace", name, &quoted(&member.entry.address));
+    cluster.survey.remedy(advice, command)
 }
 
 /// Reports a missing leader or fault tolerance as part of its cause, or else by itself.
@@ -105,7 +145,7 @@ pub(super) fn consequences(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             cluster.survey.remedy(
                 "look for overloaded hosts and for errors in the logs. If the network is slow, \
                  restart each node with its usual options and longer timeouts",
-                Command::serve("--min-election-timeout-ms 1000 --max-election-timeout-ms 2000"),
+                Command::Serve("--min-election-timeout-ms 1000 --max-election-timeout-ms 2000"),
             ),
         )),
         (Some(_), Some(cause)) if is_intolerant && voters > 2 => {
@@ -133,6 +173,15 @@ pub(super) fn consequences(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
 fn describe(cluster: &Cluster<'_>, member: &Member<'_>) -> String {
     let name = member.name;
     let address = &member.entry.address;
+    if let Some(missing) = missing_replica(cluster, member) {
+        let state = match missing {
+            MissingReplica::NotStarted => "does not run the group",
+            MissingReplica::Empty => "has only an empty replica, which has not joined the group",
+        };
+        return format!(
+            "the replica on `{name}` is missing: the host at {address} is up, but {state}"
+        );
+    }
     let at_address = cluster.survey.nodes.iter().find(|node| node.address == *address);
     match member.status.or_else(|| at_address?.status.as_ref()) {
         Some(status) if status.node == member.entry.node => {

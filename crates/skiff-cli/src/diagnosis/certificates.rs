@@ -198,7 +198,7 @@ fn mode(survey: &Survey) -> Option<Finding> {
         None => (
             "write `accept` to the file `mode` in each one's TLS directory, and restart it with \
              its usual options and",
-            Command::serve("--tls TLS_DIR"),
+            Command::Serve("--tls TLS_DIR"),
         ),
         Some("accept") => ("take the next step on each of them", "echo dial > TLS_DIR/mode".into()),
         Some(_) => (

@@ -101,7 +101,7 @@ fn unreachable_address(
         "{repair}, or restart `{name}` with its usual options and an \
          address that the others can reach"
     );
-    let command = Command::serve("--advertise NEW_ADDRESS");
+    let command = Command::Serve("--advertise NEW_ADDRESS");
     is_unreachable.then(|| {
         Finding::warning("address-unreachable", problem, cluster.survey.remedy(remedy, command))
             .on(name)

@@ -28,6 +28,8 @@ pub(super) enum Command {
     KeyValue(&'static str),
     /// It starts `skiff serve`, so a group has no equivalent.
     ServerOnly(String),
+    /// It starts some member with these further options. A group has no equivalent.
+    Serve(&'static str),
 }
 
 /// What to do, and the command that ends it.
@@ -35,14 +37,6 @@ pub(super) enum Command {
 pub(super) struct Remedy {
     pub(super) advice: String,
     pub(super) command: String,
-}
-
-impl Command {
-    /// The command that starts a node on its data directory, with these further options.
-    pub(super) fn serve(options: &str) -> Self {
-        let line = format!("skiff serve --data-dir DATA_DIR {options}");
-        Self::ServerOnly(line.trim_end().to_owned())
-    }
 }
 
 impl From<String> for Command {
@@ -84,7 +78,13 @@ impl Survey {
             (Command::SameNodes(line), _) | (Command::KeyValue(line), None) => {
                 format!("{line} {}", self.flags)
             }
-            (Command::ServerOnly(_) | Command::KeyValue(_), Some(_)) => {
+            (Command::Serve(options), None) => {
+                // The member may be on another host, so the path of its file is unknown.
+                let has_file = self.config_file.is_some();
+                let source = if has_file { "--config FILE" } else { "--data-dir DATA_DIR" };
+                format!("skiff serve {source} {options}").trim_end().to_owned()
+            }
+            (Command::Serve(_) | Command::ServerOnly(_) | Command::KeyValue(_), Some(_)) => {
                 advice += ". Then check the hosts";
                 format!("skiff hosts {}", self.flags)
             }

@@ -40,7 +40,7 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             Finding::critical(
                 "replica-diverged",
                 problem,
-                cluster.survey.remedy(remedy, Command::serve("--rejoin")),
+                cluster.survey.remedy(remedy, Command::Serve("--rejoin")),
             )
             .on(name),
         );
@@ -92,7 +92,7 @@ fn stuck(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
     );
     let remedy = "look for a blocked thread or disk on its host. Unless it is loading a snapshot, \
                   stop the node and start it with its usual options";
-    let command = Command::serve("");
+    let command = Command::Serve("");
     let finding =
         Finding::warning("state-machine-stuck", problem, cluster.survey.remedy(remedy, command));
     Some(finding.critical_if(cluster.leads(name)))
@@ -127,7 +127,7 @@ fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
     };
     // The leader's own verdict covers neither learners nor earlier releases.
     let is_lagging = peer.lagging || (is_behind && is_late);
-    if !is_lagging {
+    if !is_lagging || cluster.survey.catching_up.contains(member.name) {
         return None;
     }
     let noun = if entries == 1 { "entry" } else { "entries" };

@@ -97,7 +97,7 @@ fn speed(cluster: &Cluster<'_>, status: &Status, problem: Problem<'_>) -> Option
         )
     } else if cluster.leads(name) && status.priority > 0 {
         let remedy = format!("{remedy}. Meanwhile, restart the node with a lower priority");
-        (remedy, Command::serve("--priority 0"))
+        (remedy, Command::Serve("--priority 0"))
     } else if cluster.leads(name) {
         (format!("{remedy}. Meanwhile, let another voter lead"), cluster.command("transfer").into())
     } else {

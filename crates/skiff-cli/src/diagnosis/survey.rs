@@ -31,6 +31,11 @@ pub(crate) struct Survey {
     /// The part of `flags` that selects the cluster and the certificate, for a command that names
     /// its own nodes. Each flag has a space before it.
     pub(crate) access_flags: String,
+    /// The configuration file of the node on this host, if one was given, quoted for a shell.
+    pub(crate) config_file: Option<String>,
+    /// The learners that receive a snapshot which has not stalled. One survey cannot show that, so
+    /// `Transfers::observe` fills this in.
+    pub(crate) catching_up: Vec<String>,
     /// The group that was surveyed, if the nodes run on hosts.
     pub(crate) group: Option<u64>,
     /// The result for each given address, including those that lead to the same node.
@@ -187,8 +192,7 @@ pub(crate) async fn survey_within(
         given: nodes.iter().filter(|node| !node.discovered).cloned().collect(),
         nodes: merge(nodes, &members),
         flags: format!("--nodes {}", quoted(seeds.join(","))),
-        access_flags: String::new(),
-        group: None,
+        ..Survey::default()
     }
 }
 

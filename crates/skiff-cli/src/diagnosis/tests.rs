@@ -284,3 +284,44 @@ fn a_leader_that_cannot_commit_is_critical_and_its_lagging_voters_are_named() {
     });
     assert!(!when_full.contains(&"cannot-commit"), "{when_full:?}");
 }
+
+/// A survey in which `c` has this role, and has received `kept` bytes of the snapshot at `index`.
+fn receiving(role: &str, index: u64, kept: u64) -> Survey {
+    surveyed(|all| {
+        *all = healthy(&["a", "b", "c", "d"]);
+        all[0]["members"][2]["role"] = json!(role);
+        all[2]["durable"] = json!(0);
+        let peer = &mut all[0]["peers"][1];
+        peer["matched"] = json!(0);
+        peer["trails_by"] = json!(50);
+        peer["trails_by_ms"] = json!(60_000);
+        peer["transfer"] = json!({ "index": index, "kept": kept, "size": 100 });
+    })
+}
+
+#[test]
+fn a_snapshot_transfer_is_a_finding_only_if_it_stalls_or_is_for_a_voter() {
+    let start = tokio::time::Instant::now();
+    let mut transfers = Transfers::default();
+    let mut verdict = |seconds, mut survey: Survey| {
+        let now = start + std::time::Duration::from_secs(seconds);
+        if transfers.observe(&mut survey, now) {
+            return "undecided";
+        }
+        diagnose(&survey).first().map_or("healthy", |finding| finding.code)
+    };
+    assert_eq!(verdict(0, receiving("learner", 40, 1)), "undecided");
+    assert_eq!(verdict(4, receiving("learner", 40, 2)), "healthy");
+    assert_eq!(verdict(13, receiving("learner", 40, 2)), "healthy");
+    assert_eq!(verdict(14, receiving("learner", 40, 2)), "member-lagging");
+    assert_eq!(verdict(15, receiving("learner", 45, 3)), "member-lagging");
+    assert_eq!(verdict(16, receiving("learner", 45, 4)), "healthy");
+    assert_eq!(verdict(17, receiving("voter", 45, 5)), "member-lagging");
+}
+
+#[test]
+fn a_reader_with_a_configuration_file_restarts_members_with_theirs() {
+    let mut survey = surveyed(|all| all[2]["standing"] = json!("differs"));
+    survey.config_file = Some("a.toml".to_owned());
+    assert_eq!(diagnose(&survey)[0].command, "skiff serve --config FILE --rejoin");
+}

@@ -40,7 +40,7 @@ pub(super) fn check(cluster: &Cluster<'_>) -> Option<Finding> {
     Some(Finding::warning(
         "mixed-versions",
         problem,
-        cluster.survey.remedy(remedy, Command::serve("")),
+        cluster.survey.remedy(remedy, Command::Serve("")),
     ))
 }
 

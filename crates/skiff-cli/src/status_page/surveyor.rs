@@ -4,11 +4,11 @@ use std::{convert::Infallible, time::Duration};
 
 use skiff::{Client, StartError, Status};
 use skiff_kv::Kv;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Monitor;
 use crate::{
-    diagnosis::{diagnose, survey},
+    diagnosis::{Transfers, diagnose, survey},
     output::quoted,
 };
 
@@ -50,11 +50,13 @@ pub(crate) async fn run(
 
 /// Repeats the survey until the viewers leave or the target changes.
 async fn follow(monitor: &Monitor, client: &Client<Kv>, target: &Target) {
+    let mut transfers = Transfers::default();
     while monitor.has_viewers() && Target::current(monitor).as_ref() == Some(target) {
         let mut survey = survey(client, &target.addresses).await;
         let has_tls = survey.statuses().any(|status| status.tls.is_some());
         survey.access_flags = target.flags(has_tls);
         survey.flags.push_str(&survey.access_flags);
+        transfers.observe(&mut survey, Instant::now());
         let findings = diagnose(&survey);
         monitor.set_diagnosis(Some(Ok((survey, findings))));
         sleep(SURVEY_INTERVAL).await;

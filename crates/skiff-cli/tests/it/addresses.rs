@@ -3,7 +3,9 @@
 use skiff::Client;
 use skiff_kv::{Command, Kv};
 
-use crate::common::{Cluster, Relay, Server, TIMEOUT, free_address, output_text, path, skiff};
+use crate::common::{
+    Cluster, Relay, Server, TIMEOUT, eventually, free_address, output_text, path, skiff, such_that,
+};
 
 #[test]
 fn an_unusable_address_is_refused_before_anything_is_written() {
@@ -89,4 +91,23 @@ fn a_write_succeeds_through_a_follower_whose_leader_the_client_cannot_reach() {
         plain.exactly_once(TIMEOUT).command(Command::put("k", "in a session")).await.unwrap();
     });
     assert_eq!(Cluster::ok_at(learner, &["get", "k"]).trim(), "in a session");
+}
+
+#[test]
+fn a_request_that_cannot_be_forwarded_names_the_leaders_address_and_a_remedy() {
+    let mut cluster = Cluster::of(2);
+    let advertised = free_address();
+    cluster.serve(0, &["--bootstrap", "--advertise", &advertised]);
+    cluster.serve(1, &["--wait"]);
+    let learner = cluster.address(1);
+    Cluster::ok_at(cluster.address(0), &["member", "add", "--learner", learner]);
+    let cause = format!("its address {advertised} is unreachable from here; add an address");
+    for command in ["transfer", "compare"] {
+        eventually("the cause", || {
+            such_that(skiff(&[command, "--nodes", learner, "--timeout=1s"]), |output| {
+                output.status.code() == Some(1) && output_text(output).contains(&cause)
+            })
+        });
+    }
+    Cluster::ok_at(&format!("{learner},{}", cluster.address(0)), &["compare"]);
 }

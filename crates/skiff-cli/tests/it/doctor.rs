@@ -5,6 +5,7 @@ mod causes;
 mod discovery;
 #[path = "../common/findings.rs"]
 mod findings;
+mod groups;
 mod machines;
 #[cfg(target_os = "linux")]
 mod network;

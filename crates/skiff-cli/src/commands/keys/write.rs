@@ -8,7 +8,7 @@ use skiff_kv::{Command, Kv, Response};
 
 use crate::{
     connect::{Nodes, causes},
-    diagnosis::survey_within,
+    diagnosis::{survey_within, unreachable_leader},
     error::{Exit, Failure},
     output::escaped,
 };
@@ -67,6 +67,13 @@ async fn unserved(nodes: &Nodes, client: &Client<Kv>) -> Failure {
     let causes = causes(client);
     let limit = timeout.min(SURVEY_TIMEOUT);
     let survey = survey_within(&client.clone().with_timeout(limit), &nodes.nodes, limit).await;
+    if let Some(cause) = unreachable_leader(&survey) {
+        return Failure::failed(format!(
+            "no member completed the write within {timeout:?}; nothing was written. {}. Members \
+             of earlier releases cannot forward a write. Check `skiff doctor {flags}`{causes}",
+            escaped(&cause)
+        ));
+    }
     let Some(leader) = survey.statuses().find_map(|status| status.leader.as_deref()) else {
         return Failure::failed(format!(
             "no leader was found within {timeout:?}; nothing was written. Check `skiff status \

@@ -89,3 +89,12 @@ fn the_remedy_for_a_waiting_node_works_with_the_doctors_file() {
     let add = add.replace("NEW_ADDRESS", &site.address).replace("MEMBER_ADDRESS", &member);
     assert_contains(&succeeded(&run(&site, &format!("{add} --timeout 30s"))), &["is now a voter"]);
 }
+
+#[test]
+fn the_remedy_for_a_stopped_node_starts_it_with_the_doctors_file() {
+    let site = deployed("dev = true\ntls = '../certs/a'");
+    let serve = remedy(&site, "no-response");
+    assert_eq!(serve, "serve --config etc/skiff.toml");
+    let _server = Server::spawn(site.command(&serve));
+    site.ok("put k v --config etc/skiff.toml --timeout 30s");
+}

@@ -74,3 +74,23 @@ fn replacing_a_running_member_with_itself_says_that_nothing_changed() {
     let text = cluster.ok(&["member", "replace", "n2", cluster.address(2)]);
     assert!(text.contains("is already `n2`; nothing changed"), "{text}");
 }
+
+#[test]
+fn a_new_members_snapshot_is_a_note_and_no_finding() {
+    let mut cluster = Cluster::of(2);
+    cluster.serve(0, &["--bootstrap", "--log-keep=0,0B", "--snapshot-rate=64KiB"]);
+    // The transfer outlasts the test.
+    for key in 0..150 {
+        cluster.ok(&["put", &key.to_string(), &"v".repeat(30_000)]);
+    }
+    cluster.ok(&["snapshot", "take"]);
+    cluster.serve(1, &["--wait"]);
+    let add = ["member", "add", cluster.address(1), "--timeout=5m", "--nodes", cluster.address(0)];
+    let mut adding = crate::common::Server::spawn(crate::common::command(&add));
+    adding.wait_for_line("waiting: `n1` has received");
+    eventually("the note", || {
+        such_that(output_text(&skiff(&["doctor", "--nodes", cluster.address(0)])), |text| {
+            text.contains("`n1` is receiving a snapshot") && !text.contains("[member-")
+        })
+    });
+}
