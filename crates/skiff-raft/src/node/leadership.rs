@@ -107,24 +107,14 @@ impl<M: Snapshots> Node<M> {
         // A sleeping leader wakes when it sees the new subscriber.
         self.shared.mailbox.input(skiff_replica::Input::Timeout);
         loop {
-            let leads = leadership.wait_for(Option::is_some).await.map(|term| *term);
-            let Ok(Some(term)) = leads else { return Err(self.stop_error().await) };
-            let ended = async { leadership.wait_for(|now| *now != Some(term)).await.is_ok() };
+            let term = self.await_leadership(&mut leadership).await?;
             let run = async {
                 let _registered = self.shared.stopper.runs.begin(term, false);
                 task(Leadership { token: term.0 }).await
             };
-            let panic = tokio::select! {
-                // The task is not polled again once leadership has ended.
-                biased;
-                _ = ended => continue,
-                result = catch_panic(run) => match result {
-                    Ok(output) => return Ok(output),
-                    Err(panic) => panic,
-                },
-            };
-            self.resign(term).await;
-            resume_unwind(panic);
+            if let Some(output) = self.run_during(term, &mut leadership, pin!(run)).await {
+                return Ok(output);
+            }
         }
     }
 
@@ -157,22 +147,45 @@ impl<M: Snapshots> Node<M> {
         // The driver issues a permit when it sees the new subscriber.
         self.shared.mailbox.input(skiff_replica::Input::Timeout);
         loop {
-            let leads = leadership.wait_for(Option::is_some).await.map(|term| *term);
-            let Ok(Some(term)) = leads else { return Err(self.stop_error().await) };
-            let ended = async { leadership.wait_for(|now| *now != Some(term)).await.is_ok() };
+            let term = self.await_leadership(&mut leadership).await?;
             let run = run_gracefully(&mut task, term, runs, &mut registry);
-            let panic = tokio::select! {
-                biased;
-                _ = ended => continue,
-                result = catch_panic(run) => match result {
-                    Ok(Some(output)) => return Ok(output),
-                    Ok(None) => continue,
-                    Err(panic) => panic,
-                },
-            };
-            self.resign(term).await;
-            resume_unwind(panic);
+            if let Some(output) = self.run_during(term, &mut leadership, pin!(run)).await.flatten()
+            {
+                return Ok(output);
+            }
         }
+    }
+
+    /// Waits until this node leads, and returns its term.
+    async fn await_leadership(
+        &self,
+        leadership: &mut watch::Receiver<Option<Term>>,
+    ) -> Result<Term, NodeError> {
+        let leads = leadership.wait_for(Option::is_some).await.map(|term| *term);
+        let Ok(Some(term)) = leads else { return Err(self.stop_error().await) };
+        Ok(term)
+    }
+
+    /// Polls `run` while this node leads in `term`; `None` if that ends first. If the run panics,
+    /// the node resigns before the panic continues.
+    async fn run_during<T>(
+        &self,
+        term: Term,
+        leadership: &mut watch::Receiver<Option<Term>>,
+        run: impl Future<Output = T>,
+    ) -> Option<T> {
+        let ended = async { leadership.wait_for(|now| *now != Some(term)).await.is_ok() };
+        let panic = tokio::select! {
+            // The task is not polled again once leadership has ended.
+            biased;
+            _ = ended => return None,
+            result = catch_panic(run) => match result {
+                Ok(output) => return Some(output),
+                Err(panic) => panic,
+            },
+        };
+        self.resign(term).await;
+        resume_unwind(panic);
     }
 
     /// Changes the node's [priority](crate::Builder::priority) until it stops. The
