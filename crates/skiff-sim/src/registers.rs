@@ -212,6 +212,12 @@ fn decode(answer: &Bytes) -> Option<RegisterOutput> {
     }
 }
 
+/// How many commands the state machine had applied when it gave this response.
+pub(crate) fn commands_applied(response: &Bytes) -> Option<u64> {
+    // The count follows the output's kind and number.
+    response.get(size_of::<u8>() + size_of::<u64>()..)?.try_get_u64_le().ok()
+}
+
 /// Converts a client operation to the linearizability model's form.
 fn observed(operation: &Operation) -> Result<Observed<(u64, RegisterOp), RegisterOutput>, String> {
     let op = if operation.read {

@@ -18,6 +18,10 @@
 
 mod conditions;
 mod distant_timer_trial;
+mod forwarding;
+mod health;
+mod lab;
+mod lab_cluster;
 mod one_cluster;
 mod progress;
 mod sleep_trial;
@@ -151,6 +155,8 @@ impl Liveness {
             clients.check_changes(&cluster.cx)?;
             successors::check(cluster, &self.conditions.healthy)?;
             one_cluster::check(cluster, &self.conditions.healthy)?;
+            forwarding::check(cluster)?;
+            health::check(cluster)?;
         }
         Ok(())
     }

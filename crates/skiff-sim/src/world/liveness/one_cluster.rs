@@ -5,30 +5,20 @@
 //! selects a situation: two nodes that were restored or recovered from one cluster, or two
 //! new nodes whose peer list has a third address.
 
-use std::collections::VecDeque;
-
 use skiff_replica::{
-    Input, InstanceId, Job, Lineage, LinkId, Notice,
+    Input, InstanceId, Lineage, Notice,
     core::{Membership, NodeId},
-    storage::Opening,
-    transport::Signal,
 };
-use skiff_wal::{Log, disk::sim::SimDisk};
 
+use super::lab::Lab;
 use crate::{
     failure::must,
     random::{pick, stream},
-    world::{
-        cluster::Cluster,
-        context::{ELECTION_TIMEOUT, Step},
-        node::{Fallible, Launcher, Standalone},
-    },
+    world::{cluster::Cluster, context::Step, node::Fallible},
 };
 
 /// One seed in this many runs the checks.
 const SEED_INTERVAL: u64 = 4;
-/// Longer than a bootstrap, and than the lifetime of a conflict.
-const SETTLE_TIMEOUTS: u64 = 25;
 
 /// How the second of two nodes relates to the first, which has taken the place of the member `a`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,113 +119,4 @@ fn former_members() -> Membership {
         node.address = format!("{name}:1");
     }
     members
-}
-
-/// A network without delays or losses.
-struct Lab<'w> {
-    launcher: Launcher<'w>,
-    nodes: Vec<LabNode>,
-    connections: Vec<[End; 2]>,
-    accepted: u64,
-}
-
-struct LabNode {
-    process: Standalone,
-    /// The addresses that lead to the node.
-    addresses: Vec<String>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct End {
-    node: usize,
-    link: LinkId,
-}
-
-struct Delivery {
-    node: usize,
-    input: Input,
-}
-
-impl End {
-    fn gets(self, signal: Signal) -> Delivery {
-        Delivery { node: self.node, input: Input::Signal { link: self.link, signal } }
-    }
-}
-
-impl<'w> Lab<'w> {
-    const fn new(launcher: Launcher<'w>) -> Self {
-        Self { launcher, nodes: Vec::new(), connections: Vec::new(), accepted: 0 }
-    }
-
-    /// Starts a node on an empty disk. If it bootstraps a cluster, that has the ID `instance`.
-    fn start(&mut self, name: &str, address: &str, instance: InstanceId) -> Fallible {
-        let launcher = &mut self.launcher;
-        // A wipe gives the node an ID of its own, and keeps it from being the plan's learner.
-        launcher.wipes += 1;
-        launcher.address = address.to_owned();
-        launcher.instance = Some(instance);
-        let opening = Opening { name: Some(name.to_owned()), ..launcher.opening() };
-        let opened = Log::open(SimDisk::new(), &opening, launcher.options())?;
-        let process = Standalone::new(launcher, opened)?;
-        self.nodes.push(LabNode { process, addresses: vec![address.to_owned()] });
-        Ok(())
-    }
-
-    /// Lets time pass. A node gets a timeout only if it has asked for one.
-    fn settle(&mut self) -> Fallible {
-        for _ in 0..SETTLE_TIMEOUTS {
-            for node in &mut self.nodes {
-                node.process.now = node.process.now.after(ELECTION_TIMEOUT);
-            }
-            for node in 0..self.nodes.len() {
-                let process = &self.nodes[node].process;
-                if process.replica().deadline().is_some_and(|at| at <= process.now) {
-                    self.step(node, Input::Timeout)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Passes an input to a node, and delivers all signals that follow from it.
-    fn step(&mut self, node: usize, input: Input) -> Fallible {
-        let mut queue = VecDeque::from([Delivery { node, input }]);
-        while let Some(Delivery { node, input }) = queue.pop_front() {
-            for job in self.nodes[node].process.run([input])? {
-                self.transmit(node, job, &mut queue);
-            }
-        }
-        Ok(())
-    }
-
-    fn transmit(&mut self, node: usize, job: Job, queue: &mut VecDeque<Delivery>) {
-        match job {
-            Job::Connect { link, address } => {
-                let target = self.nodes.iter().position(|it| it.addresses.contains(&address));
-                let Some(target) = target else { return };
-                self.accepted += 1;
-                let accepted = End { node: target, link: LinkId::Accepted(self.accepted) };
-                let ends = [End { node, link }, accepted];
-                self.connections.push(ends);
-                queue.extend(ends.map(|end| end.gets(Signal::Up)));
-            }
-            Job::Send { link, envelope } => {
-                if let Some(other) = self.opposite(End { node, link }) {
-                    queue.push_back(other.gets(Signal::Received(envelope)));
-                }
-            }
-            Job::Close { link } => {
-                if let Some(other) = self.opposite(End { node, link }) {
-                    self.connections.retain(|ends| !ends.contains(&other));
-                    queue.push_back(other.gets(Signal::Down(String::new())));
-                }
-            }
-            _ => {}
-        }
-    }
-
-    fn opposite(&self, end: End) -> Option<End> {
-        let ends = self.connections.iter().find(|ends| ends.contains(&end))?;
-        ends.iter().copied().find(|other| *other != end)
-    }
 }

@@ -2,7 +2,9 @@
 
 use std::error::Error;
 
-use skiff_replica::{Input, Instant, Job, Notice, Replica, Task};
+use skiff_replica::{
+    Apply, Index, Input, Instant, Job, Notice, Replica, Task, is_remote, read_piece,
+};
 use skiff_wal::{Opened, disk::sim::SimDisk};
 
 use super::{launcher::Launcher, machine::Machine, process::Process, snapshots::SnapshotJob};
@@ -51,7 +53,7 @@ impl Standalone {
         let process = &mut self.process;
         let applier = process.machine.applier_mut();
         Ok(Some(match job {
-            Job::Apply(apply) => Input::Applied { index: applier.apply(&apply, &mut Vec::new())? },
+            Job::Apply(apply) => Input::Applied { index: self.apply(&apply)? },
             Job::Capture => Input::Captured { result: Ok(applier.capture()?) },
             Job::Restore { content, mark } => {
                 applier.restore(&content, *mark)?;
@@ -70,7 +72,38 @@ impl Standalone {
                 let content = process.machine.content(&meta)?;
                 return Ok(process.run_snapshot_job(&SnapshotJob::Write { meta, content }));
             }
+            Job::Digest { index } => Input::Digested {
+                index,
+                result: applier.digest(index).map_err(|it| it.to_string()),
+            },
+            Job::ReadPiece { transfer, position, offset, bytes_max } => {
+                let result = read_piece(process.log.snapshots(), position, offset, bytes_max);
+                Input::PieceRead { transfer, offset, result: result.map_err(|it| it.to_string()) }
+            }
+            Job::KeepPiece(chunk) => {
+                return Ok(process.run_snapshot_job(&SnapshotJob::StoreChunk(chunk)));
+            }
+            Job::ForgetPieces => return Ok(process.run_snapshot_job(&SnapshotJob::DiscardChunks)),
             job => return Ok(process.run_log_job(&job)),
         }))
+    }
+
+    /// Applies a batch, and responds to its remote requests. Returns the applied index.
+    fn apply(&mut self, apply: &Apply) -> Fallible<Index> {
+        let Process { machine, replica, .. } = &mut self.process;
+        let applier = machine.applier_mut();
+        let mut responses = Vec::new();
+        let index = applier.apply(apply, &mut responses)?;
+        for (token, response) in responses {
+            if is_remote(token) {
+                replica.step(self.now, Input::Responded { token, result: Ok(response?) });
+            }
+        }
+        for answer in applier.take_answers() {
+            if let Some(token) = answer.token.filter(|token| is_remote(*token)) {
+                replica.step(self.now, Input::Responded { token, result: answer.result });
+            }
+        }
+        Ok(index)
     }
 }

@@ -1,0 +1,177 @@
+//! A cluster of three voters in a [`Lab`], with a remote client.
+//!
+//! The nodes have the settings of the run, except for those that would make a check unfair. They
+//! always run [`Registers`], whose responses show how many commands were applied.
+
+use bytes::Bytes;
+use skiff_replica::{
+    FEATURE_LEVEL, Input, InstanceId, Instant, Replica,
+    core::NodeId,
+    transport::{Ask, Body, Envelope, Hello, Refusal, Request, Signal, Standing},
+};
+
+use super::lab::{CLIENT_LINK, Lab};
+use crate::{
+    plan::{Knobs, MS, SECOND, SimPlan},
+    registers::Registers,
+    world::node::{Fallible, Launcher},
+};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+/// The step of the clocks, which is well below the heartbeat interval.
+const TICK: u64 = 10 * MS;
+/// The limit of every wait. It allows for an interrupted snapshot transfer to start again.
+const TIMEOUT: u64 = 60 * SECOND;
+
+pub(super) struct LabCluster<'w> {
+    lab: Lab<'w>,
+    pub(super) leader: usize,
+    last_request: u64,
+}
+
+/// Bootstraps a cluster with the settings of `plan`, and runs `check` once it has a leader.
+pub(super) fn run(plan: &SimPlan, check: fn(&mut LabCluster<'_>) -> Fallible) -> Fallible {
+    let plan = &fair_plan(plan);
+    let lab = Lab::new(Launcher {
+        plan,
+        workload: &Registers,
+        // With equal priorities, the first leader stays.
+        settings: plan.node_settings(0),
+        node: 0,
+        address: String::new(),
+        now: Instant(SECOND),
+        starts: 0,
+        wipes: 0,
+        instance: None,
+    });
+    let mut cluster = LabCluster { lab, leader: 0, last_request: 0 };
+    cluster.bootstrap()?;
+    check(&mut cluster)
+}
+
+fn fair_plan(original: &SimPlan) -> SimPlan {
+    let plain = Knobs::plain(NAMES.len());
+    let mut plan = original.clone();
+    plan.nodes = NAMES.len();
+    plan.knobs.clocks = plain.clocks;
+    plan.knobs.forward = false;
+    // A repeated command must find its session and its response.
+    plan.knobs.sessions_max = plain.sessions_max;
+    plan.knobs.sessions_bytes = plain.sessions_bytes;
+    // A voter that receives a throttled snapshot does lag.
+    if let Some(snapshots) = &mut plan.knobs.snapshots {
+        snapshots.rate = None;
+    }
+    plan
+}
+
+impl LabCluster<'_> {
+    fn bootstrap(&mut self) -> Fallible {
+        for (name, instance) in NAMES.into_iter().zip(1..) {
+            self.lab.start(name, &format!("{name}:1"), InstanceId(instance))?;
+        }
+        for node in 0..NAMES.len() {
+            for name in NAMES {
+                self.lab.step(node, Input::Join { address: format!("{name}:1") })?;
+            }
+            self.lab.step(node, Input::CloseList)?;
+        }
+        self.leader = self.wait_for("a leader of all nodes", Self::common_leader)?;
+        (0..NAMES.len()).try_for_each(|node| self.connect_client(node))
+    }
+
+    fn common_leader(&self) -> Option<usize> {
+        let leader_of = |node| self.replica(node).raft()?.leader();
+        (0..NAMES.len()).find(|leader| {
+            let id = self.replica(*leader).identity().node;
+            (0..NAMES.len()).all(|node| leader_of(node) == Some(id))
+        })
+    }
+
+    fn connect_client(&mut self, node: usize) -> Fallible {
+        let hello = Hello {
+            cluster: self.replica(node).identity().cluster.clone(),
+            standing: Standing::Client,
+            feature_level: FEATURE_LEVEL,
+            ..Hello::default()
+        };
+        self.lab.step(node, Input::Signal { link: CLIENT_LINK, signal: Signal::Up })?;
+        self.deliver(node, Body::Hello(Box::new(hello)))
+    }
+
+    fn deliver(&mut self, node: usize, body: Body) -> Fallible {
+        let envelope = Envelope { group: 0, from: NodeId(0), to: NodeId(0), boot: 0, body };
+        self.lab.step(node, Input::Signal { link: CLIENT_LINK, signal: Signal::Received(envelope) })
+    }
+
+    pub(super) fn replica(&self, node: usize) -> &Replica {
+        self.lab.nodes[node].process.replica()
+    }
+
+    pub(super) fn followers(&self) -> [usize; 2] {
+        [1, 2].map(|offset| (self.leader + offset) % NAMES.len())
+    }
+
+    /// From now on, exactly these nodes receive heartbeats but neither entries nor snapshots.
+    pub(super) fn drop_entries_to(&mut self, nodes: &[usize]) {
+        for (number, node) in self.lab.nodes.iter_mut().enumerate() {
+            node.drops_bulk = nodes.contains(&number);
+        }
+    }
+
+    /// Sends a request of the client, without waiting for the answer.
+    pub(super) fn send(&mut self, node: usize, ask: Ask) -> Fallible {
+        self.last_request += 1;
+        let request = Request { id: self.last_request, timeout_ms: TIMEOUT / MS, hops: 0, ask };
+        self.deliver(node, Body::Request(Box::new(request)))
+    }
+
+    /// Waits for the answer to the last request.
+    pub(super) fn answer(&mut self) -> Fallible<Result<Bytes, Refusal>> {
+        self.wait_for("an answer", |cluster| {
+            let answer = cluster.lab.answers.iter().find(|it| it.id == cluster.last_request)?;
+            Some(answer.result.clone())
+        })
+    }
+
+    /// Sends a request that must succeed, and returns the response.
+    pub(super) fn request(&mut self, node: usize, ask: &Ask) -> Fallible<Bytes> {
+        self.send(node, ask.clone())?;
+        Ok(self.answer()?.map_err(|refusal| format!("node {node} refused {ask:?}: {refusal:?}"))?)
+    }
+
+    pub(super) fn run_for(&mut self, duration: u64) -> Fallible {
+        (0..duration / TICK).try_for_each(|_| self.lab.advance(TICK))
+    }
+
+    /// Lets time pass until `poll` returns a value.
+    pub(super) fn wait_for<T>(
+        &mut self,
+        what: &str,
+        poll: impl Fn(&Self) -> Option<T>,
+    ) -> Fallible<T> {
+        for _ in 0..TIMEOUT / TICK {
+            if let Some(value) = poll(self) {
+                return Ok(value);
+            }
+            self.lab.advance(TICK)?;
+        }
+        Err(format!("timed out waiting for {what}").into())
+    }
+}
+
+/// Runs a check with the settings of many generated plans, without simulating those plans.
+#[cfg(test)]
+pub(super) fn assert_holds_for_generated_plans(check: fn(&mut LabCluster<'_>) -> Fallible) {
+    use crate::plan::{Limits, Mode};
+
+    let modes = [Mode::Crash, Mode::Recoverable, Mode::Unlimited];
+    let mut failures = Vec::new();
+    for (seed, mode) in (0..150).zip(modes.into_iter().cycle()) {
+        let plan = SimPlan::of_seed(seed, Limits { mode, ..Limits::default() });
+        if let Err(error) = run(&plan, check) {
+            failures.push(format!("seed {seed}, {mode:?}: {error}"));
+        }
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+}
