@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use skiff_tcp::tls::Role;
 use skiff_test_support::pki::Ca;
-use skiff_transport::{Ask, Body, Envelope, Outcome, Request, Signal, Standing, wire};
+use skiff_transport::{Ask, Body, Envelope, Outcome, Request, SessionAsk, Signal, Standing, wire};
 
 use super::{envelope, hello, party};
-use crate::support::{Node, pki::CaExt};
+use crate::support::{DEADLINE, Node, pki::CaExt};
 
 const ROLES: [Role; 4] = [Role::Read, Role::Write, Role::Admin, Role::Peer];
 
@@ -40,9 +40,12 @@ enum Delivery {
     Disconnected,
 }
 
-/// Sends an envelope on a new connection, and then a request that every role may send.
 fn delivery(ca: &Ca, role: Role, sent: &Envelope) -> Delivery {
-    let server = party(&ca.tls("peer/a"));
+    delivery_to(&party(&ca.tls("peer/a")), ca, role, sent)
+}
+
+/// Sends an envelope on a new connection, and then a request that every role may send.
+fn delivery_to(server: &Node, ca: &Ca, role: Role, sent: &Envelope) -> Delivery {
     let sender = party(&ca.tls(&format!("{role}/x")));
     let connection = sender.dial(&server.address);
     sender.wait_up();
@@ -112,6 +115,32 @@ fn a_request_to_forward_needs_the_role_of_its_operation() {
         }
     }
     assert!(tried >= 3);
+}
+
+#[test]
+fn a_request_to_forward_does_not_bypass_the_ban_on_client_commands() {
+    let ca = Ca::new("CA");
+    let deliver = |role, ask| {
+        let builder = skiff_tcp::TcpTransport::builder().client_commands(false);
+        let builder = builder.tls(ca.tls("peer/a")).idle_timeout(DEADLINE);
+        let server = Node::named(builder, "orders", "a");
+        let request = Request { id: 1, timeout_ms: 1, hops: 0, ask };
+        delivery_to(&server, &ca, role, &envelope(Body::Request(Box::new(request))))
+    };
+    for ask in [
+        Ask::Command("x".into()),
+        Ask::Session(SessionAsk::Command { session: 1, number: 1, command: "x".into() }),
+        Ask::Session(SessionAsk::Single { key: 1, until: 1, command: "x".into() }),
+    ] {
+        let forward = Ask::Forward(Box::new(ask.clone()));
+        for role in [Role::Write, Role::Admin] {
+            let plain = deliver(role, ask.clone());
+            assert!(matches!(plain, Delivery::Denied(_)), "{ask:?} from {role}: {plain:?}");
+            assert_eq!(deliver(role, forward.clone()), plain, "{ask:?} from {role}");
+        }
+        assert_eq!(deliver(Role::Peer, forward), Delivery::Delivered, "{ask:?}");
+    }
+    assert_eq!(deliver(Role::Write, Ask::Forward(Box::new(Ask::Time))), Delivery::Delivered);
 }
 
 #[test]
