@@ -24,16 +24,15 @@ mod memory;
 pub(crate) mod method;
 mod output;
 mod reads;
+mod responses;
 mod telemetry;
 mod watch;
+mod woken;
 
 use std::{borrow::Borrow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{
-    Stream, StreamExt, TryStreamExt,
-    stream::{self, BoxStream},
-};
+use futures_util::StreamExt;
 use hyper::header::HeaderValue;
 use prost::{DecodeError, Message};
 use skiff::{Node, tls::Role};
@@ -59,6 +58,7 @@ pub(crate) use self::{
     duties::Settings,
     maintenance::VERSION,
     output::{FRAME_HEADER, Format, Resources, blocking},
+    responses::{Messages, Responses},
 };
 use crate::{
     AUDIT_TARGET, Store,
@@ -79,15 +79,12 @@ pub(crate) const INLINE_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// A response that examines more keys is built on a blocking thread.
 const INLINE_KEYS_MAX: u64 = 2048;
 
-/// Encoded messages.
-pub(crate) type Messages = BoxStream<'static, Result<Bytes, Error>>;
-
 /// The user of a call; `None` without credentials, and while authentication is disabled.
 type User = Option<Principal>;
 
 pub(crate) enum Reply {
     One(Bytes),
-    Many(Messages),
+    Many(Responses),
 }
 
 /// The client of a connection.
@@ -211,15 +208,12 @@ impl Service {
             error = exceeded(deadline) => Err(error),
         };
         if method.is_needed_to_watch() {
-            reply = match reply {
-                Ok(Reply::Many(all)) => Ok(Reply::Many(all.map_err(Error::postponed).boxed())),
-                reply => reply.map_err(Error::postponed),
-            };
+            reply = reply.map_err(Error::postponed);
         }
-        if let Ok(Reply::Many(responses)) = reply {
-            return Ok(Reply::Many(measured.follow(responses)));
+        match &mut reply {
+            Ok(Reply::Many(responses)) => responses.measure(measured),
+            reply => measured.end(reply.as_ref().err()),
         }
-        measured.end(reply.as_ref().err());
         reply
     }
 
@@ -257,7 +251,7 @@ impl Service {
             }
         };
         let responses = Box::pin(self.stream(spec.method, user, requests, output)).await?;
-        Ok(Reply::Many(until(responses, ended, slot).boxed()))
+        Ok(Reply::Many(Responses::new(responses, ended, slot)))
     }
 
     /// Starts a method whose response is a stream.
@@ -409,23 +403,5 @@ fn decode<M: Message + Default>(request: Bytes) -> Result<M, Error> {
             Rejection::TooManyOperations.into()
         }
         reason => Error::other(Code::InvalidArgument, format_args!("skiff: {reason}")),
-    })
-}
-
-/// Ends a stream after its first error, or with the error from `ended`. Holds `slot` until then.
-fn until(
-    responses: Messages,
-    ended: impl Future<Output = Error> + Send + 'static,
-    slot: OwnedSemaphorePermit,
-) -> impl Stream<Item = Result<Bytes, Error>> {
-    stream::unfold(Some((responses, Box::pin(ended), slot)), |state| async move {
-        let (mut responses, mut ended, slot) = state?;
-        let response = tokio::select! {
-            biased;
-            response = responses.next() => response?,
-            error = &mut ended => Err(error),
-        };
-        let state = response.is_ok().then_some((responses, ended, slot));
-        Some((response, state))
     })
 }

@@ -1,4 +1,9 @@
 //! Runs the calls of a connection on the connection's task.
+//!
+//! This saves a task for each call. It also means that another thread wakes a connection once,
+//! however many of its calls have become ready. Each such wake-up costs a system call.
+//!
+//! A call gets no budget from the runtime, so a loop that may always be ready must yield by itself.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -16,6 +21,16 @@ use tokio::task::unconstrained;
 /// After this many polls of calls, the connection and the other ready tasks get a turn.
 const TURN_POLLS: usize = 64;
 
+/// The work for one request. It can end with a smaller future that takes its place, so that a
+/// long-lived stream does not keep the memory that its start needed.
+pub(super) struct Work(BoxFuture<'static, Option<Self>>);
+
+impl Work {
+    pub(super) fn new(work: impl Future<Output = Option<Self>> + Send + 'static) -> Self {
+        Self(Box::pin(work))
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Calls {
     running: FuturesUnordered<Running>,
@@ -24,7 +39,7 @@ pub(super) struct Calls {
 }
 
 struct Running {
-    call: BoxFuture<'static, ()>,
+    call: Work,
     polls: Arc<AtomicUsize>,
 }
 
@@ -33,7 +48,7 @@ impl Calls {
         self.running.len()
     }
 
-    pub(super) fn push(&self, call: BoxFuture<'static, ()>) {
+    pub(super) fn push(&self, call: Work) {
         self.running.push(Running { call, polls: Arc::clone(&self.polls) });
     }
 
@@ -55,8 +70,14 @@ impl Future for Running {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        // A panic drops the call, which resets only its own stream.
-        catch_unwind(AssertUnwindSafe(|| self.call.poll_unpin(cx))).unwrap_or(Poll::Ready(()))
+        loop {
+            match catch_unwind(AssertUnwindSafe(|| self.call.0.poll_unpin(cx))) {
+                Ok(Poll::Pending) => return Poll::Pending,
+                Ok(Poll::Ready(Some(rest))) => self.call = rest,
+                // A panic drops the call, which resets only its own stream.
+                Ok(Poll::Ready(None)) | Err(_) => return Poll::Ready(()),
+            }
+        }
     }
 }
 
@@ -69,8 +90,8 @@ mod tests {
     #[test]
     fn a_turn_is_bounded_and_survives_a_panic() {
         let mut calls = Calls::default();
-        calls.push(Box::pin(async { panic!("in a call") }));
-        (0..2 * TURN_POLLS).for_each(|_| calls.push(Box::pin(async {})));
+        calls.push(Work::new(async { panic!("in a call") }));
+        (0..2 * TURN_POLLS).for_each(|_| calls.push(Work::new(async { None })));
         for left in [TURN_POLLS + 1, 1, 0] {
             calls.turn(&mut Context::from_waker(Waker::noop()));
             assert_eq!(calls.len(), left);

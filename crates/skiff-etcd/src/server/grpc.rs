@@ -2,7 +2,6 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures_util::future::BoxFuture;
 use h2::Reason;
 use hyper::{
     HeaderMap, Request, Response,
@@ -12,6 +11,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::{
+    calls::Work,
     connection::Shared,
     frames,
     gateway::refuse_web_pages,
@@ -40,14 +40,14 @@ pub(super) fn is_call(request: &Request<Chunks>) -> bool {
         && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// Serves a call. A stream of responses continues on a task of its own.
+/// Serves a call.
 pub(super) fn handle(
     shared: Arc<Shared>,
     caller: Arc<Caller>,
     request: Request<Chunks>,
     mut responder: Responder,
-) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
+) -> Work {
+    Work::new(async move {
         let reply = if let Err(error) = refuse_web_pages(request.headers()) {
             Some(Err(error))
         } else if matches!(request.uri().path(), HEALTH_CHECK | HEALTH_WATCH) {
@@ -61,13 +61,12 @@ pub(super) fn handle(
                 Err(error) => Some(Err(error)),
             }
         };
-        if let Some(reply) = reply {
-            let _reset = respond(&shared, responder, reply);
-        }
+        // Either step fails only if the client has reset the stream.
+        respond(&shared, responder, reply?).ok()?
     })
 }
 
-/// Sends the reply to a call, or starts the task that sends its stream of responses.
+/// Sends the reply to a call, or returns the work that sends its stream of responses.
 ///
 /// If the client should repeat the call on another node, the stream is refused instead. gRPC
 /// repeats a refused call by itself, whereas etcd's clients never repeat a write after an error.
@@ -75,7 +74,7 @@ fn respond(
     shared: &Shared,
     mut responder: Responder,
     reply: Result<Reply, Error>,
-) -> Result<(), h2::Error> {
+) -> Result<Option<Work>, h2::Error> {
     let mut head = Response::new(());
     head.headers_mut().insert(CONTENT_TYPE, const { HeaderValue::from_static("application/grpc") });
     match reply {
@@ -88,10 +87,11 @@ fn respond(
         Ok(Reply::Many(messages)) => {
             let mut stream = responder.send_response(head, false)?;
             let queue = Queue::new(&shared.send_queues);
-            tokio::spawn(async move {
+            return Ok(Some(Work::new(async move {
                 let end = send_all(&mut stream, messages, queue).await?;
-                stream.send_trailers(trailers(end.err())).ok()
-            });
+                let _reset = stream.send_trailers(trailers(end.err()));
+                None
+            })));
         }
         Err(Error::NoLeader | Error::Stopped) if !shared.service.is_serving() => {
             responder.send_reset(Reason::REFUSED_STREAM);
@@ -105,7 +105,7 @@ fn respond(
             responder.send_response(head, true)?;
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 fn parse(shared: &Shared, caller: Arc<Caller>, request: Request<Chunks>) -> Result<Call, Error> {

@@ -16,19 +16,20 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt, Stream, StreamExt, future::BoxFuture};
+use futures_util::{FutureExt, Stream, StreamExt};
 use h2::{Ping, PingPong, Reason, RecvStream, SendStream, server::Builder};
 use http_body_util::BodyDataStream;
 use hyper::{Request, body::Body, header::CONTENT_LENGTH};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
+    task::yield_now,
     time::{Instant, sleep_until, timeout},
 };
 use tonic::Code;
 
 use super::{
     Response,
-    calls::Calls,
+    calls::{Calls, Work},
     data_frames::Scanned,
     queue::Queue,
     tls::Refusal,
@@ -45,6 +46,8 @@ const STREAMS_MAX: u32 = 16_384;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// The bytes that a stream may have queued before its next response is built.
 const SEND_BUFFER_BYTES: usize = 16 << 10;
+/// A stream lets other calls run after it has added this many chunks to a queue that is not empty.
+const BURST_CHUNKS: u64 = 32;
 /// The request data that one call can have unread.
 const STREAM_WINDOW: u32 = 64 << 10;
 const CONNECTION_WINDOW: u32 = 16 << 20;
@@ -72,7 +75,7 @@ pub(super) async fn serve(
     keepalive: Duration,
     unread: Arc<Unread>,
     drain: impl Future<Output = ()>,
-    begin: impl Fn(Request<Chunks>, Responder) -> Option<BoxFuture<'static, ()>>,
+    begin: impl Fn(Request<Chunks>, Responder) -> Option<Work>,
 ) -> Result<(), Refusal> {
     let handshake = Builder::new()
         .initial_window_size(STREAM_WINDOW)
@@ -194,19 +197,29 @@ pub(super) async fn send_all<E>(
     mut chunks: impl Stream<Item = Result<Bytes, E>> + Unpin,
     queue: Queue,
 ) -> Option<Result<(), E>> {
+    let mut burst = 0;
     loop {
-        let next = poll_fn(|cx| match stream.poll_reset(cx) {
-            Poll::Ready(_) => Poll::Ready(None),
-            Poll::Pending => chunks.poll_next_unpin(cx).map(Some),
+        let next = poll_fn(|cx| match chunks.poll_next_unpin(cx) {
+            // Sending the chunk reveals a reset too.
+            Poll::Ready(chunk) => Poll::Ready(Some(chunk)),
+            Poll::Pending => stream.poll_reset(cx).map(|_| None),
         });
         let chunk = match next.await?.transpose() {
             Ok(Some(chunk)) => chunk,
             end => return Some(end.map(drop)),
         };
-        // An idle stream must reserve nothing, because the connection's window is shared.
-        stream.reserve_capacity(1);
-        while stream.capacity() == 0 {
-            poll_fn(|cx| stream.poll_capacity(cx)).await?.ok()?;
+        // An empty queue takes a chunk without capacity. h2 wakes a stream whenever it grants some,
+        // which would double the polls of a client that keeps up.
+        if !queue.is_empty() {
+            burst += 1;
+            if burst % BURST_CHUNKS == 0 {
+                yield_now().await;
+            }
+            // An idle stream must reserve nothing, because the connection's window is shared.
+            stream.reserve_capacity(1);
+            while stream.capacity() == 0 {
+                poll_fn(|cx| stream.poll_capacity(cx)).await?.ok()?;
+            }
         }
         // A reset drops the stream's queued responses, which ends this wait.
         stream.send_data(queue.admit(chunk).await, false).ok()?;

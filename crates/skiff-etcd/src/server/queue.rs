@@ -19,6 +19,7 @@ const CONTENT_MAX: u32 = 4 << 10;
 /// The admission to the send queue of one stream.
 pub(super) struct Queue {
     pool: Arc<Semaphore>,
+    /// The place for one response. Each queued response has a reference to it.
     own: Arc<Semaphore>,
 }
 
@@ -26,6 +27,7 @@ pub(super) struct Queue {
 struct Queued {
     response: Bytes,
     _place: OwnedSemaphorePermit,
+    _queue: Arc<Semaphore>,
 }
 
 impl Queue {
@@ -33,14 +35,22 @@ impl Queue {
         Self { pool: Arc::clone(pool), own: Arc::new(Semaphore::new(1)) }
     }
 
+    /// Whether h2 has written or dropped all admitted responses.
+    pub(super) fn is_empty(&self) -> bool {
+        Arc::strong_count(&self.own) == 1
+    }
+
     /// Waits for a place, and ties it to the response.
     pub(super) async fn admit(&self, response: Bytes) -> Bytes {
         let content = u32::try_from(response.len()).unwrap_or(u32::MAX).min(CONTENT_MAX);
-        let place = match Arc::clone(&self.pool).try_acquire_many_owned(OVERHEAD + content) {
+        // The stream's own place comes first, because all threads contend for the pool.
+        let free = Arc::clone(&self.own).try_acquire_owned();
+        let pooled = |_| Arc::clone(&self.pool).try_acquire_many_owned(OVERHEAD + content);
+        let place = match free.or_else(pooled) {
             Ok(place) => place,
             Err(_) => Arc::clone(&self.own).acquire_owned().await.expect("it is never closed"),
         };
-        Bytes::from_owner(Queued { response, _place: place })
+        Bytes::from_owner(Queued { response, _place: place, _queue: Arc::clone(&self.own) })
     }
 }
 
@@ -61,11 +71,14 @@ mod tests {
         let pool = Arc::new(Semaphore::new(1000));
         let admit = |queue: &Queue| queue.admit("response".into()).now_or_never();
         let stalled = Queue::new(&pool);
-        let _pooled = admit(&stalled).unwrap();
         let own = admit(&stalled).unwrap();
+        let pooled = admit(&stalled).unwrap();
         assert_eq!(admit(&stalled), None);
         assert!(admit(&Queue::new(&pool)).is_some());
         drop(own);
         assert!(admit(&stalled).is_some());
+        assert!(!stalled.is_empty());
+        drop(pooled);
+        assert!(stalled.is_empty());
     }
 }

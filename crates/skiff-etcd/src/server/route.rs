@@ -6,7 +6,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures_util::{StreamExt, TryStreamExt, future::BoxFuture, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use h2::Reason;
 use http_body_util::BodyDataStream;
 use hyper::{
@@ -22,6 +22,7 @@ use tonic::Code;
 
 use super::{
     batched::Batched,
+    calls::Work,
     connection::{KEEPALIVE_INTERVAL, Shared, Stream},
     gateway, grpc,
     http2::{self, Chunks, Responder},
@@ -103,7 +104,7 @@ fn begin(
     caller: Option<Arc<Caller>>,
     request: Request<Chunks>,
     mut responder: Responder,
-) -> Option<BoxFuture<'static, ()>> {
+) -> Option<Work> {
     let Some(caller) = caller else {
         responder.send_reset(Reason::REFUSED_STREAM);
         return None;

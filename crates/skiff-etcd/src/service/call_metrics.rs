@@ -1,19 +1,12 @@
 //! Counts calls under etcd's metric names. As in etcd, JSON calls count as gRPC calls.
 
-use std::{
-    sync::{Arc, OnceLock},
-    task::{Poll, ready},
-};
+use std::sync::{Arc, OnceLock};
 
-use futures_util::{StreamExt, stream};
 use metrics::{Counter, Histogram, counter, describe_counter, describe_histogram, histogram};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::{
-    Messages,
-    method::{METHODS, Method, Spec},
-};
+use super::method::{METHODS, Method, Spec};
 use crate::error::Error;
 
 const STARTED: &str = "grpc_server_started_total";
@@ -103,18 +96,6 @@ impl Series {
 }
 
 impl Measured {
-    /// Ends with a stream of responses.
-    pub(super) fn follow(self, mut responses: Messages) -> Messages {
-        let mut call = Some(self);
-        Box::pin(stream::poll_fn(move |cx| {
-            let next = ready!(responses.poll_next_unpin(cx));
-            if let Some(call) = call.take_if(|_| !matches!(next, Some(Ok(_)))) {
-                call.end(next.as_ref().and_then(|last| last.as_ref().err()));
-            }
-            Poll::Ready(next)
-        }))
-    }
-
     pub(super) fn end(mut self, error: Option<&Error>) {
         self.code = error.map_or(Code::Ok, |error| Status::from(error.clone()).code());
     }

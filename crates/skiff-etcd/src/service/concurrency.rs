@@ -298,6 +298,8 @@ impl Observer {
                 Some(position) => position,
                 None => self.subscription.next_change(end).await,
             };
+            // Many revisions without a new leader would otherwise occupy the thread.
+            tokio::task::yield_now().await;
         }
     }
 }

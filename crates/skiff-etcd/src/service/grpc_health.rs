@@ -13,7 +13,7 @@ use tokio::{
 };
 use tonic::Code;
 
-use super::{Messages, Reply, Service, exceeded, first, until};
+use super::{Messages, Reply, Responses, Service, exceeded, first};
 use crate::error::Error;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -90,7 +90,7 @@ impl Service {
             responses = start => responses?,
             error = exceeded(deadline) => return Err(error),
         };
-        Ok(Reply::Many(until(responses, exceeded(deadline), slot).boxed()))
+        Ok(Reply::Many(Responses::new(responses, exceeded(deadline), slot)))
     }
 
     /// Probes the node while any stream is open. It never completes.

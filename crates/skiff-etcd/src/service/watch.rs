@@ -43,7 +43,7 @@ use self::{
     events::Response,
     hub::View,
 };
-use super::{Messages, Output, Service, User, decode};
+use super::{Messages, Output, Service, User, decode, woken::Woken};
 use crate::{
     error::{COMPACTED, Error},
     proto::{
@@ -81,7 +81,7 @@ struct WatchStream {
     user: User,
     output: Output,
     /// `None` once the client has closed its half.
-    requests: Option<Messages>,
+    requests: Option<Woken<Messages>>,
     subscription: Subscription,
     watches: HashMap<i64, Watch>,
     /// The watches that have a cursor, in the order of their next steps.
@@ -113,7 +113,7 @@ pub(super) fn serve(
         user,
         checked: 0,
         output,
-        requests: Some(requests),
+        requests: Some(Woken::new(requests)),
         watches: HashMap::new(),
         behind: VecDeque::new(),
         next_id: 0,
@@ -123,7 +123,8 @@ pub(super) fn serve(
         is_progress_requested: false,
     };
     stream::try_unfold(Box::new(stream), |mut stream| async move {
-        Ok(stream.next().await?.map(|responses| (responses, stream)))
+        let next = stream.next().await.map_err(Error::postponed)?;
+        Ok(next.map(|responses| (responses, stream)))
     })
 }
 
@@ -168,7 +169,7 @@ impl WatchStream {
                 Some(request) = request => match request {
                     Some(request) => {
                         if let Some(response) = Box::pin(self.handle(decode_request(request?)?)).await? {
-                            return self.output.one(response).await.map(Some);
+                            return Box::pin(self.output.one(response)).await.map(Some);
                         }
                     }
                     None => self.requests = None,
@@ -183,10 +184,9 @@ impl WatchStream {
             if self.requests.is_none() && self.watches.is_empty() {
                 return Ok(None);
             }
-            if !self.behind.is_empty() {
-                // The step found no events. A long history would otherwise occupy the runtime.
-                yield_now().await;
-            }
+            // A long history without events, or many requests without a response, would otherwise
+            // occupy the thread.
+            yield_now().await;
         }
     }
 
@@ -379,7 +379,7 @@ impl WatchStream {
     }
 
     /// Gives a cursor to each watch that has new changes, and returns a view that contains them.
-    fn take_changes(&mut self) -> View {
+    fn take_changes(&mut self) -> Arc<View> {
         let (view, changed) = self.subscription.take();
         for (id, position) in changed {
             // A watch that has a cursor keeps it, and reaches the new changes from there.

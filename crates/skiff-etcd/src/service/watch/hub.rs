@@ -15,6 +15,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use slab::Slab;
 use tokio::sync::Notify;
 
 use super::{
@@ -39,7 +40,7 @@ const WATCH_BYTES: usize = 1024;
 const MATCHED_CHANGES_MAX: u64 = 65_536;
 
 /// The part of the store that watches read. It shares the store's memory, and never changes.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct View {
     pub(super) history: History,
     pub(super) revision: i64,
@@ -47,7 +48,7 @@ pub(crate) struct View {
     pub(super) auth: Arc<Auth>,
     /// The events since the previous view, each encoded only once. Present if they concern several
     /// watches.
-    pub(super) events: Option<Arc<SharedEvents>>,
+    pub(super) events: Option<SharedEvents>,
 }
 
 #[derive(Debug, Default)]
@@ -56,11 +57,10 @@ pub(crate) struct Hub(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// Every watch has been told of its changes in this view.
-    view: View,
+    view: Arc<View>,
     index: Index,
-    subscribers: HashMap<u64, Subscriber>,
-    /// The ID of the latest subscription.
-    next_id: u64,
+    /// One for each `Subscription`, by its ID.
+    subscribers: Slab<Subscriber>,
     /// The cost of all watches, which `WATCH_BYTES_MAX` bounds.
     bytes: usize,
 }
@@ -114,7 +114,7 @@ impl Hub {
         let auth = Arc::clone(store.auth());
         // Every stream must check the permissions of its watches again, even an idle one.
         if auth.changes() != view.auth.changes() {
-            subscribers.values().for_each(|subscriber| subscriber.wake.notify_one());
+            subscribers.iter().for_each(|(_, subscriber)| subscriber.wake.notify_one());
         }
         // In a *jump*, the new changes are not looked up: either some are gone, as after the
         // restore of a snapshot, or they are so many that the lookup would stall the runtime. Every
@@ -122,7 +122,7 @@ impl Hub {
         let is_jump = from < history.first() || history.end() - from > MATCHED_CHANGES_MAX;
         let mut matches = 0_usize;
         if is_jump {
-            for subscriber in subscribers.values_mut() {
+            for (_, subscriber) in subscribers {
                 let ids: Vec<i64> = subscriber.ranges.keys().copied().collect();
                 ids.into_iter().for_each(|id| subscriber.notify(id, from));
             }
@@ -138,19 +138,18 @@ impl Hub {
                 (start, change.key())
             });
             index.find(keys, |WatchId { subscription, id }, position| {
-                if let Some(subscriber) = subscribers.get_mut(&subscription) {
-                    subscriber.notify(id, position);
-                    matches += 1;
-                }
+                subscribers[subscription].notify(id, position);
+                matches += 1;
             });
         }
         // A single watch would gain nothing from a shared encoding. A jump gets none either: its
         // first changes are gone, or it has far more than the shared events can hold.
-        let events = (matches > 1).then(|| Arc::new(SharedEvents::new(history, from)));
+        let events = (matches > 1).then(|| SharedEvents::new(history, from));
         let history = history.clone();
         let revision = newer.0;
         let compacted = newer.1;
-        let previous = mem::replace(view, View { history, revision, compacted, auth, events });
+        let next = View { history, revision, compacted, auth, events };
+        let previous = mem::replace(view, Arc::new(next));
         if is_jump {
             // After a snapshot, this is usually the last reference to the old history. Freeing all
             // of that here would stall the runtime, with the hub locked.
@@ -159,12 +158,9 @@ impl Hub {
     }
 
     pub(crate) fn subscribe(self: &Arc<Self>) -> Subscription {
-        let mut state = lock(&self.0);
         let subscriber = Subscriber::default();
-        state.next_id += 1;
-        let id = state.next_id;
         let wake = Arc::clone(&subscriber.wake);
-        state.subscribers.insert(id, subscriber);
+        let id = lock(&self.0).subscribers.insert(subscriber);
         Subscription { hub: Arc::clone(self), id, wake }
     }
 }
@@ -173,13 +169,13 @@ impl Hub {
 #[derive(Debug)]
 pub(crate) struct Subscription {
     hub: Arc<Hub>,
-    id: u64,
+    id: usize,
     wake: Arc<Notify>,
 }
 
 impl Subscription {
     /// Adds a watch under an unused ID. It is told of all changes after the returned view.
-    pub(crate) fn add(&mut self, id: i64, range: KeyRange<'_>) -> Result<View, Error> {
+    pub(crate) fn add(&mut self, id: i64, range: KeyRange<'_>) -> Result<Arc<View>, Error> {
         let bounds = Bounds { key: range.key.into(), end: range.end.into() };
         let state = &mut *lock(&self.hub.0);
         if state.bytes + cost(&bounds) > WATCH_BYTES_MAX {
@@ -187,13 +183,13 @@ impl Subscription {
         }
         state.bytes += cost(&bounds);
         state.index.insert(&bounds, WatchId { subscription: self.id, id });
-        state.subscribers.entry(self.id).or_default().ranges.insert(id, bounds);
-        Ok(state.view.clone())
+        state.subscribers[self.id].ranges.insert(id, bounds);
+        Ok(Arc::clone(&state.view))
     }
 
     pub(super) fn remove(&mut self, id: i64) {
         let state = &mut *lock(&self.hub.0);
-        let subscriber = state.subscribers.entry(self.id).or_default();
+        let subscriber = &mut state.subscribers[self.id];
         subscriber.changed.remove(&id);
         if let Some(bounds) = subscriber.ranges.remove(&id) {
             state.bytes -= cost(&bounds);
@@ -207,9 +203,9 @@ impl Subscription {
     }
 
     /// The current view, and the position of the first new change for each watch that has one.
-    pub(crate) fn take(&mut self) -> (View, BTreeMap<i64, u64>) {
+    pub(crate) fn take(&mut self) -> (Arc<View>, BTreeMap<i64, u64>) {
         let state = &mut *lock(&self.hub.0);
-        (state.view.clone(), mem::take(&mut state.subscribers.entry(self.id).or_default().changed))
+        (Arc::clone(&state.view), mem::take(&mut state.subscribers[self.id].changed))
     }
 
     /// Waits for a change. Returns a position before it that is not before `seen`.
@@ -226,7 +222,7 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         let state = &mut *lock(&self.hub.0);
-        for (id, bounds) in state.subscribers.remove(&self.id).unwrap_or_default().ranges {
+        for (id, bounds) in state.subscribers.remove(self.id).ranges {
             state.bytes -= cost(&bounds);
             state.index.remove(&bounds, WatchId { subscription: self.id, id });
         }

@@ -1,14 +1,14 @@
 //! Finds the watched ranges that contain a key.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::key_range::KeyRange;
 
 /// Identifies a watch among those of all subscriptions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatchId {
     /// The ID of the subscription.
-    pub(super) subscription: u64,
+    pub(super) subscription: usize,
     /// The ID of the watch within its subscription.
     pub(super) id: i64,
 }
@@ -24,7 +24,8 @@ pub(super) struct Bounds {
 
 #[derive(Debug, Default)]
 struct Group {
-    watches: HashSet<WatchId>,
+    /// Ordered, so that the hub visits its subscribers as they lie in memory.
+    watches: BTreeSet<WatchId>,
     /// The last round in which a key matched.
     round: u64,
 }
