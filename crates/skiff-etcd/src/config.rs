@@ -19,6 +19,7 @@ use crate::{
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// A larger request would not fit into a message between nodes.
 const REQUEST_BYTES_MAX: usize = 29 << 20;
+const THREADS_MAX: usize = 64;
 
 /// The options of a [`Server`](crate::Server).
 #[derive(Clone, Debug)]
@@ -73,6 +74,9 @@ pub struct Config {
     pub token_ttl: Duration,
     /// The format of the Snapshot call. Default: Skiff's.
     pub snapshot_format: SnapshotFormat,
+    /// The number of threads that serve connections, up to 64. Default: 1, which starts no thread
+    /// and uses the runtime that calls [`Server::serve`](crate::Server::serve).
+    pub threads: usize,
     /// Renders the process's metrics in the Prometheus text format, for `/metrics`. Default: none.
     pub metrics: Option<fn() -> String>,
     #[doc(hidden)]
@@ -152,6 +156,18 @@ pub enum ConfigError {
     /// A certificate or key cannot be read.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The operating system has refused a thread, or its file descriptors.
+    #[error(
+        "cannot start {count} threads for etcd clients: {source}; lower `--etcd-threads`, or \
+         raise the limits on threads and open files"
+    )]
+    #[non_exhaustive]
+    Threads {
+        /// The configured number of threads.
+        count: usize,
+        /// The operating system's error.
+        source: io::Error,
+    },
 }
 
 impl ConfigError {
@@ -183,6 +199,7 @@ impl Config {
             retention: None,
             progress_interval: Duration::from_secs(600),
             restore_bump: 0,
+            threads: 1,
             metrics: None,
             max_request_bytes: DEFAULT_REQUEST_BYTES,
             max_txn_ops: DEFAULT_OPERATIONS,
@@ -254,6 +271,8 @@ impl Config {
             format!(
                 "max-request-bytes is {bytes}; it must be from 1 to {REQUEST_BYTES_MAX} (29 MiB)"
             )
+        } else if !(1..=THREADS_MAX).contains(&self.threads) {
+            format!("etcd-threads is {}; it must be from 1 to {THREADS_MAX}", self.threads)
         } else if self.max_txn_ops == 0 {
             "max-txn-ops is 0; give a positive number, such as 128".to_owned()
         } else if self.token_ttl < Duration::from_secs(1) {

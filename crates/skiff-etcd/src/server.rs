@@ -20,6 +20,7 @@ mod operations;
 mod probes;
 mod queue;
 mod route;
+mod threads;
 mod tls;
 mod unread;
 mod upload;
@@ -40,7 +41,7 @@ use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
 
 pub use self::probes::Probe;
 pub(crate) use self::tls::Security;
-use self::{connection::Shared, upload::Uploads};
+use self::{connection::Shared, threads::Threads, upload::Uploads};
 use crate::{
     Config, ConfigError, Store, lock,
     service::{Service, Settings},
@@ -64,6 +65,7 @@ pub struct Server {
     /// keep a stopped node alive. It is thus empty before the first node, and between two nodes.
     service: Mutex<Weak<Service>>,
     security: Arc<Security>,
+    threads: Threads,
     config: Config,
 }
 
@@ -74,7 +76,7 @@ impl Server {
     /// # Errors
     ///
     /// If an option or a TLS file is invalid, other hosts could connect without TLS and
-    /// [`Config::insecure`] is not set, or the address cannot be bound.
+    /// [`Config::insecure`] is not set, the address cannot be bound, or a thread cannot start.
     pub async fn bind(config: Config) -> Result<Self, ConfigError> {
         let (resolved, security) = config.resolve().await?;
         let mut listeners = Vec::new();
@@ -91,7 +93,10 @@ impl Server {
         }
         let service = Mutex::default();
         let security = Arc::new(security);
-        Ok(Self { listeners, address: addresses[0], addresses, service, security, config })
+        let count = config.threads;
+        let threads =
+            Threads::start(count).map_err(|source| ConfigError::Threads { count, source })?;
+        Ok(Self { listeners, address: addresses[0], addresses, service, security, threads, config })
     }
 
     /// The address that the server listens on for [`Config::listen`].
@@ -198,12 +203,14 @@ impl Server {
         );
         *lock(&self.service) = Arc::downgrade(&service);
         // Clients get the file descriptors that the node's log and its own connections do not need.
-        let limit = accept::connections_max(node.options());
+        let limit = accept::connections_max(node.options(), &self.threads);
         // Dropping the set aborts its tasks, so every return closes the remaining connections.
         let mut connections = JoinSet::new();
         // The service's background work, which completes when the node stops. It publishes this
         // node's settings, compacts, feeds the watches and proposes the lease renewals.
         let mut running = pin!(service.run());
+        let accepting =
+            accept::run(&self.listeners, limit, &self.threads, &shared, &mut connections);
         // Whether the node still runs after the server has stopped accepting connections.
         let is_running = tokio::select! {
             () = &mut running => false,
@@ -211,7 +218,7 @@ impl Server {
             // This needs the node only to report problems with the TLS files in the node's status.
             never = self.security.reload(&node) => match never {},
             failed = follow_scheme => return failed,
-            never = accept::run(&self.listeners, limit, &shared, &mut connections) => match never {},
+            never = accepting => match never {},
         };
         // Connections stop taking calls. Streams, such as watches, and calls that wait for a lock
         // might never finish by themselves, so they are ended, and their clients resume them on

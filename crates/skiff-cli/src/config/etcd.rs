@@ -1,6 +1,6 @@
 //! The options of `skiff serve` for etcd's clients.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, thread, time::Duration};
 
 use clap::{Args, ValueEnum, ValueHint};
 use skiff::{Address, AddressError, Tls, tls::Role};
@@ -13,6 +13,8 @@ use crate::{
 
 /// The heading in the help for the options of TLS and authentication.
 const SECURITY: &str = "Security of etcd clients";
+/// The default for `--etcd-threads` stops here, because one thread still applies all writes.
+const DEFAULT_THREADS_MAX: usize = 8;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "etcd clients")]
@@ -57,6 +59,10 @@ pub(crate) struct EtcdArgs {
     #[arg(long, visible_alias = "max-txn-ops", value_name = "COUNT")]
     #[arg(hide_short_help = true)]
     etcd_max_txn_ops: Option<usize>,
+    /// Threads that serve etcd connections, up to 64. With 1, the node's own thread serves them.
+    /// Default: one less than the available cores, from 1 to 8
+    #[arg(long, value_name = "COUNT", hide_short_help = true)]
+    etcd_threads: Option<usize>,
     /// A login expires after this long without use. Default: 5m
     #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
     #[arg(help_heading = SECURITY, hide_short_help = true)]
@@ -184,6 +190,11 @@ fn with_etcd_port(mut error: AddressError) -> String {
     error.to_string()
 }
 
+/// Leaves one core to the node's own thread.
+fn default_threads(cores: usize) -> usize {
+    cores.saturating_sub(1).clamp(1, DEFAULT_THREADS_MAX)
+}
+
 impl EtcdArgs {
     /// The server's configuration; `None` without `--etcd`.
     pub(crate) fn config(
@@ -212,6 +223,9 @@ impl EtcdArgs {
         config.restore_bump = self.etcd_restore_bump.unwrap_or(config.restore_bump);
         config.max_request_bytes = self.etcd_max_request_bytes.unwrap_or(config.max_request_bytes);
         config.max_txn_ops = self.etcd_max_txn_ops.unwrap_or(config.max_txn_ops);
+        // This respects the process's affinity and the CPU quota of its cgroup.
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        config.threads = self.etcd_threads.unwrap_or_else(|| default_threads(cores));
         config.token_ttl = self.etcd_token_ttl.unwrap_or(config.token_ttl);
         if self.etcd_snapshot_format == Some(Format::Etcd) {
             config.snapshot_format = SnapshotFormat::Etcd;
@@ -237,6 +251,7 @@ impl EtcdArgs {
             ("etcd-restore-bump", self.etcd_restore_bump.is_some()),
             ("etcd-max-request-bytes", self.etcd_max_request_bytes.is_some()),
             ("etcd-max-txn-ops", self.etcd_max_txn_ops.is_some()),
+            ("etcd-threads", self.etcd_threads.is_some()),
             ("etcd-token-ttl", self.etcd_token_ttl.is_some()),
             ("etcd-snapshot-format", self.etcd_snapshot_format.is_some()),
             ("etcd-anonymous", self.etcd_anonymous.is_some()),
@@ -256,6 +271,7 @@ impl From<ConfigError> for Failure {
             ConfigError::Exposed { .. } | ConfigError::Listen { .. } => {
                 Self::new(Exit::Listen, error)
             }
+            ConfigError::Threads { .. } => Self::failed(error),
             error => Self::usage(error),
         }
     }
@@ -264,6 +280,11 @@ impl From<ConfigError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_cores_share_the_thread_of_the_node_and_more_get_their_own() {
+        assert_eq!([1, 2, 3, 8, 96].map(default_threads), [1, 1, 2, 7, 8]);
+    }
 
     #[test]
     fn each_example_of_an_address_has_the_etcd_port() {

@@ -23,7 +23,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::connection::Shared;
+use super::{connection::Shared, threads::Threads};
 use crate::LOG_TARGET;
 
 const CONNECTIONS_MAX: usize = 10_000;
@@ -33,14 +33,14 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The limit on connections: the open files that the node does not need. The node's transport takes
 /// three sockets for each of its own connections, up to three quarters of all files, and the node's
 /// log gets an eighth. The three shares always fit together, so the log keeps its files.
-pub(super) fn connections_max(node: &Options) -> usize {
+pub(super) fn connections_max(node: &Options, threads: &Threads) -> usize {
     #[cfg(unix)]
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     #[cfg(not(unix))]
     let files: Option<u64> = None;
     let files = files.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX);
     let transport = node.max_connections.unwrap_or(4096).saturating_mul(3).min(files / 4 * 3);
-    (files - transport - files / 8).clamp(1, CONNECTIONS_MAX)
+    (files - transport - files / 8).saturating_sub(threads.files()).clamp(1, CONNECTIONS_MAX)
 }
 
 fn arrivals(listeners: &[TcpListener]) -> impl Stream<Item = io::Result<(TcpStream, SocketAddr)>> {
@@ -65,6 +65,7 @@ pub(super) async fn refuse(listeners: &[TcpListener]) -> Infallible {
 pub(super) async fn run(
     listeners: &[TcpListener],
     limit: usize,
+    threads: &Threads,
     shared: &Arc<Shared>,
     connections: &mut JoinSet<()>,
 ) -> Infallible {
@@ -93,8 +94,10 @@ pub(super) async fn run(
         let problem = match accepted {
             Ok((socket, from)) if connections.len() < limit => {
                 let is_used = Arc::<AtomicBool>::default();
-                let serve = Arc::clone(shared).serve(socket, from, Arc::clone(&is_used));
-                unused.push_back((connections.spawn(serve), is_used));
+                let shared = Arc::clone(shared);
+                let flag = Arc::clone(&is_used);
+                let serve = move |socket| shared.serve(socket, from, flag);
+                unused.push_back((threads.spawn(connections, socket, serve), is_used));
                 has_warned = false;
                 continue;
             }

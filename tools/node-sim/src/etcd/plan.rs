@@ -71,6 +71,7 @@ pub(crate) struct Options {
     pub(super) buffer_bytes: Option<usize>,
     pub(super) saves_etcd_format: bool,
     pub(super) advertises: bool,
+    pub(super) threads: Option<usize>,
 }
 
 impl Options {
@@ -87,6 +88,7 @@ impl Options {
             buffer_bytes: (rng.u32(..8) == 0).then_some(200_000),
             saves_etcd_format: rng.bool(),
             advertises: rng.bool(),
+            threads: None,
         }
     }
 }
@@ -148,4 +150,6 @@ pub(crate) fn adapt(plan: &mut Plan, rng: &mut Rng) {
         }
     }
     plan.steps.append(&mut extra_steps);
+    // This is drawn last, so that it does not change the plans of pinned seeds.
+    plan.etcd.threads = rng.choice([None, None, Some(2), Some(4)]).flatten();
 }

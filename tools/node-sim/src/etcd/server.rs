@@ -74,6 +74,7 @@ fn config(program: &ServerProgram) -> Config {
     config.max_request_bytes = options.max_request_bytes.unwrap_or(config.max_request_bytes);
     config.max_txn_ops = options.max_txn_ops.unwrap_or(config.max_txn_ops);
     config.token_ttl = options.token_ttl_ms.map_or(config.token_ttl, millis);
+    config.threads = options.threads.unwrap_or(config.threads);
     config.limits.calls = options.max_calls.unwrap_or(config.limits.calls);
     if let Some(bytes) = options.buffer_bytes {
         config.limits.request_bytes = bytes;
