@@ -7,15 +7,15 @@ use clap::{Parser, ValueEnum, value_parser};
 /// Benchmarks Skiff against openraft, raft-rs and etcd, and prints Markdown tables.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Comma-separated suites to run. Default: all but large-store
+    /// Comma-separated suites to run. Default: all but large-store and large-snapshots
     #[arg(long, value_enum, value_delimiter = ',')]
     suite: Vec<Suite>,
-    /// Trials per figure. Default: 3; 1 for scaling, etcd-memory and large-store; 5 for log-append
-    /// and log-reopen; 20 for log-writes
+    /// Trials per figure. Default: 3; 1 for scaling, etcd-memory and large-store; 5 for etcd-cpu,
+    /// log-append and log-reopen; 20 for log-writes
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
-    /// Length of a trial, after a warm-up of a fifth of it. Default: 1; 2 for durable and etcd-api;
-    /// 8 for large-values; 10 for large-store; 3 for groups
+    /// Length of a trial, after a warm-up of a fifth of it. Default: 1; 2 for durable, etcd-api
+    /// and etcd-cpu; 8 for large-values; 10 for large-store and large-snapshots; 3 for groups
     #[arg(long, value_parser = parse_seconds)]
     seconds: Option<Duration>,
     /// Comma-separated numbers of callers. Default: 1,64,256,1024; 1,64 for shapes; 64 for scaling;
@@ -37,6 +37,9 @@ pub(crate) struct Args {
     /// The skiff binary. Default: build it in the repository root
     #[arg(long, value_name = "PATH")]
     pub(crate) skiff: Option<PathBuf>,
+    /// Another version of the skiff binary, which etcd-cpu measures too
+    #[arg(long, value_name = "PATH")]
+    pub(crate) baseline: Option<PathBuf>,
     /// The etcd binary. Default: unpack Debian's package next to this program
     #[arg(long, value_name = "PATH")]
     pub(crate) etcd: Option<PathBuf>,
@@ -60,8 +63,10 @@ pub(crate) enum Suite {
     LargeValues,
     Scaling,
     EtcdApi,
+    EtcdCpu,
     EtcdMemory,
     LargeStore,
+    LargeSnapshots,
     Groups,
     Hosts,
     LogAppend,
@@ -71,8 +76,8 @@ pub(crate) enum Suite {
 
 impl Args {
     pub(crate) fn suites(&self) -> Vec<Suite> {
-        let all =
-            Suite::value_variants().iter().filter(|one| self.smoke || **one != Suite::LargeStore);
+        let is_large = |suite| matches!(suite, Suite::LargeStore | Suite::LargeSnapshots);
+        let all = Suite::value_variants().iter().filter(|one| self.smoke || !is_large(**one));
         if self.suite.is_empty() { all.copied().collect() } else { self.suite.clone() }
     }
 

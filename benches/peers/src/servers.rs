@@ -2,6 +2,7 @@
 
 mod client;
 mod cluster;
+mod cpu;
 mod delay;
 mod environment;
 pub(crate) mod etcd;
@@ -24,6 +25,10 @@ pub(crate) enum System {
     Skiff,
     /// `skiff serve --etcd`.
     SkiffEtcd,
+    /// The same with four threads for connections.
+    SkiffThreads,
+    /// `skiff serve --etcd` of another version.
+    SkiffBaseline,
     Etcd,
 }
 
@@ -33,6 +38,8 @@ impl System {
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Skiff | Self::SkiffEtcd => SKIFF,
+            Self::SkiffThreads => "Skiff, 4 threads",
+            Self::SkiffBaseline => "Baseline",
             Self::Etcd => ETCD,
         }
     }

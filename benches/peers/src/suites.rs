@@ -1,6 +1,7 @@
 //! The suites, and what they share.
 
 mod durable;
+mod etcd_cpu;
 mod front_end;
 pub(crate) mod groups;
 mod large_store;
@@ -59,8 +60,10 @@ impl<'a> Plan<'a> {
             Suite::Shapes => durable::run_shapes(self.args, environment()?).await,
             Suite::LargeValues => large_values::run(self.args, environment()?).await,
             Suite::EtcdApi => front_end::run(self.args, environment()?).await,
+            Suite::EtcdCpu => etcd_cpu::run(self.args, environment()?).await,
             Suite::EtcdMemory => front_end::run_memory(self.args, environment()?).await,
             Suite::LargeStore => large_store::run(self.args, environment()?).await,
+            Suite::LargeSnapshots => large_store::run_snapshots(self.args, environment()?).await,
             Suite::Groups => groups::run_rates(self.args).await?,
             Suite::Hosts => groups::run_operation(self.args).await?,
             Suite::LogAppend => log::run_append(self.args).await?,

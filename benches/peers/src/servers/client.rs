@@ -39,7 +39,7 @@ impl Client {
                 let address = address.to_string();
                 Self::Skiff(Skiff { client: skiff::Client::new(cluster, [&address])?, address })
             }
-            System::SkiffEtcd | System::Etcd => Self::Etcd(Etcd::new(address)?),
+            _ => Self::Etcd(Etcd::new(address)?),
         })
     }
 

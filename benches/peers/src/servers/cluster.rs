@@ -18,6 +18,7 @@ use tempfile::TempDir;
 use super::{
     Client, Environment, System,
     client::State,
+    cpu::{self, CpuTimes},
     delay::Proxy,
     etcd::{Etcd, TXN_PUTS},
 };
@@ -92,7 +93,8 @@ impl Cluster {
             });
         }
         let program = match system {
-            System::Skiff | System::SkiffEtcd => environment.skiff.clone(),
+            System::Skiff | System::SkiffEtcd | System::SkiffThreads => environment.skiff.clone(),
+            System::SkiffBaseline => environment.baseline.clone().context("pass --baseline")?,
             System::Etcd => environment.etcd.clone(),
         };
         // An earlier cluster's dirty pages must not slow this one.
@@ -110,8 +112,8 @@ impl Cluster {
                 command.env_remove(name);
             }
             match self.system {
-                System::Skiff | System::SkiffEtcd => self.configure_skiff(member, &mut command),
                 System::Etcd => self.configure_etcd(member, &mut command),
+                _ => self.configure_skiff(member, &mut command),
             }
             command.arg("--data-dir").arg(self.dir.path().join(&member.name));
             let log = File::create(self.log_path(member))?;
@@ -127,8 +129,11 @@ impl Cluster {
         let peers: Vec<_> = self.members.iter().map(|peer| peer.advertised().to_string()).collect();
         command.args(["serve", "--id", &member.name, "--cluster", &self.name]);
         command.args(["--listen", &member.peer.to_string(), "--peers", &peers.join(",")]);
-        if self.system == System::SkiffEtcd {
+        if self.system != System::Skiff {
             command.args(["--etcd", &member.client.to_string(), "--etcd-quota", "16GiB"]);
+        }
+        if self.system == System::SkiffThreads {
+            command.args(["--etcd-threads", "4"]);
         }
         if member.proxy.is_some() {
             command.args(["--advertise", &member.advertised().to_string()]);
@@ -250,11 +255,11 @@ impl Cluster {
 
     /// The user and system time of all nodes so far.
     pub(crate) fn cpu_micros(&self) -> Result<f64> {
-        let ticks = self.sum_of("stat", |stat| {
-            let times = stat.rsplit(')').next()?.split_whitespace().skip(11).take(2);
-            times.map(|ticks| ticks.parse::<f64>().ok()).sum()
-        })?;
-        Ok(ticks * 1e6 / rustix::param::clock_ticks_per_second() as f64)
+        self.sum_of("stat", cpu::micros)
+    }
+
+    pub(crate) fn cpu_times(&self, node: usize) -> Result<CpuTimes> {
+        CpuTimes::read(self.processes[node].0.id(), self.cpu_micros()?)
     }
 
     /// The bytes that a node has written to its disk so far.

@@ -16,6 +16,7 @@ const MEMORY_FILE_SYSTEMS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
 pub(crate) struct Environment {
     pub(super) skiff: PathBuf,
+    pub(super) baseline: Option<PathBuf>,
     pub(super) etcd: PathBuf,
     pub(super) data: PathBuf,
 }
@@ -26,7 +27,7 @@ impl Environment {
         let unpacked = env::current_exe()?.with_file_name("etcd-debian");
         let etcd = args.etcd.clone().map_or_else(|| fetch_etcd(&unpacked), Ok)?;
         let skiff = args.skiff.clone().map_or_else(build_skiff, Ok)?;
-        Ok(Self { skiff, etcd, data })
+        Ok(Self { skiff, baseline: args.baseline.clone(), etcd, data })
     }
 
     pub(crate) fn versions(&self) -> Result<[String; 2]> {

@@ -21,8 +21,8 @@ use crate::{
 };
 
 const SYSTEMS: [System; 2] = [System::SkiffEtcd, System::Etcd];
-const VALUE_BYTES: usize = 256;
-const WATCHERS: usize = 1000;
+pub(super) const VALUE_BYTES: usize = 256;
+pub(super) const WATCHERS: usize = 1000;
 /// The connections of the watchers to each node.
 const WATCH_CONNECTIONS: usize = 4;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -116,7 +116,7 @@ impl Caller for Reader {
     }
 }
 
-async fn gets(
+pub(super) async fn gets(
     cluster: &Cluster,
     connections: u64,
     callers: u64,
@@ -134,7 +134,11 @@ async fn gets(
 }
 
 /// Puts one key, and times its delivery to each watcher. The next put follows the last delivery.
-async fn deliveries(cluster: &Cluster, values: &Values, duration: Duration) -> Result<Vec<f64>> {
+pub(super) async fn deliveries(
+    cluster: &Cluster,
+    values: &Values,
+    duration: Duration,
+) -> Result<Vec<f64>> {
     const KEY: &str = "watched";
     let mut writer = cluster.etcd(cluster.wait_until_caught_up().await?)?;
     let connections =

@@ -6,9 +6,13 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
-use super::restart::{first_put, load_keys};
+use super::{
+    ROUNDS,
+    restart::{first_put, load_keys},
+};
 use crate::{
     args::Args,
     load::{self, Caller, Outcome},
@@ -19,7 +23,6 @@ use crate::{
 const VALUE_BYTES: usize = 1024;
 /// The bytes that a key counts towards the quota.
 const COUNTED_BYTES: u64 = VALUE_BYTES as u64 + 11 + 192;
-const CHURN_ROUNDS: usize = 5;
 const CALLERS: usize = 16;
 /// The callers pause, so that the latency is not that of saturated processors.
 const THINK_TIME: Duration = Duration::from_millis(8);
@@ -27,29 +30,45 @@ const THINK_TIME: Duration = Duration::from_millis(8);
 type Figures = Vec<(&'static str, f64)>;
 
 pub(super) async fn run(args: &Args, environment: &Environment) -> Report {
-    let mut report = Report {
-        name: "large-store",
-        title: "Large etcd stores, 1 KiB values".into(),
+    let mut report = report("large-store", "Large etcd stores, 1 KiB values");
+    for _ in 0..args.rounds(1) {
+        record(&mut report, "2 GiB from etcd", migrate(environment, keys(args, 2048)).await);
+        record(&mut report, "10 GiB on one node", restart(environment, keys(args, 10_240)).await);
+    }
+    report
+}
+
+pub(super) async fn run_snapshots(args: &Args, environment: &Environment) -> Report {
+    let mut report = report("large-snapshots", "Puts to etcd stores on three nodes, 1 KiB values");
+    if let Err(error) = compare(args, environment, &mut report).await {
+        report.fail("Three nodes", &error);
+    }
+    report
+}
+
+fn report(name: &'static str, title: &str) -> Report {
+    Report {
+        name,
+        title: title.into(),
         axis: "Measurement",
         systems: &[SKIFF],
         metrics: const { &[Metric::lower("")] },
         ..Report::default()
-    };
-    let mut record = |group: &str, result: Result<Figures>| match result {
+    }
+}
+
+fn record(report: &mut Report, group: &str, result: Result<Figures>) {
+    match result {
         Ok(figures) => figures.into_iter().for_each(|(name, value)| {
             report.record(&Row::new(group, name), SKIFF, "", Ok(vec![value]));
         }),
         Err(error) => report.fail(group, &error),
-    };
-    let keys = |mib: u64| (mib << if args.smoke { 10 } else { 20 }) / COUNTED_BYTES;
-    for _ in 0..args.rounds(1) {
-        record("2 GiB from etcd", migrate(environment, keys(2048)).await);
-        let sizes = [("64 MiB on three nodes", keys(64)), ("4 GiB on three nodes", keys(4096))];
-        let done = compare(environment, sizes, args.duration(10), &mut record).await;
-        record("Three nodes", done.map(|()| Vec::new()));
-        record("10 GiB on one node", restart(environment, keys(10_240)).await);
     }
-    report
+}
+
+/// The number of keys in a store of this size.
+const fn keys(args: &Args, mib: u64) -> u64 {
+    (mib << if args.smoke { 10 } else { 20 }) / COUNTED_BYTES
 }
 
 fn values() -> Values {
@@ -123,29 +142,42 @@ impl Caller for Overwriter {
     }
 }
 
-/// Measures stores of two sizes: during snapshots, and then in interleaved rounds without any.
-async fn compare(
-    environment: &Environment,
-    sizes: [(&str, u64); 2],
-    duration: Duration,
-    record: &mut impl FnMut(&str, Result<Figures>),
-) -> Result<()> {
-    let mut clusters = Vec::new();
-    for (name, keys) in sizes {
+struct LoadedStore {
+    name: &'static str,
+    keys: u64,
+    cluster: Cluster,
+}
+
+/// Measures stores of two sizes in interleaved rounds: during a snapshot, and without any.
+async fn compare(args: &Args, environment: &Environment, report: &mut Report) -> Result<()> {
+    let duration = args.duration(10);
+    let mut stores = Vec::new();
+    for (name, mib) in [("4 GiB", 4096), ("64 MiB", 64)] {
+        let keys = keys(args, mib);
         let cluster = loaded(create(environment, System::SkiffEtcd, 3)?, keys).await?;
-        record(name, during_snapshots(&cluster, keys, duration).await);
-        clusters.push((name, keys, cluster));
+        // The loading has started snapshots on all nodes at once. They must end before the trials.
+        try_join_all((0..cluster.nodes()).map(|node| take_snapshot(&cluster, node))).await?;
+        stores.push(LoadedStore { name, keys, cluster });
     }
-    for (name, keys, cluster) in clusters.iter().cycle().take(2 * CHURN_ROUNDS) {
-        let trial = churn(cluster, *keys, duration).await?;
-        let [p99, slowest] = [99, 100].map(|percentile| trial.latency_ms(percentile));
-        record(
-            name,
-            Ok(vec![("Puts/s", trial.per_second), ("p99, ms", p99), ("Slowest put, ms", slowest)]),
-        );
-        ensure!(cluster.agreed_state().await?.keys == *keys, "the number of keys has changed");
+    for round in 0..args.rounds(ROUNDS) {
+        for LoadedStore { name, keys, cluster } in &stores {
+            let trial = churn(cluster, *keys, duration).await?;
+            let figures = vec![
+                ("Puts/s", trial.per_second),
+                ("p99, ms", trial.latency_ms(99)),
+                ("Slowest put, ms", trial.latency_ms(100)),
+            ];
+            record(report, name, Ok(figures));
+            let node = round % cluster.nodes();
+            record(report, name, during_snapshot(cluster, node, *keys, duration).await);
+            ensure!(cluster.agreed_state().await?.keys == *keys, "the number of keys has changed");
+        }
     }
     Ok(())
+}
+
+async fn take_snapshot(cluster: &Cluster, node: usize) -> Result<()> {
+    cluster.run(&format!("snapshot take --timeout 10m --nodes {}", cluster.peer(node))).await
 }
 
 /// Overwrites random keys, and compacts once meanwhile.
@@ -159,14 +191,20 @@ async fn churn(cluster: &Cluster, keys: u64, duration: Duration) -> Result<Outco
     Ok(tokio::try_join!(load::for_duration(callers, duration), compact)?.0)
 }
 
-/// Repeats the trial until each node in turn has taken a snapshot.
-async fn during_snapshots(cluster: &Cluster, keys: u64, duration: Duration) -> Result<Figures> {
-    let peers = [0, 1, 2].map(|node| cluster.peer(node).to_string()).join(",");
-    let (is_done, mut figures) = (Cell::new(false), Vec::new());
-    let snapshots = async {
+/// Repeats the trial until `node` has taken a snapshot.
+async fn during_snapshot(
+    cluster: &Cluster,
+    node: usize,
+    keys: u64,
+    duration: Duration,
+) -> Result<Figures> {
+    let is_done = Cell::new(false);
+    let mut figures = Vec::new();
+    let snapshot = async {
         sleep(duration / 4).await;
-        let line = format!("snapshot take --timeout 10m --nodes {peers}");
-        cluster.run(&line).await.map(|()| is_done.set(true))
+        let elapsed = seconds(take_snapshot(cluster, node)).await;
+        is_done.set(true);
+        elapsed
     };
     let trials = async {
         while !is_done.get() {
@@ -176,7 +214,8 @@ async fn during_snapshots(cluster: &Cluster, keys: u64, duration: Duration) -> R
         }
         Ok(())
     };
-    tokio::try_join!(trials, snapshots)?;
+    let ((), elapsed) = tokio::try_join!(trials, snapshot)?;
+    figures.push(("Snapshot, s", elapsed));
     Ok(figures)
 }
 
