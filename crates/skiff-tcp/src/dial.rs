@@ -115,7 +115,8 @@ async fn connect(connection: &Registered) -> io::Result<Arc<Link>> {
     getrandom::fill(&mut id).map_err(io::Error::other)?;
     // A client has no heartbeats to protect, and one socket passes through a load balancer.
     let flags = Flags { single: !connection.shared.is_node(), renewal: false };
-    let dialler = Dialler { shared: &connection.shared, id: u128::from_ne_bytes(id), flags };
+    let peer = &connection.state.peer;
+    let dialler = Dialler { shared: &connection.shared, peer, id: u128::from_ne_bytes(id), flags };
     Ok(Link::new(dialler.id, dialler.dial(connection).await?))
 }
 
@@ -123,7 +124,8 @@ async fn connect(connection: &Registered) -> io::Result<Arc<Link>> {
 /// use until that succeeds. Behind a load balancer it takes several attempts to reach the same node.
 async fn renew_on_request(connection: &Registered, link: &Link) -> Infallible {
     let flags = Flags { single: link.is_single(), renewal: true };
-    let dialler = Dialler { shared: &connection.shared, id: link.id, flags };
+    let peer = &connection.state.peer;
+    let dialler = Dialler { shared: &connection.shared, peer, id: link.id, flags };
     let mut backoff = Backoff::new(FIRST_RENEWAL_BACKOFF, MAX_RENEWAL_BACKOFF);
     loop {
         link.renewal_requested().await;
@@ -170,6 +172,8 @@ async fn resolve(connection: &Registered) -> io::Result<impl Iterator<Item = Soc
 /// Opens the sockets of one link, all with the same connection ID and flags.
 struct Dialler<'a> {
     shared: &'a Shared,
+    /// The address before its lookup, whose host a certificate may have to name.
+    peer: &'a str,
     id: u128,
     flags: Flags,
 }
@@ -286,7 +290,7 @@ impl Dialler<'_> {
     /// Runs the TLS handshake, if any, and sends the preamble.
     async fn introduce(&self, socket: Socket, lane: LaneKind) -> io::Result<Socket> {
         let session = match &self.shared.tls {
-            Some(tls) => tls.connect(&socket).await?,
+            Some(tls) => tls.connect(&socket, self.peer).await?,
             None => None,
         };
         let socket = socket.secured(session);

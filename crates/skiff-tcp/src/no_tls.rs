@@ -34,7 +34,7 @@ impl Endpoint {
         match *self {}
     }
 
-    pub(crate) async fn connect<S>(&self, _: &S) -> io::Result<Option<Session>> {
+    pub(crate) async fn connect<S>(&self, _: &S, _: &str) -> io::Result<Option<Session>> {
         match *self {}
     }
 

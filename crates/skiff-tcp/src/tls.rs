@@ -27,6 +27,8 @@
 //! node on top sees no interruption. The same mechanism moves a plaintext cluster to TLS, one
 //! `Mode` at a time.
 //!
+//! For etcd's deployments, the certificates can name hosts instead of identities; see `hosts`.
+//!
 //! # An example
 //!
 //! An operator replaces `tls.crt` and `tls.key` in the directory of node `a`, which has dialled
@@ -51,30 +53,33 @@ mod endpoint;
 mod error;
 #[doc(hidden)]
 pub mod handshake;
+mod hosts;
 mod identity;
 mod pem;
 mod proof;
 mod rejection;
 mod session;
+mod source;
 mod supervisor;
 mod trust;
 
 use std::{
     fmt,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Mutex},
 };
 
 use skiff_transport::TlsStatus;
 use tokio::sync::watch;
 
-use self::credentials::Credentials;
+use self::{credentials::Credentials, source::Source};
 pub use self::{
     der::Der,
     error::TlsError,
     identity::{Identity, IdentityError, PEER_DNS_NAME, Role},
     pem::{Mode, Pem},
     rejection::explain_unsupported,
+    source::PeerFiles,
     trust::Trust,
 };
 pub(crate) use self::{endpoint::Endpoint, proof::Proof, session::Session, supervisor::supervise};
@@ -89,7 +94,8 @@ pub struct Tls(Arc<Inner>);
 
 struct Inner {
     identity: Identity,
-    dir: Option<PathBuf>,
+    /// `None` for credentials from memory.
+    source: Option<Source>,
     /// The credentials in effect. A change wakes the supervisor of each transport that uses them.
     current: watch::Sender<Arc<Credentials>>,
     /// Held during an update, so that an older read cannot overwrite a newer one.
@@ -108,7 +114,27 @@ impl Tls {
     pub fn from_dir(dir: impl AsRef<Path>) -> Result<Self, TlsError> {
         let dir = dir.as_ref();
         let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
-        Self::new(Pem::read(dir)?, Some(absolute))
+        Self::new(Pem::read(dir)?, Some(Source::Directory(absolute)))
+    }
+
+    /// Reads a certificate that names hosts instead of an identity. The files are reloaded like a
+    /// directory. Internal: it is not part of the API.
+    ///
+    /// # Errors
+    ///
+    /// If a file is missing or invalid, or peers would refuse the certificate.
+    #[doc(hidden)]
+    pub fn from_peer_files(files: PeerFiles) -> Result<Self, TlsError> {
+        let source = Source::PeerFiles(Box::new(files));
+        Self::new(source.read()?, Some(source))
+    }
+
+    /// Whether the certificate names hosts, and so neither a node nor a cluster. Internal: it is
+    /// not part of the API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn names_hosts(&self) -> bool {
+        matches!(self.0.source, Some(Source::PeerFiles(_)))
     }
 
     /// Takes credentials from memory. [`replace`](Self::replace) renews them.
@@ -120,13 +146,13 @@ impl Tls {
         Self::new(pem, None)
     }
 
-    fn new(pem: Pem, dir: Option<PathBuf>) -> Result<Self, TlsError> {
-        let credentials = Credentials::load(pem, dir.as_deref(), 0)?;
+    fn new(pem: Pem, source: Option<Source>) -> Result<Self, TlsError> {
+        let credentials = Credentials::load(pem, source.as_ref(), 0)?;
         let identity = credentials.identity.clone();
         let current = watch::Sender::new(Arc::new(credentials));
         let updating = Mutex::default();
         let rejected = Mutex::default();
-        Ok(Self(Arc::new(Inner { identity, dir, current, updating, rejected })))
+        Ok(Self(Arc::new(Inner { identity, source, current, updating, rejected })))
     }
 
     /// The identity in the certificate.
@@ -144,7 +170,10 @@ impl Tls {
     /// The directory of [`from_dir`](Self::from_dir), as an absolute path.
     #[must_use]
     pub fn dir(&self) -> Option<&Path> {
-        self.0.dir.as_deref()
+        match &self.0.source {
+            Some(Source::Directory(dir)) => Some(dir),
+            _ => None,
+        }
     }
 
     /// The credentials in effect, for serving another protocol with them. Call it again to follow
@@ -161,7 +190,7 @@ impl Tls {
     ///
     /// If the new files are unusable. The previous credentials then stay in effect.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        self.dir().map_or(Ok(false), |dir| self.update(|| Pem::read(dir)))
+        self.0.source.as_ref().map_or(Ok(false), |source| self.update(|| source.read()))
     }
 
     /// Replaces credentials that came [from memory](Self::from_pem), and returns whether they
@@ -172,8 +201,11 @@ impl Tls {
     /// If the new credentials are unusable, or the current ones come from a directory. The previous
     /// credentials then stay in effect.
     pub fn replace(&self, pem: Pem) -> Result<bool, TlsError> {
-        match self.dir() {
-            Some(dir) => Err(TlsError::FromDirectory { dir: dir.to_owned() }),
+        match &self.0.source {
+            Some(Source::Directory(dir)) => Err(TlsError::FromDirectory { dir: dir.clone() }),
+            Some(Source::PeerFiles(files)) => {
+                Err(TlsError::FromDirectory { dir: files.cert.clone() })
+            }
             None => self.update(|| Ok(pem)),
         }
     }
@@ -192,6 +224,11 @@ impl Tls {
     ///
     /// If the certificate is a client's or another node's, or `insecure` contradicts the mode.
     pub fn check_node(&self, cluster: &str, name: &str, insecure: bool) -> Result<(), TlsError> {
+        // The host was checked with the files. `insecure` may be set for another port of the
+        // process, and allows no plaintext on this one.
+        if self.names_hosts() {
+            return Ok(());
+        }
         let identity = self.identity();
         let reason = if identity.role != Role::Peer {
             format!("it has the {} role, and a node needs the peer role", identity.role)
@@ -223,7 +260,7 @@ impl Tls {
         let previous = std::mem::replace(&mut *lock(&self.0.rejected), reason.clone());
         // The directory is read every two seconds, so the same failure is logged only once.
         if let Some(reason) = reason.filter(|reason| previous.as_ref() != Some(reason)) {
-            let identity = self.identity();
+            let identity = self.credentials().status.certificate.subject.clone();
             tracing::warn!(%identity, reason, "new TLS credentials rejected; keeping the previous ones");
         }
         result
@@ -235,16 +272,16 @@ impl Tls {
         if current.pem == pem {
             return Ok(false);
         }
-        let new = Credentials::load(pem, self.dir(), current.generation + 1)?;
+        let new = Credentials::load(pem, self.0.source.as_ref(), current.generation + 1)?;
         // The node's name was checked against the identity only at its start, and peers accept
         // replacement sockets only from the same identity.
         if new.identity != current.identity {
-            let old = current.identity.to_string();
-            let new = new.identity.to_string();
+            let old = current.status.certificate.subject.clone();
+            let new = new.status.certificate.subject;
             return Err(TlsError::IdentityChanged { old, new });
         }
-        let identity = self.identity();
         let TlsStatus { mode, certificate, .. } = &new.status;
+        let identity = &certificate.subject;
         let expires = certificate::date(new.status.first_to_expire().not_after);
         tracing::info!(
             target: crate::audit::TARGET, %identity, mode, issuer = certificate.issuer,
@@ -257,7 +294,10 @@ impl Tls {
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Inner { identity, dir, .. } = &*self.0;
-        f.debug_struct("Tls").field("identity", identity).field("dir", dir).finish_non_exhaustive()
+        let Inner { identity, source, .. } = &*self.0;
+        f.debug_struct("Tls")
+            .field("identity", identity)
+            .field("source", source)
+            .finish_non_exhaustive()
     }
 }

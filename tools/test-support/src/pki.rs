@@ -79,6 +79,23 @@ impl Ca {
         params.subject_alt_names.extend(names);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+        self.sign(params, seconds_left)
+    }
+
+    /// Issues a certificate without a Skiff identity, for DNS names and IP addresses.
+    pub fn issue_for_hosts(
+        &self,
+        hosts: &[&str],
+        usages: &[ExtendedKeyUsagePurpose],
+        seconds_left: i64,
+    ) -> Holder {
+        let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();
+        let mut params = CertificateParams::new(hosts).unwrap();
+        params.extended_key_usages = usages.to_vec();
+        self.sign(params, seconds_left)
+    }
+
+    fn sign(&self, mut params: CertificateParams, seconds_left: i64) -> Holder {
         params.not_before = OffsetDateTime::now_utc() - Duration::hours(1);
         params.not_after = OffsetDateTime::now_utc() + Duration::seconds(seconds_left);
         let key = new_key();

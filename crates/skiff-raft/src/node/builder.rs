@@ -178,8 +178,11 @@ impl<M: Snapshots> Builder<M> {
         }
         // The certificate supplies the node's name and its cluster, unless the options give them.
         #[cfg(feature = "tls")]
-        if let Some(identity) = self.options.tls.as_ref().map(|tls| tls.identity().clone()) {
-            self.options.id.get_or_insert(identity.name);
+        if let Some(tls) = &self.options.tls {
+            let identity = tls.identity().clone();
+            if !tls.names_hosts() {
+                self.options.id.get_or_insert(identity.name);
+            }
             if !self.has_cluster {
                 self.options.cluster = identity.cluster;
             }

@@ -8,7 +8,7 @@
 //!
 //! A reload builds a new set. If that fails, the previous set stays in use.
 
-use std::{fmt, path::Path, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use rustls::{
     ClientConfig, ServerConfig,
@@ -21,6 +21,7 @@ use rustls::{
     version::TLS13,
 };
 use skiff_transport::{Cause, TlsStatus};
+use x509_parser::parse_x509_crl;
 
 use super::{
     Der, Identity, PEER_DNS_NAME, Pem, Role, TlsError, Trust,
@@ -28,8 +29,10 @@ use super::{
     certificate::{self, Chain, date},
     der::to_vecs,
     handshake::{client_verifier, root_store, server_config},
+    hosts,
     pem::{CA, CERT, CRL, KEY, sections},
     rejection::rejection,
+    source::{PeerFiles, Source},
     trust::{expired_issuer, has_signed_list, parse_lists},
 };
 
@@ -44,6 +47,8 @@ pub(super) struct Credentials {
     /// Counts the reloads. An open socket verifies its remote chain again when this has grown.
     pub(super) generation: u64,
     pub(super) identity: Identity,
+    /// Whether the certificates of both sides name hosts instead of identities.
+    pub(super) names_hosts: bool,
     pub(super) chain: Chain,
     pub(super) status: TlsStatus,
     pub(super) trust: Trust,
@@ -60,11 +65,19 @@ fn invalid<E: ToString>(file: &'static str) -> impl Fn(E) -> TlsError {
 }
 
 impl Credentials {
-    /// Validates `pem`. If it was read from `dir`, an error names the file with that directory.
-    pub(super) fn load(pem: Pem, dir: Option<&Path>, generation: u64) -> Result<Self, TlsError> {
-        Self::build(pem, generation).map_err(|mut error| {
-            if let (TlsError::Invalid { path, .. }, Some(dir)) = (&mut error, dir) {
-                *path = dir.join(&path);
+    /// Validates `pem`. If it was read from `source`, an error gives the path of the file.
+    pub(super) fn load(
+        pem: Pem,
+        source: Option<&Source>,
+        generation: u64,
+    ) -> Result<Self, TlsError> {
+        let files = match source {
+            Some(Source::PeerFiles(files)) => Some(&**files),
+            _ => None,
+        };
+        Self::build(pem, files, generation).map_err(|mut error| {
+            if let (TlsError::Invalid { path, .. }, Some(source)) = (&mut error, source) {
+                *path = source.path(path);
             }
             error
         })
@@ -72,7 +85,8 @@ impl Credentials {
 
     /// Parses all parts, checks that they fit together, and builds the rustls configurations for
     /// both sides of a handshake. An error names the file that is at fault.
-    fn build(pem: Pem, generation: u64) -> Result<Self, TlsError> {
+    fn build(pem: Pem, files: Option<&PeerFiles>, generation: u64) -> Result<Self, TlsError> {
+        let names_hosts = files.is_some();
         let provider = Arc::new(provider());
         let authorities: Vec<CertificateDer<'_>> =
             sections(&pem.ca, "certificate").map_err(invalid(CA))?;
@@ -81,7 +95,13 @@ impl Credentials {
         // `sections` fails unless it finds at least one section. Further keys are ignored.
         let key: PrivateKeyDer<'_> =
             sections(&pem.key, "private key").map_err(invalid(KEY))?.swap_remove(0);
-        let crls = pem.crl.as_ref().map(|crl| sections(crl, "revocation list"));
+        let crls = pem.crl.as_ref().map(|crl| {
+            // etcd also reads a list in DER.
+            if names_hosts && matches!(parse_x509_crl(crl), Ok(([], _))) {
+                return Ok(vec![crl.clone().into()]);
+            }
+            sections(crl, "revocation list")
+        });
         let crls: Vec<CertificateRevocationListDer<'_>> =
             crls.transpose().map_err(invalid(CRL))?.unwrap_or_default();
 
@@ -93,13 +113,18 @@ impl Credentials {
             crls: to_vecs(&crls),
         };
 
-        let (identity, own) = certificate::describe_holder(&chain).map_err(invalid(CERT))?;
+        let holder = match files {
+            Some(files) => hosts::describe_holder(&chain, &files.cluster),
+            None => certificate::describe_holder(&chain),
+        };
+        let (identity, own) = holder.map_err(invalid(CERT))?;
         // A compressed key would be reported as one that does not match.
         if chain.first().is_some_and(|own| has_compressed_key(own)) {
             return Err(TlsError::invalid(CERT, format!("the certificate {COMPRESSED}")));
         }
         let key = CertifiedKey::new(chain.clone(), load_key(&key).map_err(invalid(KEY))?);
-        let mismatch = "the key does not belong to the certificate in tls.crt";
+        let cert_file = files.map_or_else(|| CERT.into(), |files| files.cert.to_string_lossy());
+        let mismatch = format!("the key does not belong to the certificate in {cert_file}");
         key.keys_match().map_err(|_| TlsError::invalid(KEY, mismatch))?;
         let key = Arc::new(SingleCertAndKey::from(key));
 
@@ -114,7 +139,7 @@ impl Credentials {
             status.authorities.push(certificate::summarize(&parsed));
         }
         // This also rejects a set of lists that the verifiers would misapply.
-        status.revoked = count_revoked(&der.crls, &trust).map_err(invalid(CRL))?;
+        status.revoked = count_revoked(&der.crls, &trust, names_hosts).map_err(invalid(CRL))?;
         status.revoked_authorities.clone_from(&trust.revoked);
         // The path describes the certificates from the holder's own, which is no issuer, up to the
         // root. It takes the CAs from both `tls.crt` and `ca.crt`.
@@ -153,6 +178,7 @@ impl Credentials {
             der,
             generation,
             identity,
+            names_hosts,
             chain,
             status,
             trust,
@@ -163,6 +189,10 @@ impl Credentials {
         };
         // A chain that peers would reject must not replace credentials that work.
         new.verify_own()?;
+        if let Some(address) = files.and_then(|files| files.advertised.as_ref()) {
+            hosts::check_address(&new.chain, address.as_str())
+                .map_err(|reason| TlsError::invalid(CERT, format!("the certificate {reason}")))?;
+        }
         Ok(new)
     }
 
@@ -182,11 +212,8 @@ impl Credentials {
         let now = certificate::seconds(at);
         let first = self.status.first_to_expire();
         if own.not_after < now {
-            reason = format!(
-                "{} {}; renew it with `skiff cert renew`",
-                Cause::Expiry,
-                date(own.not_after)
-            );
+            let tool = if self.names_hosts { "its CA" } else { "`skiff cert renew`" };
+            reason = format!("{} {}; renew it with {tool}", Cause::Expiry, date(own.not_after));
         } else if first.not_after < now {
             reason = expired_issuer(first);
         } else if self
@@ -203,7 +230,7 @@ impl Credentials {
         let is_early = self.status.issuers.iter().chain([own]).any(|one| now < one.not_before);
         Err(TlsError::Invalid {
             path: CERT.into(),
-            reason: format!("the certificate {} {reason}", self.identity),
+            reason: format!("the certificate {} {reason}", own.subject),
             depends_on_clock: is_early || first.not_after < now,
         })
     }
@@ -217,6 +244,19 @@ impl Credentials {
         at: UnixTime,
     ) -> Result<(), String> {
         let (leaf, intermediates) = chain.split_first().ok_or("is missing")?;
+        if self.names_hosts {
+            // Both usages are needed, whichever side has dialled.
+            let verified = self.clients.verify_client_cert(leaf, intermediates, at);
+            verified.map_err(|error| hosts::rejection(&error))?;
+            self.trust.check(chain, false, at)?;
+            // The chain has passed as a client's, so only its usage can fail here.
+            self.trust.verify(chain, true, at).map_err(|_| hosts::WRONG_USAGE)?;
+            // A client's certificate without any extended key usage has passed both checks.
+            if hosts::named_by(leaf).is_empty() {
+                return Err(hosts::NO_HOST.to_owned());
+            }
+            return Ok(());
+        }
         let verified = if is_server {
             self.servers.verify_server_cert(leaf, intermediates, &peer_name(), &[], at).map(drop)
         } else {
@@ -241,7 +281,7 @@ pub(super) fn peer_name() -> ServerName<'static> {
 
 /// Counts the revoked certificates. Unless there is no list at all, each CA needs exactly one: the
 /// verifier rejects every certificate of a CA without a list, and consults only the first of two.
-fn count_revoked(crls: &[Vec<u8>], trust: &Trust) -> Result<usize, String> {
+fn count_revoked(crls: &[Vec<u8>], trust: &Trust, names_hosts: bool) -> Result<usize, String> {
     let lists = parse_lists(crls)?;
     for (at, list) in lists.iter().enumerate() {
         if lists[..at].iter().any(|other| other.issuer().as_raw() == list.issuer().as_raw()) {
@@ -256,8 +296,9 @@ fn count_revoked(crls: &[Vec<u8>], trust: &Trust) -> Result<usize, String> {
         let authority = certificate::parse(authority)?;
         if !lists.iter().any(|list| has_signed_list(&authority, list)) {
             let name = authority.subject().to_string();
+            let list = if names_hosts { "list of that CA" } else { "ca/crl.pem of `skiff cert`" };
             return Err(format!(
-                "it has no list from the trusted CA {name:?}; copy the current ca/crl.pem of `skiff cert`, or add an empty list"
+                "it has no list from the trusted CA {name:?}; copy the current {list}, or add an empty list"
             ));
         }
     }

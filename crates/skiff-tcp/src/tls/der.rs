@@ -9,7 +9,7 @@ use rustls::pki_types::{
 use super::{
     TlsError,
     algorithms::load_key,
-    pem::{read_file, sections},
+    pem::{read_required, sections},
 };
 
 /// Certificates, a key and revocation lists in DER, as any TLS library takes them. They come from
@@ -73,7 +73,5 @@ pub(super) fn to_vecs(items: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
 
 /// Returns at least one section.
 fn read<T: PemObject>(path: &Path, kind: &str) -> Result<Vec<T>, TlsError> {
-    let missing = || TlsError::Read { path: path.to_owned(), reason: "the file is missing".into() };
-    sections(&read_file(path)?.ok_or_else(missing)?, kind)
-        .map_err(|reason| TlsError::invalid(path, reason))
+    sections(&read_required(path)?, kind).map_err(|reason| TlsError::invalid(path, reason))
 }

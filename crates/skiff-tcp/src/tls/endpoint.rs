@@ -17,6 +17,7 @@ use super::{
     budget::Budget,
     certificate,
     credentials::{Credentials, peer_name},
+    hosts,
 };
 use crate::{
     lock::lock,
@@ -108,12 +109,22 @@ impl Endpoint {
     }
 
     /// Returns `None` if the mode dials in plaintext. A failed handshake never leads to plaintext.
-    pub(crate) async fn connect(&self, socket: &Socket) -> io::Result<Option<Session>> {
+    pub(crate) async fn connect(
+        &self,
+        socket: &Socket,
+        address: &str,
+    ) -> io::Result<Option<Session>> {
         let own = self.tls.credentials();
         if own.pem.mode == Mode::Accept {
             return Ok(None);
         }
-        let connection = ClientConnection::new(own.client.clone(), peer_name());
+        let name = if own.names_hosts {
+            let reason = "no certificate can name this host; use a DNS name or an IP address";
+            hosts::server_name(address).ok_or_else(|| SecurityError::io(reason))?
+        } else {
+            peer_name()
+        };
+        let connection = ClientConnection::new(own.client.clone(), name);
         let mut connection = connection.map_err(io::Error::other)?;
         // The ClientHello is sent here, so that the reply can be examined before rustls reads it. A
         // node without TLS replies with a plaintext welcome, which rustls would report only as
@@ -128,9 +139,11 @@ impl Endpoint {
             io::Error::new(error.kind(), format!("{error} during the TLS handshake; {hint}"))
         })?;
         if first == MAGIC[0] {
-            return Err(SecurityError::io(
-                "the node does not use TLS; start it with `--tls`, or connect without TLS",
-            ));
+            return Err(SecurityError::io(if own.names_hosts {
+                "the node does not use TLS; give it a peer certificate, or connect without TLS"
+            } else {
+                "the node does not use TLS; start it with `--tls`, or connect without TLS"
+            }));
         }
         Session::establish(connection.into(), socket.stream(), &own, None).await.map(Some)
     }

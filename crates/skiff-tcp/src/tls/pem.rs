@@ -131,8 +131,13 @@ impl fmt::Debug for Pem {
     }
 }
 
+pub(super) fn read_required(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let missing = || TlsError::Read { path: path.to_owned(), reason: "the file is missing".into() };
+    read_file(path)?.ok_or_else(missing)
+}
+
 /// Returns `None` if the file does not exist.
-pub(super) fn read_file(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
+fn read_file(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
     let read = || {
         // Opening a FIFO would block.
         if !fs::metadata(path)?.is_file() {

@@ -16,6 +16,7 @@ use super::{
     authorize::authorize,
     certificate::{Chain, date, describe_holder, parse, seconds, summarize},
     credentials::Credentials,
+    hosts,
 };
 use crate::refusal::Verdict;
 
@@ -23,6 +24,8 @@ use crate::refusal::Verdict;
 #[derive(Debug)]
 pub(crate) struct Proof {
     identity: Identity,
+    /// Whether the certificate names hosts instead of an identity.
+    pub(super) names_hosts: bool,
     pub(super) summary: CertificateStatus,
     pub(super) chain: Chain,
     /// The earliest expiry in the chain.
@@ -49,7 +52,12 @@ impl Proof {
         own: &Credentials,
     ) -> Result<Self, String> {
         let refused = |reason| format!("the remote certificate is unusable: {reason}");
-        let (identity, summary) = describe_holder(chain).map_err(refused)?;
+        let holder = if own.names_hosts {
+            hosts::describe_holder(chain, &own.identity.cluster)
+        } else {
+            describe_holder(chain)
+        };
+        let (identity, summary) = holder.map_err(refused)?;
         if identity.cluster != own.identity.cluster {
             return Err(format!(
                 "the remote certificate belongs to cluster `{}`, the local one to `{}`",
@@ -68,11 +76,17 @@ impl Proof {
         // The chain may have become valid only during the handshake.
         let starts = Duration::from_secs(starts.try_into().unwrap_or(0));
         let verified_at = began.max(UnixTime::since_unix_epoch(starts).min(UnixTime::now()));
-        // rustls does not check whether the trusted CA itself has expired.
-        let trusted = own.trust.check(chain, is_server, verified_at);
+        let trusted = if own.names_hosts {
+            // rustls has checked only one usage, which would admit every client of the CA.
+            own.verify(chain, is_server, verified_at)
+        } else {
+            // rustls does not check whether the trusted CA itself has expired.
+            own.trust.check(chain, is_server, verified_at)
+        };
         trusted.map_err(|reason| format!("the remote certificate {reason}"))?;
         Ok(Self {
             identity,
+            names_hosts: own.names_hosts,
             summary,
             chain: chain.into(),
             expires,
@@ -93,7 +107,11 @@ impl Proof {
     }
 
     pub(crate) fn authorize(&self, envelope: &Envelope) -> Verdict {
-        authorize(&self.identity, envelope)
+        if self.names_hosts {
+            hosts::authorize(&self.chain, envelope)
+        } else {
+            authorize(&self.identity, envelope)
+        }
     }
 
     /// Whether this side would present another certificate now, or none.

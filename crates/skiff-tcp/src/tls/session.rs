@@ -14,7 +14,7 @@ use bytes::BytesMut;
 use rustls::{AlertDescription, Connection, Error, pki_types::UnixTime};
 use tokio::{net::TcpStream, sync::Semaphore};
 
-use super::{Proof, certificate::date, credentials::Credentials, rejection::rejection};
+use super::{Proof, certificate::date, credentials::Credentials, hosts, rejection::rejection};
 use crate::{
     lock::lock,
     platform,
@@ -88,7 +88,7 @@ impl Session {
                 if turns.is_some() {
                     refuse(stream, &[]).await;
                 }
-                return Err(explain(&error, own_expiry));
+                return Err(explain(&error, own_expiry, own.names_hosts));
             }
         }
         // `is_server` describes the remote party.
@@ -137,7 +137,7 @@ impl Session {
         while !encrypted.is_empty() && state.connection.read_tls(&mut encrypted)? > 0 {
             if let Err(error) = state.connection.process_new_packets() {
                 let _closed = state.flush(stream);
-                return Err(explain(&error, self.own_expiry));
+                return Err(explain(&error, self.own_expiry, self.proof.names_hosts));
             }
             // Decrypted bytes must not stay in rustls, because the socket would not become readable
             // for them.
@@ -220,10 +220,13 @@ impl Write for NonBlocking<'_> {
 
 /// Describes a failure. In TLS 1.3 a dialler learns of its own rejection only from an alert at its
 /// first read after the handshake.
-fn explain(error: &Error, own_expiry: i64) -> io::Error {
+fn explain(error: &Error, own_expiry: i64, names_hosts: bool) -> io::Error {
     use AlertDescription as Alert;
     let rejected = |why: &str| format!("the remote side rejected the local certificate: {why}");
     SecurityError::io(match error {
+        Error::InvalidCertificate(_) if names_hosts => {
+            format!("the remote certificate {}", hosts::rejection(error))
+        }
         Error::InvalidCertificate(_) => format!("the remote certificate {}", rejection(error)),
         Error::NoCertificatesPresented => "the remote side presented no certificate".to_owned(),
         Error::PeerIncompatible(_) => format!("the remote side must support TLS 1.3 ({error})"),
@@ -232,6 +235,9 @@ fn explain(error: &Error, own_expiry: i64) -> io::Error {
             date(own_expiry)
         )),
         Error::AlertReceived(Alert::CertificateRevoked) => rejected("it is revoked"),
+        Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) if names_hosts => rejected(
+            "unknown CA; the remote CAs, and any revocation lists, must include its issuer",
+        ),
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
             rejected("unknown CA; the remote ca.crt, and any crl.pem, must include its issuer")
         }

@@ -8,7 +8,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
     sync::Arc,
     time::Duration,
 };
@@ -24,6 +23,7 @@ use super::{
     certificate::{self, date},
     credentials::Credentials,
     endpoint::{LINKS_MAX, check_socket},
+    source::Source,
 };
 use crate::{lock::lock, shared::Shared, socket::Socket, state::State};
 
@@ -51,26 +51,26 @@ pub(crate) fn supervise(shared: &Arc<Shared>) {
 }
 
 async fn watch_files(tls: &Tls) {
-    let Some(dir) = tls.dir() else { return };
+    let Some(source) = &tls.0.source else { return };
     loop {
         sleep(RELOAD_INTERVAL).await;
         let tls = tls.clone();
-        let dir = dir.to_owned();
+        let source = source.clone();
         // A rejection is logged, and kept for the status.
-        let _reported = spawn_blocking(move || tls.update(|| read_settled(&tls, &dir))).await;
+        let _reported = spawn_blocking(move || tls.update(|| read_settled(&tls, &source))).await;
     }
 }
 
-/// Reads the directory. While its files are still changing, returns the current credentials
+/// Reads the files. While they are still changing, returns the current credentials
 /// instead, so that the update has no effect.
-fn read_settled(tls: &Tls, dir: &Path) -> Result<Pem, super::TlsError> {
+fn read_settled(tls: &Tls, source: &Source) -> Result<Pem, super::TlsError> {
     let current = tls.credentials();
-    let read = Pem::read(dir);
+    let read = source.read();
     if read.as_ref() == Ok(&current.pem) {
         return read;
     }
     std::thread::sleep(SETTLE_TIME);
-    if Pem::read(dir) == read { read } else { Ok(current.pem.clone()) }
+    if source.read() == read { read } else { Ok(current.pem.clone()) }
 }
 
 /// Checks all connections, and publishes their list for the status. A round starts when the
@@ -165,12 +165,16 @@ fn warn_of_expiry(own: &Credentials) -> bool {
     let TlsStatus { authorities, issuers, certificate, .. } = &own.status;
     let all = authorities.iter().chain(issuers).chain([certificate]);
     let expiring: BTreeSet<_> = all.filter(|one| one.is_expiring(certificate::now())).collect();
+    let remedy = if own.names_hosts {
+        "have its CA renew it"
+    } else {
+        "replace it with `skiff cert renew`, or a CA with `skiff cert rotate-ca`"
+    };
     for CertificateStatus { subject, not_after, .. } in &expiring {
         tracing::warn!(
             certificate = subject,
             expires = date(*not_after),
-            "a TLS certificate is in the last fifth of its validity; replace it with `skiff cert \
-             renew`, or a CA with `skiff cert rotate-ca`"
+            "a TLS certificate is in the last fifth of its validity; {remedy}"
         );
     }
     !expiring.is_empty()

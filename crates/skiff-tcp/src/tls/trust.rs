@@ -148,7 +148,7 @@ impl Trust {
     /// chain can have several paths, and one of them must pass all checks. `is_server` tells
     /// whether the chain's owner, not this side, is the TLS server. The error completes the
     /// sentence "the certificate ...".
-    fn verify(
+    pub(super) fn verify(
         &self,
         chain: &[CertificateDer<'_>],
         is_server: bool,

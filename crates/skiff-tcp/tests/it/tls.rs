@@ -3,6 +3,7 @@
 mod chains;
 mod conformance;
 mod files;
+mod hosts;
 mod refusals;
 mod roles;
 mod rotation;
