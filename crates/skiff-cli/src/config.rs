@@ -28,6 +28,7 @@ mod file;
 mod first_member;
 mod node_file;
 mod options;
+mod peer_files;
 mod serve;
 mod wildcard;
 
@@ -45,12 +46,15 @@ use clap::{
 
 pub(crate) use self::{
     environment::misspelt_variables,
+    file::read_text,
     node_file::NodeFile,
+    options::Source,
+    peer_files::PeerFileArgs,
     serve::{Admission, Engine, MONITORING, Serve},
 };
 use self::{
     file::ConfigFile,
-    options::{Kind, Setting, Settings, Source, key, variable},
+    options::{Kind, Setting, Settings, key, variable},
 };
 use crate::{
     error::Failure,
@@ -177,6 +181,23 @@ impl Flags {
         Self([("config".to_owned(), setting)].into())
     }
 
+    /// Adds the option `name`, as if it were on the command line. Errors name `source`.
+    pub(crate) fn set(&mut self, name: &str, value: &str, source: Source) -> Result<(), Failure> {
+        let definition = options::definition();
+        let Some(arg) = definition.get_arguments().find(|arg| key(arg) == name) else {
+            return Err(source.error(format_args!("`skiff serve` has no option --{name}")));
+        };
+        self.0.insert(name.to_owned(), options::setting(arg, value.into(), source)?);
+        Ok(())
+    }
+
+    /// The variables that are set, but have no effect because a flag has another value.
+    pub(crate) fn overridden_variables(&self) -> impl Iterator<Item = String> {
+        self.0.iter().filter_map(|(key, setting)| {
+            (environment::value(key)? != setting.value).then(|| variable(key))
+        })
+    }
+
     /// The log format in which to report an invalid configuration, as far as it can be read.
     pub(crate) fn log_format(&self) -> Format {
         let outside_file = |key: &str| {
@@ -265,6 +286,8 @@ fn suggest_for_etcd_flag(error: &mut clap::Error) {
     let unknown = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     if let Some(own) = etcd::counterpart(unknown.trim_start_matches('-')).filter(|_| is_serve) {
         error.insert(ContextKind::SuggestedArg, ContextValue::String(format!("--{own}")));
+        let tips = vec![etcd::COMMAND_HINT.into()];
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     }
 }
 

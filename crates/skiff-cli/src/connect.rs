@@ -8,6 +8,7 @@ use skiff_kv::Kv;
 use tokio::task::JoinSet;
 
 use crate::{
+    config::PeerFileArgs,
     error::Failure,
     output::{self, escaped, quoted},
     parse::duration,
@@ -37,6 +38,8 @@ struct NodesArgs {
     /// Request timeout, as in 500ms, 3s or 1m30s
     #[arg(long, default_value = "3s", value_parser = duration::parse, value_name = "DURATION")]
     timeout: Duration,
+    #[command(flatten)]
+    peer_files: PeerFileArgs,
 }
 
 /// The cluster to contact, and the request timeout.
@@ -47,6 +50,8 @@ pub(crate) struct Nodes {
     /// The cluster's name, if one was given.
     cluster: Option<String>,
     pub(crate) tls: Option<PathBuf>,
+    /// Never set together with `tls`.
+    pub(crate) peer_files: PeerFileArgs,
     pub(crate) group: Option<u64>,
     pub(crate) timeout: Duration,
     /// The file that supplied the defaults, if a printed command can read it again.
@@ -72,7 +77,7 @@ impl Args for Nodes {
 
 impl FromArgMatches for Nodes {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let NodesArgs { nodes, cluster, tls, config, group, timeout } =
+        let NodesArgs { nodes, cluster, tls, config, group, timeout, mut peer_files } =
             NodesArgs::from_arg_matches(matches)?;
         let invalid = |reason: String| clap::Error::raw(ErrorKind::ValueValidation, reason + "\n");
         let nodes = Address::list(&nodes.join(","))
@@ -83,7 +88,17 @@ impl FromArgMatches for Nodes {
             ));
         }
         let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        let is_overridden = is_flag("cluster") || is_flag("tls");
+        let has_peer_flag = PeerFileArgs::KEYS.into_iter().any(is_flag);
+        let is_overridden = is_flag("cluster") || is_flag("tls") || has_peer_flag;
+        let mut tls = tls.filter(|dir| !dir.is_empty());
+        if tls.is_some() && peer_files.is_set() {
+            // A flag overrides the other kind of certificate in the environment or the file.
+            match (is_flag("tls"), has_peer_flag) {
+                (true, false) => peer_files = PeerFileArgs::default(),
+                (false, true) => tls = None,
+                _ => return Err(invalid(PeerFileArgs::CONFLICT.to_owned())),
+            }
+        }
         // A pipe, or a name for an open descriptor, is of no use to another command.
         let config = config.filter(|path| path.is_file() && !path.starts_with("/dev"));
         Ok(Self {
@@ -91,7 +106,8 @@ impl FromArgMatches for Nodes {
             nodes: nodes.into_iter().map(Into::into).collect(),
             // An empty variable, as a template leaves it, counts as unset.
             cluster: cluster.filter(|name| !name.is_empty()),
-            tls: tls.filter(|dir| !dir.is_empty()).map(Into::into),
+            tls: tls.map(Into::into),
+            peer_files,
             group,
             timeout,
         })
@@ -105,9 +121,13 @@ impl FromArgMatches for Nodes {
 impl Nodes {
     pub(crate) fn client(&self) -> Result<Client<Kv>, Failure> {
         let addresses = self.nodes.iter().cloned();
+        let cluster = self.cluster.as_deref().unwrap_or(DEFAULT_CLUSTER);
         let client = match &self.tls {
             Some(dir) => Client::with_tls(self.credentials(dir)?, addresses),
-            None => Client::new(self.cluster.as_deref().unwrap_or(DEFAULT_CLUSTER), addresses),
+            None if self.peer_files.is_set() => {
+                Client::with_tls(self.peer_files.client_tls(cluster)?, addresses)
+            }
+            None => Client::new(cluster, addresses),
         };
         let client = client.map_err(Failure::start)?.with_timeout(self.timeout);
         Ok(self.group.map(|group| client.group(group)).unwrap_or(client))
@@ -162,14 +182,15 @@ impl Nodes {
         let cluster = self.cluster.as_ref().map(|name| format!(" --cluster {}", quoted(name)));
         let tls = self.tls.as_ref().map(|dir| format!(" --tls {}", quoted(dir)));
         let Some(ConfigOption { path, is_overridden }) = &self.config else {
-            // A certificate already names its cluster.
-            return tls.or(cluster).unwrap_or_default();
+            // The certificate of `--tls` already names its cluster.
+            return tls.or(cluster).unwrap_or_default() + &self.peer_files.flags();
         };
         // Without the file, the shell's `SKIFF_TLS` and `SKIFF_CLUSTER` would apply again.
         let mut flags = format!(" --config {}", quoted(path));
         if *is_overridden {
             flags += &cluster.unwrap_or_default();
             flags += &tls.unwrap_or_default();
+            flags += &self.peer_files.flags();
         }
         flags
     }

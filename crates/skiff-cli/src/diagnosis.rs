@@ -50,7 +50,11 @@ const TRANSIENT: &[&str] = &[
 
 /// The problems that the survey shows, root causes first. Empty if the cluster is healthy.
 pub(crate) fn diagnose(survey: &Survey) -> Vec<Finding> {
-    examine(survey, STARTUP_MS)
+    let mut findings = examine(survey, STARTUP_MS);
+    if survey.has_peer_files {
+        findings.iter_mut().for_each(certificates::advise_for_peer_files);
+    }
+    findings
 }
 
 /// Whether a survey that is taken shortly afterwards can be expected to give the same findings.

@@ -50,6 +50,7 @@ pub(crate) async fn run(args: Doctor) -> Result<(), Failure> {
     survey.flags = args.nodes.flags();
     survey.access_flags = args.nodes.access_flags();
     survey.config_file = args.nodes.config_file();
+    survey.has_peer_files = args.nodes.peer_files.is_set();
     survey.group = args.nodes.group;
     let findings = diagnose(&survey);
     let notes = notes(&survey);

@@ -197,6 +197,11 @@ fn note_valid_certificate(nodes: &Nodes, name: &str) {
              node keeps the name `{name}`, revoke it with `skiff cert revoke CERTS_DIR {}`",
             quoted(&name)
         ));
+    } else if nodes.peer_files.is_set() {
+        output::note(
+            "note: the removed node has full access while its certificate is valid; unless another \
+             node uses that certificate, revoke it in each member's --peer-crl-file",
+        );
     }
 }
 

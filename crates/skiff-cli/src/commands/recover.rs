@@ -31,7 +31,7 @@ use crate::{
         init::first_member::{ConfigArgs, Names, NodeCertificate, TlsArgs},
         serve::check::warn_of_other_store,
     },
-    config::NodeFile,
+    config::{NodeFile, PeerFileArgs},
     connect,
     error::Failure,
     filesystem::KeepOwner,
@@ -71,6 +71,8 @@ pub(crate) struct Recover {
     cluster: Option<String>,
     #[command(flatten)]
     tls: TlsArgs,
+    #[command(flatten)]
+    peer_files: PeerFileArgs,
     #[command(flatten)]
     options: ConfigArgs,
     /// Keep the instance, and only clear the mark of a directory that a peer wrongly reported as a
@@ -211,7 +213,12 @@ async fn live_leader(plan: &Plan, args: &Recover) -> Result<Option<String>, Fail
     if addresses.is_empty() {
         return Ok(None);
     }
-    let client = match args.tls.load()? {
+    let tls = if args.peer_files.is_set() {
+        Some(args.peer_files.client_tls(&plan.old_cluster)?)
+    } else {
+        args.tls.load()?
+    };
+    let client = match tls {
         Some(tls) => Client::<Kv>::with_tls(tls, &addresses),
         None => Client::<Kv>::new(&plan.old_cluster, &addresses),
     };
@@ -240,7 +247,7 @@ async fn live_leader(plan: &Plan, args: &Recover) -> Result<Option<String>, Fail
     Ok(refusal.map(|error| {
         format!(
             "the node at {} is running, but cannot be asked whether it has a leader: {}; use --tls \
-             with a certificate of the cluster",
+             with a certificate of the cluster, or the node's --peer-cert-file, key and CAs",
             error.address, error.reason
         )
     }))

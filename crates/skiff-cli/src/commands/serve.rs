@@ -83,7 +83,7 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
     check::describe_storage(&config.args)?;
     check::check_exposure(&config.args).await?;
     check::check_machine(&config.args)?;
-    let etcd = config.args.etcd.config(tls.as_ref(), config.args.insecure)?;
+    let etcd = config.args.etcd.config(check::etcd_tls(tls.as_ref()), config.args.insecure)?;
     if let Some(etcd) = &etcd {
         etcd.check().await?;
     }

@@ -8,14 +8,19 @@ use std::{
 use clap::{Arg, Command};
 use skiff::Address;
 
-use super::{node_file::NodeFile, options};
+use super::{node_file::NodeFile, options, peer_files::PeerFileArgs};
 
 /// Makes the node's address, cluster and certificate the defaults of a client command.
 pub(super) fn with_defaults(command: Command, file: &NodeFile) -> Command {
     command.mut_args(|arg: Arg| {
         let value = match options::key(&arg) {
+            // A peer certificate must name the dialled host, and may name only the advertised one.
+            "nodes" if file.value("peer-cert-file").is_some() => {
+                file.value("advertise").or_else(|| local_address(file))
+            }
             "nodes" => local_address(file),
             key @ ("cluster" | "tls") => file.value(key),
+            key if PeerFileArgs::KEYS.contains(&key) => file.value(key),
             _ => return arg,
         };
         match value {

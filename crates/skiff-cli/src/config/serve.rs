@@ -8,7 +8,10 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum, ValueHint};
 use skiff::{Address, AddressError};
 
-use super::etcd::EtcdArgs;
+use super::{
+    etcd::EtcdArgs,
+    peer_files::{PeerFileArgs, SECURITY},
+};
 use crate::{
     logging::Format,
     parse::{
@@ -20,7 +23,6 @@ use crate::{
 // The headings of the help, which lists them in the order of their first options.
 const NODE: &str = "Node";
 const CLUSTER: &str = "Creating or joining a cluster";
-const SECURITY: &str = "Security";
 const FAULTS: &str = "Faults";
 pub(crate) const MONITORING: &str = "Monitoring";
 const SNAPSHOTS: &str = "Snapshots and compaction";
@@ -96,6 +98,8 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     #[arg(help_heading = SECURITY)]
     pub(crate) tls: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) peer_files: PeerFileArgs,
     /// Node name, stored with the data.
     ///
     /// Default: the certificate's, otherwise generated.

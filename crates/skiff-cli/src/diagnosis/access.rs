@@ -22,7 +22,8 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
     let has = |kind| survey.nodes.iter().any(|node| node.refusal == Some(kind));
     Some(if has(Refusal::Tls) || has(Refusal::Denied) {
         let remedy = "give --tls a valid certificate of this cluster, and renew those of the \
-                      nodes if they have expired. To check a directory";
+                      nodes if they have expired. If the nodes use --peer-cert-file, give that \
+                      option, with its key and CAs, instead. To check a directory of --tls";
         Finding::critical("tls-refused", problem, survey.remedy(remedy, SHOW_CERTIFICATE))
     } else if has(Refusal::OtherCluster) {
         // Nodes with TLS fail the handshake instead, so this command needs no certificate.

@@ -82,6 +82,38 @@ pub(super) fn maintenance(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
+/// Replaces a remedy that assumes `--tls` and Skiff's own CA.
+pub(super) fn advise_for_peer_files(finding: &mut Finding) {
+    const VERIFY: &str =
+        "openssl verify -CAfile PEER_TRUSTED_CA_FILE -untrusted PEER_CERT_FILE PEER_CERT_FILE";
+    let (remedy, command) = match finding.code {
+        "certificate-expired" | "certificate-expiring" => (
+            "have the CA renew the certificate and any expired issuer, and replace the node's \
+             --peer-cert-file and --peer-key-file; no restart is needed. To check the chain",
+            VERIFY,
+        ),
+        "ca-expired" | "ca-expiring" | "ca-revoked" => (
+            "replace that CA in each --peer-trusted-ca-file and --peer-cert-file that has it; no \
+             restart is needed. To check a chain",
+            VERIFY,
+        ),
+        "tls-refused" => (
+            "give each side a --peer-cert-file that names its host, from a CA in the other side's \
+             --peer-trusted-ca-file. To read a certificate",
+            "openssl x509 -noout -text -in PEER_CERT_FILE",
+        ),
+        "tls-reload-failed" => {
+            ("correct the files; the node reloads them by itself. To check the chain", VERIFY)
+        }
+        "tls-revocations-differ" => {
+            ("give each node the current list as --peer-crl-file", "cp NEW_FILE PEER_CRL_FILE")
+        }
+        _ => return,
+    };
+    remedy.clone_into(&mut finding.remedy);
+    command.clone_into(&mut finding.command);
+}
+
 fn nodes(survey: &Survey) -> impl Iterator<Item = (&Status, &TlsStatus)> {
     survey.statuses().filter_map(|status| Some((status, status.tls.as_ref()?)))
 }

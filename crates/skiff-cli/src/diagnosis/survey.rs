@@ -33,6 +33,8 @@ pub(crate) struct Survey {
     pub(crate) access_flags: String,
     /// The configuration file of the node on this host, if one was given, quoted for a shell.
     pub(crate) config_file: Option<String>,
+    /// Whether the survey was taken with `--peer-cert-file`, which the nodes then use too.
+    pub(crate) has_peer_files: bool,
     /// The learners that receive a snapshot which has not stalled. One survey cannot show that, so
     /// `Transfers::observe` fills this in.
     pub(crate) catching_up: Vec<String>,

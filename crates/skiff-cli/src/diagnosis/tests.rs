@@ -235,6 +235,21 @@ fn the_older_version_is_the_one_to_upgrade() {
 }
 
 #[test]
+fn peer_files_get_no_remedy_of_the_own_ca() {
+    for (certificate, ca) in [(NOW - 1, 2 * NOW), (NOW + 1, 2 * NOW), (2 * NOW, NOW + 1)] {
+        let survey = surveyed(|all| {
+            secure(all, certificate, ca);
+            all[0]["tls"]["revoked"] = json!(1);
+            all[1]["tls"]["reload_error"] = json!("unreadable");
+        });
+        let found = diagnose(&Survey { has_peer_files: true, ..survey });
+        assert!(found.len() >= 3, "{found:?}");
+        let text = format!("{found:?}");
+        assert!(!text.contains("skiff cert") && !text.contains("--tls"), "{text}");
+    }
+}
+
+#[test]
 fn tls_problems_name_the_node_or_the_step() {
     assert_eq!(codes(|all| secure(all, NOW - 1, 2 * NOW)), ["certificate-expired"; 3]);
     let step = |successor: bool, issuer: &str| {

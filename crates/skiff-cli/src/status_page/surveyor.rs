@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use skiff::{Client, StartError, Status};
+use skiff::{Client, StartError, Status, tls::Identity};
 use skiff_kv::Kv;
 use tokio::time::{Instant, sleep};
 
@@ -53,8 +53,15 @@ async fn follow(monitor: &Monitor, client: &Client<Kv>, target: &Target) {
     let mut transfers = Transfers::default();
     while monitor.has_viewers() && Target::current(monitor).as_ref() == Some(target) {
         let mut survey = survey(client, &target.addresses).await;
-        let has_tls = survey.statuses().any(|status| status.tls.is_some());
-        survey.access_flags = target.flags(has_tls);
+        let tls = survey.statuses().find_map(|status| status.tls.as_ref());
+        let has_identity =
+            tls.is_some_and(|tls| tls.certificate.subject.parse::<Identity>().is_ok());
+        survey.has_peer_files = tls.is_some() && !has_identity;
+        survey.access_flags = target.flags(has_identity);
+        if survey.has_peer_files {
+            survey.access_flags += " --peer-cert-file PEER_CERT_FILE --peer-key-file PEER_KEY_FILE \
+                                    --peer-trusted-ca-file PEER_TRUSTED_CA_FILE";
+        }
         survey.flags.push_str(&survey.access_flags);
         transfers.observe(&mut survey, Instant::now());
         let findings = diagnose(&survey);
@@ -76,9 +83,9 @@ impl Target {
     }
 
     /// The flags besides `--nodes` that an operator needs to run a finding's command.
-    fn flags(&self, has_tls: bool) -> String {
+    fn flags(&self, has_identity: bool) -> String {
         match self.cluster.as_str() {
-            _ if has_tls => " --tls ADMIN_CERT_DIR".to_owned(),
+            _ if has_identity => " --tls ADMIN_CERT_DIR".to_owned(),
             "skiff" => String::new(),
             name => format!(" --cluster {}", quoted(name)),
         }

@@ -37,6 +37,8 @@ mod members;
 mod node_metrics;
 mod outages;
 mod page;
+#[cfg(unix)]
+mod peer_files;
 mod pitfalls;
 mod priorities;
 mod reads;

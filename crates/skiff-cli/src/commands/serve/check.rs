@@ -2,13 +2,17 @@
 
 use std::{fmt::Display, fs, io, net::IpAddr, path::Path};
 
-use skiff::{Address, Tls, storage::Opening, tls::TlsError};
+use skiff::{
+    Address, Tls,
+    storage::Opening,
+    tls::{PeerFiles, TlsError},
+};
 use skiff_wal::{backup::is_in_empty_directory, inspect::inspect};
 use tokio::net::lookup_host;
 
 use super::{builder::builder, engine};
 use crate::{
-    config::{Config, Engine, Flags, NodeFile, Serve},
+    config::{Config, Engine, Flags, NodeFile, PeerFileArgs, Serve},
     error::{Exit, Failure},
     filesystem, logging,
     machine::Machine,
@@ -49,7 +53,7 @@ pub(crate) async fn warn_of_refusal(file: &NodeFile) {
         let tls = load_tls(&config)?;
         check_options(&config, tls.as_ref())?;
         check_exposure(args).await?;
-        if let Some(etcd) = args.etcd.config(tls.as_ref(), args.insecure)? {
+        if let Some(etcd) = args.etcd.config(etcd_tls(tls.as_ref()), args.insecure)? {
             etcd.check().await?;
         }
         Ok::<_, Failure>(())
@@ -68,7 +72,7 @@ pub(super) fn resolve_implied(config: &mut Config, tls: Option<&Tls>) -> Result<
         name: config.args.id.clone(),
         ..Opening::default()
     };
-    if let Some(certified) = tls.map(Tls::identity) {
+    if let Some(certified) = tls.filter(|tls| !tls.names_hosts()).map(Tls::identity) {
         opening.cluster.clone_from(&certified.cluster);
         opening.name = Some(certified.name.clone());
         config.imply("cluster", &certified.cluster, "the certificate");
@@ -86,11 +90,20 @@ pub(super) fn resolve_implied(config: &mut Config, tls: Option<&Tls>) -> Result<
     Ok(())
 }
 
-/// Loads the TLS directory, if one is configured.
+/// The credentials that the etcd port shares with the node. Peer files secure only the peer port.
+pub(super) fn etcd_tls(tls: Option<&Tls>) -> Option<&Tls> {
+    tls.filter(|tls| !tls.names_hosts())
+}
+
+/// Loads the TLS directory or the peer files, if either is configured.
 pub(super) fn load_tls(config: &Config) -> Result<Option<Tls>, Failure> {
-    let Some(dir) = &config.args.tls else { return Ok(None) };
-    Tls::from_dir(dir).map(Some).map_err(|error| {
-        let failure = with_sources(config, &["tls"], &error);
+    let loaded = match (peer_files(config)?, &config.args.tls) {
+        (Some(files), _) => Tls::from_peer_files(files),
+        (None, Some(dir)) => Tls::from_dir(dir),
+        (None, None) => return Ok(None),
+    };
+    loaded.map(Some).map_err(|error| {
+        let failure = with_sources(config, &["tls", "peer-cert-file"], &error);
         // A service manager retries after this exit code, and the clock may be set by then.
         let is_temporary = matches!(error, TlsError::Invalid { depends_on_clock: true, .. });
         let is_retried = is_temporary && !config.args.check_config;
@@ -98,10 +111,26 @@ pub(super) fn load_tls(config: &Config) -> Result<Option<Tls>, Failure> {
     })
 }
 
+/// The node's peer files, if any. Fails if their options are incomplete, or combined with `--tls`.
+fn peer_files(config: &Config) -> Result<Option<PeerFiles>, Failure> {
+    let args = &config.args;
+    if !args.peer_files.is_set() {
+        return Ok(None);
+    }
+    if args.tls.is_some() {
+        return Err(with_sources(config, &["tls", "peer-cert-file"], PeerFileArgs::CONFLICT));
+    }
+    let advertised = args.advertise.as_ref().unwrap_or(&args.listen);
+    // `check_exposure` refuses a wildcard, with a better remedy than a certificate for it.
+    let is_wildcard = advertised.ip().is_some_and(|ip| ip.is_unspecified());
+    args.peer_files.files(&args.cluster, (!is_wildcard).then_some(advertised)).map(Some)
+}
+
 /// Checks the options against each other and against the certificate.
 pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Failure> {
     let args = &config.args;
     check_ports(args)?;
+    peer_files(config)?;
     if args.engine == Engine::Redb && args.etcd.etcd.is_some() {
         return Err(Failure::usage("--etcd keeps its state in memory; remove --engine redb"));
     }
@@ -141,7 +170,7 @@ pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Fa
 fn check_ports(args: &Serve) -> Result<(), Failure> {
     let mut ports = vec![("listen", &args.listen)];
     ports.extend(args.metrics.iter().map(|address| ("metrics", address)));
-    ports.extend(args.etcd.etcd.iter().flatten().map(|address| ("etcd", address)));
+    ports.extend(args.etcd.etcd.iter().flatten().map(|one| ("etcd", &one.address)));
     for (at, (flag, address)) in ports.iter().enumerate().filter(|(_, (_, one))| one.port() != 0) {
         let is_same = |(other, at): &&(&str, &Address)| other != flag && at == address;
         if let Some((other, _)) = ports[..at].iter().find(is_same) {
@@ -190,7 +219,7 @@ pub(super) async fn check_exposure(args: &Serve) -> Result<(), Failure> {
     }
     let listen = &args.listen;
     let Some(ip) = resolve(listen).await else { return Ok(()) };
-    if !ip.is_loopback() && args.tls.is_none() && !args.insecure {
+    if !ip.is_loopback() && args.tls.is_none() && !args.peer_files.is_set() && !args.insecure {
         return refused(format!(
             "cannot listen on {listen}: the address is not a loopback address, and connections \
              are neither encrypted nor authenticated; use `--tls DIR`, listen on 127.0.0.1, or \

@@ -1,0 +1,87 @@
+//! The options for peer certificates of an outside CA, which nodes and client commands share.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use skiff::{Address, Tls, tls::PeerFiles};
+
+use crate::{error::Failure, output::quoted};
+
+pub(super) const SECURITY: &str = "Security";
+
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PeerFileArgs {
+    /// Certificate of an outside CA for the peer port, instead of --tls.
+    ///
+    /// It must be valid for servers and clients, and name a host: for a node, its advertised host.
+    /// It has no effect on the etcd port.
+    #[arg(id = "peer-cert-file", long, value_name = "FILE")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    cert: Option<PathBuf>,
+    /// Private key of --peer-cert-file
+    #[arg(id = "peer-key-file", long, value_name = "FILE")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    key: Option<PathBuf>,
+    /// CAs that issue the peers' certificates.
+    ///
+    /// Each of their certificates that is valid for servers and clients, and names a host, has full
+    /// access to the cluster.
+    #[arg(id = "peer-trusted-ca-file", long, value_name = "FILE")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    ca: Option<PathBuf>,
+    /// Revocation lists of the CAs in --peer-trusted-ca-file
+    #[arg(id = "peer-crl-file", long, value_name = "FILE")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    crl: Option<PathBuf>,
+}
+
+impl PeerFileArgs {
+    /// The options' long names, which are also their IDs.
+    pub(crate) const KEYS: [&str; 4] =
+        ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-crl-file"];
+    pub(crate) const CONFLICT: &str =
+        "--tls cannot be used with --peer-cert-file and its related options; remove one of them";
+
+    /// Whether any of the options is set.
+    pub(crate) fn is_set(&self) -> bool {
+        *self != Self::default()
+    }
+
+    /// The files, or an error if a required one is not named. Clap's `requires` would not count
+    /// the values from a client's `--config`, which are defaults.
+    pub(crate) fn files(
+        &self,
+        cluster: &str,
+        advertised: Option<&Address>,
+    ) -> Result<PeerFiles, Failure> {
+        let required = |path: Option<&PathBuf>, flag: &str| {
+            path.cloned().ok_or_else(|| {
+                Failure::usage(format!(
+                    "{flag} is missing; give all of --peer-cert-file, --peer-key-file and \
+                     --peer-trusted-ca-file"
+                ))
+            })
+        };
+        Ok(PeerFiles {
+            cert: required(self.cert.as_ref(), "--peer-cert-file")?,
+            key: required(self.key.as_ref(), "--peer-key-file")?,
+            ca: required(self.ca.as_ref(), "--peer-trusted-ca-file")?,
+            crl: self.crl.clone(),
+            cluster: cluster.to_owned(),
+            advertised: advertised.cloned(),
+        })
+    }
+
+    /// Loads the files for a client of `cluster`.
+    pub(crate) fn client_tls(&self, cluster: &str) -> Result<Tls, Failure> {
+        Tls::from_peer_files(self.files(cluster, None)?).map_err(Failure::usage)
+    }
+
+    /// The options that are set, quoted for a shell. Each flag has a space before it.
+    pub(crate) fn flags(&self) -> String {
+        let options = Self::KEYS.iter().zip([&self.cert, &self.key, &self.ca, &self.crl]);
+        options
+            .filter_map(|(key, path)| Some(format!(" --{key} {}", quoted(path.as_ref()?))))
+            .collect()
+    }
+}
