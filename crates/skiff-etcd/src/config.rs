@@ -1,17 +1,20 @@
 //! The configuration of a server.
 
-use std::{io, net::SocketAddr, path::PathBuf, time::Duration};
+mod endpoint;
+mod error;
+mod tls_policy;
 
-use hyper::Uri;
-use skiff::{
-    Address, Tls,
-    tls::{Role, TlsError},
+use std::{path::PathBuf, time::Duration};
+
+use skiff::{Address, Tls, tls::Role};
+
+pub use self::{
+    endpoint::{Endpoint, Scheme},
+    error::ConfigError,
+    tls_policy::{TlsPolicy, TlsVersion},
 };
-use thiserror::Error;
-use tokio::net::lookup_host;
-
 use crate::{
-    server::Security,
+    server,
     service::DEFAULT_REQUEST_BYTES,
     store::{DEFAULT_QUOTA, RESTORE_BUMP_MAX, validate::DEFAULT_OPERATIONS},
 };
@@ -81,6 +84,15 @@ pub struct Config {
     pub metrics: Option<fn() -> String>,
     #[doc(hidden)]
     pub limits: Limits,
+    /// Internal: unless it is empty, this replaces `listen` and `also_listen`.
+    #[doc(hidden)]
+    pub endpoints: Vec<Endpoint>,
+    /// Internal: the restrictions on TLS connections.
+    #[doc(hidden)]
+    pub tls_policy: TlsPolicy,
+    /// Internal: the scheme of the peer URLs in the member list, instead of `skiff`.
+    #[doc(hidden)]
+    pub peer_scheme: Option<Scheme>,
 }
 
 /// The format of the file that `etcdctl snapshot save` writes. `skiff restore` reads both.
@@ -120,62 +132,6 @@ pub enum Retention {
     Age(Duration),
 }
 
-/// Why a server cannot start.
-#[derive(Debug, Error)]
-#[non_exhaustive]
-pub enum ConfigError {
-    /// An option is invalid, or contradicts another.
-    #[error("{reason}")]
-    #[non_exhaustive]
-    Invalid {
-        /// The problem and its remedy.
-        reason: String,
-    },
-    /// Other hosts could connect without TLS.
-    #[error(
-        "cannot serve etcd clients at {address}: it is not a loopback address, and connections \
-         are neither encrypted nor authenticated; use `--tls DIR` or `--cert-file` and \
-         `--key-file`, listen on 127.0.0.1, or accept the risk with `--insecure`"
-    )]
-    #[non_exhaustive]
-    Exposed {
-        /// The listen address.
-        address: Address,
-    },
-    /// The address cannot be resolved or bound.
-    #[error(
-        "cannot serve etcd clients at {address}: {source}; choose a free port on an address of this host"
-    )]
-    #[non_exhaustive]
-    Listen {
-        /// The listen address.
-        address: Address,
-        /// The operating system's error.
-        source: io::Error,
-    },
-    /// A certificate or key cannot be read.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// The operating system has refused a thread, or its file descriptors.
-    #[error(
-        "cannot start {count} threads for etcd clients: {source}; lower `--etcd-threads`, or \
-         raise the limits on threads and open files"
-    )]
-    #[non_exhaustive]
-    Threads {
-        /// The configured number of threads.
-        count: usize,
-        /// The operating system's error.
-        source: io::Error,
-    },
-}
-
-impl ConfigError {
-    pub(crate) fn invalid(reason: impl ToString) -> Self {
-        Self::Invalid { reason: reason.to_string() }
-    }
-}
-
 impl Config {
     /// The [command size limit](skiff::Builder::max_command_bytes) that suits every request limit.
     pub const MAX_COMMAND_BYTES: usize = REQUEST_BYTES_MAX + (64 << 10);
@@ -205,6 +161,9 @@ impl Config {
             max_txn_ops: DEFAULT_OPERATIONS,
             token_ttl: Duration::from_secs(300),
             snapshot_format: SnapshotFormat::Skiff,
+            endpoints: Vec::new(),
+            tls_policy: TlsPolicy::UNRESTRICTED,
+            peer_scheme: None,
             limits: Limits {
                 calls: 65_536,
                 health_watches: 16_384,
@@ -221,46 +180,37 @@ impl Config {
     ///
     /// As [`Server::bind`](crate::Server::bind), except that the address may be in use.
     pub async fn check(&self) -> Result<(), ConfigError> {
-        self.resolve().await.map(drop)
+        server::check(self).await
     }
 
-    /// Whether the operator has asked for a certificate from every client.
-    pub(crate) fn demands_certificates(&self) -> bool {
-        self.client_cert_auth == Some(true)
-    }
-
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = &Address> {
-        [&self.listen].into_iter().chain(&self.also_listen)
-    }
-
-    /// Checks all options, resolves the listen addresses in the order of `addresses`, and loads the
-    /// TLS files. Fails if an address outside loopback would be served without TLS or `insecure`.
-    pub(crate) async fn resolve(&self) -> Result<(Vec<SocketAddr>, Security), ConfigError> {
-        self.check_values()?;
-        let mut resolved = Vec::new();
-        let mut exposed = None;
-        for address in self.addresses() {
-            let found = lookup_host(address.as_str()).await.and_then(|mut all| {
-                all.next().ok_or_else(|| io::Error::other("the host name has no address"))
-            });
-            let found =
-                found.map_err(|source| ConfigError::Listen { address: address.clone(), source })?;
-            if found.port() != 0 && resolved.contains(&found) {
-                let reason = format!("the etcd address {found} is listed twice; list it once");
-                return Err(ConfigError::invalid(reason));
-            }
-            if !found.ip().is_loopback() && !self.insecure {
-                exposed.get_or_insert(address);
-            }
-            resolved.push(found);
+    /// The option with which the operator has asked for a certificate from every client, if any.
+    pub(crate) fn certificate_demand(&self) -> Option<&'static str> {
+        if self.client_cert_auth == Some(true) {
+            Some("--client-cert-auth")
+        } else if self.tls_policy.allowed_hostnames.is_empty() {
+            None
+        } else {
+            Some("--client-cert-allowed-hostname")
         }
-        let security = Security::load(self, exposed)?;
-        self.advertised_urls(security.scheme())?;
-        Ok((resolved, security))
+    }
+
+    /// Everything to listen on, which is at least one endpoint.
+    pub(crate) fn all_endpoints(&self) -> Vec<Endpoint> {
+        if !self.endpoints.is_empty() {
+            return self.endpoints.clone();
+        }
+        let addresses = [&self.listen].into_iter().chain(&self.also_listen);
+        addresses.map(|address| Endpoint { scheme: None, address: address.clone() }).collect()
     }
 
     /// Checks the ranges and combinations of options, without I/O.
-    fn check_values(&self) -> Result<(), ConfigError> {
+    pub(crate) fn check_values(&self) -> Result<(), ConfigError> {
+        self.check_ranges()?;
+        self.tls_policy.check()?;
+        self.check_client_certificates()
+    }
+
+    fn check_ranges(&self) -> Result<(), ConfigError> {
         let reason = if self.quota == 0 {
             "the etcd quota is 0; give a size, such as 2GiB".to_owned()
         } else if !(Duration::from_millis(100)..=DAY).contains(&self.progress_interval) {
@@ -288,42 +238,32 @@ impl Config {
         ) {
             "the etcd history to keep is 0; give a positive amount, or omit it to keep all"
                 .to_owned()
-        } else if self.demands_certificates()
-            && self.trusted_ca_file.is_none()
-            && self.tls.is_none()
-        {
-            "`--client-cert-auth` needs the CAs of the clients; add `--trusted-ca-file` or `--tls`"
-                .to_owned()
-        } else if self.demands_certificates() && self.anonymous.is_some() {
-            "`--client-cert-auth` requires a certificate from every client, but \
-             `--etcd-anonymous` admits clients without one; remove one of them"
-                .to_owned()
         } else {
             return Ok(());
         };
         Err(ConfigError::invalid(reason))
     }
 
-    /// The [`advertise`](Self::advertise) URLs. One without a scheme gets `scheme`.
-    pub(crate) fn advertised_urls(&self, scheme: &str) -> Result<Vec<String>, ConfigError> {
-        let normalize = |text: &str| {
-            let uri: Uri = text.parse().ok()?;
-            let scheme = uri.scheme_str().unwrap_or(scheme);
-            let is_plain = matches!(uri.path(), "" | "/") && uri.query().is_none();
-            let address = uri.authority()?.as_str().parse::<Address>().ok()?;
-            (is_plain && ["http", "https"].contains(&scheme))
-                .then(|| format!("{scheme}://{address}"))
+    /// Refuses an option that requires client certificates, if it could not take effect.
+    fn check_client_certificates(&self) -> Result<(), ConfigError> {
+        let demand = self.certificate_demand();
+        let authorities = self.trusted_ca_file.as_ref().map(|_| "--trusted-ca-file");
+        let Some(option) = demand.or(authorities) else { return Ok(()) };
+        let reason = if self.all_endpoints().iter().all(|one| one.scheme == Some(Scheme::Http)) {
+            format!(
+                "`{option}` would restrict no client, because every etcd listener is http://; use \
+                 https://, or remove the option"
+            )
+        } else if authorities.is_none() && self.tls.is_none() {
+            format!("`{option}` needs the CAs of the clients; add `--trusted-ca-file` or `--tls`")
+        } else if demand.is_some() && self.anonymous.is_some() {
+            format!(
+                "`{option}` requires a certificate from every client, but `--etcd-anonymous` \
+                 admits clients without one; remove one of them"
+            )
+        } else {
+            return Ok(());
         };
-        let given = self.advertise.iter().map(|text| text.trim()).filter(|text| !text.is_empty());
-        given
-            .map(|text| {
-                normalize(text).ok_or_else(|| {
-                    ConfigError::invalid(format_args!(
-                        "cannot advertise {text:?} to etcd clients; expected a URL with a host and \
-                         a port that clients can reach, such as {scheme}://a.example.com:2379"
-                    ))
-                })
-            })
-            .collect()
+        Err(ConfigError::invalid(reason))
     }
 }

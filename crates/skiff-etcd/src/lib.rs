@@ -16,6 +16,8 @@ mod store;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+#[doc(hidden)]
+pub use self::config::{Endpoint, Scheme, TlsPolicy, TlsVersion};
 pub use self::{
     config::{Config, ConfigError, Limits, Retention, SnapshotFormat},
     migration::{Export, Import, ImportError},

@@ -9,6 +9,7 @@ mod accept;
 mod batched;
 mod buffer;
 mod calls;
+mod client_urls;
 mod common_name;
 mod connection;
 mod data_frames;
@@ -16,6 +17,7 @@ mod frames;
 mod gateway;
 mod grpc;
 mod http2;
+mod listeners;
 mod operations;
 mod probes;
 mod queue;
@@ -37,13 +39,19 @@ use std::{
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use skiff::{Address, Node};
-use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
+use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 pub use self::probes::Probe;
-pub(crate) use self::tls::Security;
-use self::{connection::Shared, threads::Threads, upload::Uploads};
+use self::{
+    client_urls::Advertised,
+    connection::Shared,
+    listeners::{Listener, Resolved},
+    threads::Threads,
+    tls::Security,
+    upload::Uploads,
+};
 use crate::{
-    Config, ConfigError, Store, lock,
+    Config, ConfigError, Scheme, Store, lock,
     service::{Service, Settings},
 };
 
@@ -57,16 +65,34 @@ type Response = hyper::Response<UnsyncBoxBody<Bytes, Infallible>>;
 /// A listener for etcd clients.
 #[derive(Debug)]
 pub struct Server {
-    listeners: Vec<TcpListener>,
+    /// There is at least one.
+    listeners: Vec<Listener>,
     address: SocketAddr,
-    /// One for each listener.
-    addresses: Vec<SocketAddr>,
+    advertised: Advertised,
     /// The service of the node that is being served, for `probe`. It is weak, so that it does not
     /// keep a stopped node alive. It is thus empty before the first node, and between two nodes.
     service: Mutex<Weak<Service>>,
     security: Arc<Security>,
     threads: Threads,
     config: Config,
+}
+
+/// A configuration that has passed every check short of listening.
+struct Prepared {
+    resolved: Vec<Resolved>,
+    security: Security,
+    advertised: Advertised,
+}
+
+async fn prepare(config: &Config) -> Result<Prepared, ConfigError> {
+    config.check_values()?;
+    let (resolved, security) = listeners::resolve(config).await?;
+    let advertised = Advertised::parse(&config.advertise, security.scheme())?;
+    Ok(Prepared { resolved, security, advertised })
+}
+
+pub(crate) async fn check(config: &Config) -> Result<(), ConfigError> {
+    prepare(config).await.map(drop)
 }
 
 impl Server {
@@ -78,25 +104,20 @@ impl Server {
     /// If an option or a TLS file is invalid, other hosts could connect without TLS and
     /// [`Config::insecure`] is not set, the address cannot be bound, or a thread cannot start.
     pub async fn bind(config: Config) -> Result<Self, ConfigError> {
-        let (resolved, security) = config.resolve().await?;
+        let Prepared { resolved, security, advertised } = prepare(&config).await?;
         let mut listeners = Vec::new();
-        let mut addresses = Vec::new();
-        for (given, address) in config.addresses().zip(resolved) {
-            if security.is_open_by_default() && !address.ip().is_loopback() {
-                tracing::warn!(target: crate::LOG_TARGET, %address,
-                    "etcd clients are not authenticated, so anyone who connects has the admin role; set `--trusted-ca-file` or `--etcd-anonymous`");
-            }
-            let failed = |source| ConfigError::Listen { address: given.clone(), source };
-            let listener = TcpListener::bind(address).await.map_err(failed)?;
-            addresses.push(listener.local_addr().map_err(failed)?);
+        for endpoint in resolved {
+            let listener = endpoint.bind().await?;
+            listener.warn_if_open(&security);
             listeners.push(listener);
         }
+        let address = listeners[0].address;
         let service = Mutex::default();
         let security = Arc::new(security);
         let count = config.threads;
         let threads =
             Threads::start(count).map_err(|source| ConfigError::Threads { count, source })?;
-        Ok(Self { listeners, address: addresses[0], addresses, service, security, threads, config })
+        Ok(Self { listeners, address, advertised, service, security, threads, config })
     }
 
     /// The address that the server listens on for [`Config::listen`].
@@ -108,13 +129,13 @@ impl Server {
     /// The URL of that address, with `https` if the server accepts only TLS.
     #[must_use]
     pub fn url(&self) -> String {
-        format!("{}://{}", self.security.scheme(), self.address)
+        self.listeners[0].url(self.security.scheme())
     }
 
     /// The URLs of all addresses that the server listens on.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
-        self.addresses.iter().map(|one| format!("{}://{one}", self.security.scheme())).collect()
+        self.listeners.iter().map(|one| one.url(self.security.scheme())).collect()
     }
 
     /// Answers one of etcd's probes, such as `/health`, for another HTTP server. `None` if the path
@@ -154,26 +175,26 @@ impl Server {
             ));
         }
         let mut scheme = self.security.scheme();
-        let (urls, client_urls) = watch::channel(self.client_urls(&node, scheme)?);
+        let (urls, client_urls) = watch::channel(self.client_urls(&node, scheme));
         // The port is *restricted* if it refuses clients without a certificate, or gives them less
         // than the admin role. `Security` enforces that. The service only reads this flag, to warn
         // if the node's peer port is unprotected although this port is not.
         let (restriction, is_restricted) = watch::channel(self.security.is_restricted());
         // The TLS files are reloaded while the server runs, so a migration to TLS can change the
         // scheme. The service then needs the new URLs for the member list, and the new flag. The
-        // order of the two updates does not matter. This future could end only with an invalid
-        // advertised URL, and the same URLs have passed above, so that exit has no drain.
+        // order of the two updates does not matter.
         let follow_scheme = async {
             loop {
                 self.security.scheme_changed(scheme).await;
                 scheme = self.security.scheme();
                 restriction.send_replace(self.security.is_restricted());
-                urls.send_replace(self.client_urls(&node, scheme)?);
+                urls.send_replace(self.client_urls(&node, scheme));
             }
         };
         let settings = Settings {
             client_urls,
             is_restricted,
+            peer_scheme: self.config.peer_scheme,
             client_cert_auth: self.config.client_cert_auth,
             quota: self.config.quota,
             restore_bump: self.config.restore_bump,
@@ -217,7 +238,7 @@ impl Server {
             () = shutdown => true,
             // This needs the node only to report problems with the TLS files in the node's status.
             never = self.security.reload(&node) => match never {},
-            failed = follow_scheme => return failed,
+            never = follow_scheme => never,
             never = accepting => match never {},
         };
         // Connections stop taking calls. Streams, such as watches, and calls that wait for a lock
@@ -241,23 +262,9 @@ impl Server {
         Ok(())
     }
 
-    /// The URLs for the member list: the advertised ones, or else one made from a listen address.
-    fn client_urls(&self, node: &Node<Store>, scheme: &str) -> Result<Vec<String>, ConfigError> {
-        let urls = self.config.advertised_urls(scheme)?;
-        if !urls.is_empty() {
-            return Ok(urls);
-        }
-        let own = node.address().and_then(|address| Address::dial(&address).ok());
-        // The first address that other hosts can reach.
-        let all = self.config.addresses().zip(&self.addresses);
-        let first = all.min_by_key(|(_, bound)| bound.ip().is_loopback());
-        let (given, bound) = first.unwrap_or((&self.config.listen, &self.address));
-        // No client can dial a wildcard, so the host of the node's peer address replaces it.
-        let named = if bound.ip().is_unspecified() { own.as_ref() } else { Some(given) };
-        Ok(vec![format!(
-            "{scheme}://{}:{}",
-            named.map_or("localhost", Address::host),
-            bound.port()
-        )])
+    /// The URLs for the member list, while listeners without their own scheme have `shared`.
+    fn client_urls(&self, node: &Node<Store>, shared: Scheme) -> Vec<String> {
+        let peer = node.address().and_then(|address| Address::dial(&address).ok());
+        self.advertised.urls(&self.listeners, shared, peer.as_ref())
     }
 }

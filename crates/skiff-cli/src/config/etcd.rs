@@ -4,7 +4,7 @@ use std::{path::PathBuf, thread, time::Duration};
 
 use clap::{Args, ValueEnum, ValueHint};
 use skiff::{Address, AddressError, Tls, tls::Role};
-use skiff_etcd::{Config, ConfigError, Retention, SnapshotFormat};
+use skiff_etcd::{Config, ConfigError, Endpoint, Retention, Scheme, SnapshotFormat, TlsVersion};
 
 use crate::{
     error::{Exit, Failure},
@@ -19,17 +19,21 @@ const DEFAULT_THREADS_MAX: usize = 8;
 #[derive(Args, Debug)]
 #[command(next_help_heading = "etcd clients")]
 pub(crate) struct EtcdArgs {
-    /// Serve the etcd v3 API on these comma-separated addresses.
+    /// Serve the etcd v3 API on comma-separated addresses or URLs.
     ///
     /// The node serves gRPC and JSON, instead of the key-value store. Set it on every node; a data
-    /// directory holds one store or the other.
+    /// directory holds one store or the other. An https:// URL accepts only TLS, and an http://
+    /// URL only plaintext. Without a scheme, TLS is on with --tls or --cert-file.
     #[arg(long, value_delimiter = ',', value_parser = parse_listen, value_name = "ADDRESS")]
-    pub(crate) etcd: Option<Vec<Address>>,
+    pub(crate) etcd: Option<Vec<Endpoint>>,
     /// Comma-separated URLs at which etcd clients reach this node.
     ///
     /// Default: from --etcd.
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     etcd_advertise: Vec<String>,
+    /// Show the peer URLs in etcd's member list with http or https, instead of skiff
+    #[arg(long, value_parser = parse_scheme, value_name = "SCHEME", hide_short_help = true)]
+    etcd_peer_scheme: Option<Scheme>,
     /// Limit on the keys and their history, which are held in memory.
     ///
     /// The leader's setting applies. Default: 2GiB.
@@ -101,6 +105,23 @@ pub(crate) struct EtcdArgs {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     client_cert_auth: Option<bool>,
+    /// Accept only client certificates that are valid for one of these comma-separated hosts
+    #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    client_cert_allowed_hostname: Vec<String>,
+    /// Oldest TLS version on the etcd port: TLS1.2 or TLS1.3. Default: TLS1.2
+    #[arg(long, value_parser = parse_tls_version, value_name = "VERSION")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    tls_min_version: Option<TlsVersion>,
+    /// Newest TLS version on the etcd port: TLS1.2 or TLS1.3. Default: TLS1.3
+    #[arg(long, value_parser = parse_tls_version, value_name = "VERSION")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    tls_max_version: Option<TlsVersion>,
+    /// Comma-separated cipher suites for TLS 1.2 on the etcd port, named as in etcd. Default: all
+    /// that are supported
+    #[arg(long, value_delimiter = ',', value_name = "SUITES")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    cipher_suites: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -138,12 +159,12 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("listen-peer-urls", "listen"),
     ("log-level", "log"),
     ("name", "id"),
-    ("peer-cert-file", "tls"),
-    ("peer-key-file", "tls"),
-    ("peer-trusted-ca-file", "tls"),
     ("quota-backend-bytes", "etcd-quota"),
     ("snapshot-count", "snapshot-after"),
 ];
+
+/// Accompanies the suggestion of a counterpart.
+pub(super) const COMMAND_HINT: &str = "to use etcd's own settings unchanged, run `skiff etcd`";
 
 /// The option that replaces one of etcd's. Both are without the leading dashes.
 pub(crate) fn counterpart(flag: &str) -> Option<&'static str> {
@@ -171,13 +192,24 @@ fn parse_revisions(text: &str) -> Result<u64, &'static str> {
         .map_err(|_| "expected a whole number; for a duration, use --etcd-keep-history")
 }
 
-fn parse_listen(text: &str) -> Result<Address, String> {
-    match text.trim().split_once("://") {
-        Some(("http" | "https", address)) => Err(format!(
-            "give the address without a scheme, as in {}; TLS is on with --tls or --cert-file",
-            address.trim_end_matches('/').escape_debug()
-        )),
-        _ => Address::listen(text).map_err(with_etcd_port),
+fn parse_listen(text: &str) -> Result<Endpoint, String> {
+    let (scheme, address) = match text.trim().split_once("://") {
+        Some((name, rest)) => (Some(parse_scheme(name)?), rest.strip_suffix('/').unwrap_or(rest)),
+        None => (None, text),
+    };
+    let address = Address::listen(address).map_err(with_etcd_port)?;
+    Ok(Endpoint { scheme, address })
+}
+
+fn parse_scheme(text: &str) -> Result<Scheme, &'static str> {
+    Scheme::from_name(text.trim()).ok_or("the scheme must be http or https")
+}
+
+fn parse_tls_version(text: &str) -> Result<TlsVersion, &'static str> {
+    match text.trim() {
+        "TLS1.2" => Ok(TlsVersion::V1_2),
+        "TLS1.3" => Ok(TlsVersion::V1_3),
+        _ => Err("expected TLS1.2 or TLS1.3"),
     }
 }
 
@@ -202,14 +234,15 @@ impl EtcdArgs {
         tls: Option<&Tls>,
         insecure: bool,
     ) -> Result<Option<Config>, Failure> {
-        let Some([listen, others @ ..]) = self.etcd.as_deref() else {
+        let Some(endpoints @ [first, ..]) = self.etcd.as_deref() else {
             return match self.first_dependent() {
                 Some(flag) => Err(Failure::usage(format!("--{flag} requires --etcd"))),
                 None => Ok(None),
             };
         };
-        let mut config = Config::new(listen.clone());
-        config.also_listen = others.to_vec();
+        let mut config = Config::new(first.address.clone());
+        config.endpoints = endpoints.to_vec();
+        config.peer_scheme = self.etcd_peer_scheme;
         config.tls = tls.cloned();
         config.insecure = insecure;
         config.advertise.clone_from(&self.etcd_advertise);
@@ -218,6 +251,11 @@ impl EtcdArgs {
         config.trusted_ca_file.clone_from(&self.trusted_ca_file);
         config.client_crl_file.clone_from(&self.client_crl_file);
         config.client_cert_auth = self.client_cert_auth;
+        let policy = &mut config.tls_policy;
+        policy.min_version = self.tls_min_version.unwrap_or(policy.min_version);
+        policy.max_version = self.tls_max_version.unwrap_or(policy.max_version);
+        policy.cipher_suites.clone_from(&self.cipher_suites);
+        policy.allowed_hostnames.clone_from(&self.client_cert_allowed_hostname);
         config.quota = self.etcd_quota.unwrap_or(config.quota);
         config.progress_interval = self.etcd_progress_interval.unwrap_or(config.progress_interval);
         config.restore_bump = self.etcd_restore_bump.unwrap_or(config.restore_bump);
@@ -240,10 +278,16 @@ impl EtcdArgs {
         Ok(Some(config))
     }
 
+    /// Whether a listener serves plaintext whatever the TLS options.
+    pub(crate) fn has_http_url(&self) -> bool {
+        self.etcd.iter().flatten().any(|one| one.scheme == Some(Scheme::Http))
+    }
+
     /// An option that is set and has no effect without `--etcd`.
     fn first_dependent(&self) -> Option<&'static str> {
         let options = [
             ("etcd-advertise", !self.etcd_advertise.is_empty()),
+            ("etcd-peer-scheme", self.etcd_peer_scheme.is_some()),
             ("etcd-quota", self.etcd_quota.is_some()),
             ("etcd-keep-revisions", self.etcd_keep_revisions.is_some()),
             ("etcd-keep-history", self.etcd_keep_history.is_some()),
@@ -260,6 +304,10 @@ impl EtcdArgs {
             ("trusted-ca-file", self.trusted_ca_file.is_some()),
             ("client-crl-file", self.client_crl_file.is_some()),
             ("client-cert-auth", self.client_cert_auth == Some(true)),
+            ("client-cert-allowed-hostname", !self.client_cert_allowed_hostname.is_empty()),
+            ("tls-min-version", self.tls_min_version.is_some()),
+            ("tls-max-version", self.tls_max_version.is_some()),
+            ("cipher-suites", !self.cipher_suites.is_empty()),
         ];
         options.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))
     }
@@ -268,9 +316,9 @@ impl EtcdArgs {
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
         match error {
-            ConfigError::Exposed { .. } | ConfigError::Listen { .. } => {
-                Self::new(Exit::Listen, error)
-            }
+            ConfigError::Exposed { .. }
+            | ConfigError::ExposedUrl { .. }
+            | ConfigError::Listen { .. } => Self::new(Exit::Listen, error),
             ConfigError::Threads { .. } => Self::failed(error),
             error => Self::usage(error),
         }

@@ -171,6 +171,11 @@ impl ConfigFile {
     }
 }
 
+/// Reads a configuration file of another format, with the same size limit and encodings.
+pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
+    ConfigFile::read(path).map(|file| file.text)
+}
+
 /// Decodes UTF-8, or the UTF-16 that Windows PowerShell writes, and drops a byte-order mark.
 fn decode(bytes: &[u8]) -> Result<String, String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
@@ -210,16 +215,18 @@ fn find<'a>(definition: &'a Command, name: &str, value: &DeValue<'_>) -> Result<
     match definition.get_arguments().find(|arg| key(arg) == dashed || is_alias(arg)) {
         Some(arg) if options::is_key(arg) => Ok(arg),
         Some(_) => Err(format!("`{name}` cannot be set in the file; use the flag --{dashed}")),
-        None => Err(
-            match etcd::counterpart(&dashed)
-                .or_else(|| suggestion(definition, &dashed.to_lowercase()))
-            {
-                Some(meant) => format!("unknown key `{name}`; did you mean `{meant}`?"),
-                None => {
-                    format!("unknown key `{name}`; the keys are the flags in `skiff serve --help`")
-                }
-            },
-        ),
+        None => Err(format!("unknown key `{name}`; {}", advice(definition, &dashed))),
+    }
+}
+
+/// What to do about the unknown key `name`.
+fn advice(definition: &Command, name: &str) -> String {
+    if let Some(own) = etcd::counterpart(name) {
+        return format!("did you mean `{own}`? Or, {}", etcd::COMMAND_HINT);
+    }
+    match suggestion(definition, &name.to_lowercase()) {
+        Some(meant) => format!("did you mean `{meant}`?"),
+        None => "the keys are the flags in `skiff serve --help`".to_owned(),
     }
 }
 

@@ -36,9 +36,14 @@ impl Authority {
 
     /// Writes a holder's key, and its certificate followed by this CA's. Returns the serial number.
     pub(crate) fn issue(&self, dir: &Path, uri: Option<&str>, valid: Range<i64>) -> u64 {
+        self.issue_named(dir, uri.map(|uri| SanType::URI(uri.try_into().unwrap())), valid)
+    }
+
+    /// Like `issue`, with any kind of alternative name.
+    pub(crate) fn issue_named(&self, dir: &Path, name: Option<SanType>, valid: Range<i64>) -> u64 {
         let (mut params, key) = params("holder", valid);
         let serial = fastrand::u64(1..);
-        params.subject_alt_names.extend(uri.map(|uri| SanType::URI(uri.try_into().unwrap())));
+        params.subject_alt_names.extend(name);
         params.serial_number = Some(serial.into());
         let own = params.signed_by(&key, &self.issuer).unwrap().pem();
         fs::create_dir_all(dir).unwrap();

@@ -1,10 +1,13 @@
 //! `skiff serve --etcd` with the other commands. The tests write and read through curl.
 
 mod access;
+mod command_line;
+mod listeners;
 #[cfg(target_os = "linux")]
 mod memory;
 mod migration;
 mod tls;
+mod tls_policy;
 
 use std::{
     collections::BTreeMap,
@@ -88,7 +91,8 @@ fn a_directory_of_the_other_state_machine_is_refused_unchanged() {
 fn mistakes_in_the_options_are_explained() {
     let site = Site::new();
     for (options, code, text) in [
-        ("--dev --etcd http://127.0.0.1:2379", 2, "as in 127.0.0.1:2379"),
+        ("--dev --etcd unix://127.0.0.1:2379", 2, "must be http or https"),
+        ("--dev --listen-client-urls http://127.0.0.1:2379", 2, "`skiff etcd`"),
         ("--dev --listen-client-urls http://127.0.0.1:2379", 2, "'--etcd'"),
         ("--dev --etcd 127.0.0.1:0 --etcd-keep-history 1", 2, "the unit is missing, as in 1h"),
         ("--dev --etcd 127.0.0.1:7001", 2, "its own port"),

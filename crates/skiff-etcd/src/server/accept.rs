@@ -15,16 +15,16 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use skiff::Options;
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     task::{AbortHandle, JoinSet},
     time::sleep,
 };
 
-use super::{connection::Shared, threads::Threads};
-use crate::LOG_TARGET;
+use super::{connection::Shared, listeners::Listener, threads::Threads};
+use crate::{LOG_TARGET, Scheme};
 
 const CONNECTIONS_MAX: usize = 10_000;
 /// The pause after a failure to accept.
@@ -43,13 +43,25 @@ pub(super) fn connections_max(node: &Options, threads: &Threads) -> usize {
     (files - transport - files / 8).saturating_sub(threads.files()).clamp(1, CONNECTIONS_MAX)
 }
 
-fn arrivals(listeners: &[TcpListener]) -> impl Stream<Item = io::Result<(TcpStream, SocketAddr)>> {
-    let each = listeners.iter().map(|one| stream::poll_fn(|cx| one.poll_accept(cx).map(Some)));
+/// A new connection.
+struct Arrival {
+    socket: TcpStream,
+    from: SocketAddr,
+    /// The scheme of its listener, if that was given as a URL.
+    scheme: Option<Scheme>,
+}
+
+fn arrivals(listeners: &[Listener]) -> impl Stream<Item = io::Result<Arrival>> {
+    let each = listeners.iter().map(|listener| {
+        let scheme = listener.endpoint.scheme;
+        let accepted = stream::poll_fn(|cx| listener.socket.poll_accept(cx).map(Some));
+        accepted.map_ok(move |(socket, from)| Arrival { socket, from, scheme })
+    });
     stream::select_all(each)
 }
 
 /// Closes each new connection, so that its client tries another node instead of waiting.
-pub(super) async fn refuse(listeners: &[TcpListener]) -> Infallible {
+pub(super) async fn refuse(listeners: &[Listener]) -> Infallible {
     let mut arrivals = arrivals(listeners);
     loop {
         if !matches!(arrivals.next().await, Some(Ok(_))) {
@@ -63,7 +75,7 @@ pub(super) async fn refuse(listeners: &[TcpListener]) -> Infallible {
 /// At the limit, a new connection replaces the oldest that has not sent a request, so that silent
 /// connections cannot lock clients out. If there is none, the new connection is closed.
 pub(super) async fn run(
-    listeners: &[TcpListener],
+    listeners: &[Listener],
     limit: usize,
     threads: &Threads,
     shared: &Arc<Shared>,
@@ -92,11 +104,11 @@ pub(super) async fn run(
             connections.join_next().await;
         }
         let problem = match accepted {
-            Ok((socket, from)) if connections.len() < limit => {
+            Ok(Arrival { socket, from, scheme }) if connections.len() < limit => {
                 let is_used = Arc::<AtomicBool>::default();
                 let shared = Arc::clone(shared);
                 let flag = Arc::clone(&is_used);
-                let serve = move |socket| shared.serve(socket, from, flag);
+                let serve = move |socket| shared.serve(socket, from, scheme, flag);
                 unused.push_back((threads.spawn(connections, socket, serve), is_used));
                 has_warned = false;
                 continue;

@@ -23,14 +23,13 @@ use tokio::{
 };
 
 use super::{
-    Security,
     batched::Batched,
     queue, route,
-    tls::{Credential, Refusal},
+    tls::{Credential, Refusal, Security},
     upload::Uploads,
 };
 use crate::{
-    LOG_TARGET, lock,
+    LOG_TARGET, Scheme, lock,
     service::{Caller, Service},
 };
 
@@ -92,13 +91,15 @@ impl Shared {
 
     /// Serves a connection, and logs the reason if it is refused. Sets `is_used` at the first
     /// request; until then, the listener may abort the task to make space for another connection.
+    /// `scheme` is the listener's own scheme, if it has one.
     pub(super) async fn serve(
         self: Arc<Self>,
         socket: TcpStream,
         from: SocketAddr,
+        scheme: Option<Scheme>,
         is_used: Arc<AtomicBool>,
     ) {
-        let Err(Refusal(reason)) = self.run(socket, from, &is_used).await else { return };
+        let Err(Refusal(reason)) = self.run(socket, from, scheme, &is_used).await else { return };
         let mut last = lock(&self.last_refusal);
         if last.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
             *last = Some(Instant::now());
@@ -115,12 +116,13 @@ impl Shared {
         self: &Arc<Self>,
         socket: TcpStream,
         from: SocketAddr,
+        scheme: Option<Scheme>,
         is_used: &AtomicBool,
     ) -> Result<(), Refusal> {
         let mut closing = self.closing.clone();
         let Opened { stream, credential, is_http2 } = tokio::select! {
             biased;
-            admitted = self.admit(socket) => match admitted? {
+            admitted = self.admit(socket, scheme) => match admitted? {
                 Some(opened) => opened,
                 // The client was silent or too slow, its socket failed, or it uses HTTP/2 while the
                 // node is not serving. None of these is worth a warning.
@@ -192,8 +194,12 @@ impl Shared {
     /// A gRPC client sends requests to every node that completes the HTTP/2 handshake, so an HTTP/2
     /// connection waits here for a starting node, and is closed if the node does not serve. HTTP/1
     /// is always admitted, because probes use it.
-    async fn admit(&self, socket: TcpStream) -> Result<Option<Opened>, Refusal> {
-        let Ok(Some(opened)) = timeout(HANDSHAKE_TIMEOUT, self.open(socket)).await else {
+    async fn admit(
+        &self,
+        socket: TcpStream,
+        scheme: Option<Scheme>,
+    ) -> Result<Option<Opened>, Refusal> {
+        let Ok(Some(opened)) = timeout(HANDSHAKE_TIMEOUT, self.open(socket, scheme)).await else {
             return Ok(None);
         };
         let opened = opened?;
@@ -201,7 +207,11 @@ impl Shared {
     }
 
     /// Completes the TLS handshake, if the client begins one. `None` if it sends nothing.
-    async fn open(&self, socket: TcpStream) -> Option<Result<Opened, Refusal>> {
+    async fn open(
+        &self,
+        socket: TcpStream,
+        scheme: Option<Scheme>,
+    ) -> Option<Result<Opened, Refusal>> {
         // The first byte of a TLS connection. Plaintext HTTP/2 begins with `PRI`.
         const TLS_HANDSHAKE: u8 = 0x16;
         socket.set_nodelay(true).ok()?;
@@ -216,7 +226,11 @@ impl Shared {
             let mut stream = batched(Box::new(socket));
             // Unlike `peek`, this waits for the rest if the first segment is too short to decide.
             let is_http2 = stream.starts_with(b"PRI").await;
-            return Some(Ok(Opened { stream, credential: Credential::Plaintext, is_http2 }));
+            let credential = Credential::Plaintext { listener: scheme };
+            return Some(Ok(Opened { stream, credential, is_http2 }));
+        }
+        if scheme == Some(Scheme::Http) {
+            return Some(Err(Refusal("it uses TLS on an http:// listener; use http://".into())));
         }
         let accepted = self.security.accept(socket, self.service.is_serving()).await;
         Some(accepted.map(|(stream, credential)| {

@@ -19,7 +19,7 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use self::credentials::{Credentials, Sources, read_server, read_trust};
 use super::common_name;
-use crate::{Config, ConfigError, Store};
+use crate::{Config, ConfigError, Scheme, Store};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval at which the certificate of an open connection is checked for expiry.
@@ -30,7 +30,10 @@ pub(super) struct Refusal(pub(super) String);
 
 /// What a client has proved.
 pub(super) enum Credential {
-    Plaintext,
+    Plaintext {
+        /// The listener's own scheme, if it has one.
+        listener: Option<Scheme>,
+    },
     Anonymous,
     Certificate(Vec<CertificateDer<'static>>),
 }
@@ -44,9 +47,9 @@ impl Credential {
 
 /// The credentials of the client port, which follow their files.
 #[derive(Debug)]
-pub(crate) struct Security {
+pub(super) struct Security {
     config: Config,
-    /// Whether the listen address may be served without TLS.
+    /// Whether the listeners without their own scheme may be served without TLS.
     may_be_plaintext: bool,
     /// `None` without TLS.
     current: watch::Sender<Option<Arc<Credentials>>>,
@@ -54,14 +57,26 @@ pub(crate) struct Security {
 
 impl Security {
     /// `exposed` is a listen address that must not be served without TLS.
-    pub(crate) fn load(config: &Config, exposed: Option<&Address>) -> Result<Self, ConfigError> {
+    pub(super) fn load(config: &Config, exposed: Option<&Address>) -> Result<Self, ConfigError> {
         let load = |server| Sources::new(config, server, read_trust(config)?).load(config);
         let loaded = read_server(config)?.map(load).transpose()?;
         if let Some(address) = exposed.filter(|_| loaded.is_none()) {
             return Err(ConfigError::Exposed { address: address.clone() });
         }
+        let https = config.endpoints.iter().find(|one| one.scheme == Some(Scheme::Https));
+        if let Some(endpoint) = https.filter(|_| loaded.is_none()) {
+            return Err(ConfigError::invalid(format_args!(
+                "cannot serve etcd clients at https://{} without a certificate; add `--cert-file` \
+                 and `--key-file`, or `--tls`",
+                endpoint.address
+            )));
+        }
         let may_be_plaintext = exposed.is_none();
         Ok(Self { config: config.clone(), may_be_plaintext, current: watch::Sender::new(loaded) })
+    }
+
+    pub(super) fn has_certificate(&self) -> bool {
+        self.current.borrow().is_some()
     }
 
     /// Whether clients without a certificate have the admin role, although no option asks for that.
@@ -71,21 +86,23 @@ impl Security {
             && current.as_ref().is_some_and(|loaded| loaded.verifier.is_none())
     }
 
-    /// Whether a client without a certificate is refused, or has less than the admin role.
+    /// Whether some listener refuses a client without a certificate, or gives it less than the
+    /// admin role.
     pub(super) fn is_restricted(&self) -> bool {
         if let Some(role) = self.config.anonymous {
             return role < Role::Admin;
         }
         let has_ca = self.loaded().is_some_and(|loaded| loaded.verifier.is_some());
-        has_ca && !self.accepts_plaintext()
+        has_ca && self.config.all_endpoints().iter().any(|one| !self.accepts_plaintext(one.scheme))
     }
 
-    pub(crate) fn scheme(&self) -> &'static str {
-        if self.accepts_plaintext() { "http" } else { "https" }
+    /// The scheme of the listeners that have none of their own.
+    pub(super) fn scheme(&self) -> Scheme {
+        if self.accepts_plaintext(None) { Scheme::Http } else { Scheme::Https }
     }
 
     /// Completes when the scheme is no longer `scheme`.
-    pub(super) async fn scheme_changed(&self, scheme: &str) {
+    pub(super) async fn scheme_changed(&self, scheme: Scheme) {
         let mut current = self.current.subscribe();
         while self.scheme() == scheme && current.changed().await.is_ok() {}
     }
@@ -94,7 +111,11 @@ impl Security {
         self.current.borrow().clone()
     }
 
-    fn accepts_plaintext(&self) -> bool {
+    /// A listener's own scheme holds whatever the credentials, even during a migration to TLS.
+    fn accepts_plaintext(&self, listener: Option<Scheme>) -> bool {
+        if let Some(scheme) = listener {
+            return scheme == Scheme::Http;
+        }
         let current = self.current.borrow();
         self.may_be_plaintext && current.as_ref().is_none_or(|loaded| loaded.sources.is_optional)
     }
@@ -164,8 +185,9 @@ impl Security {
             Refusal(match error.get_ref().and_then(|cause| explain_unsupported(cause)) {
                 Some(reason) => format!("its certificate {reason}"),
                 None => format!(
-                    "the TLS handshake failed: {error}; check the CAs of both sides, and that the \
-                     server's certificate names the host that the client dials"
+                    "the TLS handshake failed: {error}; check the CAs, TLS versions and cipher \
+                     suites of both sides, and that the server's certificate names the host that \
+                     the client dials"
                 ),
             })
         })?;
@@ -181,11 +203,11 @@ impl Security {
     ) -> Result<(Role, String), Refusal> {
         let refused = |reason: String| Refusal(format!("its certificate is refused: {reason}"));
         let chain = match credential {
-            Credential::Plaintext if !self.accepts_plaintext() => {
+            Credential::Plaintext { listener } if !self.accepts_plaintext(*listener) => {
                 return Err(Refusal("it does not use TLS; use https://".into()));
             }
             // If a certificate is required, the handshake has failed without one.
-            Credential::Plaintext | Credential::Anonymous => {
+            Credential::Plaintext { .. } | Credential::Anonymous => {
                 return Ok((self.config.anonymous.unwrap_or(Role::Admin), "anonymous".into()));
             }
             Credential::Certificate(chain) => chain,

@@ -10,7 +10,7 @@ use tokio::{
 
 use super::backend::{Backend, Ids, short_id};
 use crate::{
-    LOG_TARGET, Retention, SnapshotFormat,
+    LOG_TARGET, Retention, Scheme, SnapshotFormat,
     error::Error,
     proto::{ClientUrls, CompactionRequest, Publish, Secrets, auth_change::Change, command::Kind},
     store::ROOT,
@@ -26,6 +26,7 @@ pub(crate) struct Settings {
     pub(crate) client_urls: watch::Receiver<Vec<String>>,
     /// Whether a client without a certificate is refused, or has less than the admin role.
     pub(crate) is_restricted: watch::Receiver<bool>,
+    pub(crate) peer_scheme: Option<Scheme>,
     pub(crate) client_cert_auth: Option<bool>,
     pub(crate) quota: u64,
     pub(crate) restore_bump: u64,

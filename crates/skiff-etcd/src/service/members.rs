@@ -5,6 +5,7 @@ use tonic::Code;
 
 use super::{Service, User, backend::short_id};
 use crate::{
+    Scheme,
     error::Error,
     proto::{
         HeaderResponse, Member, MemberListRequest, MemberRemoveRequest, MembersResponse,
@@ -30,10 +31,12 @@ impl Service {
         request: MemberListRequest,
     ) -> Result<MembersResponse, Error> {
         let store = self.backend.view(!request.linearizable).await?;
+        // The membership holds each address as it was advertised, but no scheme.
+        let scheme = self.settings.peer_scheme.map_or("skiff", Scheme::name);
         let member = |member: &MemberStatus| Member {
             id: member_id(member),
             name: member.name.clone(),
-            peer_ur_ls: vec![format!("skiff://{}", member.address)],
+            peer_ur_ls: vec![format!("{scheme}://{}", member.address)],
             client_ur_ls: store.client_urls(&member.name).to_vec(),
             is_learner: is_learner(member),
         };

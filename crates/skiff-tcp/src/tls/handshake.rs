@@ -7,7 +7,7 @@
 //!
 //! | | Node's port | etcd port |
 //! |---|---|---|
-//! | TLS versions | 1.3 | 1.2 and 1.3 |
+//! | TLS versions | 1.3 | 1.2, 1.3 or both |
 //! | ALPN | none | `h2`, `http/1.1` |
 //! | Client certificate | required | required, optional or not requested |
 //! | Lists in the verifier | the node's | the node's; none with `--trusted-ca-file` |
@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use rustls::{
-    RootCertStore, ServerConfig, SupportedProtocolVersion,
+    RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
     server::{
         ClientCertVerifierBuilder, NoServerSessionStorage, WebPkiClientVerifier,
         danger::ClientCertVerifier,
@@ -59,7 +59,23 @@ pub fn server_config(
     verifier: Arc<dyn ClientCertVerifier>,
     key: Arc<SingleCertAndKey>,
 ) -> Result<ServerConfig, rustls::Error> {
-    let mut server = ServerConfig::builder_with_provider(Arc::new(provider()))
+    server_config_with_suites(versions, provider().cipher_suites, verifier, key)
+}
+
+/// Like [`server_config`], with only some of the provider's cipher suites.
+///
+/// # Errors
+///
+/// If none of the `suites` belongs to one of the `versions`.
+pub fn server_config_with_suites(
+    versions: &[&'static SupportedProtocolVersion],
+    suites: Vec<SupportedCipherSuite>,
+    verifier: Arc<dyn ClientCertVerifier>,
+    key: Arc<SingleCertAndKey>,
+) -> Result<ServerConfig, rustls::Error> {
+    let mut provider = provider();
+    provider.cipher_suites = suites;
+    let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(versions)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(key);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skiff::{Builder, Snapshots, Tls};
+use skiff::{Builder, Snapshots, Tls, tls::Mode};
 
 use crate::config::Config;
 
@@ -12,6 +12,9 @@ pub(super) fn builder<M: Snapshots>(
     machine: Builder<M>,
 ) -> Builder<M> {
     let args = &config.args;
+    // A node that requires TLS refuses `--insecure`, but an http:// listener may need that option.
+    let requires_tls = tls.is_some_and(|tls| tls.mode() == Mode::Require);
+    let is_for_etcd_port = requires_tls && args.etcd.has_http_url();
     let millis = Duration::from_millis;
     let checkpoint = args.checkpoint_after;
     let mut builder = machine
@@ -19,7 +22,7 @@ pub(super) fn builder<M: Snapshots>(
         // Nothing else on the runtime blocks, and slow state machine work has other threads.
         .isolated(false)
         .stall_timeout(Some(millis(args.stall_timeout_ms)).filter(|timeout| !timeout.is_zero()))
-        .insecure(args.insecure)
+        .insecure(args.insecure && !is_for_etcd_port)
         .on_lost_data(args.on_lost_data.into())
         .snapshot_after(args.snapshot_after.entries, args.snapshot_after.bytes)
         .timers(!args.no_timers)

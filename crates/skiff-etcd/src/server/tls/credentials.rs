@@ -4,20 +4,21 @@
 use std::{error::Error, sync::Arc};
 
 use rustls::{
-    DEFAULT_VERSIONS, ServerConfig,
-    pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
-    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
+    ServerConfig,
+    client::verify_server_name,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
+    server::{ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use skiff::{
     Condition, Impact, Tls,
     tls::{
         Der, Mode, TlsError, Trust,
-        handshake::{client_verifier, provider, root_store, server_config},
+        handshake::{client_verifier, provider, root_store, server_config_with_suites},
     },
 };
 
-use crate::{Config, ConfigError};
+use crate::{Config, ConfigError, TlsPolicy};
 
 type Verifier = Arc<dyn ClientCertVerifier>;
 
@@ -41,6 +42,8 @@ pub(super) struct Credentials {
     /// `None` without a CA.
     pub(super) verifier: Option<Verifier>,
     trust: Trust,
+    /// Empty if a client's certificate may have any name.
+    allowed_hostnames: Vec<ServerName<'static>>,
 }
 
 impl Credentials {
@@ -51,7 +54,20 @@ impl Credentials {
             self.verifier.as_ref().zip(chain.split_first()).ok_or("no CA is trusted")?;
         let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
         verified.map_err(|error| error.to_string())?;
-        self.trust.check_client(chain).map_err(|reason| format!("it {reason}"))
+        self.trust.check_client(chain).map_err(|reason| format!("it {reason}"))?;
+        self.check_hostname(own)
+    }
+
+    /// As in etcd, only the subject alternative names count, and not the common name.
+    fn check_hostname(&self, own: &CertificateDer<'_>) -> Result<(), String> {
+        if self.allowed_hostnames.is_empty() {
+            return Ok(());
+        }
+        let own = ParsedCertificate::try_from(own).map_err(|error| error.to_string())?;
+        if self.allowed_hostnames.iter().any(|name| verify_server_name(&own, name).is_ok()) {
+            return Ok(());
+        }
+        Err("none of its alternative names matches `--client-cert-allowed-hostname`".into())
     }
 
     /// The conditions of the files from the options. The node reports those of its own files.
@@ -121,7 +137,7 @@ impl Sources {
         let node = config.tls.as_ref().map(Tls::der).unwrap_or_default();
         let is_migrating = config.tls.as_ref().is_some_and(|tls| tls.mode() != Mode::Require);
         let has_files = config.cert_file.is_some() || config.trusted_ca_file.is_some();
-        let is_optional = is_migrating && !has_files && !config.demands_certificates();
+        let is_optional = is_migrating && !has_files && config.certificate_demand().is_none();
         Self { server, trust, node, is_optional }
     }
 
@@ -133,13 +149,15 @@ impl Sources {
                  certificate"
             ))
         })?;
-        let server = self.server(verifier.clone()).map_err(|reason| {
+        let key = self.key().map_err(|reason| {
             ConfigError::invalid(format_args!(
                 "cannot use the certificate and key for etcd clients: {reason}; check that the key \
                  belongs to the first certificate in the file"
             ))
         })?;
-        Ok(Arc::new(Credentials { sources: self, server: Arc::new(server), verifier, trust }))
+        let server = Arc::new(server_config(&config.tls_policy, key, verifier.clone())?);
+        let allowed_hostnames = config.tls_policy.hostnames()?;
+        Ok(Arc::new(Credentials { sources: self, server, verifier, trust, allowed_hostnames }))
     }
 
     /// The options may name the node's CA too, so the node's lists always apply.
@@ -174,15 +192,31 @@ impl Sources {
 
     /// Unlike the node's own certificate, that of `--cert-file` needs no Skiff identity and is not
     /// verified: the CAs here are those of the clients, and need not have issued it.
-    fn server(&self, verifier: Option<Verifier>) -> Result<ServerConfig, Box<dyn Error>> {
+    fn key(&self) -> Result<CertifiedKey, Box<dyn Error>> {
         let chain = self.server.chain.iter().cloned().map(Into::into).collect();
         let key = PrivateKeyDer::try_from(self.server.key.clone())?;
-        let key = CertifiedKey::from_der(chain, key, &provider())?;
-        let key = Arc::new(SingleCertAndKey::from(key));
-        let verifier = verifier.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
-        // These versions include TLS 1.2, which the node's own port refuses.
-        let mut server = server_config(DEFAULT_VERSIONS, verifier, key)?;
-        server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(server)
+        Ok(CertifiedKey::from_der(chain, key, &provider())?)
     }
+}
+
+fn server_config(
+    policy: &TlsPolicy,
+    key: CertifiedKey,
+    verifier: Option<Verifier>,
+) -> Result<ServerConfig, ConfigError> {
+    let suites = policy.suites()?;
+    // Each suite of TLS 1.2 is for one type of key, so without TLS 1.3 every handshake could fail.
+    let algorithm = key.key.algorithm();
+    if !suites.iter().any(|suite| suite.usable_for_signature_algorithm(algorithm)) {
+        return Err(ConfigError::invalid(format_args!(
+            "`--cipher-suites` has no supported suite for the server's {algorithm:?} key; add one, \
+             or remove `--tls-max-version`"
+        )));
+    }
+    let key = Arc::new(SingleCertAndKey::from(key));
+    let verifier = verifier.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
+    let server = server_config_with_suites(&policy.versions()?, suites, verifier, key);
+    let mut server = server.map_err(ConfigError::invalid)?;
+    server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(server)
 }
