@@ -46,6 +46,21 @@ With TLS, the node's certificate names the node and the cluster:
     /// Run a node of the key-value store until Ctrl-C
     Serve(Box<Serve>),
 
+    /// Run a node with etcd's flags, ETCD_* variables or YAML file
+    #[command(after_help = "\
+The program does the same when it is started under the name `etcd`. `skiff etcd --help` lists
+etcd's flags, and what becomes of each.
+
+Example:
+  skiff etcd --name a --listen-client-urls http://127.0.0.1:2379
+  skiff etcd --config-file etcd.yml --check-config")]
+    // Only for the help: `etcd_mode` parses the flags, because clap lacks Go's syntax.
+    Etcd {
+        /// etcd's flags
+        #[arg(allow_hyphen_values = true)]
+        flags: Vec<String>,
+    },
+
     /// Set the value of a key
     #[command(after_help = "\
 Prints the previous value, if there was one, unless --quiet is given. A value has at most 1 MiB.

@@ -9,6 +9,7 @@ mod config;
 mod connect;
 mod diagnosis;
 mod error;
+mod etcd_mode;
 mod filesystem;
 mod group_copy;
 mod help;
@@ -22,7 +23,7 @@ mod signals;
 mod status_page;
 mod version;
 
-use std::{env, process::ExitCode, time::Duration};
+use std::{env, ffi::OsString, process::ExitCode, time::Duration};
 
 use clap::CommandFactory;
 use tokio::runtime::Builder;
@@ -55,6 +56,12 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), Failure> {
+    let words: Vec<OsString> = env::args_os().collect();
+    if let Some(words) = etcd_mode::select(&words) {
+        let reloads = ReloadRequests::catch()?;
+        let Some(flags) = etcd_mode::prepare(words)? else { return Ok(()) };
+        return block_on_command(serve::run(flags, reloads));
+    }
     // SIGHUP kills a process until it is caught, so do not wait for the command line to be parsed.
     let is_serve = env::args_os().nth(1).is_some_and(|word| word == "serve");
     let reloads = is_serve.then(ReloadRequests::catch);
@@ -77,6 +84,9 @@ fn run() -> Result<(), Failure> {
             let reloads = reloads.unwrap_or_else(ReloadRequests::catch)?;
             block_on_command(serve::run(flags, reloads))
         }
+        Command::Etcd { .. } => Err(Failure::usage(
+            "`etcd` must be the first argument; set the log level with --log-level or SKIFF_LOG",
+        )),
         Command::Init(args) => block_on_command(init::run(args, node_file.as_ref())),
         Command::Recover(args) => block_on_command(recover::run(args, node_file.as_ref())),
         Command::Put(args) => block_on_command(keys::put(args)),

@@ -105,9 +105,16 @@ pub(crate) fn result(text: impl Display) {
     }
 }
 
-/// Prints a warning of a command other than `serve`, whatever the log level.
+/// Prints a warning whatever the log level, and even before the log has started.
 pub(crate) fn warning(text: impl Display) {
-    output::note(with_priority(Level::WARN, &format!("warning: {}", escaped(&text.to_string()))));
+    let line = match FORMAT.get() {
+        Some(Format::Json) => json::line(Level::WARN, text),
+        Some(Format::Text) => {
+            format!("{} warning: {}", json::timestamp(), escaped(&text.to_string()))
+        }
+        _ => format!("warning: {}", escaped(&text.to_string())),
+    };
+    output::note(with_priority(Level::WARN, &line));
 }
 
 /// Prints the error that ends the program.

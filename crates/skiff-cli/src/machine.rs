@@ -87,7 +87,7 @@ fn has_other_database(dir: &Path) -> bool {
 }
 
 /// The snapshots from newest to oldest; `None` for an unreadable header.
-fn snapshots(dir: &Path) -> impl Iterator<Item = Option<SnapshotMeta>> {
+pub(crate) fn snapshots(dir: &Path) -> impl Iterator<Item = Option<SnapshotMeta>> {
     let meta = |path: &Path| {
         let reader = BackupReader::new(File::open(path).ok()?, path).ok()?;
         Some(reader.info().meta.clone())

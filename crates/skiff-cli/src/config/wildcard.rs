@@ -36,10 +36,12 @@ fn with_ipv4_wildcards(list: &str) -> Option<String> {
     let mut has_changed = false;
     let mut items = Vec::new();
     for item in list.split(',') {
-        match Address::listen(item) {
+        // An item of `--etcd` may be a URL.
+        let (scheme, address) = item.split_at(item.find("://").map_or(0, |at| at + "://".len()));
+        match Address::listen(address.trim_end_matches('/')) {
             Ok(address) if address.ip() == Some(Ipv6Addr::UNSPECIFIED.into()) => {
                 has_changed = true;
-                items.push(format!("0.0.0.0:{}", address.port()));
+                items.push(format!("{scheme}0.0.0.0:{}", address.port()));
             }
             _ => items.push(item.to_owned()),
         }
@@ -50,4 +52,15 @@ fn with_ipv4_wildcards(list: &str) -> Option<String> {
 /// Another failure, such as a lack of descriptors, is left for the listener to report.
 fn has_ipv6() -> bool {
     !TcpSocket::new_v6().is_err_and(|error| platform::is_family_unsupported(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_keeps_its_scheme() {
+        let replaced = with_ipv4_wildcards("https://[::]:1/,[::]:2,http://[::1]:3");
+        assert_eq!(replaced.as_deref(), Some("https://0.0.0.0:1,0.0.0.0:2,http://[::1]:3"));
+    }
 }

@@ -12,7 +12,7 @@ struct Group {
 
 /// Everyday tasks come first.
 const GROUPS: &[Group] = &[
-    Group { heading: "Set up and run nodes", commands: &["init", "serve", "cert"] },
+    Group { heading: "Set up and run nodes", commands: &["init", "serve", "etcd", "cert"] },
     Group {
         heading: "Read and write keys",
         commands: &["put", "get", "delete", "list", "cas", "outcome"],

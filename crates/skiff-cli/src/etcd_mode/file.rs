@@ -1,0 +1,131 @@
+//! Maps the keys of etcd's YAML file to its flags.
+//!
+//! Most keys are the names of flags, in any case. The others are in sections: for example,
+//! `cert-file` in `peer-transport-security` is `--peer-cert-file`.
+
+use std::path::Path;
+
+use super::{
+    input::Input,
+    table::{self, Flag},
+    value::Value,
+    yaml::{self, Entry, Node},
+};
+use crate::{config::Source, error::Failure};
+
+const CLIENT: &str = "client-transport-security";
+const PEER: &str = "peer-transport-security";
+const SOCKET: &str = "socket-options";
+const DISCOVERY: &str = "discovery-config";
+
+/// The keys that both TLS sections have, and that are also the names of the client port's flags.
+const TLS_KEYS: [&str; 7] = [
+    "cert-file",
+    "key-file",
+    "client-cert-file",
+    "client-key-file",
+    "client-cert-auth",
+    "trusted-ca-file",
+    "auto-tls",
+];
+
+/// Replaces the flags and variables in `input` with the file at `path`, which contains `text`.
+pub(super) fn replace(mut input: Input, path: &Path, text: &str) -> Result<Input, Failure> {
+    input.values.remove("config-file");
+    if !input.values.is_empty() {
+        let names: Vec<String> = input.values.values().map(Value::name).collect();
+        let file = path.display();
+        input.warnings.push(format!("as in etcd, {file} replaces {}", names.join(", ")));
+        input.values.clear();
+    }
+    for entry in yaml::parse(path, text)? {
+        let mut sections = [CLIENT, PEER, SOCKET, DISCOVERY].into_iter();
+        let section = sections.find(|name| entry.key.eq_ignore_ascii_case(name));
+        match &entry.node {
+            _ if section.is_none() => add(&mut input, path, None, &entry)?,
+            Node::Map(entries) => {
+                for inner in entries {
+                    add(&mut input, path, section, inner)?;
+                }
+            }
+            Node::Scalar(text) if text.is_empty() => {}
+            _ => {
+                return Err(
+                    locate(path, None, &entry).error("expected indented `key: value` lines")
+                );
+            }
+        }
+    }
+    Ok(input)
+}
+
+fn add(
+    input: &mut Input,
+    path: &Path,
+    section: Option<&str>,
+    entry: &Entry,
+) -> Result<(), Failure> {
+    let place = locate(path, section, entry);
+    let key = entry.key.to_ascii_lowercase();
+    // This is the only restriction that has a key but no flag.
+    if section == Some(CLIENT) && key == "allowed-cn" {
+        if text_of(&entry.node).is_some_and(|text| text.is_empty()) {
+            return Ok(());
+        }
+        return Err(place.error("Skiff does not support this; use `allowed-hostname`, or users"));
+    }
+    let Some(flag) = flag_of(section, &key) else {
+        input.warnings.push(format!("{}: ignoring this unknown key", place.origin()));
+        return Ok(());
+    };
+    let text = text_of(&entry.node).ok_or_else(|| place.error("expected a value or a list"))?;
+    let value = place.with(text);
+    // etcd ignores these keys here, although their author wants TLS. Applying them is no safer:
+    // after a slip in the indentation, a key for the peers would apply to the clients.
+    if section.is_none() && TLS_KEYS.contains(&key.trim_start_matches("peer-")) {
+        if value.text.is_empty() || matches!(value.boolean(), Ok(false)) {
+            return Ok(());
+        }
+        let key = key.trim_start_matches("peer-");
+        return Err(value.error(format_args!("write it as `{key}` below `{CLIENT}` or `{PEER}`")));
+    }
+    if value.text.is_empty() {
+        input.values.remove(flag.name);
+    } else {
+        input.values.insert(flag.name, value);
+    }
+    Ok(())
+}
+
+/// An empty value with the origin of `entry`.
+fn locate(path: &Path, section: Option<&str>, entry: &Entry) -> Value {
+    let key = section.map_or_else(|| entry.key.clone(), |name| format!("{name}.{}", entry.key));
+    let source = Source::File { path: path.to_owned(), line: entry.line };
+    Value { text: String::new(), source, key: Some(key) }
+}
+
+/// Also accepts the whole name of a flag in that flag's section, which is a common mistake.
+fn flag_of(section: Option<&str>, key: &str) -> Option<Flag> {
+    let prefixed = |prefix| table::find(&format!("{prefix}{}", key.trim_start_matches(prefix)));
+    match (section, key) {
+        (None, "config-file") => None,
+        (None, "experimental-snapshot-catch-up-entries") => table::find("snapshot-catchup-entries"),
+        (None, _) => table::find(key),
+        (Some(CLIENT), "allowed-hostname") => prefixed("client-cert-"),
+        (Some(CLIENT), _) if TLS_KEYS.contains(&key) => table::find(key),
+        (Some(CLIENT), _) => prefixed("client-"),
+        (Some(PEER), "allowed-cn" | "allowed-hostname") => prefixed("peer-cert-"),
+        (Some(PEER), _) => prefixed("peer-"),
+        (Some(SOCKET), _) => prefixed("socket-"),
+        (Some(_), _) => prefixed("discovery-"),
+    }
+}
+
+/// The text that would follow the flag. `None` for a map that has entries.
+fn text_of(node: &Node) -> Option<String> {
+    match node {
+        Node::Scalar(text) => Some(text.clone()),
+        Node::List(items) => Some(items.iter().map(text_of).collect::<Option<Vec<_>>>()?.join(",")),
+        Node::Map(entries) => entries.is_empty().then(String::new),
+    }
+}

@@ -1,0 +1,47 @@
+//! What a used data directory has recorded in place of etcd's `initial-*` settings.
+
+use std::path::Path;
+
+use skiff::{Standing, core::NodeId};
+use skiff_wal::inspect::inspect;
+
+use super::input::Input;
+use crate::machine;
+
+pub(super) struct Stored {
+    pub(super) name: String,
+    pub(super) cluster: String,
+    /// The address at which other members know this node. `None` if there are no others, or if the
+    /// settings give an address.
+    pub(super) address: Option<String>,
+}
+
+impl Stored {
+    /// `None` if the directory has never belonged to a cluster. An unreadable directory is left for
+    /// the node to report.
+    pub(super) fn read(input: &Input) -> Option<Self> {
+        let dir = input.data_dir().text;
+        let found = inspect(&dir).ok()?;
+        let identity = found.identity().ok()??;
+        // This node was stopped while it waited for the other initial members.
+        if identity.standing == Standing::Fresh && identity.instance.is_none() {
+            return None;
+        }
+        // Finding the address takes a pass over the log, so do that only if it is needed.
+        let address = match input.get("initial-advertise-peer-urls") {
+            Some(_) => None,
+            None => recorded_address(Path::new(&dir), identity.node),
+        };
+        Some(Self { name: identity.name.clone(), cluster: identity.cluster.clone(), address })
+    }
+}
+
+/// The address of `node` in the newest membership, unless it is the only member.
+fn recorded_address(dir: &Path, node: NodeId) -> Option<String> {
+    let log = inspect(dir).and_then(|found| found.examine()).unwrap_or_default();
+    let snapshots = machine::snapshots(dir).flatten();
+    let in_snapshots = snapshots.map(|meta| (meta.position.index, meta.membership));
+    let (_, newest) = in_snapshots.chain(log.memberships).max_by_key(|(index, _)| *index)?;
+    let own = newest.nodes.get(&node)?;
+    (newest.nodes.len() > 1).then(|| own.address.clone())
+}

@@ -1,0 +1,60 @@
+//! Generates the tables at the end of the manual's page. `UPDATE_GOLDENFILES=1` rewrites them.
+
+use std::{collections::BTreeSet, env, fs};
+
+use crate::etcd_mode::table::{self, Class, Harmless, TABLE};
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/etcd-command-line.md");
+const MARKER: &str = "<!-- The rest is generated from crates/skiff-cli/src/etcd_mode/table.rs. -->";
+
+fn accepted(harmless: Harmless) -> String {
+    match harmless {
+        Harmless::Empty => "empty".to_owned(),
+        Harmless::Boolean(value) => format!("`{value}`"),
+        Harmless::Text(value) => format!("`{value}`"),
+        Harmless::AtMost(limit) => format!("up to {limit}"),
+        Harmless::Superseded(flag) => format!("`false`, or any with `--{flag}`"),
+    }
+}
+
+fn tables() -> String {
+    let mut lines = Vec::new();
+    for rows in TABLE.chunk_by(|a, b| a.class.heading() == b.class.heading()) {
+        let columns = match rows[0].class {
+            Class::Translated => "| Flags | Become |\n|---|---|",
+            Class::Refused(_) => "| Flags | Accepted value | Alternative |\n|---|---|---|",
+            Class::Ignored => "| Flags | Reason |\n|---|---|",
+        };
+        lines.push(format!("\n## {}\n\n{columns}", rows[0].class.heading()));
+        for row in rows {
+            let flags: Vec<String> = row.flags().map(|flag| format!("`--{}`", flag.name)).collect();
+            let mut cells = vec![flags.join(", ")];
+            if let Class::Refused(harmless) = row.class {
+                cells.push(accepted(harmless));
+            }
+            cells.push(row.text.to_owned());
+            lines.push(format!("| {} |", cells.join(" | ")));
+        }
+    }
+    lines.join("\n")
+}
+
+#[test]
+fn the_page_is_current() {
+    let page = fs::read_to_string(PAGE).unwrap().replace("\r\n", "\n");
+    let (prose, _) = page.split_once(MARKER).unwrap();
+    let current = format!("{prose}{MARKER}\n{}\n", tables());
+    if env::var_os("UPDATE_GOLDENFILES").is_some() {
+        fs::write(PAGE, current).unwrap();
+    } else {
+        assert!(page == current, "run this test with UPDATE_GOLDENFILES=1");
+    }
+}
+
+#[test]
+fn no_flag_has_two_classes() {
+    let mut seen = BTreeSet::new();
+    for flag in table::flags() {
+        assert!(seen.insert(flag.name), "{}", flag.name);
+    }
+}
