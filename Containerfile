@@ -1,5 +1,6 @@
-# The server's image: the program and its C library, without a shell. In a clone:
+# The server's images: the program and its C library, without a shell. In a clone:
 #   docker build --file Containerfile --tag skiff:0.1.2 .
+#   docker build --file Containerfile --target skiff-etcd --tag skiff-etcd:0.1.2 .
 
 FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends nodejs
@@ -7,7 +8,18 @@ WORKDIR /skiff
 COPY . .
 RUN cargo build --release --locked && release/rootfs target/release/skiff /rootfs
 
-FROM scratch
+# Takes the place of etcd's image, and so has its user, directory and command. Deployments of etcd
+# mount volumes and keys that only root can use, and their commands begin with the program's name.
+FROM scratch AS skiff-etcd
+LABEL org.opencontainers.image.title=skiff-etcd org.opencontainers.image.licenses="MIT OR Apache-2.0"
+COPY --from=build /rootfs /
+ENV PATH=/usr/local/bin:/usr/bin
+USER 0:0
+WORKDIR /var/lib/etcd
+EXPOSE 2379 2380
+CMD ["/usr/local/bin/etcd"]
+
+FROM scratch AS skiff
 LABEL org.opencontainers.image.title=skiff org.opencontainers.image.licenses="MIT OR Apache-2.0"
 COPY --from=build /rootfs /
 # Copies an empty directory. A new volume mounted there inherits its owner.
