@@ -1,7 +1,8 @@
-"""A three-node cluster of Skiff or etcd on loopback, whose leader can be killed."""
+"""A three-node cluster of Skiff or etcd, whose leader can be killed."""
 
 import json
 import shutil
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,14 +22,15 @@ class Node:
     name: str
     peer_port: int
     client_port: int
+    ip: str = HOST
 
     @property
     def peer_address(self) -> str:
-        return f"{HOST}:{self.peer_port}"
+        return f"{self.ip}:{self.peer_port}"
 
     @property
     def client_address(self) -> str:
-        return f"{HOST}:{self.client_port}"
+        return f"{self.ip}:{self.client_port}"
 
     @property
     def url(self) -> str:
@@ -41,20 +43,20 @@ class Leader:
     term: int
 
 
-class Cluster:
-    def __init__(self, workspace: Workspace, server: Server, flags: Sequence[str] = ()) -> None:
-        self.nodes = [
-            Node(f"n{n}", workspace.free_port(), workspace.free_port()) for n in (1, 2, 3)
-        ]
+class BaseCluster(ABC):
+    """Observes and kills the nodes. A subclass decides where and how they run."""
+
+    def __init__(self, workspace: Workspace, nodes: list[Node]) -> None:
+        self.nodes = nodes
         self.kills = 0
         self._workspace = workspace
-        self._flags = flags
-        self._is_etcd = server.is_etcd
-        # Restarts use a copy, so that a concurrent build cannot change the version under test.
-        self._binary = shutil.copy(server.binary, workspace.data / "server")
         self._etcdctl = install.etcdctl()
         self.processes = {node: self.start(node) for node in self.nodes}
         self.wait_until_healthy()
+
+    @abstractmethod
+    def start(self, node: Node) -> Process:
+        """Starts a node, with its earlier data if it has run before."""
 
     def etcdctl(self, *args: str, nodes: Sequence[Node] = ()) -> Command:
         """Returns an etcdctl command line for the given nodes, by default all of them."""
@@ -84,7 +86,7 @@ class Cluster:
 
     def _healthy(self, node: Node) -> bool:
         self.processes[node].require_running()
-        status, body = http_get(node.client_port, "/health")
+        status, body = http_get(node.client_port, "/health", node.ip)
         return status == 200 and json.loads(body)["health"] == "true"
 
     def _leader(self, nodes: Sequence[Node]) -> Leader | None:
@@ -103,6 +105,18 @@ class Cluster:
             ):
                 return Leader(node, own["raftTerm"])
         return None
+
+
+class Cluster(BaseCluster):
+    """Runs on free ports of loopback."""
+
+    def __init__(self, workspace: Workspace, server: Server, flags: Sequence[str] = ()) -> None:
+        self._flags = flags
+        self._is_etcd = server.is_etcd
+        # Restarts use a copy, so that a concurrent build cannot change the version under test.
+        self._binary = shutil.copy(server.binary, workspace.data / "server")
+        nodes = [Node(f"n{n}", workspace.free_port(), workspace.free_port()) for n in (1, 2, 3)]
+        super().__init__(workspace, nodes)
 
     def start(self, node: Node) -> Process:
         if self._is_etcd:

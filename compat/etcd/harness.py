@@ -5,11 +5,13 @@ import http.client
 import os
 import pwd
 import random
+import re
 import shlex
 import shutil
 import signal
 import socket
 import subprocess
+import textwrap
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -21,6 +23,7 @@ Command = Sequence[str | Path]
 Result = subprocess.CompletedProcess[str]
 
 HOST = "127.0.0.1"
+REPOSITORY = Path(__file__).resolve().parents[2]
 
 
 class Failure(Exception):
@@ -68,6 +71,13 @@ def http_get(port: int, path: str, host: str = HOST) -> tuple[int, str]:
         return 0, str(error)
     finally:
         connection.close()
+
+
+def documented(heading: str, page: str, index: int = 0) -> str:
+    """Returns the commands in the `index`th shell block after a heading of a page."""
+    guide = (REPOSITORY / "docs" / page).read_text()
+    section = guide.split(f"# {heading}\n")[1]
+    return textwrap.dedent(re.findall(r"```(?:sh|bash)\n(.*?)```", section, re.DOTALL)[index])
 
 
 class Process:

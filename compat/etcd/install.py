@@ -43,12 +43,13 @@ def kubernetes() -> Path:
     return _once(f"kubernetes-{KUBERNETES}", lambda prefix: _conda(prefix, *packages)) / "bin"
 
 
-def patroni() -> Path:
-    """Returns a prefix that contains Python, Patroni and PostgreSQL."""
-    return _once(f"patroni-{PATRONI}-postgresql-{POSTGRESQL}", patroni_into)
+def kubeadm() -> Path:
+    package = f"kubernetes-node={KUBERNETES}"
+    return _once(f"kubeadm-{KUBERNETES}", lambda prefix: _conda(prefix, package)) / "bin/kubeadm"
 
 
 def patroni_into(prefix: Path) -> None:
+    """Installs Python, Patroni and PostgreSQL."""
     _conda(prefix, f"postgresql={POSTGRESQL}", "python=3.12", "pip")
     _pip(prefix, f"patroni[etcd3]=={PATRONI}", "psycopg2-binary")
 

@@ -29,7 +29,8 @@ class Guide:
         for number, node in enumerate(self.cluster.nodes, 1):
             ports[f":{number}2379"] = node.client_port
             ports[f":{number}2380"] = ports[f":700{number}"] = node.peer_port
-        text = re.sub(r":\d{4,5}", lambda port: f":{ports[port[0]]}", GUIDE.read_text())
+        section = GUIDE.read_text().split("## From etcd to Skiff\n")[1]
+        text = re.sub(r":\d{4,5}", lambda port: f":{ports[port[0]]}", section)
         self._blocks = iter(re.findall(r"```sh\n(.*?)\s*```", text, re.DOTALL))
 
     def move(self, target: str) -> None:

@@ -10,8 +10,10 @@ import time
 from pathlib import Path
 
 import install
-from cluster import Cluster
+import settings
+from cluster import BaseCluster, Node, Server
 from harness import HOST, Process, Workspace, http_get, require, require_equal, verified, wait_for
+from network import create_hosts
 
 TTL = 20
 MIN_KILLS = 5
@@ -19,28 +21,39 @@ KILLS_DURING_FAILOVER = 3
 LEADER_KEY = "/service/test/leader"
 
 
+class ComposeCluster(BaseCluster):
+    """Runs as `etcd`, with the settings of Patroni's Compose file."""
+
+    def __init__(self, workspace: Workspace, server: Server) -> None:
+        hosts = create_hosts(workspace, server, settings.PATRONI_MEMBERS)
+        self._hosts = {Node(host.name, 2380, 2379, host.ip): host for host in hosts}
+        super().__init__(workspace, list(self._hosts))
+
+    def start(self, node: Node) -> Process:
+        return self._hosts[node].spawn("etcd", settings.patroni(node.name, node.ip).command())
+
+
 class Database:
     """One Patroni process and its PostgreSQL server."""
 
-    def __init__(self, workspace: Workspace, cluster: Cluster, name: str, prefix: Path) -> None:
+    def __init__(self, workspace: Workspace, cluster: BaseCluster, name: str, prefix: Path) -> None:
         self.name = name
         self._workspace = workspace
         self._bin = prefix / "bin"
         self._home = workspace.data / name
         self._api_port = workspace.free_port()
         self._port = workspace.free_port()
-        self._user = pwd.getpwnam("nobody") if os.geteuid() == 0 else None
+        self._user = pwd.getpwnam("nobody")
         self._home.mkdir()
         self._config = self._home / "patroni.yml"
         self._config.write_text(json.dumps(self._configuration(cluster)))
-        if self._user:
-            for path in (self._home, self._config):
-                os.chown(path, self._user.pw_uid, self._user.pw_gid)
+        for path in (self._home, self._config):
+            os.chown(path, self._user.pw_uid, self._user.pw_gid)
         # Registered first, so that it runs after Patroni is gone and cannot restart the server.
         workspace.cleanup.callback(self._stop_postgres, signal.SIGQUIT)
         self.patroni = self._spawn()
 
-    def _configuration(self, cluster: Cluster) -> dict[str, object]:
+    def _configuration(self, cluster: BaseCluster) -> dict[str, object]:
         api, postgres = f"{HOST}:{self._api_port}", f"{HOST}:{self._port}"
         password = self._workspace.environment["PGPASSWORD"]
         return {
@@ -133,8 +146,6 @@ class Database:
 
 def accessible_prefix(workspace: Workspace) -> Path:
     """Returns an installation that the user who runs Patroni can read."""
-    if os.geteuid() != 0:
-        return install.patroni()
     # `nobody` usually cannot enter root's cache, and PostgreSQL's prefix cannot be moved.
     for directory in (workspace.root, workspace.data):
         directory.chmod(0o711)
@@ -143,8 +154,9 @@ def accessible_prefix(workspace: Workspace) -> Path:
     return prefix
 
 
-def run(workspace: Workspace, cluster: Cluster) -> None:
+def run(workspace: Workspace, server: Server) -> None:
     prefix = accessible_prefix(workspace)
+    cluster = ComposeCluster(workspace, server)
     workspace.environment["PGPASSWORD"] = secrets.token_hex()
     first = Database(workspace, cluster, "pg1", prefix)
     first.wait_for_role("primary")
@@ -197,3 +209,4 @@ def run(workspace: Workspace, cluster: Cluster) -> None:
     first.wait_for_role("replica")
     wait_for("pg1 to replicate from pg2", lambda: first.rows() == rows, timeout=60)
     verified("rejoin: pg1 restarted as a replica and received a row written to pg2")
+    cluster.wait_until_healthy()
