@@ -94,7 +94,8 @@ release:
 release-test:
     .ci/tools release-test test-programs etcd-clients containers
     release/test
-    compat/containers/run "${CARGO_TARGET_DIR:-target}"/dist/*.oci.tar
+    compat/containers/run "${CARGO_TARGET_DIR:-target}"/dist/skiff-[0-9]*.oci.tar
+    compat/containers/run "${CARGO_TARGET_DIR:-target}"/dist/skiff-etcd-*.oci.tar --only etcd-image
 
 # print the licence notices to ship with the `skiff` binary (needs Node.js)
 notices:

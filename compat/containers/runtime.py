@@ -5,8 +5,9 @@ import json
 import signal
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
-from harness import Process, Workspace, require
+from harness import Process, Workspace
 
 GATEWAY = "10.7.0.1"
 
@@ -14,6 +15,7 @@ GATEWAY = "10.7.0.1"
 @dataclass
 class Spec:
     name: str
+    # Unless it is empty, this replaces the image's command.
     args: list[str]
     environment: dict[str, str]
     memory: int
@@ -31,6 +33,17 @@ class Container:
     process: Process
 
 
+def read_config(layout: Path) -> dict[str, Any]:
+    """Returns the settings of the only image in an unpacked OCI archive."""
+
+    def read_blob(descriptor: dict[str, str]) -> Any:
+        return json.loads((layout / "blobs" / descriptor["digest"].replace(":", "/")).read_text())
+
+    (descriptor,) = json.loads((layout / "index.json").read_text())["manifests"]
+    manifest = read_blob(descriptor)
+    return dict(read_blob(manifest["config"])["config"])
+
+
 class Runtime:
     """Needs its own network and mount namespaces, in which it also replaces the resolver."""
 
@@ -44,6 +57,9 @@ class Runtime:
         self.tag = workspace.run(["umoci", "list", "--layout=image"]).strip()
         workspace.run(["umoci", "unpack", f"--image=image:{self.tag}", "bundle"])
         self.rootfs = workspace.data / "bundle/rootfs"
+        config = read_config(workspace.data / "image")
+        self.uid = int(config["User"].split(":")[0])
+        self._entry_point = config.get("Entrypoint", [])
 
         self._resolver = workspace.data / "resolv.conf"
         self._resolver.write_text(f"nameserver {GATEWAY}\nsearch {search}\noptions ndots:5\n")
@@ -83,9 +99,9 @@ class Runtime:
         # umoci has converted the image's entry point, user and working directory.
         config = json.loads((self._workspace.data / "bundle/config.json").read_text())
         process = config["process"]
-        require(process["user"]["uid"] != 0, "the image runs as root")
         process.update(terminal=False, capabilities={}, user=spec.user or process["user"])
-        process["args"] += spec.args
+        if spec.args:
+            process["args"] = [*self._entry_point, *spec.args]
         process["env"] += [f"{key}={value}" for key, value in spec.environment.items()]
         config["root"] = {"path": str(self.rootfs), "readonly": spec.is_read_only}
         config["linux"]["resources"]["memory"] = {"limit": spec.memory}

@@ -2,19 +2,18 @@
 
 import json
 import re
-import textwrap
 import time
 from collections.abc import Callable
 from pathlib import Path
 
 import install
 from cluster import Cluster, Server
-from harness import HOST, Workspace, require, verified, wait_for
+from harness import HOST, REPOSITORY, Workspace, documented, require, verified, wait_for
 from kubelet import DOMAIN, Kubelet, Object, fetch
 from runtime import Runtime
 from scenarios.kubernetes import ApiServer
 
-REPOSITORY = Path(__file__).resolve().parents[2]
+GUIDE = "containers.md"
 PODS = {"skiff-0", "skiff-1", "skiff-2"}
 CONTROLLERS = "statefulset,job,disruption,endpoint,serviceaccount,pvc-protection,garbagecollector"
 
@@ -72,9 +71,15 @@ class Site:
         address = f"{self.kubelet.running[pod].address}:7001"
         return dict(json.loads(self.skiff("status", "--json", nodes=address))["status"])
 
+    def put(self, key: str) -> None:
+        self.skiff("put", key, "value")
+
+    def stored_keys(self) -> list[str]:
+        return re.findall(r"key-\d+", self.skiff("list"))
+
     def write(self) -> None:
         key = f"key-{len(self.keys):05}"
-        self.skiff("put", key, "value")
+        self.put(key)
         self.keys.append(key)
 
     def require_whole(self, instance: str | None = None) -> str:
@@ -88,7 +93,7 @@ class Site:
         self.wait("three voters", lambda: all(map(is_voter, PODS)))
         (found,) = {self.status(pod)["instance"] for pod in PODS}
         require(instance in (None, found), f"the instance changed from {instance} to {found}")
-        keys = re.findall(r"key-\d+", self.skiff("list"))
+        keys = self.stored_keys()
         require(keys == self.keys, f"{len(keys)} of {len(self.keys)} keys are left")
         return str(found)
 
@@ -105,16 +110,9 @@ class Site:
             require(status["instance"] is None, f"{pod} is in a cluster: {status}")
 
 
-def documented(heading: str, page: str = "containers.md", index: int = 0) -> str:
-    """Returns the commands in the `index`th shell block after a heading of a page."""
-    guide = (REPOSITORY / "docs" / page).read_text()
-    section = guide.split(f"# {heading}\n")[1]
-    return textwrap.dedent(re.findall(r"```(?:sh|bash)\n(.*?)```", section, re.DOTALL)[index])
-
-
 def run(workspace: Workspace, image: Path) -> None:
     site = Site(workspace, image)
-    site.shell(documented("Create the cluster"))
+    site.shell(documented("Create the cluster", GUIDE))
     instance = site.require_whole()
     site.write()
     doctor = site.runtime.execute(site.kubelet.running["skiff-0"], ["skiff", "doctor"])
@@ -136,7 +134,7 @@ def run(workspace: Workspace, image: Path) -> None:
         site.write()
 
     before = {container.id for container in site.kubelet.running.values()}
-    site.shell(documented("Update"), serve)
+    site.shell(documented("Update", GUIDE), serve)
     require(not before & {it.id for it in site.kubelet.running.values()}, "a pod was not updated")
     site.require_whole(instance)
     verified(f"a rolling update failed none of {len(site.keys) - 1} writes")
@@ -147,12 +145,12 @@ def run(workspace: Workspace, image: Path) -> None:
 
     site.shell("skiff transfer --to skiff-1 --nodes skiff:7001 --tls certs/admin --timeout 30s")
     lost = site.status("skiff-1")["node"]
-    site.shell(documented("Replace a volume"))
+    site.shell(documented("Replace a volume", GUIDE))
     site.require_whole(instance)
     require(site.status("skiff-1")["node"] != lost, "skiff-1 kept its volume")
     verified("the leader lost its volume, and rejoined the same cluster")
 
-    site.shell(documented("Back up"))
+    site.shell(documented("Back up", GUIDE))
     (backup,) = (site.kubelet.claim("skiff-backup") or Path()).glob("*.backup")
     site.shell("kubectl apply --dry-run=server --filename deploy/kubernetes/backup-files.yaml")
     site.require_no_cluster_on(PODS)

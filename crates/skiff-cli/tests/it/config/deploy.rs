@@ -52,7 +52,16 @@ fn the_unit_waits_for_the_nodes_notification() {
 
 #[test]
 fn the_example_configuration_is_valid_with_and_without_its_commented_keys() {
-    let example = read("deploy/skiff.toml");
+    assert_valid_example("deploy/skiff.toml");
+}
+
+#[test]
+fn the_example_for_etcd_clients_is_valid_with_and_without_its_commented_keys() {
+    assert_valid_example("deploy/etcd/skiff.toml");
+}
+
+fn assert_valid_example(file: &str) {
+    let example = read(file);
     let enabled = example.lines().map(|line| match line.strip_prefix("# ") {
         Some(key) if key.contains(" = ") => key,
         _ => line,

@@ -21,6 +21,10 @@ fn no_shipped_file_listens_on_ipv4_only() {
         let text = read(&format!("deploy/{file}"));
         assert!(text.contains(&shipped_listen()) && !text.contains("0.0.0.0"), "{file}");
     }
+    for file in ["skiff.toml", "compose.yaml", "kustomization.yaml"] {
+        let text = read(&format!("deploy/etcd/{file}"));
+        assert!(text.contains("[::]:2379") && !text.contains("0.0.0.0"), "etcd/{file}");
+    }
 }
 
 #[test]
