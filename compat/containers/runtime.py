@@ -95,6 +95,8 @@ class Runtime:
             ip -n {name} link set eth0 address 02:00:00:00:00:{host:02x} up
             ip -n {name} link set lo up
             ip -n {name} address add {address}/24 dev eth0""")
+        # The link of a container that is never stopped would block its name in the next scenario.
+        self._workspace.cleanup.callback(self._workspace.attempt, ["ip", "link", "delete", name])
 
         # umoci has converted the image's entry point, user and working directory.
         config = json.loads((self._workspace.data / "bundle/config.json").read_text())
