@@ -68,7 +68,18 @@ async fn a_preface_that_arrives_in_parts_counts_as_http2() {
 
 #[tokio::test]
 async fn a_drain_finishes_calls_and_ends_streams() {
-    let server = Server::bind(Config::new(Address::listen("127.0.0.1:0").unwrap())).await.unwrap();
+    check_drain(1).await;
+}
+
+#[tokio::test]
+async fn a_drain_reaches_the_connections_of_all_threads() {
+    check_drain(4).await;
+}
+
+async fn check_drain(threads: usize) {
+    let mut config = Config::new(Address::listen("127.0.0.1:0").unwrap());
+    config.threads = threads;
+    let server = Server::bind(config).await.unwrap();
     let address = server.address();
     let node = builder().start().await.unwrap();
     let (shutdown, requested) = oneshot::channel();

@@ -21,4 +21,5 @@ mod permissions;
 mod pitfalls;
 mod range_stream;
 mod requests;
+mod threads;
 mod watches;
