@@ -311,6 +311,7 @@ fn report(
         advertise: None,
         cluster: &plan.cluster,
         tls: certificate.map(|certificate| &*certificate.dir),
+        peer_flags: &args.peer_files.flags(),
         is_etcd: Machine::of_directory(&args.dir) == Some(Machine::Etcd),
         config: args.options.config.as_deref(),
         is_restored: true,

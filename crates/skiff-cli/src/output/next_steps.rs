@@ -14,6 +14,8 @@ pub(crate) struct NextSteps<'a> {
     pub(crate) cluster: &'a str,
     /// The directory of the node's certificate.
     pub(crate) tls: Option<&'a Path>,
+    /// The options for peer certificates of an outside CA, each after a space; empty without them.
+    pub(crate) peer_flags: &'a str,
     pub(crate) is_etcd: bool,
     /// The node's file for `skiff serve`.
     pub(crate) config: Option<&'a Path>,
@@ -32,12 +34,18 @@ impl fmt::Display for NextSteps<'_> {
             "skiff" => String::new(),
             name => format!(" --cluster {}", quoted(name)),
         };
+        let tls = match self.tls {
+            Some(dir) => Some(format!(" --tls {}", quoted(dir))),
+            None if self.peer_flags.is_empty() => None,
+            None => Some(self.peer_flags.to_owned()),
+        };
         // Without TLS, `skiff serve` refuses an address other than loopback unless it has
         // `--insecure`.
-        let is_insecure = self.tls.is_none() && self.listen.is_some_and(|at| !is_loopback(at));
-        let tls = self.tls.map(|dir| format!(" --tls {}", quoted(dir)));
-        let (own, others) = match &tls {
-            Some(tls) => (tls.as_str(), " --tls CERT_DIR"),
+        let is_insecure = tls.is_none() && self.listen.is_some_and(|at| !is_loopback(at));
+        let (own, others) = match tls.as_deref() {
+            Some(tls) if self.tls.is_some() => (tls, " --tls CERT_DIR"),
+            // Each host usually has its own peer certificate at the same path.
+            Some(peer_flags) => (peer_flags, peer_flags),
             None if is_insecure => (" --insecure", " --insecure"),
             None => ("", ""),
         };
@@ -60,7 +68,7 @@ impl fmt::Display for NextSteps<'_> {
         )?;
         let tls = tls.unwrap_or_default();
         write!(f, "add each:     skiff member add ADDRESS --nodes {address}{cluster}{tls}")?;
-        if self.tls.is_none() && !is_insecure {
+        if tls.is_empty() && !is_insecure {
             f.write_str("\nthese commands use no TLS; in a TLS cluster, add --tls DIR to each")?;
         }
         if self.is_etcd && self.is_restored {
@@ -100,6 +108,7 @@ mod tests {
             advertise,
             cluster: "c\r",
             tls: None,
+            peer_flags: "",
             is_etcd: false,
             is_restored: false,
         };
@@ -109,5 +118,8 @@ mod tests {
         assert!(secure.contains(&format!("{serve} --tls 'my certs/a'\n")), "{secure}");
         assert!(secure.ends_with(r"--nodes a:1 --cluster $'c\r' --tls 'my certs/a'"), "{secure}");
         assert!(!secure.contains("--insecure"), "{secure}");
+        let outside = NextSteps { peer_flags: " --peer-cert-file p", ..steps }.to_string();
+        assert!(outside.lines().all(|line| line.ends_with(" --peer-cert-file p")), "{outside}");
+        assert!(!outside.contains("--insecure"), "{outside}");
     }
 }
