@@ -44,6 +44,14 @@ pub(super) fn describe_holder(
     // Otherwise a certificate of version 1 would be reported as not matching its key.
     EndEntityCert::try_from(der)
         .map_err(|error| format!("the certificate {}", rejection::path_rejection(&error)))?;
+    // The same CA may issue Skiff's identities. Their roles must not widen on this port.
+    if let Some(identity) = Identity::of_certificate(der).map_err(|error| error.to_string())?
+        && (identity.role != Role::Peer || identity.cluster != cluster)
+    {
+        return Err(format!(
+            "{identity} is not a peer of cluster `{cluster}`; use a peer's certificate"
+        ));
+    }
     let mut summary = summarize(&parse(der)?);
     // The subject is optional in a certificate with alternative names.
     if summary.subject.is_empty() {

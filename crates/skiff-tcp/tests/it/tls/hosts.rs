@@ -58,6 +58,8 @@ fn a_listener_admits_only_a_certificate_with_both_usages_and_a_host() {
         (Some(ca.issue_for_hosts(&[""], &[ServerAuth, ClientAuth], 3600)), "names no host"),
         (Some(ca.issue_for_hosts(HOSTS, &[], -60)), "have its CA renew it"),
         (Some(Ca::new("other").issue_for_hosts(HOSTS, &[], 3600)), "unknown CA"),
+        (Some(ca.issue("read/app")), "is not a peer of cluster `orders`"),
+        (Some(ca.issue_with(&["skiff://other/peer/a"], 3600)), "is not a peer of cluster"),
         (None, "no certificate"),
     ] {
         let server = peer(&ca, HOSTS);
