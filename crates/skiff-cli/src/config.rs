@@ -193,9 +193,10 @@ impl Flags {
 
     /// The variables that are set, but have no effect because a flag has another value.
     pub(crate) fn overridden_variables(&self) -> impl Iterator<Item = String> {
-        self.0.iter().filter_map(|(key, setting)| {
-            (environment::value(key)? != setting.value).then(|| variable(key))
-        })
+        let overridden = self.0.iter().filter(|(key, setting)| {
+            environment::value(key).is_some_and(|value| value != setting.value)
+        });
+        overridden.map(|(key, _)| variable(key))
     }
 
     /// The log format in which to report an invalid configuration, as far as it can be read.

@@ -207,7 +207,25 @@ impl Config {
     pub(crate) fn check_values(&self) -> Result<(), ConfigError> {
         self.check_ranges()?;
         self.tls_policy.check()?;
+        self.check_handshake_limits()?;
         self.check_client_certificates()
+    }
+
+    fn has_only_http(&self) -> bool {
+        self.all_endpoints().iter().all(|one| one.scheme == Some(Scheme::Http))
+    }
+
+    /// Refuses a limit on TLS versions or cipher suites, if no listener has TLS.
+    fn check_handshake_limits(&self) -> Result<(), ConfigError> {
+        let has_tls = (self.cert_file.is_some() || self.tls.is_some()) && !self.has_only_http();
+        if self.tls_policy.limits_handshakes() && !has_tls {
+            return Err(ConfigError::invalid(
+                "the TLS versions and cipher suites would restrict no client, because no etcd \
+                 listener has TLS; use https:// with `--cert-file` and `--key-file`, or remove \
+                 those options",
+            ));
+        }
+        Ok(())
     }
 
     fn check_ranges(&self) -> Result<(), ConfigError> {
@@ -249,7 +267,7 @@ impl Config {
         let demand = self.certificate_demand();
         let authorities = self.trusted_ca_file.as_ref().map(|_| "--trusted-ca-file");
         let Some(option) = demand.or(authorities) else { return Ok(()) };
-        let reason = if self.all_endpoints().iter().all(|one| one.scheme == Some(Scheme::Http)) {
+        let reason = if self.has_only_http() {
             format!(
                 "`{option}` would restrict no client, because every etcd listener is http://; use \
                  https://, or remove the option"

@@ -106,12 +106,14 @@ pub(super) fn add_variables(
         let names: Vec<&str> = variables.keys().map(String::as_str).collect();
         input.warnings.push(format!("ignoring unknown variables: {}", names.join(", ")));
     }
-    // The scripts of Bitnami's image act on this variable, whereas etcd itself does not.
+    // The scripts of Bitnami's image act on this variable, whereas etcd itself does not. Ignoring
+    // it would leave a store open that its operator believes to be protected.
     if let Some(name) = variables.keys().find(|name| name.starts_with("ETCD_ROOT_PASSWORD")) {
-        input.warnings.push(format!(
-            "{name} does not enable authentication; run `etcdctl user add root` and \
-             `etcdctl auth enable`"
-        ));
+        return Err(Failure::usage(format!(
+            "{} would not enable authentication; remove the variable, and then run \
+             `etcdctl user add root` and `etcdctl auth enable`",
+            quoted(name)
+        )));
     }
     Ok(())
 }

@@ -68,6 +68,13 @@ impl TlsPolicy {
         allowed_hostnames: Vec::new(),
     };
 
+    /// Whether any version or cipher suite is excluded.
+    pub(super) fn limits_handshakes(&self) -> bool {
+        self.min_version != TlsVersion::V1_2
+            || self.max_version != TlsVersion::V1_3
+            || !self.cipher_suites.is_empty()
+    }
+
     /// Checks all that does not depend on the server's key.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         self.suites()?;

@@ -55,7 +55,7 @@ impl HttpServer {
             return Err(listen_error(
                 "other machines could read the metrics and the status page without authentication; \
                  use a loopback address, or accept the risk with `--metrics-insecure` (or \
-                 `--insecure` on a node without TLS)"
+                 `--insecure` on a node with another plaintext port)"
                     .into(),
             ));
         }

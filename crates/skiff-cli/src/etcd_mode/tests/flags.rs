@@ -34,6 +34,7 @@ fn the_syntax_is_that_of_go() {
         ("--pre-vote false", "`false` is not a flag"),
         ("--client-cert-auth=", "--client-cert-auth: expected `true`"),
         ("ETCD_CLIENT_CERT_AUTH=yes", "ETCD_CLIENT_CERT_AUTH: expected `true`"),
+        ("ETCD_ROOT_PASSWORD=secret", "would not enable authentication"),
         ("--name", "the value is missing"),
         ("--name2\x1b a", "did you mean --name?"),
         ("grpc-proxy start", "no such proxy"),

@@ -120,6 +120,10 @@ fn a_restriction_that_cannot_apply_is_refused() {
     ] {
         site.fails(&format!("{check} {options}"), 2, text);
     }
+    for option in [rsa, "--tls-min-version TLS1.3", "--tls-max-version TLS1.2"] {
+        let plaintext = format!("serve --dev --check-config --etcd 127.0.0.1:0 {option}");
+        site.fails(&plaintext, 2, "no etcd listener has TLS");
+    }
     // Clients can still use TLS 1.3.
     site.ok(&format!("{check} {rsa}"));
     for option in
