@@ -3,7 +3,7 @@
 //! Most keys are the names of flags, in any case. The others are in sections: for example,
 //! `cert-file` in `peer-transport-security` is `--peer-cert-file`.
 
-use std::path::Path;
+use std::{mem, path::Path};
 
 use super::{
     input::Input,
@@ -29,6 +29,22 @@ const TLS_KEYS: [&str; 7] = [
     "auto-tls",
 ];
 
+/// The flags that decide who may connect, and how securely.
+const RESTRICTIONS: &[&str] = &[
+    "cipher-suites",
+    "client-cert-allowed-hostname",
+    "client-cert-auth",
+    "client-crl-file",
+    "host-whitelist",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
+    "peer-client-cert-auth",
+    "peer-crl-file",
+    "peer-trusted-ca-file",
+    "tls-min-version",
+    "trusted-ca-file",
+];
+
 /// Replaces the flags and variables in `input` with the file at `path`, which contains `text`.
 pub(super) fn replace(mut input: Input, path: &Path, text: &str) -> Result<Input, Failure> {
     input.values.remove("config-file");
@@ -36,15 +52,17 @@ pub(super) fn replace(mut input: Input, path: &Path, text: &str) -> Result<Input
         let names: Vec<String> = input.values.values().map(Value::name).collect();
         let file = path.display();
         input.warnings.push(format!("as in etcd, {file} replaces {}", names.join(", ")));
-        input.values.clear();
     }
+    let replaced = mem::take(&mut input.values);
     for entry in yaml::parse(path, text)? {
         let mut sections = [CLIENT, PEER, SOCKET, DISCOVERY].into_iter();
         let section = sections.find(|name| entry.key.eq_ignore_ascii_case(name));
         match &entry.node {
             _ if section.is_none() => add(&mut input, path, None, &entry)?,
             Node::Map(entries) => {
-                for inner in entries {
+                // Many files still have `ca-file` of etcd 3.3 beside the key that has replaced it.
+                let has_ca = entries.iter().any(|one| one.key == "trusted-ca-file" && is_set(one));
+                for inner in entries.iter().filter(|one| !(has_ca && one.key == "ca-file")) {
                     add(&mut input, path, section, inner)?;
                 }
             }
@@ -56,7 +74,36 @@ pub(super) fn replace(mut input: Input, path: &Path, text: &str) -> Result<Input
             }
         }
     }
+    // etcd drops these too, and so admits clients that its operator means to refuse.
+    for flag in RESTRICTIONS {
+        if let Some(lost) = replaced.get(flag).filter(|value| is_on(value))
+            && !input.get(flag).is_some_and(is_on)
+        {
+            let file = path.display();
+            return Err(lost.error(format_args!(
+                "{file} replaces all flags and variables, and lacks this restriction; move it \
+                 into the file, or remove it"
+            )));
+        }
+    }
     Ok(input)
+}
+
+/// Whether a value is neither empty nor `false`.
+fn is_on(value: &Value) -> bool {
+    !value.text.is_empty() && !matches!(value.boolean(), Ok(false))
+}
+
+fn is_set(entry: &Entry) -> bool {
+    text_of(&entry.node).is_none_or(|text| !text.is_empty())
+}
+
+/// Whether an unknown key is probably a misspelt TLS setting or section. Ignoring such a key could
+/// leave a port open.
+fn is_meant_for_tls(section: Option<&str>, key: &str) -> bool {
+    let is_similar = |known: &&str| strsim::osa_distance(known, &key.replace('_', "-")) <= 2;
+    matches!(section, Some(CLIENT | PEER))
+        || [CLIENT, PEER].iter().chain(RESTRICTIONS).any(is_similar)
 }
 
 fn add(
@@ -69,12 +116,15 @@ fn add(
     let key = entry.key.to_ascii_lowercase();
     // This is the only restriction that has a key but no flag.
     if section == Some(CLIENT) && key == "allowed-cn" {
-        if text_of(&entry.node).is_some_and(|text| text.is_empty()) {
+        if !is_set(entry) {
             return Ok(());
         }
         return Err(place.error("Skiff does not support this; use `allowed-hostname`, or users"));
     }
     let Some(flag) = flag_of(section, &key) else {
+        if is_set(entry) && is_meant_for_tls(section, &key) {
+            return Err(place.error("etcd has no such TLS setting; correct the key, or remove it"));
+        }
         input.warnings.push(format!("{}: ignoring this unknown key", place.origin()));
         return Ok(());
     };
@@ -83,7 +133,7 @@ fn add(
     // etcd ignores these keys here, although their author wants TLS. Applying them is no safer:
     // after a slip in the indentation, a key for the peers would apply to the clients.
     if section.is_none() && TLS_KEYS.contains(&key.trim_start_matches("peer-")) {
-        if value.text.is_empty() || matches!(value.boolean(), Ok(false)) {
+        if !is_on(&value) {
             return Ok(());
         }
         let key = key.trim_start_matches("peer-");

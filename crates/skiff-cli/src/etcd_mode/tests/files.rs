@@ -55,6 +55,26 @@ fn a_file_replaces_all_flags_and_variables() {
 }
 
 #[test]
+fn a_file_never_drops_a_restriction() {
+    let tls = "listen-client-urls: https://a:1\nclient-transport-security:\n  cert-file: c\n  \
+               key-file: k\n";
+    for mistake in [
+        "  trusted_ca_file: ca",
+        "  ca-file: ca",
+        "peer-transport_security: {cert-file: c}",
+        "tls_min_version: TLS1.3",
+    ] {
+        fails(with_file("", &format!("{tls}{mistake}")), "no such TLS setting");
+    }
+    for line in ["--client-cert-auth", "ETCD_TRUSTED_CA_FILE=ca"] {
+        fails(with_file(line, tls), "lacks this restriction");
+    }
+    gives(with_file("--client-cert-auth=false", &format!("{tls}  ca-file:")), "cert-file=c");
+    let both = format!("{tls}  ca-file: old\n  trusted-ca-file: ca");
+    gives(with_file("--trusted-ca-file other", &both), "trusted-ca-file=ca");
+}
+
+#[test]
 fn an_error_names_the_line_and_the_key() {
     for (text, error) in [
         ("name: a\nmax-txn-ops: \"\\e\"", "e.yml:2: `max-txn-ops`: expected a whole number"),
