@@ -69,7 +69,10 @@ fn set_name(option: &'static str, given: &Value, stored: Option<&str>, out: &mut
     let name: String = given.text.chars().map(escape).collect();
     match stored {
         Some(stored) if stored != name => {
-            out.warn(given, format_args!("ignoring `{name}`; the data directory has `{stored}`"));
+            out.warn(
+                given,
+                format_args!("ignoring `{name}`; the data directory has `{stored}` for --{option}"),
+            );
             out.set(option, Value::new(stored, Source::Implied("the data directory")));
         }
         _ => out.set(option, given.with(name)),

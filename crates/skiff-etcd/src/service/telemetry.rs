@@ -125,7 +125,8 @@ fn open_peer_port(status: &Status, protection: &str) -> Option<Condition> {
             "etcd-peer-port-open",
             Impact::Warning,
             problem,
-            "start the nodes with `--tls`",
+            "start the nodes with `--tls`, or with `--peer-cert-file`, `--peer-key-file` and \
+             `--peer-trusted-ca-file`",
         )
     })
 }
