@@ -29,6 +29,10 @@ use crate::LOG_TARGET;
 
 /// The file descriptors of a runtime: its poller twice, its waker, and its socket for signals.
 const FILES_PER_THREAD: usize = 4;
+/// The runtimes share the number of blocking threads that one has by default.
+const BLOCKING_THREADS: usize = 512;
+/// Each runtime gets at least this many, because downloads of snapshots occupy some for long.
+const BLOCKING_THREADS_MIN: usize = 16;
 
 /// Empty if connections run on the caller's runtime. Dropping it ends the threads and their tasks.
 #[derive(Debug)]
@@ -45,10 +49,12 @@ struct Thread {
 impl Threads {
     /// Starts `count` threads. A count of 1 starts none, and leaves connections with the caller.
     pub(super) fn start(count: usize) -> io::Result<Self> {
-        if count == 1 {
+        if count <= 1 {
             return Ok(Self(Vec::new()));
         }
-        (1..=count).map(Thread::start).collect::<io::Result<_>>().map(Self)
+        let blocking = (BLOCKING_THREADS / count).max(BLOCKING_THREADS_MIN);
+        let threads = (1..=count).map(|number| Thread::start(number, blocking));
+        threads.collect::<io::Result<_>>().map(Self)
     }
 
     /// The open files that the threads need for themselves.
@@ -83,20 +89,20 @@ impl Threads {
 }
 
 impl Thread {
-    fn start(number: usize) -> io::Result<Self> {
+    fn start(number: usize, blocking_threads: usize) -> io::Result<Self> {
         let (stop, stopped) = oneshot::channel();
         let (report, started) = mpsc::channel();
         // The thread builds its own runtime, because async code must never have to drop one.
-        let run = move || match Builder::new_current_thread()
-            .enable_all()
-            .thread_name("skiff-blocking")
-            .build()
-        {
-            Ok(runtime) => {
-                let _awaited = report.send(Ok(runtime.handle().clone()));
-                let _dropped = runtime.block_on(stopped);
+        let run = move || {
+            let mut builder = Builder::new_current_thread();
+            builder.max_blocking_threads(blocking_threads).thread_name("skiff-blocking");
+            match builder.enable_all().build() {
+                Ok(runtime) => {
+                    let _awaited = report.send(Ok(runtime.handle().clone()));
+                    let _dropped = runtime.block_on(stopped);
+                }
+                Err(error) => drop(report.send(Err(error))),
             }
-            Err(error) => drop(report.send(Err(error))),
         };
         thread::Builder::new().name(format!("skiff-etcd-{number}")).spawn(run)?;
         let runtime = started.recv().map_err(io::Error::other)??;

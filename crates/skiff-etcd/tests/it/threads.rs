@@ -36,7 +36,7 @@ async fn reads_and_watches_on_each_thread_follow_the_writes_of_all_others() {
         }
         revisions
     };
-    let mut revisions = join_all(clients.iter().map(|one| write_and_read(one))).await.concat();
+    let mut revisions = join_all(clients.iter().map(write_and_read)).await.concat();
     revisions.sort_unstable();
     for watcher in &mut watchers {
         assert_eq!(watcher.revisions_through(*revisions.last().unwrap()).await, revisions);

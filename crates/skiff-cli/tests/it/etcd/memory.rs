@@ -36,6 +36,8 @@ impl Limited {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!(r#"ulimit -v {ADDRESS_SPACE} && exec "$0" "$@""#), SKIFF]);
         shell.args(["serve", "--dev", "--listen", &peer_address, "--etcd", "127.0.0.1:0"]);
+        // Each thread has its own heap, so the results would depend on the machine's cores.
+        shell.args(["--etcd-threads", "1"]);
         let mut server = Server::spawn(shell);
         let url = url_of(&mut server);
         call(&url, "kv/put", PUT);
