@@ -127,6 +127,7 @@ const CLI_LAYERS: &[&[&str]] = &[
     &["args"],
     &["commands"],
     &["help"],
+    &["etcd_mode"],
     &["config", "local_cluster", "status_page"],
     &["diagnosis"],
     &["connect", "filesystem", "group_copy", "logging", "signals"],
