@@ -28,7 +28,6 @@ mod file;
 mod first_member;
 mod node_file;
 mod options;
-mod peer_files;
 mod serve;
 mod wildcard;
 
@@ -49,7 +48,6 @@ pub(crate) use self::{
     file::read_text,
     node_file::NodeFile,
     options::Source,
-    peer_files::PeerFileArgs,
     serve::{Admission, Engine, MONITORING, Serve},
 };
 use self::{

@@ -8,10 +8,10 @@ use skiff_kv::Kv;
 use tokio::task::JoinSet;
 
 use crate::{
-    config::PeerFileArgs,
     error::Failure,
     output::{self, escaped, quoted},
     parse::duration,
+    peer_files::PeerFileArgs,
 };
 
 const DEFAULT_CLUSTER: &str = "skiff";

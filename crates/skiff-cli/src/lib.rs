@@ -18,6 +18,7 @@ mod logging;
 mod machine;
 mod output;
 mod parse;
+mod peer_files;
 mod platform;
 mod signals;
 mod status_page;

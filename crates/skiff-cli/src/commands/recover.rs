@@ -31,13 +31,14 @@ use crate::{
         init::first_member::{ConfigArgs, Names, NodeCertificate, TlsArgs},
         serve::check::warn_of_other_store,
     },
-    config::{NodeFile, PeerFileArgs},
+    config::NodeFile,
     connect,
     error::Failure,
     filesystem::KeepOwner,
     group_copy::{GroupCopy, group_dir},
     machine::{Machine, database_file, has_stub, missing_state, only_copy},
     output::{self, NextSteps, Progress},
+    peer_files::PeerFileArgs,
 };
 
 /// How long to wait for the other members' status.

@@ -8,7 +8,8 @@ use std::{
 use clap::{Arg, Command};
 use skiff::Address;
 
-use super::{node_file::NodeFile, options, peer_files::PeerFileArgs};
+use super::{node_file::NodeFile, options};
+use crate::peer_files::PeerFileArgs;
 
 /// Makes the node's address, cluster and certificate the defaults of a client command.
 pub(super) fn with_defaults(command: Command, file: &NodeFile) -> Command {

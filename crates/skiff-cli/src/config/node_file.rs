@@ -13,9 +13,8 @@ use std::{
 use super::{
     file::ConfigFile,
     options::{self, Settings},
-    peer_files::PeerFileArgs,
 };
-use crate::{error::Failure, machine::Machine, output::quoted};
+use crate::{error::Failure, machine::Machine, output::quoted, peer_files::PeerFileArgs};
 
 #[derive(Debug)]
 pub(crate) struct NodeFile {

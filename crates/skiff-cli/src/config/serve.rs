@@ -8,16 +8,14 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum, ValueHint};
 use skiff::{Address, AddressError};
 
-use super::{
-    etcd::EtcdArgs,
-    peer_files::{PeerFileArgs, SECURITY},
-};
+use super::etcd::EtcdArgs;
 use crate::{
     logging::Format,
     parse::{
         duration, fraction,
         size::{self, Amount},
     },
+    peer_files::{PeerFileArgs, SECURITY},
 };
 
 // The headings of the help, which lists them in the order of their first options.

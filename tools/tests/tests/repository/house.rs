@@ -131,6 +131,7 @@ const CLI_LAYERS: &[&[&str]] = &[
     &["config", "local_cluster", "status_page"],
     &["diagnosis"],
     &["connect", "filesystem", "group_copy", "logging", "signals"],
+    &["peer_files"],
     &["output"],
     &["clock", "error", "machine", "parse", "platform", "version"],
 ];

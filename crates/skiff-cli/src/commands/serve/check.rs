@@ -12,11 +12,12 @@ use tokio::net::lookup_host;
 
 use super::{builder::builder, engine};
 use crate::{
-    config::{Config, Engine, Flags, NodeFile, PeerFileArgs, Serve},
+    config::{Config, Engine, Flags, NodeFile, Serve},
     error::{Exit, Failure},
     filesystem, logging,
     machine::Machine,
     output, parse,
+    peer_files::PeerFileArgs,
 };
 
 /// Checks a configuration file without opening anything that it names, and returns the lines that

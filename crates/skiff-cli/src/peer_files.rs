@@ -7,7 +7,7 @@ use skiff::{Address, Tls, tls::PeerFiles};
 
 use crate::{error::Failure, output::quoted};
 
-pub(super) const SECURITY: &str = "Security";
+pub(crate) const SECURITY: &str = "Security";
 
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PeerFileArgs {
