@@ -179,6 +179,14 @@ pub trait DiskFile: Send + Sync + 'static {
     fn sync_and_rest(&self) -> io::Result<()> {
         self.sync()
     }
+
+    /// Internal. Closes a removed file that has no reader. May free its space in the background.
+    #[doc(hidden)]
+    fn free_gradually(self)
+    where
+        Self: Sized,
+    {
+    }
 }
 
 /// An error from [`Disk::lock`].

@@ -8,6 +8,8 @@
 
 pub(crate) mod content;
 pub(crate) mod header;
+mod name;
+mod retention;
 
 use std::{
     collections::BTreeSet,
@@ -16,14 +18,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use skiff_core::{Index, Position, Term};
+use skiff_core::{Index, Position};
 use skiff_storage::{
     SnapshotInfo, SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore, StoreError, measure,
 };
 
+pub(crate) use self::name::Name;
 use self::{
     content::Content,
     header::{Header, HeaderError},
+    name::names,
+    retention::{ReadGuard, Retention},
 };
 use crate::{
     directory::{Directory, files::Files},
@@ -32,38 +37,8 @@ use crate::{
     platform,
 };
 
-const PREFIX: &str = "snapshot-";
-/// Snapshots to retain: the newest, and its predecessor in case the newest proves corrupt.
-const RETAINED: usize = 2;
 /// Chunk size for verification reads.
 const CHUNK: usize = 256 << 10;
-
-/// The name of a snapshot file. Ordered from oldest to newest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Name {
-    pub(crate) index: Index,
-    term: Term,
-}
-
-impl Name {
-    const fn of(position: Position) -> Self {
-        Self { index: position.index, term: position.term }
-    }
-
-    pub(crate) const fn position(self) -> Position {
-        Position { term: self.term, index: self.index }
-    }
-
-    pub(crate) fn parse(file_name: &str) -> Option<Self> {
-        let (index, term) = file_name.strip_prefix(PREFIX)?.split_once('-')?;
-        let name = Self { index: Index(index.parse().ok()?), term: Term(term.parse().ok()?) };
-        (name.file() == file_name).then_some(name)
-    }
-
-    pub(crate) fn file(self) -> String {
-        format!("{PREFIX}{:020}-{:020}", self.index.0, self.term.0)
-    }
-}
 
 /// The snapshot store of a data directory.
 #[derive(Clone, Debug)]
@@ -71,11 +46,12 @@ pub struct Snapshots<D: Disk> {
     directory: Arc<Directory<D>>,
     /// The snapshots being written.
     writing: Arc<Mutex<BTreeSet<Name>>>,
+    retention: Retention,
 }
 
 impl<D: Disk> Snapshots<D> {
     pub(crate) fn new(directory: Arc<Directory<D>>) -> Self {
-        Self { directory, writing: Arc::default() }
+        Self { directory, writing: Arc::default(), retention: Retention::default() }
     }
 }
 
@@ -85,8 +61,11 @@ impl<D: Disk> SnapshotStore for Snapshots<D> {
     }
 
     fn open(&self, position: Position) -> Result<Box<dyn SnapshotSource>, StoreError> {
-        let source = Source::open(self.directory.disk(), Name::of(position));
-        Ok(Box::new(source.map_err(|error| self.directory.watch().explain(error))?))
+        let name = Name::of(position);
+        let guard = self.retention.protect(name);
+        let source = Source::open(self.directory.disk(), name);
+        let source = source.map_err(|error| self.directory.watch().explain(error))?;
+        Ok(Box::new(Source { _guard: Some(guard), ..source }))
     }
 
     fn remove_initial(&self) -> Result<(), StoreError> {
@@ -125,6 +104,7 @@ impl<D: Disk> Snapshots<D> {
         let mut sink = Sink {
             directory: Arc::clone(&self.directory),
             writing: Arc::clone(&self.writing),
+            retention: self.retention.clone(),
             name,
             meta: meta.clone(),
             content: None,
@@ -149,23 +129,6 @@ impl<D: Disk> Snapshots<D> {
     }
 }
 
-fn names<D: Disk>(disk: &D) -> Result<Vec<Name>, StoreError> {
-    let listed = disk.list().map_err(|error| disk::failed("list", disk.path(""), error))?;
-    let mut names: Vec<Name> = listed.iter().filter_map(|name| Name::parse(name)).collect();
-    names.sort_unstable();
-    Ok(names)
-}
-
-/// Removes all but the newest snapshots and the bootstrap snapshot, on a best-effort basis.
-/// `published` is always kept, because newer snapshots may be left over from another cluster.
-fn remove_old<D: Disk>(disk: &D, published: &Name) {
-    let names = names(disk).unwrap_or_default();
-    let old = names.iter().filter(|name| name.index > Index(1)).rev().skip(RETAINED);
-    for name in old.filter(|name| *name != published) {
-        let _ = disk.remove(&name.file());
-    }
-}
-
 fn lock(writing: &Mutex<BTreeSet<Name>>) -> MutexGuard<'_, BTreeSet<Name>> {
     writing.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -174,6 +137,7 @@ fn lock(writing: &Mutex<BTreeSet<Name>>) -> MutexGuard<'_, BTreeSet<Name>> {
 pub(crate) struct Sink<D: Disk> {
     directory: Arc<Directory<D>>,
     writing: Arc<Mutex<BTreeSet<Name>>>,
+    retention: Retention,
     name: Name,
     meta: SnapshotMeta,
     /// `None` until the file is created.
@@ -269,9 +233,9 @@ impl<D: Disk> SnapshotSink for Sink<D> {
         // Older snapshots are removed last, so that a crash at any step leaves one that covers the
         // log's base.
         self.complete(expected)?;
-        self.publish()?;
-        remove_old(self.disk(), &self.name);
         let (size, checksum) = self.size_and_crc();
+        self.publish()?;
+        self.retention.remove_old(&self.directory, self.name, size);
         Ok(SnapshotInfo { meta: self.meta.clone(), size, checksum })
     }
 }
@@ -300,6 +264,8 @@ pub(crate) struct Source<D: Disk> {
     head: u64,
     /// Where the file ends.
     end: u64,
+    /// `None` if the snapshot was not opened through the store.
+    _guard: Option<ReadGuard>,
 }
 
 impl<D: Disk> Source<D> {
@@ -317,7 +283,7 @@ impl<D: Disk> Source<D> {
         if Name::of(info.meta.position) != name {
             return Err(corrupt(disk, name, header::FIXED as u64, "its name and header differ"));
         }
-        Ok(Self { disk: disk.clone(), name, file, info, head: length, end })
+        Ok(Self { disk: disk.clone(), name, file, info, head: length, end, _guard: None })
     }
 }
 

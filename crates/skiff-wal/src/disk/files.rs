@@ -18,6 +18,11 @@ use crate::platform::{self, Access, Directory, FileId};
 const LOCK: &str = "LOCK";
 /// Caps the pause after a background sync, so that a stalled disk does not cause a long pause too.
 const SYNC_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// A file that is written in the background keeps this much of its end in the page cache.
+#[cfg(target_os = "linux")]
+const CACHED_BYTES: u64 = 64 << 20;
+/// A removed file is truncated by this much at a time.
+const FREE_STEP_BYTES: u64 = 1 << 20;
 
 /// A directory in the file system. On Unix, the directory and its files are created accessible to
 /// their owner only.
@@ -317,7 +322,53 @@ impl DiskFile for OpenFile {
     fn sync_and_rest(&self) -> io::Result<()> {
         let start = Instant::now();
         self.sync()?;
-        thread::sleep(start.elapsed().min(SYNC_PAUSE_MAX));
+        #[cfg(target_os = "linux")]
+        self.trim_page_cache();
+        rest(start);
         Ok(())
     }
+
+    fn free_gradually(self) {
+        // An operator may keep the file under another name, as `cp --link` does.
+        if !platform::has_no_name(&self.0) {
+            return;
+        }
+        // After any failure the file is closed, which frees the rest at once.
+        let thread = thread::Builder::new().name("skiff-free".to_owned());
+        let _detached = thread.spawn(move || self.truncate_in_steps());
+    }
+}
+
+impl OpenFile {
+    /// Lets a long write reuse its memory. Otherwise it would push the log and the state machine's
+    /// files out of the cache, and the file's removal would release all that memory at once.
+    #[cfg(target_os = "linux")]
+    fn trim_page_cache(&self) {
+        use std::num::NonZeroU64;
+
+        use rustix::fs::{Advice, fadvise};
+
+        let excess = self.size().unwrap_or(0).saturating_sub(CACHED_BYTES);
+        if let Some(excess) = NonZeroU64::new(excess) {
+            let _only_advice = fadvise(&self.0, 0, Some(excess), Advice::DontNeed);
+        }
+    }
+
+    fn truncate_in_steps(&self) -> io::Result<()> {
+        let mut size = self.size()?;
+        while size > 0 {
+            let start = Instant::now();
+            size = size.saturating_sub(FREE_STEP_BYTES);
+            self.0.set_len(size)?;
+            // A journal would otherwise collect many steps, and free their blocks together.
+            self.sync()?;
+            rest(start);
+        }
+        Ok(())
+    }
+}
+
+/// Leaves the disk to other writers for as long as it has been used since `start`.
+fn rest(start: Instant) {
+    thread::sleep(start.elapsed().min(SYNC_PAUSE_MAX));
 }

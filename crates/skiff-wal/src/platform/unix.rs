@@ -156,6 +156,11 @@ pub(crate) fn file_id(path: &Path) -> io::Result<FileId> {
     Ok(FileId { device: metadata.dev(), inode: metadata.ino() })
 }
 
+/// Returns `true` if the open file is known to have no name left in any directory.
+pub(crate) fn has_no_name(file: &File) -> bool {
+    file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
+}
+
 pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {
     open_at(CWD, path, flags(access))
 }

@@ -115,6 +115,11 @@ pub(crate) fn file_id(path: &Path) -> io::Result<FileId> {
     fs::metadata(path)?.created().map(FileId)
 }
 
+/// Always `false`, because the standard library does not report the number of links on Windows.
+pub(crate) const fn has_no_name(_file: &File) -> bool {
+    false
+}
+
 pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {
     let writes = !matches!(access, Access::Read);
     let creates = matches!(access, Access::Create);
