@@ -80,6 +80,8 @@ def cannot_commit(lab: Lab) -> None:
     lab.expect_probe(a.ip, 503, "commit")
     lab.expect_finding(a.command("doctor"), code="cannot-commit", severity="critical")
     lab.job.expect("SkiffRequestsRefused", fault_time, code="cannot-commit", node="a")
+    refusal = lab.workspace.attempt(a.command("put", "k", "v")).stderr
+    require("commit" in refusal, f"the refusal of a write does not name its cause: {refusal}")
     lab.job.allow("SkiffNodeDown")
 
     lab.network.pass_large_packets(c.ip)
