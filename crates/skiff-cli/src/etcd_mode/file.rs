@@ -29,22 +29,6 @@ const TLS_KEYS: [&str; 7] = [
     "auto-tls",
 ];
 
-/// The flags that decide who may connect, and how securely.
-const RESTRICTIONS: &[&str] = &[
-    "cipher-suites",
-    "client-cert-allowed-hostname",
-    "client-cert-auth",
-    "client-crl-file",
-    "host-whitelist",
-    "peer-cert-allowed-cn",
-    "peer-cert-allowed-hostname",
-    "peer-client-cert-auth",
-    "peer-crl-file",
-    "peer-trusted-ca-file",
-    "tls-min-version",
-    "trusted-ca-file",
-];
-
 /// Replaces the flags and variables in `input` with the file at `path`, which contains `text`.
 pub(super) fn replace(mut input: Input, path: &Path, text: &str) -> Result<Input, Failure> {
     input.values.remove("config-file");
@@ -75,9 +59,10 @@ pub(super) fn replace(mut input: Input, path: &Path, text: &str) -> Result<Input
         }
     }
     // etcd drops these too, and so admits clients that its operator means to refuse.
-    for flag in RESTRICTIONS {
-        if let Some(lost) = replaced.get(flag).filter(|value| is_on(value))
-            && !input.get(flag).is_some_and(is_on)
+    for flag in table::flags() {
+        let applies = |value: &Value| restricts(flag, value);
+        if let Some(lost) = replaced.get(flag.name).filter(|value| applies(value))
+            && !input.get(flag.name).is_some_and(applies)
         {
             let file = path.display();
             return Err(lost.error(format_args!(
@@ -87,6 +72,15 @@ pub(super) fn replace(mut input: Input, path: &Path, text: &str) -> Result<Input
         }
     }
     Ok(input)
+}
+
+/// Whether `value` limits who may connect, or asks for TLS.
+fn restricts(flag: Flag, value: &Value) -> bool {
+    match flag.name {
+        "host-whitelist" if value.text == "*" => false,
+        name if name.starts_with("listen-") => value.text.to_ascii_lowercase().contains("https://"),
+        _ => flag.is_restriction && is_on(value),
+    }
 }
 
 /// Whether a value is neither empty nor `false`.
@@ -101,9 +95,12 @@ fn is_set(entry: &Entry) -> bool {
 /// Whether an unknown key is probably a misspelt TLS setting or section. Ignoring such a key could
 /// leave a port open.
 fn is_meant_for_tls(section: Option<&str>, key: &str) -> bool {
-    let is_similar = |known: &&str| strsim::osa_distance(known, &key.replace('_', "-")) <= 2;
+    let is_similar = |known: &str| strsim::osa_distance(known, &key.replace('_', "-")) <= 2;
+    let restrictions = table::flags().filter(|flag| flag.is_restriction).map(|flag| flag.name);
     matches!(section, Some(CLIENT | PEER))
-        || [CLIENT, PEER].iter().chain(RESTRICTIONS).any(is_similar)
+        || restrictions.chain([CLIENT, PEER]).any(is_similar)
+        // A key such as `allowed-cn` that has lost its indentation.
+        || flag_of(Some(PEER), key).is_some_and(|flag| flag.is_restriction)
 }
 
 fn add(
@@ -123,7 +120,9 @@ fn add(
     }
     let Some(flag) = flag_of(section, &key) else {
         if is_set(entry) && is_meant_for_tls(section, &key) {
-            return Err(place.error("etcd has no such TLS setting; correct the key, or remove it"));
+            return Err(
+                place.error("etcd has no such TLS setting here; correct, indent or remove the key")
+            );
         }
         input.warnings.push(format!("{}: ignoring this unknown key", place.origin()));
         return Ok(());

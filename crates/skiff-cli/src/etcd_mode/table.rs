@@ -6,7 +6,8 @@
 /// Flags that are treated alike.
 pub(super) struct Row {
     pub(super) class: Class,
-    /// Separated by spaces. A final `?` marks a boolean, which never takes the next argument.
+    /// Separated by spaces. A final `?` marks a boolean, which never takes the next argument. A
+    /// leading `!` marks a restriction.
     names: &'static str,
     /// By the class: the result, the alternative, or the reason.
     pub(super) text: &'static str,
@@ -35,6 +36,8 @@ pub(super) enum Harmless {
 pub(super) struct Flag {
     pub(super) name: &'static str,
     pub(super) is_boolean: bool,
+    /// Whether setting the flag limits who may connect, or asks for TLS.
+    pub(super) is_restriction: bool,
 }
 
 impl Class {
@@ -50,7 +53,11 @@ impl Class {
 impl Row {
     pub(super) fn flags(&self) -> impl Iterator<Item = Flag> {
         let names = self.names.split(' ');
-        names.map(|name| Flag { name: name.trim_end_matches('?'), is_boolean: name.ends_with('?') })
+        names.map(|name| Flag {
+            name: name.trim_matches(['!', '?']),
+            is_boolean: name.ends_with('?'),
+            is_restriction: name.starts_with('!'),
+        })
     }
 }
 
@@ -148,18 +155,18 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         class: Class::Translated,
-        names: "cert-file key-file trusted-ca-file client-cert-auth? client-crl-file \
-                client-cert-allowed-hostname tls-min-version tls-max-version cipher-suites",
+        names: "!cert-file key-file !trusted-ca-file !client-cert-auth? !client-crl-file \
+                !client-cert-allowed-hostname !tls-min-version tls-max-version !cipher-suites",
         text: "the option of the same name, for `https://` client URLs",
     },
     Row {
         class: Class::Translated,
-        names: "peer-cert-file peer-key-file peer-trusted-ca-file peer-crl-file",
+        names: "!peer-cert-file peer-key-file !peer-trusted-ca-file !peer-crl-file",
         text: "the option of the same name",
     },
     Row {
         class: Class::Translated,
-        names: "peer-client-cert-auth?",
+        names: "!peer-client-cert-auth?",
         text: "TLS on the peer port, which always verifies both sides",
     },
     Row {
@@ -186,17 +193,17 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         class: Class::Refused(Harmless::Superseded("cert-file")),
-        names: "auto-tls?",
+        names: "!auto-tls?",
         text: "give `--cert-file` and `--key-file`",
     },
     Row {
         class: Class::Refused(Harmless::Superseded("peer-cert-file")),
-        names: "peer-auto-tls?",
+        names: "!peer-auto-tls?",
         text: "give `--peer-cert-file`, `--peer-key-file` and `--peer-trusted-ca-file`",
     },
     Row {
         class: Class::Refused(Harmless::Empty),
-        names: "peer-cert-allowed-cn peer-cert-allowed-hostname",
+        names: "!peer-cert-allowed-cn !peer-cert-allowed-hostname",
         text: "put a CA that signs only for the members in `--peer-trusted-ca-file`",
     },
     Row {
@@ -206,7 +213,7 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         class: Class::Refused(Harmless::Text("*")),
-        names: "host-whitelist",
+        names: "!host-whitelist",
         text: "restrict the clients with `https://` URLs and `--client-cert-auth`",
     },
     Row {

@@ -1,6 +1,7 @@
 //! The YAML file.
 
 use super::support::{fails, gives, with_file};
+use crate::{error::Exit, etcd_mode::table};
 
 #[test]
 fn every_spelling_of_a_file_gives_the_same_options() {
@@ -63,13 +64,23 @@ fn a_file_never_drops_a_restriction() {
         "  ca-file: ca",
         "peer-transport_security: {cert-file: c}",
         "tls_min_version: TLS1.3",
+        "allowed-cn: a",
+        "allowed-hostname: a",
+        "crl-file: crl",
     ] {
         fails(with_file("", &format!("{tls}{mistake}")), "no such TLS setting");
     }
-    for line in ["--client-cert-auth", "ETCD_TRUSTED_CA_FILE=ca"] {
+    for line in [
+        "--client-cert-auth",
+        "ETCD_TRUSTED_CA_FILE=ca",
+        "--peer-cert-file c",
+        "--peer-auto-tls",
+        "--listen-peer-urls https://a:2",
+    ] {
         fails(with_file(line, tls), "lacks this restriction");
     }
     gives(with_file("--client-cert-auth=false", &format!("{tls}  ca-file:")), "cert-file=c");
+    gives(with_file("--host-whitelist * --listen-client-urls https://b:1", tls), "cert-file=c");
     let both = format!("{tls}  ca-file: old\n  trusted-ca-file: ca");
     gives(with_file("--trusted-ca-file other", &both), "trusted-ca-file=ca");
 }
@@ -107,4 +118,52 @@ fn nesting_and_aliases_are_limited() {
         }
         fails(with_file("", &lines.join("\n")), "4 MiB");
     }
+}
+
+/// Lines with real keys and extreme values, into which pieces of YAML's syntax are inserted.
+fn random_file(rng: &mut fastrand::Rng, keys: &[&str]) -> String {
+    const VALUES: &str = "|~|0|-1|1e999|0x|9223372036854775807|99999999999999h|.5s|true|revision|,|\
+                          http://[::]:0|https://a:1|default=http://a:1,=|[a, [b]]|&a {name: b}|*a|\
+                          \n  cert-file: c\n  allowed-cn: [a]|>\n  a\n  b|\"\\e\\U0010ffff\"";
+    const SYNTAX: &str = "\n;\r;\t; ;: ;- ;? ;[;];{;};,;';\";\\;#;&a ;*a;!;!!;|;|9+;>-;%;%YAML ;\
+                          %TAG ;\n---\n;\n...\n;\0;\x1b;\u{85};\u{a0};\u{feff};\u{1f600}";
+    let values: Vec<&str> = VALUES.split('|').collect();
+    let syntax: Vec<&str> = SYNTAX.split(';').collect();
+    let mut text = String::new();
+    for _ in 0..rng.usize(1..5) {
+        text.extend([*rng.choice(keys).unwrap(), ": ", *rng.choice(&values).unwrap(), "\n"]);
+    }
+    for _ in 0..rng.usize(..4) {
+        let at = rng.usize(..=text.len());
+        if !text.is_char_boundary(at) {
+            continue;
+        }
+        if rng.usize(..8) == 0 {
+            text.truncate(at);
+        }
+        text.insert_str(at, rng.choice(&syntax).unwrap());
+    }
+    text
+}
+
+#[test]
+fn a_random_file_gives_options_or_a_usage_error() {
+    const FILES: u64 = 3000;
+    let rows = table::TABLE.iter().filter(|row| row.class != table::Class::Ignored);
+    let mut keys: Vec<&str> = rows.flat_map(table::Row::flags).map(|flag| flag.name).collect();
+    keys.extend(["<<", "client-transport-security", "peer-transport-security", "socket-options"]);
+    let mut accepted = 0;
+    for seed in 0..FILES {
+        let text = random_file(&mut fastrand::Rng::with_seed(seed), &keys);
+        let outcome = std::panic::catch_unwind(|| with_file("", &text));
+        let Err(failure) = outcome.unwrap_or_else(|_| panic!("{text:?}")) else {
+            accepted += 1;
+            continue;
+        };
+        assert!(matches!(failure.exit, Exit::Usage), "{text:?}");
+        let message = failure.to_string();
+        assert!(!message.contains(char::is_control), "{text:?}: {message:?}");
+    }
+    // Otherwise the files would test only the parser's first error.
+    assert!(accepted > FILES / 20, "{accepted}");
 }

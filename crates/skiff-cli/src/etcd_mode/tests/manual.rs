@@ -58,3 +58,10 @@ fn no_flag_has_two_classes() {
         assert!(seen.insert(flag.name), "{}", flag.name);
     }
 }
+
+#[test]
+fn no_restriction_is_ignored() {
+    for row in TABLE.iter().filter(|row| row.class == Class::Ignored) {
+        assert!(row.flags().all(|flag| !flag.is_restriction), "{}", row.text);
+    }
+}
