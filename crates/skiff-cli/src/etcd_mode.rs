@@ -30,6 +30,8 @@ mod yaml;
 
 use std::{env, ffi::OsString, path::Path};
 
+use socket2::{Domain, Socket, Type};
+
 use self::{
     arguments::Request,
     input::Input,
@@ -94,6 +96,7 @@ fn load(mut input: Input) -> Result<Flags, Failure> {
         let path = Path::new(&path);
         input = file::replace(input, path, &config::read_text(path)?)?;
     }
+    input.is_dual_stack = is_dual_stack();
     let stored = Stored::read(&input);
     let Translation { options, mut warnings, notes } =
         translate::translate(&input, stored.as_ref())?;
@@ -115,6 +118,13 @@ fn load(mut input: Input) -> Result<Flags, Failure> {
         notes.iter().for_each(logging::status);
     }
     Ok(flags)
+}
+
+/// Whether a listener on `[::]` also accepts IPv4. It does not on Windows, or with Linux's
+/// `bindv6only`.
+fn is_dual_stack() -> bool {
+    let socket = Socket::new(Domain::IPV6, Type::STREAM, None);
+    matches!(socket.and_then(|socket| socket.only_v6()), Ok(false))
 }
 
 fn print_help() {

@@ -5,8 +5,7 @@ use crate::error::Failure;
 
 const DEFAULT_URL: &str = "http://localhost:2379";
 /// The flags that decide which certificates are admitted.
-const RESTRICTIONS: [&str; 3] =
-    ["trusted-ca-file", "client-crl-file", "client-cert-allowed-hostname"];
+const ADMISSION: [&str; 3] = ["trusted-ca-file", "client-crl-file", "client-cert-allowed-hostname"];
 /// The flags that configure the server's side of a handshake.
 const HANDSHAKE: [&str; 5] =
     ["cert-file", "key-file", "tls-min-version", "tls-max-version", "cipher-suites"];
@@ -48,7 +47,7 @@ fn set_tls(input: &Input, listen: &Value, out: &mut Translation) -> Result<(), F
         return Err(restriction.error("this needs the clients' CAs; add `--trusted-ca-file`"));
     }
     out.copy(input, &HANDSHAKE);
-    out.copy(input, &RESTRICTIONS);
+    out.copy(input, &ADMISSION);
     // Always pass it: without the option, `skiff serve` takes common names as users.
     let authenticates = input.get_or("client-cert-auth", "false");
     out.set("client-cert-auth", authenticates.with(authenticates.boolean()?));
@@ -63,6 +62,7 @@ fn check_plaintext(input: &Input, out: &mut Translation) -> Result<(), Failure> 
              change the URLs, or remove the setting",
         ));
     }
+    // etcd's sample file has TLS versions and cipher suites beside http:// URLs, and must start.
     if let Some(unused) = HANDSHAKE.iter().find_map(|flag| input.get(flag)) {
         out.warn(unused, "clients do not use TLS, because no client URL is https://");
     }
@@ -70,7 +70,7 @@ fn check_plaintext(input: &Input, out: &mut Translation) -> Result<(), Failure> 
 }
 
 fn first_restriction(input: &Input) -> Result<Option<&Value>, Failure> {
-    let other = RESTRICTIONS.iter().find_map(|flag| input.get(flag));
+    let other = ADMISSION.iter().find_map(|flag| input.get(flag));
     Ok(input.enabled("client-cert-auth")?.or(other))
 }
 
@@ -105,7 +105,7 @@ fn set_metrics(input: &Input, out: &mut Translation) -> Result<(), Failure> {
     let [url] = &urls[..] else {
         return Err(value.error("Skiff has one metrics port; give one URL, which may have 0.0.0.0"));
     };
-    out.set("metrics", value.with(url.to_bind()));
+    out.set("metrics", value.with(url.to_bind_plain(input.is_dual_stack)));
     if !url.is_loopback() {
         out.set("metrics-insecure", value.with(true));
     }

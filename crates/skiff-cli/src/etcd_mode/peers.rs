@@ -44,7 +44,7 @@ pub(super) fn translate(
         // A wildcard needs an advertised address, but no other host could know this port.
         out.set("listen", listen.with(bound.to_dial()));
     } else {
-        out.set("listen", listen.with(bound.to_bind()));
+        out.set("listen", listen.with(bound.to_bind_plain(input.is_dual_stack)));
     }
     if !has_tls && !bound.is_loopback() {
         out.set("insecure", listen.with(true));

@@ -54,6 +54,16 @@ impl Url {
         if self.is_localhost() { self.on_loopback() } else { self.address.to_string() }
     }
 
+    /// As [`to_bind`](Self::to_bind), for an option that takes a plain address. Go listens on both
+    /// families for `0.0.0.0`, which `skiff serve` does only for the URLs of `--etcd`.
+    pub(super) fn to_bind_plain(&self, is_dual_stack: bool) -> String {
+        if self.is_wildcard() && is_dual_stack {
+            format!("[::]:{}", self.address.port())
+        } else {
+            self.to_bind()
+        }
+    }
+
     /// The address to connect to. Go takes a wildcard for the local host.
     pub(super) fn to_dial(&self) -> String {
         if self.is_wildcard() { self.on_loopback() } else { self.address.to_string() }

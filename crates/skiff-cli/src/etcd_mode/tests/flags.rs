@@ -1,6 +1,6 @@
 //! Flags and variables.
 
-use super::support::{fails, gives, restart, start};
+use super::support::{fails, gives, restart, start, start_dual_stack};
 
 const PEER_TLS: &str = "--peer-cert-file c --peer-key-file k --peer-trusted-ca-file ca";
 const CLIENT_TLS: &str = "--listen-client-urls https://0.0.0.0:1 --cert-file c --key-file k";
@@ -194,4 +194,12 @@ fn the_initial_settings_apply_only_to_a_new_directory() {
     gives(start("--name= --initial-cluster-token a/\u{e9}\n"), "id=default cluster=a/\u{e9}\\n");
     fails(start(&format!("{line} --name d")), "no member has this node's name `d`");
     fails(start(&format!("{line},d=http://a:1")), "two members have");
+}
+
+#[test]
+fn a_wildcard_covers_both_families_where_one_socket_can() {
+    let line = "--listen-peer-urls http://0.0.0.0:2 --listen-metrics-urls http://0.0.0.0:3";
+    gives(start_dual_stack(line), "listen=[::]:2 advertise=127.0.0.1:2 metrics=[::]:3");
+    let local = line.replace("0.0.0.0", "localhost");
+    gives(start_dual_stack(&local), "listen=127.0.0.1:2 metrics=127.0.0.1:3");
 }

@@ -32,6 +32,10 @@ pub(super) fn start(line: &str) -> Outcome {
     translate(&input(line)?, None)
 }
 
+pub(super) fn start_dual_stack(line: &str) -> Outcome {
+    translate(&Input { is_dual_stack: true, ..input(line)? }, None)
+}
+
 pub(super) fn restart(line: &str, address: Option<&str>) -> Outcome {
     let address = address.map(Into::into);
     translate(&input(line)?, Some(&Stored { name: "old".into(), cluster: "kept".into(), address }))
