@@ -307,7 +307,8 @@ impl Dialler<'_> {
             if socket.proof().is_none() && socket.take_unread().first() == Some(&TLS_ALERT) {
                 return SecurityError::io(
                     "the node requires TLS; connect with a certificate (`--tls DIR`) whose \
-                     directory has no `mode` file that says `accept`",
+                     directory has no `mode` file that says `accept`, or with \
+                     `--peer-cert-file`, its key and its CAs if the node uses those",
                 );
             }
             error

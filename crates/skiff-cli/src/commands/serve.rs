@@ -318,8 +318,9 @@ fn describe_address<M: Snapshots>(node: &Node<M>) -> String {
     }
 }
 
+/// The etcd port has its own TLS settings, which the scheme of each logged URL shows.
 fn describe_tls(tls: Option<&Tls>) -> String {
-    tls.map_or_else(|| "TLS off".to_owned(), |tls| format!("TLS on, mode {}", tls.mode()))
+    tls.map_or_else(|| "peer TLS off".to_owned(), |tls| format!("peer TLS on, mode {}", tls.mode()))
 }
 
 /// If the engine stopped the node because the disk is full, waits for free space. Returns `true` if

@@ -21,9 +21,10 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
     let problem = format!("no node could be queried ({errors})");
     let has = |kind| survey.nodes.iter().any(|node| node.refusal == Some(kind));
     Some(if has(Refusal::Tls) || has(Refusal::Denied) {
-        let remedy = "give --tls a valid certificate of this cluster, and renew those of the \
-                      nodes if they have expired. If the nodes use --peer-cert-file, give that \
-                      option, with its key and CAs, instead. To check a directory of --tls";
+        let remedy = "use the nodes' peer ports and their kind of certificate. For an outside CA, \
+                      give a member's --peer-cert-file, --peer-key-file and \
+                      --peer-trusted-ca-file. Otherwise give --tls a valid certificate of this \
+                      cluster. Renew any that have expired. To check a directory of --tls";
         Finding::critical("tls-refused", problem, survey.remedy(remedy, SHOW_CERTIFICATE))
     } else if has(Refusal::OtherCluster) {
         // Nodes with TLS fail the handshake instead, so this command needs no certificate.
@@ -51,8 +52,9 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
         let command = format!("skiff serve --config {file}");
         Finding::critical("no-response", problem, survey.remedy(remedy, command))
     } else {
-        let remedy = "check the addresses, and give those of more members. If the nodes are \
-                      stopped, start each with its usual options";
+        let remedy = "check that the addresses are peer ports, not etcd or metrics ports, and give \
+                      those of more members. If the nodes are stopped, start each with its usual \
+                      options";
         Finding::critical("no-response", problem, survey.remedy(remedy, Command::Serve("")))
     })
 }

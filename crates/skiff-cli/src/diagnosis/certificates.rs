@@ -98,8 +98,8 @@ pub(super) fn advise_for_peer_files(finding: &mut Finding) {
             VERIFY,
         ),
         "tls-refused" => (
-            "give each side a --peer-cert-file that names its host, from a CA in the other side's \
-             --peer-trusted-ca-file. To read a certificate",
+            "use the peer port, and give each side a --peer-cert-file that names its host, from a \
+             CA in the other side's --peer-trusted-ca-file. To read a certificate",
             "openssl x509 -noout -text -in PEER_CERT_FILE",
         ),
         "tls-reload-failed" => {

@@ -39,7 +39,7 @@ fn rules() -> Vec<(&'static str, Rule)> {
         ("etcd-ca-revoked", Specific("cp NEW_FILE TRUSTED_CA_FILE".into())),
         ("etcd-certificate-expired", Specific("cp NEW_FILE CERT_FILE".into())),
         ("etcd-certificate-expiring", Specific("cp NEW_FILE CERT_FILE".into())),
-        ("etcd-peer-port-open", Specific("skiff cert init --help".into())),
+        ("etcd-peer-port-open", Specific("skiff serve --help".into())),
         ("etcd-quota-low", Specific("etcdctl compact REVISION".into())),
         ("etcd-quota-reached", Specific("etcdctl compact REVISION".into())),
         (

@@ -69,7 +69,10 @@ impl fmt::Display for NextSteps<'_> {
         let tls = tls.unwrap_or_default();
         write!(f, "add each:     skiff member add ADDRESS --nodes {address}{cluster}{tls}")?;
         if tls.is_empty() && !is_insecure {
-            f.write_str("\nthese commands use no TLS; in a TLS cluster, add --tls DIR to each")?;
+            f.write_str(
+                "\nthese commands use no TLS; in a TLS cluster, add --tls DIR to each, or \
+                 --peer-cert-file with its key and CAs",
+            )?;
         }
         if self.is_etcd && self.is_restored {
             f.write_str(
@@ -80,7 +83,7 @@ impl fmt::Display for NextSteps<'_> {
         if is_insecure {
             f.write_str(
                 "\nwith --insecure, anyone who reaches a node can read and change its data; to \
-                 use --tls instead, see `skiff cert init --help`",
+                 use --tls instead (see `skiff cert init --help`), or --peer-cert-file",
             )?;
         }
         Ok(())

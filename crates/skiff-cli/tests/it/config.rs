@@ -132,7 +132,7 @@ fn a_node_runs_from_a_file_and_keeps_its_data_beside_it() {
     succeeded(&setup.check(&[], &[]));
     assert!(!setup.dir.path().join("data").exists(), "a check writes nothing");
     let mut server = Server::spawn(setup.serve(&[("SKIFF_ID", "n1")], &[]));
-    assert_contains(&server.wait_for_line("listens on"), &["node `n1`", &listen, "TLS off"]);
+    assert_contains(&server.wait_for_line("listens on"), &["node `n1`", &listen, "peer TLS off"]);
     assert!(setup.dir.path().join("data/IDENTITY").exists());
 }
 

@@ -71,7 +71,7 @@ fn assert_valid_example(file: &str) {
         let tls = setup.create_certificates().join("a");
         let data = setup.dir.path().join("data");
         let output = setup.check(&[], &["--tls", path(&tls), "--data-dir", path(&data)]);
-        assert_contains(&succeeded(&output), &["is valid; TLS on, mode require"]);
+        assert_contains(&succeeded(&output), &["is valid; peer TLS on, mode require"]);
     }
 }
 
