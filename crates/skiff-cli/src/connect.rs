@@ -67,17 +67,17 @@ struct ConfigOption {
 
 impl Args for Nodes {
     fn augment_args(command: Command) -> Command {
-        NodesArgs::augment_args(command)
+        PeerFileArgs::with_variables(NodesArgs::augment_args(command))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        NodesArgs::augment_args_for_update(command)
+        PeerFileArgs::with_variables(NodesArgs::augment_args_for_update(command))
     }
 }
 
 impl FromArgMatches for Nodes {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let NodesArgs { nodes, cluster, tls, config, group, timeout, mut peer_files } =
+        let NodesArgs { nodes, cluster, mut tls, config, group, timeout, mut peer_files } =
             NodesArgs::from_arg_matches(matches)?;
         let invalid = |reason: String| clap::Error::raw(ErrorKind::ValueValidation, reason + "\n");
         let nodes = Address::list(&nodes.join(","))
@@ -90,15 +90,7 @@ impl FromArgMatches for Nodes {
         let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         let has_peer_flag = PeerFileArgs::KEYS.into_iter().any(is_flag);
         let is_overridden = is_flag("cluster") || is_flag("tls") || has_peer_flag;
-        let mut tls = tls.filter(|dir| !dir.is_empty());
-        if tls.is_some() && peer_files.is_set() {
-            // A flag overrides the other kind of certificate in the environment or the file.
-            match (is_flag("tls"), has_peer_flag) {
-                (true, false) => peer_files = PeerFileArgs::default(),
-                (false, true) => tls = None,
-                _ => return Err(invalid(PeerFileArgs::CONFLICT.to_owned())),
-            }
-        }
+        peer_files.resolve(&mut tls, matches)?;
         // A pipe, or a name for an open descriptor, is of no use to another command.
         let config = config.filter(|path| path.is_file() && !path.starts_with("/dev"));
         Ok(Self {
@@ -156,7 +148,8 @@ impl Nodes {
         let timeout = self.timeout;
         let group = self.group.map(|group| format!(" of group {group}")).unwrap_or_default();
         format!(
-            "no response from {addresses} within {timeout:?}; are the nodes{group} running, and in {cluster}?"
+            "no response from {addresses} within {timeout:?}; are the nodes{group} running, and \
+             in {cluster}? Use their peer ports, not their etcd or metrics ports"
         ) + &causes(client)
     }
 

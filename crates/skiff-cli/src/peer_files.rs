@@ -1,8 +1,13 @@
 //! The options for peer certificates of an outside CA, which nodes and client commands share.
 
-use std::path::PathBuf;
+use std::{ffi::OsString, path::PathBuf};
 
-use clap::Args;
+use clap::{
+    ArgMatches, Args, Command,
+    builder::{OsStringValueParser, TypedValueParser},
+    error::ErrorKind,
+    parser::ValueSource,
+};
 use skiff::{Address, Tls, tls::PeerFiles};
 
 use crate::{error::Failure, output::quoted};
@@ -41,6 +46,48 @@ impl PeerFileArgs {
         ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-crl-file"];
     pub(crate) const CONFLICT: &str =
         "--tls cannot be used with --peer-cert-file and its related options; remove one of them";
+
+    /// Makes a command other than `serve` read the options' variables. `serve` reads its variables
+    /// by itself. The command must call [`resolve`](Self::resolve) after parsing.
+    pub(crate) fn with_variables(command: Command) -> Command {
+        // Unlike clap's parser, this one accepts an empty variable. An environment file with CRLF
+        // line ends leaves a carriage return.
+        let trimmed = |value: OsString| {
+            value.to_str().map_or_else(|| PathBuf::from(&value), |text| text.trim().into())
+        };
+        Self::KEYS.into_iter().fold(command, |command, key| {
+            let variable = format!("SKIFF_{}", key.to_ascii_uppercase().replace('-', "_"));
+            let parser = OsStringValueParser::new().map(trimmed);
+            command.mut_arg(key, |arg| arg.env(variable).value_parser(parser))
+        })
+    }
+
+    /// Leaves at most one kind of certificate: these files or the directory `tls`. A flag overrides
+    /// the other kind in the environment or the file.
+    pub(crate) fn resolve(
+        &mut self,
+        tls: &mut Option<OsString>,
+        matches: &ArgMatches,
+    ) -> Result<(), clap::Error> {
+        // An empty variable, as a template leaves it, counts as unset.
+        tls.take_if(|dir| dir.is_empty());
+        for path in [&mut self.cert, &mut self.key, &mut self.ca, &mut self.crl] {
+            path.take_if(|path| path.as_os_str().is_empty());
+        }
+        if tls.is_none() || !self.is_set() {
+            return Ok(());
+        }
+        let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        match (is_flag("tls"), Self::KEYS.into_iter().any(is_flag)) {
+            (true, false) => *self = Self::default(),
+            (false, true) => *tls = None,
+            _ => {
+                let reason = format!("{} (or SKIFF_TLS, or SKIFF_PEER_*_FILE)\n", Self::CONFLICT);
+                return Err(clap::Error::raw(ErrorKind::ValueValidation, reason));
+            }
+        }
+        Ok(())
+    }
 
     /// Whether any of the options is set.
     pub(crate) fn is_set(&self) -> bool {

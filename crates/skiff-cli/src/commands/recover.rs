@@ -38,7 +38,6 @@ use crate::{
     group_copy::{GroupCopy, group_dir},
     machine::{Machine, database_file, has_stub, missing_state, only_copy},
     output::{self, NextSteps, Progress},
-    peer_files::PeerFileArgs,
 };
 
 /// How long to wait for the other members' status.
@@ -72,8 +71,6 @@ pub(crate) struct Recover {
     cluster: Option<String>,
     #[command(flatten)]
     tls: TlsArgs,
-    #[command(flatten)]
-    peer_files: PeerFileArgs,
     #[command(flatten)]
     options: ConfigArgs,
     /// Keep the instance, and only clear the mark of a directory that a peer wrongly reported as a
@@ -214,8 +211,8 @@ async fn live_leader(plan: &Plan, args: &Recover) -> Result<Option<String>, Fail
     if addresses.is_empty() {
         return Ok(None);
     }
-    let tls = if args.peer_files.is_set() {
-        Some(args.peer_files.client_tls(&plan.old_cluster)?)
+    let tls = if args.tls.peer_files.is_set() {
+        Some(args.tls.peer_files.client_tls(&plan.old_cluster)?)
     } else {
         args.tls.load()?
     };
@@ -312,7 +309,7 @@ fn report(
         advertise: None,
         cluster: &plan.cluster,
         tls: certificate.map(|certificate| &*certificate.dir),
-        peer_flags: &args.peer_files.flags(),
+        peer_flags: &args.tls.peer_files.flags(),
         is_etcd: Machine::of_directory(&args.dir) == Some(Machine::Etcd),
         config: args.options.config.as_deref(),
         is_restored: true,

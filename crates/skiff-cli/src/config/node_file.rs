@@ -14,7 +14,7 @@ use super::{
     file::ConfigFile,
     options::{self, Settings},
 };
-use crate::{error::Failure, machine::Machine, output::quoted, peer_files::PeerFileArgs};
+use crate::{error::Failure, machine::Machine};
 
 #[derive(Debug)]
 pub(crate) struct NodeFile {
@@ -61,12 +61,6 @@ impl NodeFile {
             _ => return None,
         };
         Some(format!("{source} holds {problem}"))
-    }
-
-    /// The file's options for peer certificates, quoted for a shell. Each has a space before it.
-    pub(crate) fn peer_flags(&self) -> String {
-        let flag = |key| Some(format!(" --{key} {}", quoted(Path::new(&self.value(key)?))));
-        PeerFileArgs::KEYS.into_iter().filter_map(flag).collect()
     }
 
     pub(super) fn value(&self, key: &str) -> Option<OsString> {

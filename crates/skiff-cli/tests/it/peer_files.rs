@@ -125,6 +125,43 @@ fn the_files_secure_only_the_peer_port_whatever_else_is_set() {
 }
 
 #[test]
+fn all_commands_read_the_variables_of_the_node() {
+    let Some(site) = site() else { return };
+    let command = |line: &str| {
+        let mut command = site.command(line);
+        command.envs([
+            ("SKIFF_PEER_CERT_FILE", "a.crt"),
+            ("SKIFF_PEER_KEY_FILE", "a.key\r"),
+            ("SKIFF_PEER_TRUSTED_CA_FILE", "ca.crt"),
+            ("SKIFF_PEER_CRL_FILE", ""),
+        ]);
+        command
+    };
+    let prints = |line: &str, expected: &str| {
+        let text = output_text(&finish(command(line)));
+        assert!(text.contains(expected), "`{expected}` is missing after `{line}`: {text}");
+    };
+    let etcd = free_address();
+    let serve = format!("serve --dev --listen {} --etcd {etcd}", site.address);
+    let mut server = Server::spawn(command(&serve));
+    server.wait_for_line("serving etcd clients");
+    eventually("a backup", || such_that(finish(command("backup b")), |it| it.status.success()));
+    site.fails("status --timeout 20s", 1, "--peer-cert-file");
+    for name in ["status", "doctor"] {
+        prints(&format!("{name} --nodes {etcd} --timeout 200ms"), "peer ports");
+    }
+
+    // The printed next steps keep the certificate.
+    for line in ["init --data-dir i", "restore b --id r --data-dir r", "recover i --yes"] {
+        prints(line, &files("a"));
+    }
+    fs::write(site.path("node.toml"), "data-dir = 'f'\npeer-cert-file = 'b.crt'").unwrap();
+    prints("status --config node.toml", "--peer-key-file is missing");
+    prints("status --tls absent", "absent");
+    prints("init --data-dir j --tls absent", "absent");
+}
+
+#[test]
 fn unusable_files_are_refused_before_anything_is_written() {
     let Some(site) = site() else { return };
     let serve = format!("serve --bootstrap --data-dir d --listen {}", site.address);

@@ -140,7 +140,7 @@ pub(crate) fn restore(args: &Restore, node_file: Option<&NodeFile>) -> Result<()
         advertise: addresses.advertise.as_ref(),
         cluster: &done.cluster,
         tls: certificate.as_ref().map(|certificate| &*certificate.dir),
-        peer_flags: &node_file.map(NodeFile::peer_flags).unwrap_or_default(),
+        peer_flags: &args.tls.peer_files.flags(),
         is_etcd: Machine::of_directory(&args.data_dir) == Some(Machine::Etcd),
         config: args.options.config.as_deref(),
         is_restored: store.is_none(),

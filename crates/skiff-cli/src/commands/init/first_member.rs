@@ -6,13 +6,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::Args;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use skiff::{
     Address, Tls,
     tls::{Identity, Role},
 };
 
-use crate::{error::Failure, output, parse};
+use crate::{error::Failure, output, parse, peer_files::PeerFileArgs};
 
 const TLS_VARIABLE: &str = "SKIFF_TLS";
 
@@ -60,11 +60,42 @@ impl Addresses {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct TlsArgs {
+struct GivenTlsArgs {
     /// Directory of the node's certificate (ca.crt, tls.crt, tls.key), which names the node and
     /// its cluster
     #[arg(long, env = TLS_VARIABLE, value_name = "DIR")]
     tls: Option<OsString>,
+    #[command(flatten)]
+    peer_files: PeerFileArgs,
+}
+
+/// The node's certificate, of at most one kind.
+#[derive(Debug)]
+pub(crate) struct TlsArgs {
+    tls: Option<OsString>,
+    pub(crate) peer_files: PeerFileArgs,
+}
+
+impl Args for TlsArgs {
+    fn augment_args(command: Command) -> Command {
+        PeerFileArgs::with_variables(GivenTlsArgs::augment_args(command))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        PeerFileArgs::with_variables(GivenTlsArgs::augment_args_for_update(command))
+    }
+}
+
+impl FromArgMatches for TlsArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let GivenTlsArgs { mut tls, mut peer_files } = GivenTlsArgs::from_arg_matches(matches)?;
+        peer_files.resolve(&mut tls, matches)?;
+        Ok(Self { tls, peer_files })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| *self = new)
+    }
 }
 
 #[derive(Args, Debug)]
@@ -108,7 +139,7 @@ impl TlsArgs {
     }
 
     fn dir(&self) -> Option<&Path> {
-        self.tls.as_ref().filter(|dir| !dir.is_empty()).map(Path::new)
+        self.tls.as_ref().map(Path::new)
     }
 }
 
