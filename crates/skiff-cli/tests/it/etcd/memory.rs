@@ -32,12 +32,16 @@ struct Limited {
 
 impl Limited {
     fn start() -> Self {
+        Self::with_threads(1)
+    }
+
+    fn with_threads(threads: usize) -> Self {
         let peer_address = free_address();
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!(r#"ulimit -v {ADDRESS_SPACE} && exec "$0" "$@""#), SKIFF]);
         shell.args(["serve", "--dev", "--listen", &peer_address, "--etcd", "127.0.0.1:0"]);
         // Each thread has its own heap, so the results would depend on the machine's cores.
-        shell.args(["--etcd-threads", "1"]);
+        shell.args(["--etcd-threads", &threads.to_string()]);
         let mut server = Server::spawn(shell);
         let url = url_of(&mut server);
         call(&url, "kv/put", PUT);
@@ -124,7 +128,15 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn operations_are_counted_before_they_are_decoded() {
-    let node = Limited::start();
+    send_empty_operations(Limited::start()).await;
+}
+
+#[tokio::test]
+async fn the_limit_on_requests_holds_across_threads() {
+    send_empty_operations(Limited::with_threads(8)).await;
+}
+
+async fn send_empty_operations(node: Limited) {
     let empty_operations = b"\x12\x00".repeat((3 << 18) - 8);
     let nested = field(2, &field(4, &empty_operations));
     for txn in [empty_operations, nested] {
