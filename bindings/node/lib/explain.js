@@ -14,6 +14,7 @@ const PHRASES = [
   ['without --learner', 'without the option learner'],
   ['(--peers)', '(options.peers)'],
   ['(`--tls DIR`)', '(the option tls)'],
+  [', or with `--peer-cert-file`, its key and its CAs if the node uses those', ''],
   ['with `--tls`', 'with the option tls'],
   ['`Builder::timers(false)` or --no-timers', 'the option timers: false'],
   ['lease_reads', 'leaseReads'],
