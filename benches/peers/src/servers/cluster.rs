@@ -5,6 +5,7 @@ use std::{
     fs::{self, File},
     io,
     net::{Ipv4Addr, SocketAddr, TcpListener},
+    os::unix::fs::MetadataExt,
     path::PathBuf,
     process::{Command, Stdio},
     time::Duration,
@@ -260,6 +261,13 @@ impl Cluster {
 
     pub(crate) fn cpu_times(&self, node: usize) -> Result<CpuTimes> {
         CpuTimes::read(self.processes[node].0.id(), self.cpu_micros()?)
+    }
+
+    /// Whether a node keeps a removed file open, as it does while it frees an old snapshot.
+    pub(crate) fn holds_removed_file(&self, node: usize) -> Result<bool> {
+        let descriptors = fs::read_dir(format!("/proc/{}/fd", self.processes[node].0.id()))?;
+        let mut files = descriptors.filter_map(|entry| fs::metadata(entry.ok()?.path()).ok());
+        Ok(files.any(|file| file.is_file() && file.nlink() == 0))
     }
 
     /// The bytes that a node has written to its disk so far.

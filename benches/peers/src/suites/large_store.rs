@@ -26,6 +26,7 @@ const COUNTED_BYTES: u64 = VALUE_BYTES as u64 + 11 + 192;
 const CALLERS: usize = 16;
 /// The callers pause, so that the latency is not that of saturated processors.
 const THINK_TIME: Duration = Duration::from_millis(8);
+const FREE_TIMEOUT: Duration = Duration::from_secs(180);
 
 type Figures = Vec<(&'static str, f64)>;
 
@@ -176,8 +177,15 @@ async fn compare(args: &Args, environment: &Environment, report: &mut Report) ->
     Ok(())
 }
 
+/// Ends when the node has also freed the snapshot that the new one makes obsolete.
 async fn take_snapshot(cluster: &Cluster, node: usize) -> Result<()> {
-    cluster.run(&format!("snapshot take --timeout 10m --nodes {}", cluster.peer(node))).await
+    cluster.run(&format!("snapshot take --timeout 10m --nodes {}", cluster.peer(node))).await?;
+    let began = Instant::now();
+    while cluster.holds_removed_file(node)? {
+        ensure!(began.elapsed() < FREE_TIMEOUT, "node {node} still holds a removed file");
+        sleep(Duration::from_millis(200)).await;
+    }
+    Ok(())
 }
 
 /// Overwrites random keys, and compacts once meanwhile.
