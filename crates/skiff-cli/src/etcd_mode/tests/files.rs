@@ -120,7 +120,7 @@ fn nesting_and_aliases_are_limited() {
     }
 }
 
-/// Lines with real keys and extreme values, into which pieces of YAML's syntax are inserted.
+/// Lines with real keys and extreme values, into which fragments of YAML's syntax are inserted.
 fn random_file(rng: &mut fastrand::Rng, keys: &[&str]) -> String {
     const VALUES: &str = "|~|0|-1|1e999|0x|9223372036854775807|99999999999999h|.5s|true|revision|,|\
                           http://[::]:0|https://a:1|default=http://a:1,=|[a, [b]]|&a {name: b}|*a|\
