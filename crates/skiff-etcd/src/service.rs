@@ -29,7 +29,7 @@ mod telemetry;
 mod watch;
 mod woken;
 
-use std::{borrow::Borrow, sync::Arc, time::Duration};
+use std::{borrow::Borrow, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -202,9 +202,11 @@ impl Service {
         let deadline = call.deadline;
         let method = call.spec.method;
         let measured = self.metrics.start(method);
+        // `select!` would copy this large future.
+        let execution = pin!(self.execute_call(call));
         let mut reply = tokio::select! {
             biased;
-            reply = self.execute_call(call) => reply,
+            reply = execution => reply,
             error = exceeded(deadline) => Err(error),
         };
         if method.is_needed_to_watch() {

@@ -1,6 +1,6 @@
 //! The gRPC transport.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{future::ready, pin::pin, sync::Arc, time::Duration};
 
 use h2::Reason;
 use hyper::{
@@ -41,28 +41,38 @@ pub(super) fn is_call(request: &Request<Chunks>) -> bool {
 }
 
 /// Serves a call.
+///
+/// The headers are parsed and freed at once, while they are in the CPU's cache. The connection's
+/// next request then reuses their memory.
 pub(super) fn handle(
     shared: Arc<Shared>,
     caller: Arc<Caller>,
     request: Request<Chunks>,
+    responder: Responder,
+) -> Work {
+    if let Err(error) = refuse_web_pages(request.headers()) {
+        return reply_with(shared, responder, |_| ready(Err(error)));
+    }
+    if matches!(request.uri().path(), HEALTH_CHECK | HEALTH_WATCH) {
+        return reply_with(shared, responder, |shared| health(Arc::clone(shared), request));
+    }
+    match parse(&shared, caller, request) {
+        Ok(call) => reply_with(shared, responder, |shared| Arc::clone(&shared.service).call(call)),
+        Err(error) => reply_with(shared, responder, |_| ready(Err(error))),
+    }
+}
+
+/// The work that waits for a reply and sends it. The reply's future is large, so `start` builds it
+/// inside the work, which saves a copy.
+fn reply_with<F: Future<Output = Result<Reply, Error>> + Send>(
+    shared: Arc<Shared>,
     mut responder: Responder,
+    start: impl FnOnce(&Arc<Shared>) -> F + Send + 'static,
 ) -> Work {
     Work::new(async move {
-        let reply = if let Err(error) = refuse_web_pages(request.headers()) {
-            Some(Err(error))
-        } else if matches!(request.uri().path(), HEALTH_CHECK | HEALTH_WATCH) {
-            let mut call = Box::pin(health(&shared, request));
-            unless_reset(&mut responder, call.as_mut()).await
-        } else {
-            match parse(&shared, caller, request) {
-                Ok(call) => {
-                    unless_reset(&mut responder, pin!(Arc::clone(&shared.service).call(call))).await
-                }
-                Err(error) => Some(Err(error)),
-            }
-        };
         // Either step fails only if the client has reset the stream.
-        respond(&shared, responder, reply?).ok()?
+        let reply = unless_reset(&mut responder, pin!(start(&shared))).await?;
+        respond(&shared, responder, reply).ok()?
     })
 }
 
@@ -133,10 +143,10 @@ fn parse(shared: &Shared, caller: Arc<Caller>, request: Request<Chunks>) -> Resu
 }
 
 /// Serves gRPC's health service, which is not part of etcd's API and needs no user.
-async fn health(shared: &Shared, request: Request<Chunks>) -> Result<Reply, Error> {
+async fn health(shared: Arc<Shared>, request: Request<Chunks>) -> Result<Reply, Error> {
     let (head, body) = request.into_parts();
     // The request has the limits of any unary call.
-    let requests = requests(shared, Method::Status, body);
+    let requests = requests(&shared, Method::Status, body);
     if head.uri.path() == HEALTH_WATCH {
         shared.service.watch_health(requests, deadline(&head.headers)?).await
     } else {

@@ -123,8 +123,8 @@ pub(super) struct Unread {
 
 #[derive(Default)]
 struct State {
-    /// By stream ID.
-    windows: HashMap<u32, FlowControl>,
+    /// By stream ID. Every request passes through this small map, where hashing would cost more.
+    windows: BTreeMap<u32, FlowControl>,
     /// The ID of the most recent stream that was added.
     last_added: u32,
     frames: Frames,
