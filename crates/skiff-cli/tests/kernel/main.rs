@@ -28,6 +28,7 @@ mod killed_at_a_sync;
 mod kills;
 mod locked;
 mod memory;
+mod page_cache;
 mod slow_disk;
 mod sqlite;
 mod write_back;

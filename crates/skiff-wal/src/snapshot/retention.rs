@@ -98,3 +98,23 @@ fn free<D: Disk>(directory: &Directory<D>, file: D::File) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::sim::SimDisk;
+
+    #[test]
+    fn a_nearly_full_volume_gets_the_space_without_waiting_for_a_sync() {
+        for (capacity, syncs) in [(999, 0), (1_000, 1)] {
+            let disk = SimDisk::new();
+            let directory = Directory::lock(disk.clone()).unwrap();
+            let file = disk.create("obsolete").unwrap();
+            file.write_at(&[7; 1_000], 0).unwrap();
+            disk.remove("obsolete").unwrap();
+            disk.limit(Some(capacity));
+            free(&directory, file);
+            assert_eq!(disk.counts().dir_syncs, syncs, "with {capacity} bytes");
+        }
+    }
+}
