@@ -28,6 +28,7 @@ mod recovery;
 mod replace;
 mod rescue;
 mod roles;
+mod split_write;
 mod start;
 mod stop;
 
@@ -87,6 +88,8 @@ pub(crate) enum Trial {
     SegmentEnd,
     /// A follower has space again while the leader needs that follower
     SpaceReturns,
+    /// A leader cannot create the segment for a write of several batches
+    SplitWrite,
 }
 
 impl Trial {
@@ -98,7 +101,7 @@ impl Trial {
             Self::OtherDirectory | Self::LostFiles | Self::HungDisk | Self::LaggingLeader => 2,
             Self::StalledBackup | Self::CorruptEntry | Self::DelayedFollower | Self::ManyHolds => 3,
             Self::FullVolume | Self::UnsavedHistory | Self::SpaceReturns | Self::SegmentEnd => 4,
-            Self::ReplaceSoleVoter | Self::CorruptSource | Self::SegmentDue => 8,
+            Self::ReplaceSoleVoter | Self::CorruptSource | Self::SegmentDue | Self::SplitWrite => 8,
             Self::ExceededHold | Self::DemandBehindBackups => 12,
             Self::Reclaim => 24,
         }
@@ -151,6 +154,7 @@ impl Trial {
             Self::ManyHolds => is_host && is_memory && has_small_volume,
             Self::SpaceReturns => is_host && is_memory && plan.voters == 3,
             Self::SegmentEnd => settings.segment_bytes == Some(start::SMALL_SEGMENT_BYTES as u64),
+            Self::SplitWrite => settings.segment_bytes == Some(split_write::SEGMENT_BYTES),
             Self::SegmentDue => {
                 !is_host && is_memory && is_sole_voter && settings.segment_bytes.is_none()
             }
@@ -220,5 +224,6 @@ pub(crate) async fn run(world: &'static World) {
         Trial::SpaceReturns => Box::pin(recovery::needed_member(site, rng)).await,
         Trial::SegmentEnd => Box::pin(start::at_end_of_segment(site)).await,
         Trial::SegmentDue => Box::pin(start::without_next_segment(site)).await,
+        Trial::SplitWrite => Box::pin(split_write::without_segment(site)).await,
     }
 }

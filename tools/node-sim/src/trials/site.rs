@@ -95,13 +95,18 @@ impl Site {
         }
     }
 
+    /// A unique command for a key that no check reads.
+    pub(super) fn unread_put(self, key: &'static str, length: usize) -> Command {
+        // `Value::encode` is too slow for large values in an unoptimised build.
+        let mut value = vec![b'x'; length];
+        value[..4].copy_from_slice(&self.world.unique().to_be_bytes());
+        Command::put(key, value)
+    }
+
     /// Writes a key that no check reads. The site's node must be the sole voter.
     pub(super) async fn put(self, key: &'static str, length: usize) {
         let attempt = || {
-            // `Value::encode` is too slow for large values in an unoptimised build.
-            let mut value = vec![b'x'; length];
-            value[..4].copy_from_slice(&self.world.unique().to_be_bytes());
-            let command = Command::put(key, value);
+            let command = self.unread_put(key, length);
             // The leader can change between two attempts.
             on_node!(self.leader(), node => node.command(command).await.map(drop).map_err(text))
         };
