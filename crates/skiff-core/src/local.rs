@@ -56,6 +56,8 @@ pub(crate) struct Local {
     pub(crate) blocking_hold: Option<Index>,
     /// See [`Raft::set_commit_interval`](crate::Raft::set_commit_interval).
     pub(crate) commit_interval: u64,
+    /// See [`Raft::set_piggybacking`](crate::Raft::set_piggybacking).
+    pub(crate) piggybacks: bool,
     /// See [`Raft::set_failover_rank`](crate::Raft::set_failover_rank).
     pub(crate) failover_rank: Option<u64>,
     /// See [`Raft::set_log_time`](crate::Raft::set_log_time).

@@ -38,6 +38,12 @@ pub(crate) struct Progress {
     pub(crate) commit_sent: Index,
     /// When `commit_sent` last increased.
     pub(crate) commit_sent_at: Instant,
+    /// When the last Append with entries, or the last probe, was sent.
+    pub(crate) entries_sent_at: Instant,
+    /// With piggybacking, a new commit index may wait for further entries until then.
+    pub(crate) notice_at: Instant,
+    /// A request at the peer waits for the commit index to reach this index.
+    pub(crate) awaited: Index,
     pub(crate) round_sent: Round,
     pub(crate) round_acked: Round,
     /// See [`Raft::set_promise`](crate::Raft::set_promise).

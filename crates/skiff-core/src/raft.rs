@@ -103,6 +103,7 @@ impl Raft {
             hold: None,
             blocking_hold: None,
             commit_interval: 0,
+            piggybacks: false,
             failover_rank: None,
             log_time: LogTime::ZERO,
             leasing: None,
@@ -119,6 +120,34 @@ impl Raft {
     /// instead. An isolated commit is not delayed. Default: 0.
     pub const fn set_commit_interval(&mut self, nanos: u64) {
         self.local.commit_interval = nanos;
+    }
+
+    /// Lets a busy leader's entries replace its heartbeats and commit notices. Internal; not a
+    /// stable API.
+    #[doc(hidden)]
+    pub const fn set_piggybacking(&mut self, is_enabled: bool) {
+        self.local.piggybacks = is_enabled;
+    }
+
+    /// The highest commit index that this node has heard of, even if it lacks those entries.
+    /// Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leader_commit(&self) -> Index {
+        let committed = self.local.log.committed;
+        let Role::Follower(follower) = &self.role else { return committed };
+        follower.commit.max(committed)
+    }
+
+    /// Tells a leader that a client of `node` waits for the last entry, so that the entry's commit
+    /// notice must not wait for further entries. Internal; not a stable API.
+    #[doc(hidden)]
+    pub fn last_entry_awaited_by(&mut self, node: NodeId) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(peer) = leader.peers.get_mut(&node)
+        {
+            peer.awaited = self.local.log.last.index;
+        }
     }
 
     /// Sets the time of the no-ops and memberships that the core appends from now on. Like that of a

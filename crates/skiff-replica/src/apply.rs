@@ -61,6 +61,7 @@ pub(crate) struct MachineStart {
 impl Member {
     pub(crate) fn new(mut raft: Raft, start: MachineStart, local: &Local) -> Self {
         raft.set_commit_interval(local.policy.commit_interval);
+        raft.set_piggybacking(local.policy.sleep);
         raft.enable_nominations();
         if let Some(drift_ppm) = local.policy.lease_drift_ppm {
             raft.enable_leases(drift_ppm);

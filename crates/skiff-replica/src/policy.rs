@@ -85,8 +85,9 @@ pub struct Policy {
     /// The store's [successor](skiff_storage::LogStore::successor). Unless it is overridden, the
     /// node starts as [superseded](crate::Event::Superseded).
     pub successor: Option<Successor>,
-    /// An idle group stops its timers. All members must set this, and the transport must report a
-    /// silent connection as down. It turns `track_staleness` off, whose reads would be work.
+    /// An idle group stops its timers, and a busy one omits the messages that its entries make
+    /// redundant. All members must set this, and the transport must report a silent connection as
+    /// down. It turns `track_staleness` off, whose reads would be work.
     pub sleep: bool,
     /// The group's number on its host. It has no effect on the protocol.
     pub group: Option<u64>,

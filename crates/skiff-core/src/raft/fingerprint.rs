@@ -151,6 +151,10 @@ fn progress(peer: &Progress, local: &Local, to: &mut impl Hasher) {
     (peer.reverted, peer.commit_sent, peer.round_sent, peer.round_acked, peer.backoff).hash(to);
     (peer.load_failed, peer.heartbeat_due).hash(to);
     age(peer.commit_sent_at, local, local.commit_interval).hash(to);
+    if local.piggybacks {
+        age(peer.entries_sent_at, local, config.heartbeat_interval).hash(to);
+        (peer.notice_at.since(local.now), peer.awaited).hash(to);
+    }
     let retry = peer.snapshot.retry_at.map(|at| at.since(local.now));
     (peer.snapshot.sending, retry, peer.snapshot.failures, peer.snapshot.retain_after).hash(to);
     list(peer.loaded.iter().map(Entry::position), to);

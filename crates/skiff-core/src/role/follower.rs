@@ -129,10 +129,10 @@ impl Follower {
             return Ok(());
         }
         self.seq = self.seq.max(seq);
-        if round > self.round {
-            self.round = round;
-            // A request for a read index may be lost. The leader's rounds drive the retries, so
-            // they need no timer.
+        if round > self.round || local.piggybacks {
+            self.round = self.round.max(round);
+            // A request for a read index may be lost. The leader's rounds, or the entries that
+            // replace them, drive the retries, so they need no timer.
             self.reads.retry_expired(local.now, local.config.heartbeat_interval);
         }
         // Every leader has all committed entries, so such a conflict means that safety is already

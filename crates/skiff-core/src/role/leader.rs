@@ -3,6 +3,7 @@
 mod commit;
 mod lease;
 pub(crate) mod membership_change;
+mod piggyback;
 mod read_index;
 mod replication;
 mod send_snapshot;
@@ -43,6 +44,7 @@ pub(crate) struct Leader {
     pub(crate) seq_floor: u64,
     /// The index of this term's no-op (without one, the last index at election).
     pub(crate) term_start: Index,
+    /// When the next heartbeat is due, unless entries replace it.
     heartbeat_at: Instant,
     quorum_check_at: Instant,
     /// A committed index that is not yet durable locally, and since when.
@@ -207,7 +209,7 @@ impl Leader {
 
     /// Runs the timers for heartbeats, transfer, membership changes, stepping down and snapshots.
     pub(crate) fn tick(&mut self, local: &mut Local) -> Transition {
-        let heartbeat = local.now >= self.heartbeat_at;
+        let heartbeat = local.now >= self.heartbeat_due_at(local);
         if heartbeat {
             self.heartbeat_at = local.now.after(local.config.heartbeat_interval);
             self.begin_round(local);
@@ -289,7 +291,8 @@ impl Leader {
         // A commit index that is due already goes out with the next poll.
         let commits = self.peers.values().filter_map(|peer| peer.commit_due(local));
         let commit = commits.filter(|at| *at > local.now).min();
-        [quorum_check, ends, commit].into_iter().flatten().chain([self.heartbeat_at]).min()
+        let heartbeat = self.heartbeat_due_at(local);
+        [quorum_check, ends, commit].into_iter().flatten().chain([heartbeat]).min()
     }
 
     /// Builds the next Append or `TimeoutNow`. Starts a heartbeat round if reads need one.

@@ -38,6 +38,7 @@ impl Shutdown {
     pub(crate) fn awaits_leader(&mut self, raft: &mut Raft, cx: &Context) -> bool {
         // The peers must learn the commit index before this node is gone.
         raft.set_commit_interval(0);
+        raft.set_piggybacking(false);
         self.has_transferred |= raft.transferring().is_some();
         let is_expected = !successor::candidates(raft, cx).is_empty()
             || (self.has_transferred && raft.leader().is_none());

@@ -328,6 +328,12 @@ impl Replica {
                     // The entry counts against the free space even before it is written.
                     cx.log.appended(size);
                     cx.requests.advance(token, Stage::Appended { position, in_session });
+                    // The client's next read at the forwarding node may wait for this entry.
+                    if let Some(link) = cx.requests.forwarded_from(token)
+                        && let Some(peer) = cx.links().peer(link)
+                    {
+                        member.raft.last_entry_awaited_by(peer.node);
+                    }
                 }
                 return;
             }

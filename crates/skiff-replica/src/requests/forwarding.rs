@@ -47,6 +47,11 @@ impl Requests {
         }
     }
 
+    /// The connection of the node that has forwarded a request to this one.
+    pub(crate) fn forwarded_from(&self, token: Token) -> Option<LinkId> {
+        self.origins.get(&token).filter(|origin| origin.hops > 0).map(|origin| origin.link)
+    }
+
     fn hops(&self, token: Token) -> u32 {
         self.origins.get(&token).map_or(0, |origin| origin.hops)
     }

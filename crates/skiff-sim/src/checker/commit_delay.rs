@@ -1,4 +1,5 @@
 //! Without faults, a leader sends each commit index to its followers within the commit interval.
+//! The leader of a group may take half a heartbeat interval.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +8,23 @@ use skiff_replica::{
     core::{NodeId, PeerState, Raft},
 };
 
-use crate::{failure::must, plan::MS};
+use crate::{
+    failure::must,
+    plan::{Feature, MS, SimPlan},
+};
 
 /// The time for which a full window may hold an Append back, and clock drift.
 const SLACK: u64 = 10 * MS;
+const HALF_A_HEARTBEAT: u64 = 25 * MS;
+
+/// The longest delay that a plan's settings allow.
+pub(crate) fn limit(plan: &SimPlan) -> u64 {
+    if plan.has(Feature::Sleep) {
+        plan.commit_interval.max(HALF_A_HEARTBEAT)
+    } else {
+        plan.commit_interval
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct CommitDelay {

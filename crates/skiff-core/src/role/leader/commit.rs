@@ -18,6 +18,7 @@ impl Leader {
             && local.log.term_at(index) == Some(local.hard.term)
         {
             let change_pending = local.members.latest().0 > local.log.committed;
+            self.delay_commit_notices(local);
             local.log.commit(index);
             if change_pending {
                 self.sync_peers(local);

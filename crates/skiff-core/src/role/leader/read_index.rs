@@ -68,8 +68,9 @@ impl Leader {
         }
         let index = local.log.committed;
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.commit_sent < index) {
-            // The reads wait for the commit index, so the commit interval must not delay it.
+            // The reads wait for the commit index, so nothing must delay it.
             peer.commit_sent_at = Instant(0);
+            peer.awaited = peer.awaited.max(index);
         }
         local.send(from, Message::ReadIndexReply { batch, index: Some(index) });
     }

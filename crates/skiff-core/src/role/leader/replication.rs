@@ -118,7 +118,12 @@ impl Progress {
     /// when the peer applies the entries: they are committed already.
     pub(super) fn commit_due(&self, local: &Local) -> Option<Instant> {
         let is_behind = self.commit_sent < local.log.committed && self.can_replicate(local);
-        is_behind.then(|| self.commit_sent_at.after(local.commit_interval))
+        if !is_behind {
+            return None;
+        }
+        let due = self.commit_sent_at.after(local.commit_interval);
+        let may_wait = local.piggybacks && self.awaited <= self.commit_sent;
+        Some(if may_wait { due.max(self.notice_at) } else { due })
     }
 
     fn may_probe(&self) -> bool {
@@ -126,7 +131,7 @@ impl Progress {
     }
 
     /// Whether more entries may be pipelined. With a full window the peer gets only heartbeats.
-    fn can_replicate(&self, local: &Local) -> bool {
+    pub(super) fn can_replicate(&self, local: &Local) -> bool {
         let messages = local.config.window_messages;
         let bytes = local.config.window_bytes;
         !self.paused
@@ -166,6 +171,7 @@ impl Progress {
         let prev = self.next.prev();
         let last = entries.last().map_or(prev, |entry| entry.index);
         let bytes = entries.size();
+        self.entries_sent_at = local.now;
         let append = self.append(round, local, prev, entries.to_vec());
         self.inflights.push(Inflight { seq: append.seq, last, bytes, sent_at: local.now });
         if self.state == PeerState::Replicate {

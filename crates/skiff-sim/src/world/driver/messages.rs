@@ -8,7 +8,7 @@ use skiff_replica::{
 };
 
 use crate::{
-    checker::{sleep::Sleep, transfers},
+    checker::{commit_delay, sleep::Sleep, transfers},
     plan::{Mode, Point},
     world::{
         context::{Context, Step},
@@ -113,7 +113,7 @@ fn check_leader_message(
             let verdict = checkers.in_flight.sends(from, to, raft, append, window);
             checkers.named("bounds", verdict)?;
             if let Some(checker) = &mut checkers.commit_delay {
-                let delay = checker.sends(to, append.commit, now, plan.commit_interval);
+                let delay = checker.sends(to, append.commit, now, commit_delay::limit(plan));
                 cx.coverage.commits_delayed += u64::from(cx.check("commit_delay", delay)? > 0);
             }
         }
