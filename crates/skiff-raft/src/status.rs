@@ -228,7 +228,8 @@ pub struct PeerStatus {
     pub voter: bool,
     /// The last index that it has durably replicated. Known only to the leader.
     pub matched: Option<u64>,
-    /// Milliseconds since its last message; `None` if there has been none.
+    /// Milliseconds since its last message; `None` if there has been none. In a sleeping group, and
+    /// between the followers of a busy one, an open connection counts as contact.
     pub last_contact_ms: Option<u64>,
     /// Its replication lag in entries. Known only to the leader.
     #[doc(alias = "replication lag")]

@@ -15,12 +15,13 @@ mod handshake;
 mod instances;
 mod links;
 mod rejections;
+pub(crate) mod repetition;
 mod siblings;
 mod status;
 
 use std::collections::BTreeSet;
 
-use skiff_core::{Instant, Membership, Message, Node, NodeId};
+use skiff_core::{Instant, Membership, Message, Node, NodeId, Raft};
 use skiff_transport::{Body, Envelope, Genesis, Hello, Profile};
 
 pub(crate) use self::{
@@ -28,7 +29,9 @@ pub(crate) use self::{
     instances::{recorded_successor, supersession},
     links::{Dial, Links, Peer},
 };
-use self::{instances::Conflicts, rejections::Rejections, siblings::Siblings};
+use self::{
+    instances::Conflicts, rejections::Rejections, repetition::Announcement, siblings::Siblings,
+};
 use crate::{
     event::{Event, Refusal},
     job::Job,
@@ -44,6 +47,8 @@ pub(crate) struct Peers {
     conflicts: Conflicts,
     siblings: Siblings,
     next_hello_at: Instant,
+    /// In a group: the last periodic hello and profile.
+    announced: Option<Box<Announcement>>,
 }
 
 /// An envelope that passed the connection's checks.
@@ -69,6 +74,7 @@ impl Peers {
             conflicts: Conflicts::default(),
             siblings: Siblings::default(),
             next_hello_at: local.now.after(local.timeouts.election),
+            announced: None,
         }
     }
 
@@ -84,6 +90,39 @@ impl Peers {
     pub(crate) fn restart_hello_interval(&mut self, local: &Local) -> Vec<LinkId> {
         self.next_hello_at = local.now.after(local.timeouts.election);
         self.links.open().collect()
+    }
+
+    pub(crate) fn announced(&self) -> Option<&Announcement> {
+        self.announced.as_deref()
+    }
+
+    pub(crate) fn set_announced(&mut self, announcement: Option<Announcement>) {
+        self.announced = announcement.map(Box::new);
+    }
+
+    /// Records an extra hello or profile. It may report a state that ends before the next periodic
+    /// one, which must then not be omitted.
+    pub(crate) fn repeat_announcement(&mut self) {
+        if let Some(announced) = &mut self.announced {
+            announced.repeat();
+        }
+    }
+
+    /// Stands in for the hellos that the other members of a busy group omit.
+    pub(crate) fn presume_members_alive(&mut self, raft: &Raft, local: &Local) {
+        for node in raft.membership().members() {
+            let Some(path) = self.links.path(node) else { continue };
+            if !repetition::explains_silence(path, raft, &self.links, local) {
+                continue;
+            }
+            // A leader and a follower do exchange messages, though each sends on only one link.
+            // Between two followers, the transport would have reported a silent link as down.
+            let has_traffic = raft.is_leader() || raft.leader() == Some(node);
+            let latest = self.links.of_node(node).map(|(_, link)| link.heard_at).max();
+            if let Some(latest) = latest {
+                self.links.set_heard(node, if has_traffic { latest } else { local.now });
+            }
+        }
     }
 
     /// Discounts time asleep. The transport would have reported a silent connection as down.
@@ -169,6 +208,9 @@ impl Peers {
 
     /// Accepts a peer whose hello is valid.
     pub(crate) fn accept(&mut self, link: LinkId, peer: Peer, view: View<'_>, local: &mut Local) {
+        if let Some(announced) = self.announced.as_mut().filter(|_| peer.is_member()) {
+            announced.member_reported(&peer.hello);
+        }
         if self.links.accept(link, peer)
             && let Some(peer) = self.links.peer(link)
         {

@@ -1,9 +1,10 @@
 //! The replica's state and its entry points.
 //!
 //! The submodules dispatch to the components: `inputs` and `notices` for the driver, `outputs` for
-//! the core, `messages` for connections, `runs`, `routing` and `reads` for requests, `leadership`
-//! for the choice of a leader, `sleeping` for idle groups, `data_faults` for corrupt data, `feed`
-//! for the copy of a held feed, and `lifecycle` for changes of phase. They have no state.
+//! the core, `messages` and `hellos` for connections, `runs`, `routing` and `reads` for requests,
+//! `leadership` for the choice of a leader, `sleeping` for idle groups, `data_faults` for corrupt
+//! data, `feed` for the copy of a held feed, and `lifecycle` for changes of phase. They have no
+//! state.
 //!
 //! A *step* handles one input or request. It ends with `finish_step`, which runs the checks that
 //! any change of state can make due, so that no handler has to call them. A step performs no I/O:
@@ -18,6 +19,7 @@
 
 mod data_faults;
 mod feed;
+mod hellos;
 mod inputs;
 mod leadership;
 mod lifecycle;

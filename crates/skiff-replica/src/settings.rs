@@ -34,11 +34,13 @@ pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
 /// | 3 | extended serde encodings; members' state machine versions; declining a replacement |
 /// | 4 | leases; priorities; demotion; commands that return their index |
 /// | 5 | feed holds; sharing the log time |
-/// | 6 | environment entries, for state machines that [read them](crate::StateMachine::READS_ENVIRONMENT) |
+/// | 6 | environment entries, for state machines that [read them](crate::StateMachine::READS_ENVIRONMENT); rare hellos in busy groups |
 pub const FEATURE_LEVEL: u32 = 6;
 
 /// From this feature level on, the log may contain environment entries.
 pub(crate) const ENVIRONMENT: u32 = 6;
+/// From this feature level on, a group's replica expects no periodic hellos from other members.
+pub(crate) const RARE_HELLOS: u32 = 6;
 /// From this feature level on, members share the log time that has passed since their last entry.
 pub(crate) const SHARED_CLOCK: u32 = 5;
 /// From this feature level on, the log and the session table may contain feed holds.

@@ -20,6 +20,8 @@ pub(crate) struct Link {
     profile: Profile,
     pub(super) up_since: Instant,
     pub(crate) heard_at: Instant,
+    /// When the latest valid hello arrived.
+    pub(super) hello_at: Instant,
     /// Set for a rejected peer: the connection stays open until then for a last message.
     pub(super) close_at: Option<Instant>,
     genesis_sent_at: Option<Instant>,
@@ -198,9 +200,8 @@ impl Links {
 
     /// The open connections of a node. The ID that a client claims is ignored.
     pub(crate) fn of_node(&self, node: NodeId) -> impl Iterator<Item = (LinkId, &Link)> {
-        let is_node = move |peer: &Peer| peer.node == node && !peer.is_client();
-        let matches = move |link: &Link| link.is_open() && link.peer.as_ref().is_some_and(is_node);
-        self.links.iter().filter(move |(_, link)| matches(link)).map(|(id, link)| (*id, link))
+        let links = self.links.iter().filter(move |(_, link)| link.leads_to(node));
+        links.map(|(id, link)| (*id, link))
     }
 
     /// When the oldest open connection of a node came up.
@@ -320,6 +321,16 @@ impl Links {
         self.links.values_mut().filter(|link| link.is_up).for_each(|link| link.heard_at = now);
     }
 
+    /// Counts a node as heard on all of its open connections.
+    pub(super) fn set_heard(&mut self, node: NodeId, at: Instant) {
+        for link in self.links.values_mut().filter(|link| link.leads_to(node)) {
+            link.heard_at = at;
+        }
+        if let Some(seen) = self.seen.get_mut(&node) {
+            seen.heard_at = seen.heard_at.max(at);
+        }
+    }
+
     /// Records a valid hello. Returns whether this is the first connection to that node.
     pub(super) fn accept(&mut self, link: LinkId, peer: Peer) -> bool {
         let Peer { node, boot, hello: Hello { nonce, term, committed, .. } } = peer;
@@ -339,6 +350,7 @@ impl Links {
             link.profile = Profile::default();
         }
         link.peer = Some(peer);
+        link.hello_at = link.heard_at;
         // A client's ID is not verified, so it must enter neither the history nor the paths.
         if is_client {
             return false;
@@ -430,6 +442,11 @@ impl Links {
 }
 
 impl Link {
+    fn leads_to(&self, node: NodeId) -> bool {
+        let is_node = |peer: &Peer| peer.node == node && !peer.is_client();
+        self.is_open() && self.peer.as_ref().is_some_and(is_node)
+    }
+
     const fn is_open(&self) -> bool {
         self.is_up && self.close_at.is_none()
     }

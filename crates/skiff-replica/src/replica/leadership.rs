@@ -72,6 +72,7 @@ impl Replica {
     pub(super) fn send_profile(&mut self, link: LinkId) {
         let peer = self.cx.links().peer(link).filter(|peer| !peer.is_client());
         if peer.is_some_and(|peer| peer.hello.feature_level >= APPLICATION_API) {
+            self.cx.peers.repeat_announcement();
             self.cx.send(link, Body::Profile(self.profile()));
         }
     }

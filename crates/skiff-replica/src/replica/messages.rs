@@ -4,7 +4,8 @@
 //! its hello periodically, and at once after some changes. Other messages count only once the
 //! peer's hello is accepted, except for the membership that a node of another instance shows.
 //! Because hellos repeat, they also serve as retries: each one prompts the receiver to resend what
-//! the peer still lacks, such as its initial state or the news of its removal.
+//! the peer still lacks, such as its initial state or the news of its removal. A busy group omits
+//! the repetitions that no peer needs; see `peers::repetition`.
 //!
 //! An *instance* is one lifetime of a cluster; a bootstrap, restore or recovery creates a new one.
 //! The *genesis* is a bootstrapped instance's initial snapshot, and the *founders* are the members
@@ -21,12 +22,12 @@
 use skiff_core::{self as core, Membership, NodeId};
 use skiff_transport::{Admission, Body, Genesis, Offer, Signal};
 
-use super::{Replica, phase::Phase, report};
+use super::{Replica, phase::Phase};
 use crate::{
     bootstrap::duplicates,
     error::{Refused, ReplicaError},
     event::{Event, Refusal},
-    membership::{self, admission, changes, removal, shutdown::Shutdown},
+    membership::{self, admission, changes, removal},
     peers::{MISNAMED, Peer, Received, Verdict, addresses, verify_hello},
     sleep::Point,
     types::LinkId,
@@ -597,41 +598,5 @@ impl Replica {
             self.transfers.place(&mut member.raft, &self.cx);
         }
         self.check_digests();
-    }
-
-    /// Runs once per `max_election_timeout`: does the periodic work, and sends a hello and a
-    /// profile on every connection.
-    pub(super) fn hello_interval(&mut self) {
-        self.periodic_work();
-        if let Some(member) =
-            self.phase.member().filter(|_| self.cx.local.policy.tracks_staleness())
-        {
-            member.refresh(self.cx.local.now);
-        }
-        self.wake_peers_if_leaderless();
-        for link in self.cx.peers.restart_hello_interval(&self.cx.local) {
-            self.send_hello(link);
-            // During a shutdown, `send_hello` has sent the profile already.
-            if self.shutdown.is_none() {
-                self.send_profile(link);
-            }
-        }
-    }
-
-    /// Sends an extra hello on every connection. It must not postpone the periodic work.
-    pub(super) fn broadcast_hello(&mut self) {
-        for link in self.cx.links().open().collect::<Vec<_>>() {
-            self.send_hello(link);
-        }
-    }
-
-    pub(super) fn send_hello(&mut self, link: LinkId) {
-        let is_leaving = self.shutdown.is_some_and(Shutdown::is_announced);
-        let hello = report::hello(link, is_leaving, &self.phase, &self.bootstrap, &self.cx);
-        self.cx.send(link, Body::Hello(Box::new(hello)));
-        // A node that shuts down withdraws its priority at once.
-        if self.shutdown.is_some() {
-            self.send_profile(link);
-        }
     }
 }
