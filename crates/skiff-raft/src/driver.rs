@@ -252,10 +252,11 @@ impl Driver {
                 inbox.shrink();
             }
             // An early wake-up is harmless, and cheaper than resetting the timer for every message.
-            // A resting group is the exception: it would wake for a tick that it does not need.
+            // A group is the exception: it has few messages, and each wake-up loads its state into
+            // the CPU's cache again.
             if timer.is_elapsed()
                 || deadline < armed_for
-                || (self.activity == Activity::Resting && deadline > armed_for)
+                || (self.share.is_some() && deadline > armed_for)
             {
                 armed_for = deadline;
                 timer.as_mut().reset(self.clock.runtime_instant(deadline));
@@ -325,8 +326,11 @@ impl Driver {
         {
             // Only the end of the sleep is due, which is the least urgent work of all. In both
             // branches, urgent work that arrives meanwhile ends the wait.
+            let timer = self.replica.timer_deadline();
+            let timer_at = self.clock.runtime_instant(timer.unwrap_or(self.now));
             tokio::select! {
                 () = share.budgets.pace_last() => {}
+                () = tokio::time::sleep_until(timer_at), if timer.is_some() => {}
                 () = inbox.wait(true) => {}
             }
         } else if can_wait && !self.storage.is_busy() && inbox.has_only_link_changes() {

@@ -73,8 +73,8 @@ impl Point {
 /// Work of other components that needs the replica's timers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Duties {
-    /// The state machine's timer is set. A leader must fire it.
-    pub(crate) has_timer: bool,
+    /// The state machine's timer is due soon. A leader must fire it.
+    pub(crate) has_near_timer: bool,
     /// A leader polls its followers for a successor.
     pub(crate) seeks_successor: bool,
     /// The member still copies a held feed, and must repeat its requests.
@@ -120,7 +120,7 @@ impl Sleep {
         }
         let links = cx.links();
         let round = raft.idle_round(|id| links.path(id).is_some())?;
-        let must_lead = duties.has_timer || duties.seeks_successor || self.is_prevented;
+        let must_lead = duties.has_near_timer || duties.seeks_successor || self.is_prevented;
         if raft.is_leader() && must_lead {
             return None;
         }

@@ -5,6 +5,7 @@ mod corruption;
 mod health;
 #[cfg(unix)]
 mod sharded;
+mod timers;
 
 use std::{fs, sync::RwLock, time::Duration};
 

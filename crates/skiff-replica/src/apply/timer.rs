@@ -2,6 +2,9 @@
 //!
 //! The timer is derived from the replicated state, so it needs no storage of its own, and its
 //! command is an ordinary entry.
+//!
+//! A group may sleep while its timer is distant. The timer's deadline still applies then, and the
+//! entry that the leader appends at that deadline wakes the group.
 
 use bytes::Bytes;
 use skiff_core::{Index, Instant, LogTime, Payload, Position, Raft, Token};
@@ -21,8 +24,14 @@ use crate::{
 /// records it after this fraction of the time left, and at least this often.
 const RECORD_DIVISOR: u64 = 10;
 const RECORD_INTERVAL_MAX: u64 = 20_000 * MILLISECOND;
+/// Each record wakes a group, so a group records only about as often as it wakes by itself.
+const GROUP_RECORD_INTERVAL_MAX: u64 = 600_000 * MILLISECOND;
 /// The interval is at most this multiple of the leader's tenure, so time passes in a crash loop.
 const TENURE_FACTOR: u64 = 3;
+
+/// A timer is distant while it is more than this many times `max_election_timeout` away. After
+/// that, the records are too frequent for sleep to save anything.
+const DISTANT_TIMEOUTS: u64 = 10;
 
 /// A timer that stays the same pauses after this many firings. The state machine may be working
 /// through a backlog, or it may never clear the timer, so the pauses start short and grow.
@@ -41,6 +50,8 @@ pub(crate) struct Timer {
     /// The entry that records the time at a graceful shutdown.
     final_record: Index,
     deadline: Option<Instant>,
+    /// Whether the timer was distant when the deadline was set.
+    is_distant: bool,
     /// The failure that was last reported, so that it is reported once.
     failure: Option<String>,
 }
@@ -68,6 +79,12 @@ impl Timer {
 
     pub(crate) const fn is_set(&self) -> bool {
         self.wanted.is_some()
+    }
+
+    /// Whether the leader of a group must stay awake for the timer.
+    pub(crate) const fn is_near(&self) -> bool {
+        // Without a deadline, nothing would wake the leader in time.
+        self.is_set() && !(self.deadline.is_some() && self.is_distant)
     }
 
     /// Records the log time on a leader that shuts down, since all other nodes may do so too.
@@ -102,10 +119,12 @@ impl Timer {
     /// needed. Returns when to check again.
     fn lead(&mut self, due: LogTime, member: &mut Member, cx: &mut Context) -> Instant {
         let now = cx.local.now;
+        let time = member.log_time(&cx.local);
+        let left = due.0.saturating_sub(time.0);
+        self.is_distant = left > cx.local.timeouts.election.saturating_mul(DISTANT_TIMEOUTS);
         if now < self.retry_at {
             return self.retry_at;
         }
-        let time = member.log_time(&cx.local);
         // The timer stays set until its command is applied, and must not fire again meanwhile.
         let is_in_flight = self
             .fired
@@ -114,7 +133,12 @@ impl Timer {
         if (is_due && !self.fire(member, cx))
             || (record_at(time, due, member, cx) <= time.0 && !record(member, cx))
         {
-            self.retry_at = now.after(cx.local.settings.core.heartbeat_interval);
+            let mut pause = cx.local.settings.core.heartbeat_interval;
+            // The sleeping groups on a full volume must not all keep polling.
+            if self.is_distant && cx.local.policy.sleep {
+                pause = RECORD_INTERVAL_MAX.min(left / RECORD_DIVISOR);
+            }
+            self.retry_at = now.after(pause);
             return self.retry_at;
         }
         let record_at = record_at(time, due, member, cx);
@@ -182,9 +206,21 @@ fn record_at(time: LogTime, due: LogTime, member: &Member, cx: &Context) -> u64 
         return last.saturating_add(NEGLIGIBLE);
     }
     let tenure = now.since(member.leads_since(now)).saturating_sub(idle);
-    let interval =
-        (due.0.saturating_sub(last) / RECORD_DIVISOR).min(tenure.saturating_mul(TENURE_FACTOR));
-    last.saturating_add(interval.clamp(NEGLIGIBLE, RECORD_INTERVAL_MAX))
+    let interval = due.0.saturating_sub(last) / RECORD_DIVISOR;
+    let longest = longest_interval(tenure, &cx.local).max(NEGLIGIBLE);
+    last.saturating_add(interval.clamp(NEGLIGIBLE, longest))
+}
+
+/// The longest time between two records, however distant the timer is.
+fn longest_interval(tenure: u64, local: &Local) -> u64 {
+    let by_tenure = tenure.saturating_mul(TENURE_FACTOR);
+    if !local.policy.sleep || by_tenure <= RECORD_INTERVAL_MAX {
+        return by_tenure.min(RECORD_INTERVAL_MAX);
+    }
+    // The nonce is a random number. It takes up to a quarter off, so that groups that were elected
+    // together do not all wake together.
+    let longest = by_tenure.min(GROUP_RECORD_INTERVAL_MAX);
+    longest - longest / 1_000 * (local.settings.nonce % 250)
 }
 
 /// Appends an empty entry with the current log time. Returns whether it did.

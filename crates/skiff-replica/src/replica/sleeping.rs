@@ -31,6 +31,14 @@ impl Replica {
         self.is_asleep() && self.deadline() == self.sleep.wakes_at(&self.cx)
     }
 
+    /// When the leader must next attend to the state machine's timer, even if its host is busy.
+    /// Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn timer_deadline(&self) -> Option<Instant> {
+        self.timer.deadline()
+    }
+
     /// The [group](crate::Policy::group) of a replica on a host.
     #[must_use]
     pub const fn group(&self) -> Option<u64> {
@@ -179,7 +187,7 @@ impl Replica {
     fn idle_round(&self) -> Option<Round> {
         let raft = self.raft().filter(|_| self.shutdown.is_none() && self.removal.is_none())?;
         let duties = Duties {
-            has_timer: self.timer.is_set(),
+            has_near_timer: self.timer.is_near(),
             seeks_successor: self.transfers.deadline().is_some(),
             copies_feed: self.retention.expected_from().is_some(),
         };

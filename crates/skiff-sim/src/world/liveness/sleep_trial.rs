@@ -16,6 +16,7 @@ use crate::{
     checker::sleep::ReceivedSleep,
     plan::{Feature, MS, Request, SECOND},
     world::{
+        cluster::Cluster,
         context::{ELECTION_TIMEOUT, Step},
         driver::Driver,
         node::Crash,
@@ -27,6 +28,10 @@ pub(super) const TIMEOUT: u64 = 70 * SECOND;
 /// A group must stay asleep and silent for this long. It exceeds every election timeout and lease.
 const REST: u64 = SECOND;
 const HEARTBEAT_INTERVAL: u64 = 50 * MS;
+/// A leader stays awake for a timer that is at most this far away.
+const NEAR_TIMER: u64 = 10 * ELECTION_TIMEOUT;
+/// A timer that is this far away does not come near during the trial.
+const DISTANT_TIMER: u64 = 1_000 * SECOND;
 const DOWNTIME: u64 = 5 * SECOND;
 /// If the reserve is larger, the trial begins with disks of this size, which count as full.
 const SMALL_DISK: u64 = 1 << 29;
@@ -124,9 +129,9 @@ impl SleepTrial {
             self.rest = Rest { since: now, messages };
         }
         let leader = common_leader(subject);
-        // A group with a timer must stay awake, so the remaining stages do not apply.
-        if let Some(leader) = leader.filter(|leader| cluster.nodes[*leader].timer().is_some()) {
-            require(!sleeps(&leader), "the leader sleeps although a timer is set")?;
+        // The entries for a timer that is not distant would interrupt the rests of the next stages.
+        if leader.and_then(|it| time_left(cluster, it)).is_some_and(|left| left < DISTANT_TIMER) {
+            check_awake_for_timer(cluster)?;
             return Ok(now >= self.began_at + REST / 4);
         }
         let leading = leader.and_then(|leader| Some((leader, cluster.raft(leader)?)));
@@ -205,6 +210,22 @@ impl SleepTrial {
         };
         Ok(false)
     }
+}
+
+/// The log time from a node's last entry to its timer.
+fn time_left(cluster: &Cluster<'_>, node: usize) -> Option<u64> {
+    let due = cluster.nodes[node].timer()?;
+    Some(due.0.saturating_sub(cluster.raft(node)?.last_time().0))
+}
+
+/// The leader must not sleep while its timer is near.
+pub(super) fn check_awake_for_timer(cluster: &Cluster<'_>) -> Step {
+    let Some(leader) = cluster.leader() else { return Ok(()) };
+    let is_near = time_left(cluster, leader).is_some_and(|left| left <= NEAR_TIMER);
+    let sleeps = cluster.nodes[leader].replica().is_some_and(|it| it.is_asleep());
+    cluster.require("sleep", !(is_near && sleeps), || {
+        "the leader sleeps although its timer is near".into()
+    })
 }
 
 /// The leader, if every healthy node follows it.

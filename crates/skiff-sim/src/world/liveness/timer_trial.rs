@@ -6,6 +6,7 @@ use skiff_replica::{LogTime, core::Raft};
 use super::{
     conditions::{PROBE_INTERVAL, Subject},
     distant_timer_trial::DistantTimerTrial,
+    sleep_trial::check_awake_for_timer,
 };
 use crate::{
     plan::{ClientCall, CommandKind, MS, Request, SECOND},
@@ -79,6 +80,7 @@ impl TimerTrial {
 
     pub(super) fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step {
         let Subject { cluster, clients, conditions } = subject;
+        check_awake_for_timer(cluster)?;
         *self = match *self {
             Self::Setting(attempt) if clients.attempt(attempt).state != State::Waiting => {
                 let leader = clients.attempt(attempt).node;
