@@ -16,6 +16,7 @@
 //! For example, if the leader's disk hangs permanently, that leader must step down, and another
 //! must be elected and stay. No trial follows, because a fault remains.
 
+mod busy_group;
 mod conditions;
 mod distant_timer_trial;
 mod forwarding;
@@ -25,6 +26,7 @@ mod lab_cluster;
 mod one_cluster;
 mod progress;
 mod sleep_trial;
+mod sleeping_timer;
 mod stability;
 mod stall_trial;
 mod succession_trial;
@@ -157,6 +159,8 @@ impl Liveness {
             one_cluster::check(cluster, &self.conditions.healthy)?;
             forwarding::check(cluster)?;
             health::check(cluster)?;
+            busy_group::check(cluster)?;
+            sleeping_timer::check(cluster)?;
         }
         Ok(())
     }

@@ -1,12 +1,14 @@
 //! A small network of real replicas, for checks that need an exact situation.
 //!
-//! Messages arrive and jobs complete at once, and time passes only on request. The lab shares no
-//! state with the simulated cluster, so it changes neither a run's events nor its hash.
+//! Jobs complete at once, and time passes only on request. Messages arrive at once too, unless a
+//! check turns the latency on. The lab shares no state with the simulated cluster, so it changes
+//! neither a run's events nor its hash.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, mem};
 
 use skiff_replica::{
     Input, InstanceId, Job, LinkId,
+    core::Message,
     storage::Opening,
     transport::{Answer, Body, Signal},
 };
@@ -27,8 +29,36 @@ pub(super) struct Lab<'w> {
     pub(super) nodes: Vec<LabNode>,
     /// The answers that the nodes have sent on [`CLIENT_LINK`].
     pub(super) answers: Vec<Answer>,
+    /// Whether a message between nodes arrives only when the clocks next advance.
+    pub(super) has_latency: bool,
+    pub(super) traffic: Traffic,
+    in_flight: Vec<Delivery>,
     connections: Vec<[End; 2]>,
     accepted: u64,
+}
+
+/// The numbers of messages between nodes.
+#[derive(Debug, Default)]
+pub(super) struct Traffic {
+    pub(super) all: u64,
+    /// Heartbeats and commit notices.
+    pub(super) empty_appends: u64,
+    pub(super) hellos: u64,
+    pub(super) pre_votes: u64,
+}
+
+impl Traffic {
+    const fn count(&mut self, body: &Body) {
+        self.all += 1;
+        match body {
+            Body::Raft { message: Message::Append(append), .. } if append.entries.is_empty() => {
+                self.empty_appends += 1;
+            }
+            Body::Raft { message: Message::PreVote { .. }, .. } => self.pre_votes += 1,
+            Body::Hello(_) => self.hellos += 1,
+            _ => {}
+        }
+    }
 }
 
 pub(super) struct LabNode {
@@ -57,11 +87,14 @@ impl End {
 }
 
 impl<'w> Lab<'w> {
-    pub(super) const fn new(launcher: Launcher<'w>) -> Self {
+    pub(super) fn new(launcher: Launcher<'w>) -> Self {
         Self {
             launcher,
             nodes: Vec::new(),
             answers: Vec::new(),
+            has_latency: false,
+            traffic: Traffic::default(),
+            in_flight: Vec::new(),
             connections: Vec::new(),
             accepted: 0,
         }
@@ -96,6 +129,9 @@ impl<'w> Lab<'w> {
     pub(super) fn advance(&mut self, duration: u64) -> Fallible {
         for node in &mut self.nodes {
             node.process.now = node.process.now.after(duration);
+        }
+        for Delivery { node, input } in mem::take(&mut self.in_flight) {
+            self.step(node, input)?;
         }
         for node in 0..self.nodes.len() {
             let process = &self.nodes[node].process;
@@ -137,7 +173,13 @@ impl<'w> Lab<'w> {
                 if let Some(other) = self.opposite(End { node, link })
                     && !(self.nodes[other.node].drops_bulk && envelope.is_bulk())
                 {
-                    queue.push_back(other.gets(Signal::Received(envelope)));
+                    self.traffic.count(&envelope.body);
+                    let delivery = other.gets(Signal::Received(envelope));
+                    if self.has_latency {
+                        self.in_flight.push(delivery);
+                    } else {
+                        queue.push_back(delivery);
+                    }
                 }
             }
             Job::Close { link } => {

@@ -6,25 +6,25 @@
 use bytes::Bytes;
 use skiff_replica::{
     FEATURE_LEVEL, Input, InstanceId, Instant, Replica,
-    core::NodeId,
+    core::{NodeId, Raft},
     transport::{Ask, Body, Envelope, Hello, Refusal, Request, Signal, Standing},
 };
 
 use super::lab::{CLIENT_LINK, Lab};
 use crate::{
-    plan::{Knobs, MS, SECOND, SimPlan},
+    plan::{Feature, Knobs, MS, SECOND, SimPlan},
     registers::Registers,
     world::node::{Fallible, Launcher},
 };
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The step of the clocks, which is well below the heartbeat interval.
-const TICK: u64 = 10 * MS;
+pub(super) const TICK: u64 = 10 * MS;
 /// The limit of every wait. It allows for an interrupted snapshot transfer to start again.
 const TIMEOUT: u64 = 60 * SECOND;
 
 pub(super) struct LabCluster<'w> {
-    lab: Lab<'w>,
+    pub(super) lab: Lab<'w>,
     pub(super) leader: usize,
     last_request: u64,
 }
@@ -47,6 +47,13 @@ pub(super) fn run(plan: &SimPlan, check: fn(&mut LabCluster<'_>) -> Fallible) ->
     let mut cluster = LabCluster { lab, leader: 0, last_request: 0 };
     cluster.bootstrap()?;
     check(&mut cluster)
+}
+
+/// The baseline settings of a host's group.
+pub(super) fn group_plan(seed: u64) -> SimPlan {
+    let mut plan = SimPlan::new(seed, NAMES.len(), 0);
+    plan.features.insert(Feature::Sleep);
+    plan
 }
 
 fn fair_plan(original: &SimPlan) -> SimPlan {
@@ -106,6 +113,10 @@ impl LabCluster<'_> {
 
     pub(super) fn replica(&self, node: usize) -> &Replica {
         self.lab.nodes[node].process.replica()
+    }
+
+    pub(super) fn raft(&self, node: usize) -> Fallible<&Raft> {
+        Ok(self.replica(node).raft().ok_or_else(|| format!("node {node} is no running member"))?)
     }
 
     pub(super) fn followers(&self) -> [usize; 2] {
