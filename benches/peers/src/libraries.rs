@@ -41,6 +41,7 @@ pub(crate) enum Library {
     Skiff,
     /// One task that keeps `callers` commands in flight.
     SkiffPipelined,
+    /// Always sends raw commands.
     Openraft(openraft::Settings),
     RaftRs(raft_rs::Settings),
 }
@@ -78,8 +79,8 @@ impl Trial {
                 (Library::Skiff | Library::SkiffPipelined, Encoding::Serde) => {
                     self.measure_skiff::<skiff::SerdeTally>().await
                 }
-                (Library::Openraft(settings), encoding) => {
-                    self.measure(openraft::Nodes::start(settings, encoding).await?).await
+                (Library::Openraft(settings), _) => {
+                    self.measure(openraft::Nodes::start(settings).await?).await
                 }
                 (Library::RaftRs(settings), encoding) => {
                     self.measure(raft_rs::Nodes::start(settings, encoding).await?).await

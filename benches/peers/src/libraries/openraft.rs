@@ -18,7 +18,7 @@ use self::{log::Log, machine::Machine, network::Network};
 use super::{Cluster, Runtime};
 use crate::{
     load::Caller,
-    payload::{self, Deposit, Encoding, Tally},
+    payload::{self, Tally},
 };
 
 /// Entries between snapshots, and entries kept after one.
@@ -46,19 +46,12 @@ impl RaftTypeConfig for Types {
 
 type Raft = openraft::Raft<Types, Machine>;
 
-/// openraft replicates typed values, so in one process it never serializes a [`Deposit`].
 #[derive(Clone, Debug)]
-enum Command {
-    Raw(Bytes),
-    Typed(Deposit),
-}
+struct Command(Bytes);
 
 impl Command {
     fn checksum(&self) -> u64 {
-        match self {
-            Self::Raw(bytes) => payload::checksum(bytes),
-            Self::Typed(deposit) => deposit.checksum(),
-        }
+        payload::checksum(&self.0)
     }
 }
 
@@ -116,11 +109,10 @@ impl fmt::Display for Settings {
 pub(crate) struct Nodes {
     /// The first is the leader.
     nodes: Vec<Raft>,
-    encoding: Encoding,
 }
 
 impl Nodes {
-    pub(crate) async fn start(settings: Settings, encoding: Encoding) -> Result<Self> {
+    pub(crate) async fn start(settings: Settings) -> Result<Self> {
         let nodes = if settings.workers == 0 {
             bootstrap(settings).await?
         } else {
@@ -129,7 +121,7 @@ impl Nodes {
             // Runs until the process exits; a runtime cannot be dropped inside another.
             Box::leak(Box::new(runtime)).spawn(bootstrap(settings)).await??
         };
-        Ok(Self { nodes, encoding })
+        Ok(Self { nodes })
     }
 }
 
@@ -166,7 +158,7 @@ impl Cluster for Nodes {
     type Caller = Writer;
 
     fn caller(&self) -> Writer {
-        Writer { leader: self.nodes[0].clone(), encoding: self.encoding }
+        Writer { leader: self.nodes[0].clone() }
     }
 
     async fn tallies(&self) -> Result<Vec<Tally>> {
@@ -181,17 +173,13 @@ impl Cluster for Nodes {
 
 pub(crate) struct Writer {
     leader: Raft,
-    encoding: Encoding,
 }
 
 impl Caller for Writer {
     const TIMED: bool = false;
 
     async fn call(&mut self, id: u64) -> Result<u64> {
-        let command = match self.encoding {
-            Encoding::Raw => Command::Raw(payload::raw(id)),
-            Encoding::Serde => Command::Typed(Deposit::new(id)),
-        };
+        let command = Command(payload::raw(id));
         let checksum = command.checksum();
         payload::check_response(checksum, self.leader.client_write(command).await?.data)
     }

@@ -37,7 +37,7 @@ pub(super) async fn run(args: &Args) -> Report {
         for (group, runtime, encoding) in GROUPS {
             for callers in args.callers(&CALLERS) {
                 let row = Row::new(group, callers);
-                let contestants = contestants(&report, &row, runtime, args.tune);
+                let contestants = contestants(&report, &row, runtime, encoding, args.tune);
                 for (system, setting, library) in rotated(contestants, round) {
                     let job = Job::Memory(Trial { library, runtime, encoding, callers, duration });
                     report.record(&row, system, &setting, child::run(&job, None, limit).await);
@@ -56,12 +56,16 @@ fn contestants(
     report: &Report,
     row: &Row,
     runtime: Runtime,
+    encoding: Encoding,
     tune: bool,
 ) -> Vec<(&'static str, String, Library)> {
     let mut all = vec![(SKIFF, String::new(), Library::Skiff)];
-    let candidates = openraft::Settings::candidates(runtime, tune);
-    for settings in report.shortlist(row, OPENRAFT, candidates, tune) {
-        all.push((OPENRAFT, settings.to_string(), Library::Openraft(settings)));
+    // In one process, openraft would pass a serde command on without encoding it.
+    if encoding == Encoding::Raw {
+        let candidates = openraft::Settings::candidates(runtime, tune);
+        for settings in report.shortlist(row, OPENRAFT, candidates, tune) {
+            all.push((OPENRAFT, settings.to_string(), Library::Openraft(settings)));
+        }
     }
     let candidates = raft_rs::Settings::candidates(runtime, tune);
     for settings in report.shortlist(row, RAFT_RS, candidates, tune) {
