@@ -15,13 +15,18 @@ pub(crate) struct Args {
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
     /// Length of a trial, after a warm-up of a fifth of it. Default: 1; 2 for durable, etcd-api
-    /// and etcd-cpu; 8 for large-values; 10 for large-store and large-snapshots; 3 for groups
+    /// and etcd-cpu; 8 for large-values; 10 for large-store, large-snapshots and group-messages;
+    /// 3 for groups; 20 for group-timers
     #[arg(long, value_parser = parse_seconds)]
     seconds: Option<Duration>,
     /// Comma-separated numbers of callers. Default: 1,64,256,1024; 1,64 for shapes; 64 for scaling;
     /// 1,64,256 for etcd-api
     #[arg(long, value_delimiter = ',', value_parser = value_parser!(u64).range(1..=4096))]
     callers: Vec<u64>,
+    /// Comma-separated numbers of groups. Default: 1,48,1000 for groups; 1000 for group-messages
+    /// and group-timers; 1000,10000 for hosts
+    #[arg(long, value_delimiter = ',', value_parser = value_parser!(u32).range(1..=65_536))]
+    groups: Vec<u32>,
     /// Run every suite briefly to check that it works. The figures mean nothing
     #[arg(long)]
     pub(crate) smoke: bool,
@@ -40,6 +45,13 @@ pub(crate) struct Args {
     /// Another version of the skiff binary, which etcd-cpu measures too
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
+    /// The group-host binary. Default: build it
+    #[arg(long, value_name = "PATH")]
+    pub(crate) host: Option<PathBuf>,
+    /// A group-host binary with another version of Skiff, which groups, group-messages and
+    /// group-timers measure too
+    #[arg(long, value_name = "PATH")]
+    pub(crate) baseline_host: Option<PathBuf>,
     /// The etcd binary. Default: unpack Debian's package next to this program
     #[arg(long, value_name = "PATH")]
     pub(crate) etcd: Option<PathBuf>,
@@ -68,6 +80,8 @@ pub(crate) enum Suite {
     LargeStore,
     LargeSnapshots,
     Groups,
+    GroupMessages,
+    GroupTimers,
     Hosts,
     LogAppend,
     LogWrites,
@@ -88,6 +102,14 @@ impl Args {
     pub(crate) fn duration(&self, default_seconds: u64) -> Duration {
         let millis = if self.smoke { 150 } else { default_seconds * 1000 };
         self.seconds.unwrap_or(Duration::from_millis(millis))
+    }
+
+    pub(crate) fn groups(&self, default: &[u32]) -> Vec<u32> {
+        match (self.groups.is_empty(), self.smoke) {
+            (false, _) => self.groups.clone(),
+            (true, true) => vec![50],
+            (true, false) => default.to_vec(),
+        }
     }
 
     pub(crate) fn callers(&self, default: &[u64]) -> Vec<u64> {

@@ -68,7 +68,7 @@ fn draw_panel(area: &Area<'_>, report: &Report, group: &str, index: usize) -> Re
     for (position, row) in rows.iter().enumerate() {
         for (slot, system) in report.systems.iter().enumerate() {
             let left = position as f64 + 0.08 + slot as f64 * width;
-            bars.extend(report.best(row, system).map(|s| (left, COLOURS[slot], s.spread(index))));
+            bars.extend(report.spread(row, system, index).map(|s| (left, COLOURS[slot], s)));
         }
     }
     let top = bars.iter().map(|(.., spread)| spread.max).fold(f64::MIN_POSITIVE, f64::max);

@@ -17,8 +17,6 @@ pub(crate) enum Job {
     Memory(Trial),
     Scaling(Windows),
     Log(logs::Trial),
-    /// A host's number, the addresses of all hosts, and its directory.
-    Host(usize, Vec<String>, std::path::PathBuf),
 }
 
 /// A child process that is killed on drop.
@@ -61,7 +59,6 @@ pub(crate) fn serve(job: &str) -> Result<()> {
     let result = match serde_json::from_str(job)? {
         Job::Memory(trial) => trial.run().map(|rate| vec![rate]),
         Job::Scaling(windows) => windows.run(),
-        Job::Host(at, peers, dir) => crate::suites::groups::host::serve(at, &peers, &dir),
         Job::Log(trial) => trial.run(),
     };
     println!("{}", serde_json::to_string(&result.map_err(|error| format!("{error:#}")))?);

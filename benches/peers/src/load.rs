@@ -3,6 +3,7 @@
 //! Of `n` callers, caller `c` sends the IDs `c`, `c + n`, `c + 2n` and so on.
 
 use std::{
+    iter::Sum,
     ops::Range,
     sync::{
         Arc,
@@ -12,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use serde::{Deserialize, Serialize};
 use tokio::{task::JoinSet, time::sleep};
 
 const WARMING_UP: u8 = 0;
@@ -29,7 +31,7 @@ pub(crate) trait Caller: Send + 'static {
 }
 
 /// The commands that were acknowledged, including the warm-up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Acknowledged {
     pub(crate) count: u64,
     pub(crate) checksum: u64,
@@ -39,6 +41,16 @@ impl Acknowledged {
     pub(crate) const fn add(&mut self, count: u64, checksum: u64) {
         self.count += count;
         self.checksum = self.checksum.wrapping_add(checksum);
+    }
+}
+
+impl Sum for Acknowledged {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        let mut total = Self::default();
+        for part in parts {
+            total.add(part.count, part.checksum);
+        }
+        total
     }
 }
 

@@ -16,7 +16,12 @@ pub(crate) enum Encoding {
 
 /// The raw command with this ID.
 pub(crate) fn raw(id: u64) -> Bytes {
-    let mut bytes = vec![7; RAW_BYTES];
+    padded(id, RAW_BYTES)
+}
+
+/// The ID, padded to `length` bytes.
+pub(crate) fn padded(id: u64, length: usize) -> Bytes {
+    let mut bytes = vec![7; length];
     bytes[..8].copy_from_slice(&id.to_le_bytes());
     bytes.into()
 }
@@ -67,6 +72,11 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
+    /// The applied commands, in the form in which callers count them.
+    pub(crate) const fn commands(&self) -> Acknowledged {
+        Acknowledged { count: self.count, checksum: self.sum }
+    }
+
     /// Applies the command with this checksum, which is also the response.
     pub(crate) const fn apply(&mut self, checksum: u64) -> u64 {
         self.count += 1;
@@ -78,10 +88,7 @@ impl Tally {
 
 /// Checks that every replica applied exactly the acknowledged commands, in the same order.
 pub(crate) fn check_replicas(replicas: &[Tally], acknowledged: Acknowledged) -> Result<()> {
-    let agrees = |tally: &Tally| {
-        *tally == replicas[0]
-            && (tally.count, tally.sum) == (acknowledged.count, acknowledged.checksum)
-    };
+    let agrees = |tally: &Tally| *tally == replicas[0] && tally.commands() == acknowledged;
     ensure!(replicas.iter().all(agrees), "replicas {replicas:?} differ from {acknowledged:?}");
     Ok(())
 }

@@ -44,7 +44,7 @@ pub(crate) struct Series {
     pub(crate) row: Row,
     pub(crate) system: &'static str,
     pub(crate) setting: String,
-    /// One value per metric for each trial.
+    /// One value per metric for each trial. A trial may lack the last metrics.
     trials: Vec<Vec<f64>>,
 }
 
@@ -57,7 +57,8 @@ pub(crate) struct Spread {
 
 impl Series {
     pub(crate) fn spread(&self, metric: usize) -> Spread {
-        let mut values: Vec<f64> = self.trials.iter().map(|trial| trial[metric]).collect();
+        let mut values: Vec<f64> =
+            self.trials.iter().filter_map(|trial| trial.get(metric).copied()).collect();
         values.sort_by(f64::total_cmp);
         let last = values.len() - 1;
         let median = f64::midpoint(values[last / 2], values[last.div_ceil(2)]);
@@ -117,6 +118,12 @@ impl Report {
         let candidates = self.series.iter().filter(|s| s.row == *row && s.system == system);
         candidates
             .max_by(|a, b| a.trials.len().cmp(&b.trials.len()).then(score(a).total_cmp(&score(b))))
+    }
+
+    /// The figures of a system's best series, if it has any for this metric.
+    pub(crate) fn spread(&self, row: &Row, system: &str, metric: usize) -> Option<Spread> {
+        let series = self.best(row, system)?;
+        series.trials.iter().any(|trial| metric < trial.len()).then(|| series.spread(metric))
     }
 
     /// The settings to measure next: all at first or when tuning, afterwards only the best.

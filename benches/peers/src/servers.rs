@@ -2,7 +2,7 @@
 
 mod client;
 mod cluster;
-mod cpu;
+pub(crate) mod cpu;
 mod delay;
 mod environment;
 pub(crate) mod etcd;
@@ -12,8 +12,8 @@ use std::fmt;
 
 pub(crate) use self::{
     client::Client,
-    cluster::{Cluster, Layout},
-    environment::{Environment, data_dir},
+    cluster::{Cluster, Layout, field},
+    environment::{Environment, data_dir, host_program},
     values::{Values, key},
 };
 use crate::report::SKIFF;

@@ -3,7 +3,7 @@
 mod durable;
 mod etcd_cpu;
 mod front_end;
-pub(crate) mod groups;
+mod groups;
 mod large_store;
 mod large_values;
 mod log;
@@ -11,14 +11,14 @@ mod memory;
 mod restart;
 pub(crate) mod scaling;
 
-use std::thread;
+use std::{path::PathBuf, thread};
 
 use anyhow::{Context, Result};
 
 use crate::{
     args::{Args, Suite},
     report::Report,
-    servers::Environment,
+    servers::{Environment, host_program},
 };
 
 const CALLERS: [u64; 4] = [1, 64, 256, 1024];
@@ -28,17 +28,29 @@ pub(crate) struct Plan<'a> {
     args: &'a Args,
     /// Present if a selected suite runs servers.
     environment: Option<Environment>,
+    /// The `group-host` program, if a selected suite runs hosts.
+    host: Option<PathBuf>,
 }
 
 impl<'a> Plan<'a> {
     /// Builds and fetches the servers first, so that nothing is compiled between measurements.
     pub(crate) fn new(args: &'a Args) -> Result<Self> {
-        use Suite::{Groups, Hosts, LogAppend, LogReopen, LogWrites, Memory, Scaling};
-        let in_process = |suite: &Suite| {
-            matches!(suite, Groups | Hosts | Memory | Scaling | LogAppend | LogWrites | LogReopen)
+        use Suite::{
+            GroupMessages, GroupTimers, Groups, Hosts, LogAppend, LogReopen, LogWrites, Memory,
+            Scaling,
         };
-        let needs_servers = !args.suites().iter().all(in_process);
-        Ok(Self { args, environment: needs_servers.then(|| Environment::new(args)).transpose()? })
+        let mut needs_host = false;
+        let mut needs_servers = false;
+        for suite in args.suites() {
+            match suite {
+                Memory | Scaling | LogAppend | LogWrites | LogReopen => {}
+                Groups | GroupMessages | GroupTimers | Hosts => needs_host = true,
+                _ => needs_servers = true,
+            }
+        }
+        let environment = needs_servers.then(|| Environment::new(args)).transpose()?;
+        let host = needs_host.then(|| host_program(args)).transpose()?;
+        Ok(Self { args, environment, host })
     }
 
     pub(crate) fn describe(&self) -> Result<String> {
@@ -53,6 +65,7 @@ impl<'a> Plan<'a> {
 
     pub(crate) async fn run(&self, suite: Suite) -> Result<Report> {
         let environment = || self.environment.as_ref().context("the servers were not prepared");
+        let host = || self.host.as_ref().context("the host program was not prepared");
         Ok(match suite {
             Suite::Memory => memory::run(self.args).await,
             Suite::Durable => durable::run(self.args, environment()?).await,
@@ -64,8 +77,10 @@ impl<'a> Plan<'a> {
             Suite::EtcdMemory => front_end::run_memory(self.args, environment()?).await,
             Suite::LargeStore => large_store::run(self.args, environment()?).await,
             Suite::LargeSnapshots => large_store::run_snapshots(self.args, environment()?).await,
-            Suite::Groups => groups::run_rates(self.args).await?,
-            Suite::Hosts => groups::run_operation(self.args).await?,
+            Suite::Groups => groups::busy::run_rates(self.args, host()?).await?,
+            Suite::GroupMessages => groups::busy::run_messages(self.args, host()?).await,
+            Suite::GroupTimers => groups::operation::run_timers(self.args, host()?).await,
+            Suite::Hosts => groups::operation::run(self.args, host()?).await?,
             Suite::LogAppend => log::run_append(self.args).await?,
             Suite::LogWrites => log::run_writes(self.args).await?,
             Suite::LogReopen => log::run_reopen(self.args).await?,

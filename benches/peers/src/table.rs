@@ -29,14 +29,14 @@ fn cells(report: &Report, row: &Row, index: usize) -> Vec<String> {
     let metric = report.metrics[index];
     let mut cells = vec![row.group.clone(), row.label.clone(), metric.name.to_owned()];
     for system in report.systems.iter().chain(report.baselines) {
-        cells.push(report.best(row, system).map_or_else(String::new, |s| spread(s.spread(index))));
+        cells.push(report.spread(row, system, index).map_or_else(String::new, spread));
     }
     let peers = || report.systems[1..].iter().filter_map(|system| report.best(row, system));
+    let median = |system| Some(report.spread(row, system, index)?.median);
     let best_peer = peers()
-        .map(|series| series.spread(index).median)
+        .filter_map(|series| median(series.system))
         .max_by(|a, b| metric.score(*a).total_cmp(&metric.score(*b)));
-    let skiff = report.best(row, SKIFF).map(|series| series.spread(index).median);
-    cells.push(skiff.zip(best_peer).map_or_else(String::new, |(a, b)| number(a / b)));
+    cells.push(median(SKIFF).zip(best_peer).map_or_else(String::new, |(a, b)| number(a / b)));
     let tuned = peers().filter(|series| index == 0 && !series.setting.is_empty());
     let settings: Vec<_> = tuned.map(|s| format!("{}: {}", s.system, s.setting)).collect();
     cells.push(settings.join("; "));

@@ -270,9 +270,12 @@ impl Cluster {
         Ok(files.any(|file| file.is_file() && file.nlink() == 0))
     }
 
-    /// The bytes that a node has written to its disk so far.
+    /// The bytes that a node has passed to `write` and `pwrite` so far. For Skiff without TLS, these
+    /// are its files and 8 bytes per wake-up of a thread, because its sockets use `send`.
+    ///
+    /// `write_bytes` would count a whole large folio for each small write.
     pub(crate) fn mean_written_bytes(&self) -> Result<f64> {
-        Ok(self.sum_of("io", |io| field(io, "write_bytes:"))? / self.nodes() as f64)
+        Ok(self.sum_of("io", |io| field(io, "wchar:"))? / self.nodes() as f64)
     }
 
     /// Adds up a number from each node's file in `/proc`.
@@ -298,6 +301,7 @@ impl Cluster {
     }
 }
 
-fn field(text: &str, name: &str) -> Option<f64> {
+/// The number after `name` in a file of `/proc`.
+pub(crate) fn field(text: &str, name: &str) -> Option<f64> {
     text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }

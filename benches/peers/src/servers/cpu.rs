@@ -35,7 +35,7 @@ impl CpuTimes {
 }
 
 /// The time in a `stat` file of `/proc`.
-pub(super) fn micros(stat: &str) -> Option<f64> {
+pub(crate) fn micros(stat: &str) -> Option<f64> {
     let times = stat.rsplit(')').next()?.split_whitespace().skip(11).take(2);
     let ticks: Option<f64> = times.map(|ticks| ticks.parse::<f64>().ok()).sum();
     Some(ticks? * 1e6 / rustix::param::clock_ticks_per_second() as f64)

@@ -52,15 +52,39 @@ pub(crate) fn data_dir(args: &Args) -> Result<PathBuf> {
     Ok(data)
 }
 
+/// Returns the `group-host` program, which is built unless `--host` names it.
+pub(crate) fn host_program(args: &Args) -> Result<PathBuf> {
+    if let Some(program) = &args.host {
+        return Ok(program.clone());
+    }
+    // With this program's features, cargo reuses the dependencies that it has built.
+    let mut options = vec!["--bin", "group-host", "--no-default-features"];
+    for (feature, is_enabled) in [
+        ("raft-engine", cfg!(feature = "raft-engine")),
+        ("redb", cfg!(feature = "redb")),
+        ("fjall", cfg!(feature = "fjall")),
+    ] {
+        if is_enabled {
+            options.extend(["--features", feature]);
+        }
+    }
+    build(".", "group-host", &options).context("cannot build group-host; pass --host")
+}
+
 fn build_skiff() -> Result<PathBuf> {
+    build("../..", "skiff", &[]).context("cannot build skiff; pass --skiff")
+}
+
+/// Builds a workspace, given relative to this package, and returns its program called `name`.
+fn build(workspace: &str, name: &str, options: &[&str]) -> Result<PathBuf> {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--release", "--message-format=json-render-diagnostics"]);
-    let messages = output(cargo.current_dir(Path::new(PACKAGE_DIR).join("../..")))?;
+    cargo.args(["build", "--release", "--message-format=json-render-diagnostics"]).args(options);
+    let messages = output(cargo.current_dir(Path::new(PACKAGE_DIR).join(workspace)))?;
     let executable = |line| {
         let message: serde_json::Value = serde_json::from_str(line).ok()?;
-        message["executable"].as_str().map(PathBuf::from).filter(|path| path.ends_with("skiff"))
+        message["executable"].as_str().map(PathBuf::from).filter(|path| path.ends_with(name))
     };
-    messages.lines().find_map(executable).context("cargo built no skiff binary; pass --skiff")
+    messages.lines().find_map(executable).context("cargo built no such program")
 }
 
 fn fetch_etcd(dir: &Path) -> Result<PathBuf> {

@@ -1,7 +1,7 @@
-//! Three host processes of Skiff or ra.
+//! Three host processes of Skiff, raft-rs or ra.
 
 use std::{
-    env, fs,
+    fs,
     io::{BufRead, BufReader, Write},
     net::TcpListener,
     path::Path,
@@ -9,14 +9,56 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tempfile::TempDir;
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 
-use super::NAMES;
-use crate::child::{Job, Process};
+use super::{
+    counter::Counter,
+    protocol::{NAMES, Placement, Reply},
+};
+use crate::{
+    args::Args,
+    child::Process,
+    report::SKIFF,
+    servers::{cpu, field},
+};
 
+pub(super) const BASELINE: &str = "Baseline";
+/// Waits until all groups sleep.
+pub(super) const SETTLE: &str = "settle 0";
+/// Waits until all groups have slept for longer than a leader waits before a transfer by priority.
+pub(super) const BALANCE: &str = "settle 7";
 const LIMIT: Duration = Duration::from_secs(300);
+
+/// The name and host program of each version of Skiff to measure.
+pub(super) fn versions<'a>(args: &'a Args, program: &'a Path) -> Vec<(&'static str, &'a Path)> {
+    let mut versions = vec![(SKIFF, program)];
+    if let Some(baseline) = &args.baseline_host {
+        versions.push((BASELINE, baseline));
+    }
+    versions
+}
+
+/// The highest figure of any host.
+pub(super) fn worst<T>(hosts: &[T], figure: impl Fn(&T) -> f64) -> f64 {
+    hosts.iter().map(figure).fold(0.0, f64::max)
+}
+
+/// The resources of one process.
+pub(super) struct Usage {
+    pub(super) cpu_micros: f64,
+    /// Shows whether files were written, but overstates how much: the kernel counts whole folios.
+    /// `wchar` cannot show that nothing was written, because it includes the wake-ups of threads.
+    pub(super) dirtied_bytes: f64,
+    pub(super) threads: f64,
+    pub(super) resident_kib: f64,
+    pub(super) open_files: f64,
+}
 
 pub(super) struct Hosts {
     pub(super) running: Vec<Process>,
@@ -25,19 +67,45 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
-    pub(super) async fn skiff(dir: &Path) -> Result<Self> {
-        let listeners = NAMES.map(|_| TcpListener::bind("127.0.0.1:0"));
-        let peers = listeners
-            .into_iter()
-            .map(|it| Ok(it?.local_addr()?.to_string()))
-            .collect::<Result<Vec<_>>>()?;
-        Self::start(dir, |at, dir| {
-            let mut command = Command::new(env::current_exe()?);
-            command.arg("--child").arg(serde_json::to_string(&Job::Host(
-                at,
-                peers.clone(),
-                dir.into(),
-            ))?);
+    pub(super) async fn skiff(dir: &Path, program: &Path) -> Result<Self> {
+        Self::of_library(dir, program, "skiff", None).await
+    }
+
+    /// Skiff hosts that reach each other through the proxies of `counter`.
+    pub(super) async fn counted(dir: &Path, program: &Path, counter: &mut Counter) -> Result<Self> {
+        Self::of_library(dir, program, "skiff", Some(counter)).await
+    }
+
+    pub(super) async fn floor(dir: &Path, program: &Path) -> Result<Self> {
+        Self::of_library(dir, program, "raft-rs", None).await
+    }
+
+    async fn of_library(
+        dir: &Path,
+        program: &Path,
+        library: &str,
+        counter: Option<&mut Counter>,
+    ) -> Result<Self> {
+        // Held until all ports are chosen, so that none is chosen twice.
+        let mut reserved = Vec::new();
+        let mut addresses = Vec::new();
+        for _ in NAMES {
+            let listener = TcpListener::bind("127.0.0.1:0")?;
+            addresses.push(listener.local_addr()?.to_string());
+            reserved.push(listener);
+        }
+        let mut peers = addresses.clone();
+        if let Some(counter) = counter {
+            for peer in &mut peers {
+                *peer = counter.proxy(peer.clone()).await?;
+            }
+        }
+        drop(reserved);
+        Self::start(dir, |position, dir| {
+            let listen = addresses[position].clone();
+            let placement = Placement { position, listen, peers: peers.clone(), dir: dir.into() };
+            let mut command = Command::new(program);
+            command.arg(library).arg(serde_json::to_string(&placement)?);
             Ok(command)
         })
         .await
@@ -73,56 +141,90 @@ impl Hosts {
         }
         let mut hosts = Self { running: Vec::new(), commands, _dir: dir };
         hosts.respawn()?;
-        hosts.ask("settle").await?;
+        // A host replies only once it listens.
+        hosts.run(SETTLE).await?;
         Ok(hosts)
     }
 
     /// Starts the hosts that were removed from the end of `running`.
     pub(super) fn respawn(&mut self) -> Result<()> {
         for command in &mut self.commands[self.running.len()..] {
-            self.running
-                .push(Process(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?));
+            let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+            let child =
+                child.with_context(|| format!("cannot start {:?}", command.get_program()))?;
+            self.running.push(Process(child));
         }
         Ok(())
     }
 
-    pub(super) async fn ask(&mut self, line: &str) -> Result<Vec<Vec<f64>>> {
+    pub(super) async fn run(&mut self, line: &str) -> Result<()> {
+        self.ask::<IgnoredAny>(line).await.map(drop)
+    }
+
+    pub(super) async fn ask<T: DeserializeOwned>(&mut self, line: &str) -> Result<Vec<T>> {
         self.ask_from(0, line).await
     }
 
-    /// Runs a command on the hosts from `first` on, and returns the figures of each.
-    pub(super) async fn ask_from(&mut self, first: usize, line: &str) -> Result<Vec<Vec<f64>>> {
+    /// Runs a command on the hosts from `first` on, and returns the reply of each.
+    pub(super) async fn ask_from<T: DeserializeOwned>(
+        &mut self,
+        first: usize,
+        line: &str,
+    ) -> Result<Vec<T>> {
+        let parse = |reply: String| match serde_json::from_str(&reply).context(reply)? {
+            Reply::Done(value) => Ok(value),
+            Reply::Failed { error } => bail!("`{line}` failed: {error}"),
+        };
+        // All replies are read first. After a failure, the next command would otherwise get one.
+        self.exchange(first, line).await?.into_iter().map(parse).collect()
+    }
+
+    async fn exchange(&mut self, first: usize, line: &str) -> Result<Vec<String>> {
         for Process(host) in &self.running[first..] {
             writeln!(host.stdin.as_ref().context("no stdin")?, "{line}")?;
         }
-        let mut figures = Vec::new();
+        let mut replies = Vec::new();
         for Process(host) in &mut self.running[first..] {
             let mut stdout = host.stdout.take().context("an earlier command timed out")?;
             let read = spawn_blocking(move || (BufReader::new(&mut stdout).lines().next(), stdout));
             let (reply, stdout) = timeout(LIMIT, read).await.with_context(|| line.to_owned())??;
             host.stdout = Some(stdout);
-            let reply = reply.context("a host has exited")??;
-            figures.push(serde_json::from_str(&reply).context(reply)?);
+            replies.push(reply.context("a host has exited")??);
         }
-        Ok(figures)
+        Ok(replies)
     }
 
-    /// For each host: CPU seconds, bytes written, threads, resident KiB and open files.
-    pub(super) fn usage(&self) -> Result<Vec<Vec<f64>>> {
+    /// The sum of the terms of the first groups, which grows with each election.
+    pub(super) async fn terms(&mut self, groups: u32) -> Result<u64> {
+        let sums: Vec<u64> = self.ask(&format!("terms {groups}")).await?;
+        sums.into_iter().max().context("no host runs")
+    }
+
+    pub(super) fn usage(&self) -> Result<Vec<Usage>> {
         let usage = |Process(host): &Process| {
-            let read = |file| fs::read_to_string(format!("/proc/{}/{file}", host.id()));
-            let text = [read("status")?, read("io")?].concat();
-            let field =
-                |name| text.split_whitespace().skip_while(|it| *it != name).nth(1)?.parse().ok();
-            let ticks: f64 =
-                read("stat")?.split(' ').skip(13).take(2).flat_map(str::parse::<f64>).sum();
-            let mut usage = vec![ticks / rustix::param::clock_ticks_per_second() as f64];
-            for name in ["write_bytes:", "Threads:", "VmRSS:"] {
-                usage.push(field(name).context(name)?);
-            }
-            usage.push(fs::read_dir(format!("/proc/{}/fd", host.id()))?.count() as f64);
-            Ok(usage)
+            let dir = Path::new("/proc").join(host.id().to_string());
+            let read = |file| fs::read_to_string(dir.join(file));
+            let number = |file, name| field(&read(file)?, name).context("a host has exited");
+            Ok(Usage {
+                cpu_micros: cpu::micros(&read("stat")?).context("a host has exited")?,
+                dirtied_bytes: number("io", "write_bytes:")?,
+                threads: number("status", "Threads:")?,
+                resident_kib: number("status", "VmRSS:")?,
+                open_files: fs::read_dir(dir.join("fd"))?.count() as f64,
+            })
         };
         self.running.iter().map(usage).collect()
+    }
+
+    /// Waits, and returns the usage with only the CPU time and the writes of that period.
+    pub(super) async fn usage_during(&self, duration: Duration) -> Result<Vec<Usage>> {
+        let before = self.usage()?;
+        sleep(duration).await;
+        let mut usage = self.usage()?;
+        for (now, before) in usage.iter_mut().zip(before) {
+            now.cpu_micros -= before.cpu_micros;
+            now.dirtied_bytes -= before.dirtied_bytes;
+        }
+        Ok(usage)
     }
 }

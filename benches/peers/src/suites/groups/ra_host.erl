@@ -1,4 +1,4 @@
-%% A host of ra groups, with the commands `start`, `settle` and `load` of host.rs.
+%% A host of ra groups, with the commands `start`, `settle` and `load` of protocol.rs.
 -module(ra_host).
 -export([main/0, init/1, apply/3]).
 -compile({no_auto_import, [apply/3]}).
