@@ -28,7 +28,7 @@ nothing since its latest snapshot reports that snapshot instead.
 Example:
   skiff snapshot take --nodes 127.0.0.1:7001
   skiff snapshot take --nodes 127.0.0.1:7001,127.0.0.1:7002 --timeout 5m")]
-    Take(Take),
+    Take(Box<Take>),
     /// Describe and verify a snapshot or backup without modifying it
     #[command(after_help = "\
 Given a directory, inspects every snapshot in it. The node may be running. A snapshot of etcd is
