@@ -14,6 +14,7 @@
 
 use std::{
     io,
+    panic::{RefUnwindSafe, UnwindSafe},
     sync::{Arc, mpsc},
     thread,
 };
@@ -45,6 +46,11 @@ struct Thread {
     load: Arc<()>,
     _stop: oneshot::Sender<()>,
 }
+
+// These traits are part of the API of `Server`. The threads never change after their start, so a
+// panic cannot leave them inconsistent.
+impl UnwindSafe for Threads {}
+impl RefUnwindSafe for Threads {}
 
 impl Threads {
     /// Starts `count` threads. A count of 1 starts none, and leaves connections with the caller.
