@@ -28,6 +28,8 @@ const RECORD_INTERVAL_MAX: u64 = 20_000 * MILLISECOND;
 const GROUP_RECORD_INTERVAL_MAX: u64 = 600_000 * MILLISECOND;
 /// The interval is at most this multiple of the leader's tenure, so time passes in a crash loop.
 const TENURE_FACTOR: u64 = 3;
+/// The boot counter of a node that has never restarted.
+const FIRST_BOOT: u64 = 1;
 
 /// A timer is distant while it is more than this many times `max_election_timeout` away. After
 /// that, the records are too frequent for sleep to save anything.
@@ -213,7 +215,9 @@ fn record_at(time: LogTime, due: LogTime, member: &Member, cx: &Context) -> u64 
 
 /// The longest time between two records, however distant the timer is.
 fn longest_interval(tenure: u64, local: &Local) -> u64 {
-    let by_tenure = tenure.saturating_mul(TENURE_FACTOR);
+    // A leader that has never restarted is in no crash loop, so it need not wake its group early.
+    let may_wait = local.policy.sleep && local.identity.boot == FIRST_BOOT;
+    let by_tenure = if may_wait { u64::MAX } else { tenure.saturating_mul(TENURE_FACTOR) };
     if !local.policy.sleep || by_tenure <= RECORD_INTERVAL_MAX {
         return by_tenure.min(RECORD_INTERVAL_MAX);
     }

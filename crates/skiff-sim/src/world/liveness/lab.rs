@@ -31,6 +31,8 @@ pub(super) struct Lab<'w> {
     pub(super) answers: Vec<Answer>,
     /// Whether a message between nodes arrives only when the clocks next advance.
     pub(super) has_latency: bool,
+    /// Whether a node has run once before [`Self::start`].
+    pub(super) has_restarts: bool,
     pub(super) traffic: Traffic,
     in_flight: Vec<Delivery>,
     connections: Vec<[End; 2]>,
@@ -93,6 +95,7 @@ impl<'w> Lab<'w> {
             nodes: Vec::new(),
             answers: Vec::new(),
             has_latency: false,
+            has_restarts: false,
             traffic: Traffic::default(),
             in_flight: Vec::new(),
             connections: Vec::new(),
@@ -110,7 +113,11 @@ impl<'w> Lab<'w> {
         launcher.address = address.to_owned();
         launcher.instance = Some(instance);
         let opening = Opening { name: Some(name.to_owned()), ..launcher.opening() };
-        let opened = Log::open(SimDisk::new(), &opening, launcher.options())?;
+        let disk = SimDisk::new();
+        if self.has_restarts {
+            drop(Log::open(disk.clone(), &opening, launcher.options())?);
+        }
+        let opened = Log::open(disk, &opening, launcher.options())?;
         let process = Standalone::new(launcher, opened)?;
         self.nodes.push(LabNode {
             process,

@@ -29,10 +29,17 @@ pub(super) struct LabCluster<'w> {
     last_request: u64,
 }
 
+type Check = fn(&mut LabCluster<'_>) -> Fallible;
+
 /// Bootstraps a cluster with the settings of `plan`, and runs `check` once it has a leader.
-pub(super) fn run(plan: &SimPlan, check: fn(&mut LabCluster<'_>) -> Fallible) -> Fallible {
+pub(super) fn run(plan: &SimPlan, check: Check) -> Fallible {
+    run_with(plan, |_| {}, check)
+}
+
+/// Like [`run`], with a change to the lab before its nodes start.
+pub(super) fn run_with(plan: &SimPlan, prepare: fn(&mut Lab<'_>), check: Check) -> Fallible {
     let plan = &fair_plan(plan);
-    let lab = Lab::new(Launcher {
+    let mut lab = Lab::new(Launcher {
         plan,
         workload: &Registers,
         // With equal priorities, the first leader stays.
@@ -44,6 +51,7 @@ pub(super) fn run(plan: &SimPlan, check: fn(&mut LabCluster<'_>) -> Fallible) ->
         wipes: 0,
         instance: None,
     });
+    prepare(&mut lab);
     let mut cluster = LabCluster { lab, leader: 0, last_request: 0 };
     cluster.bootstrap()?;
     check(&mut cluster)
@@ -173,7 +181,7 @@ impl LabCluster<'_> {
 
 /// Runs a check with the settings of many generated plans, without simulating those plans.
 #[cfg(test)]
-pub(super) fn assert_holds_for_generated_plans(check: fn(&mut LabCluster<'_>) -> Fallible) {
+pub(super) fn assert_holds_for_generated_plans(check: Check) {
     use crate::plan::{Limits, Mode};
 
     let modes = [Mode::Crash, Mode::Recoverable, Mode::Unlimited];

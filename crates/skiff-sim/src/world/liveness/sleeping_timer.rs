@@ -23,13 +23,21 @@ const AWAKE_MAX: u64 = 20 * SECOND;
 /// A leader need not record less log time than this.
 const UNRECORDED_MIN: u64 = 500 * MS;
 const UNRECORDED_MAX: u64 = 600 * SECOND;
+/// A leader that has never restarted does not wake its group for this long.
+const FIRST_SLEEP_MIN: u64 = 400 * SECOND;
 
 pub(super) fn check(cluster: &Cluster<'_>) -> Step {
     let cx = &cluster.cx;
     if cx.plan.seed % SEED_INTERVAL != 7 || cluster.is_crash_point_run() {
         return Ok(());
     }
-    cx.check("sleep", lab_cluster::run(&lab_cluster::group_plan(cx.plan.seed), check_cluster))
+    cx.check("sleep", check_seed(cx.plan.seed))
+}
+
+fn check_seed(seed: u64) -> Fallible {
+    let plan = lab_cluster::group_plan(seed);
+    lab_cluster::run(&plan, check_cluster)?;
+    lab_cluster::run_with(&plan, |lab| lab.has_restarts = true, check_cluster)
 }
 
 fn check_cluster(cluster: &mut LabCluster<'_>) -> Fallible {
@@ -54,6 +62,14 @@ fn check_cluster(cluster: &mut LabCluster<'_>) -> Fallible {
         let unrecorded = elapsed.saturating_sub(recorded);
         let allowed = (DELAY.saturating_sub(recorded) / 10).clamp(UNRECORDED_MIN, UNRECORDED_MAX);
         must(unrecorded <= allowed, || format!("{unrecorded} of {elapsed} ns are unrecorded"))?;
+        if cluster.lab.has_restarts {
+            // The nodes may be in a crash loop, in which a part of each run must count.
+            let keeps_a_quarter = unrecorded <= 3 * recorded + UNRECORDED_MIN;
+            must(keeps_a_quarter, || format!("only {recorded} of {elapsed} ns are recorded"))?;
+        } else {
+            let is_early = (1..FIRST_SLEEP_MIN).contains(&recorded);
+            must(!is_early, || format!("the first record came after only {recorded} ns"))?;
+        }
         if elapsed >= DELAY {
             must(elapsed == DELAY, || format!("the timer fires after {elapsed} ns"))?;
             return check_fires(cluster, pause, due);
@@ -84,8 +100,7 @@ mod tests {
     #[test]
     fn a_group_sleeps_until_its_timer_is_near() {
         for seed in 0..20 {
-            let result = lab_cluster::run(&lab_cluster::group_plan(seed), check_cluster);
-            result.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            check_seed(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
     }
 }
