@@ -38,6 +38,7 @@
 //! | `leader_tasks` | The runs of leader tasks: when they must end, and whether one is stuck |
 //! | `telemetry` | The status, events, logs and metrics |
 //! | `share` | For a group on a host, its part of the host's budgets |
+//! | `routine` | For a group, how often it rebuilds its status and checks its storage |
 //!
 //! `machine` uses `storage` and `callers`; `network` uses none of them. Components return immediate
 //! results to the driver, and send later ones to its `mailbox`. A *lane* is a queue of jobs that
@@ -97,6 +98,7 @@ mod memory;
 pub(crate) mod network;
 pub(crate) mod publisher;
 pub(crate) mod reply;
+mod routine;
 pub(crate) mod shutdown;
 pub(crate) mod storage;
 mod ticks;
@@ -117,6 +119,7 @@ use self::{
     memory::Memory,
     network::Network,
     publisher::Publisher,
+    routine::Routine,
     storage::Storage,
     ticks::{Activity, TICK_INTERVAL},
 };
@@ -151,6 +154,7 @@ pub(crate) struct Driver {
     publisher: Publisher,
     leader_tasks: LeaderTasks,
     share: Option<Share>,
+    routine: Routine,
     memory: Memory,
     mailbox: Mailbox,
     clock: Clock,
@@ -161,6 +165,8 @@ pub(crate) struct Driver {
     published_at: Instant,
     /// Nanoseconds between ticks. For a group, each status update chooses it again.
     interval: u64,
+    /// Whether a watch or a metric showed the status of this group at its last tick.
+    is_observed: bool,
     /// The store has refused a write, and the free space has not been checked since one succeeded.
     was_refused: bool,
     activity: Activity,
@@ -206,8 +212,10 @@ impl Driver {
             publisher,
             leader_tasks,
             share,
+            routine: Routine::default(),
             memory: Memory::default(),
             interval: nanos(TICK_INTERVAL),
+            is_observed: false,
             was_refused: false,
             activity: Activity::Active,
             mailbox,
@@ -362,7 +370,7 @@ impl Driver {
         // A check of the free space is postponed while the lane is busy, and the ticks of a dormant
         // group do not make up for it.
         if self.activity != Activity::Active {
-            self.storage.check_space_if_due(self.now);
+            self.storage.check_space_if_due(self.now, None);
         }
         // If the lane has started another job, `handle` defers these again.
         for stop in mem::take(&mut self.deferred_stops) {

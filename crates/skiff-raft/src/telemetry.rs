@@ -47,6 +47,13 @@ impl Telemetry {
         self.events.has_subscribers()
     }
 
+    /// Whether a watch or a gauge shows each status that a group publishes.
+    pub(crate) fn is_group_observed(&self) -> bool {
+        /// The node's handle and its host each keep a receiver.
+        const PERMANENT_RECEIVERS: usize = 2;
+        self.status.receiver_count() > PERMANENT_RECEIVERS || self.metrics.has_gauges()
+    }
+
     /// The last published status.
     pub(crate) fn status(&self) -> Status {
         self.status.borrow().clone()

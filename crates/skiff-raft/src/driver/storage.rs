@@ -67,6 +67,9 @@ use crate::{
 
 /// Interval between free-space checks.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A group postpones no check after writing this much. Its replica deducts each write from the last
+/// measurement, and only the next one shows what compaction has freed.
+const UNCHECKED_BYTES_MAX: usize = 256 << 10;
 
 /// The most bytes of entries in one read. The apply window holds several, so that a replay reads
 /// and applies at the same time.
@@ -96,6 +99,8 @@ pub(crate) struct Storage {
     streams: BackupStreams,
     /// When the last free-space check was requested.
     space_checked_at: Option<Instant>,
+    /// The size of the entries that were written since then.
+    unchecked_bytes: usize,
     /// Whether a check is in flight. It can take long on a network file system.
     is_checking_space: bool,
     /// Whether the host reports that its disk hangs.
@@ -137,6 +142,7 @@ impl Storage {
             snapshots: store.snapshots,
             streams: BackupStreams::default(),
             space_checked_at: None,
+            unchecked_bytes: 0,
             is_checking_space: false,
             is_disk_hung: false,
             watched_snapshot: None,
@@ -227,6 +233,7 @@ impl Storage {
         now: Instant,
     ) -> Option<Input> {
         self.write_times.start(write.id, entries.size(), now);
+        self.unchecked_bytes = self.unchecked_bytes.saturating_add(entries.size());
         // In a test with a paused clock, timeouts must not expire while the disk works.
         let hold = self.lane.may_block().then(|| self.clock.hold(now)).flatten();
         let id = write.id;
@@ -370,8 +377,17 @@ impl Storage {
         });
     }
 
-    pub(super) fn check_space_if_due(&mut self, now: Instant) {
-        if self.space_checked_at.is_none_or(|at| now.since(at) >= nanos(SPACE_CHECK_INTERVAL)) {
+    /// A steady group passes the `pause` for which it may postpone the check.
+    pub(super) fn check_space_if_due(&mut self, now: Instant, pause: Option<u64>) {
+        let mut interval = nanos(SPACE_CHECK_INTERVAL);
+        // A host watches only the volume of its journal, and not a group's own storage.
+        if let Some(pause) = pause
+            && self.blocking == Blocking::Jobs
+            && self.unchecked_bytes < UNCHECKED_BYTES_MAX
+        {
+            interval = interval.max(pause);
+        }
+        if self.space_checked_at.is_none_or(|at| now.since(at) >= interval) {
             self.check_space(now);
         }
     }
@@ -392,6 +408,7 @@ impl Storage {
         }
         // A running job may be moving the files, so the check stays due until the lane is idle.
         self.space_checked_at = (!self.is_busy()).then_some(now);
+        self.unchecked_bytes = 0;
         if self.is_busy() || std::mem::replace(&mut self.is_checking_space, true) {
             return;
         }
@@ -501,9 +518,24 @@ mod tests {
         let mut storage = storage();
         for is_hung in [true, false] {
             storage.set_disk_hung(is_hung);
-            storage.check_space_if_due(Instant(0));
+            storage.check_space_if_due(Instant(0), None);
             assert_eq!(storage.is_checking_space(), !is_hung);
         }
+    }
+
+    #[tokio::test]
+    async fn only_a_group_that_writes_little_to_the_journal_postpones_its_check() {
+        let second = nanos(SPACE_CHECK_INTERVAL);
+        let checks = |blocking, unchecked_bytes, seconds: u64| {
+            let space_checked_at = Some(Instant(0));
+            let mut storage = Storage { blocking, unchecked_bytes, space_checked_at, ..storage() };
+            storage.check_space_if_due(Instant(seconds * second), Some(5 * second));
+            storage.is_checking_space()
+        };
+        assert!(!checks(Blocking::Jobs, 100, 4));
+        assert!(checks(Blocking::Jobs, 100, 5));
+        assert!(checks(Blocking::Jobs, UNCHECKED_BYTES_MAX, 1));
+        assert!(checks(Blocking::All, 100, 1));
     }
 
     #[tokio::test]

@@ -101,6 +101,8 @@ impl Driver {
                 let bytes = share.memory(last, is_dormant);
                 self.replica.notify(self.now, Notice::MemoryLimit(bytes));
                 self.mailbox.set_limit(bytes);
+                self.routine.ticked(self.machine.applied_log().index(), share.writers());
+                self.is_observed = self.telemetry.is_group_observed();
             }
             // The *initial* snapshot is the one that the cluster was created with. A large one is
             // deleted once a newer snapshot exists, no transfer or backup reads it, and all
@@ -108,15 +110,14 @@ impl Driver {
             self.storage.remove_initial_if_obsolete(&self.replica);
         }
         let is_resting = self.activity == Activity::Resting;
-        // Events publish the status too, so the interval counts from the last publication. A group
-        // that begins its rest publishes in any case, because no tick follows.
-        if is_resting || self.now.since(self.published_at) >= self.interval {
+        // A group that begins its rest publishes in any case, because no tick follows.
+        if is_resting || self.is_status_due() {
             self.publish_status();
         }
         // The result of this check arrives as an input, which would end a rest. A dormant group
         // therefore skips it, and its host requests the checks instead.
         if !is_dormant {
-            self.storage.check_space_if_due(self.now);
+            self.storage.check_space_if_due(self.now, self.routine.pause());
         }
         // The network's flow control has no timer of its own, so its deadline is included here. The
         // driver's loop does that work, in `admit_clients` and `Network::flush`.
@@ -124,7 +125,21 @@ impl Driver {
         // A resting group ignores this deadline, although it has one for as long as a client stays
         // connected. No request or response waits in an idle network, so all that is due is the
         // periodic measurement of the clients, and that can wait for the next wake-up.
-        if is_resting { NEVER } else { self.ticked_at.after(self.interval).min(self.network.due()) }
+        if is_resting { NEVER } else { self.latest_tick().min(self.network.due()) }
+    }
+
+    /// When the driver must wake up for its next tick.
+    fn latest_tick(&self) -> Instant {
+        let due = self.ticked_at.after(self.interval);
+        // A steady group will soon wake up for an entry anyway, and can tick then.
+        if self.routine.pause().is_some() { due.after(self.interval / 2) } else { due }
+    }
+
+    fn is_status_due(&self) -> bool {
+        // Events publish the status too, so the interval counts from the last publication.
+        let age = self.now.since(self.published_at);
+        let may_wait = |pause| age < pause && !self.is_observed;
+        age >= self.interval && !self.routine.pause().is_some_and(may_wait)
     }
 
     /// Gives the replica a pair of readings from the node's monotonic clock and the wall clock,
@@ -149,6 +164,8 @@ impl Driver {
             matches!(event, Event::Loaded | Event::PeerConnected(_) | Event::ElectionTimeout);
         if self.share.is_none() || !is_routine || self.telemetry.has_subscribers() {
             self.publish_status();
+        } else {
+            self.routine.status_outdated();
         }
         self.telemetry.emit(&self.replica, event, self.share.as_ref().map(|it| || it.may_warn()));
     }
@@ -187,6 +204,7 @@ impl Driver {
         let counts = self.network.transport().counts();
         let batches = self.machine.batches_in_flight();
         let status = self.status(with_process);
+        self.routine.status_published(&status);
         let is_joining = status.leader.is_some() && !status.is_ready();
         let summary = self.replica.group().map(|group| GroupStatus::of(group, &status));
         self.telemetry.publish(&self.replica, status, &counts, self.mailbox.queued(), batches);

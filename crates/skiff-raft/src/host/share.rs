@@ -168,8 +168,13 @@ impl Share {
         self.set_writing(last != self.last && !is_dormant);
         self.last = last;
         // An idle group gets the part that it would have if it began to write.
-        let writers = self.budgets.writers.load(Relaxed) + usize::from(!self.is_writing);
+        let writers = self.writers() + usize::from(!self.is_writing);
         (self.budgets.memory / writers).max(MEMORY_MIN).min(self.memory)
+    }
+
+    /// The number of the host's groups whose logs are growing.
+    pub(crate) fn writers(&self) -> usize {
+        self.budgets.writers.load(Relaxed)
     }
 
     /// Records the space that dropping the group's feed holds would free, and returns that of the

@@ -1,6 +1,6 @@
 //! Has the groups check their files in turn.
 //!
-//! An awake group checks every second that its snapshot and its state machine's files are in place. A
+//! An awake group checks regularly that its snapshot and its state machine's files are in place. A
 //! sleeping group has no timer, so a crash could lose its state long after such a file was deleted.
 //! The check does not end the group's sleep, and a fixed rate keeps an idle host cheap.
 

@@ -437,6 +437,10 @@ impl NodeMetrics {
         self.mean_commit.and_then(|mean| mean.as_micros().try_into().ok())
     }
 
+    pub(crate) fn has_gauges(&self) -> bool {
+        self.node.scope != Scope::Summed
+    }
+
     /// Updates the gauges from the status. `queue_bytes` is the size of the queued local commands,
     /// and `batches` the number of batches that the state machine has yet to finish.
     pub(crate) fn measure(&mut self, status: &Status, queue_bytes: usize, batches: usize) {
@@ -448,7 +452,7 @@ impl NodeMetrics {
         // counter. For the same reason, this precedes the return for a group without gauges.
         self.refused.increment(status.refused.saturating_sub(self.refused_counted));
         self.refused_counted = status.refused;
-        if self.node.scope == Scope::Summed {
+        if !self.has_gauges() {
             return;
         }
         self.measure_conditions(&status.conditions);
