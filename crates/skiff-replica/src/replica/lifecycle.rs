@@ -222,14 +222,18 @@ impl Replica {
         self.transition(Phase::Exiting(exit, self.phase.durable()));
     }
 
-    /// Completes a removal once the node has the answers to its forwarded commands and has applied
-    /// their entries, or the wait has ended.
+    /// Completes a removal once the node has answered its commands, and has applied the entries of
+    /// those that it forwarded, or the wait has ended.
     pub(super) fn continue_removal(&mut self) {
         let (Some(until), Phase::Member(member)) = (self.removal, &self.phase) else { return };
-        let is_forwarded = |stage: &Stage| matches!(stage, Stage::Forwarded { .. });
-        let is_busy = member.applied() < member.raft.committed()
-            || !self.cx.requests.find(is_forwarded).is_empty();
-        if !is_busy || !self.cx.local.settings.forward || self.cx.local.now >= until {
+        // A removed leader may have committed commands that its state machine has yet to apply.
+        let is_command = |stage: &Stage| {
+            matches!(stage, Stage::Forwarded { .. } | Stage::Appended { .. } | Stage::Committed(_))
+        };
+        let is_applying = member.applied() < member.raft.committed();
+        let is_busy = (is_applying && self.cx.local.settings.forward)
+            || !self.cx.requests.find(is_command).is_empty();
+        if !is_busy || self.cx.local.now >= until {
             self.exit_removed();
         }
     }
