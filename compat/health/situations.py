@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 
 from harness import require, wait_for
-from hosts import SHARDS, Hosts
+from hosts import Hosts
 from lab import HTTP_PORT, PEER_PORT, Lab
 from nodes import Cluster, Node, Options
 from systemd import Service
@@ -162,8 +162,7 @@ def wiped_host(lab: Lab) -> None:
     doctor = ["skiff", "doctor", "--group=1", f"--nodes={hosts.addresses}"]
     lab.expect_finding(doctor, "the replica on `c` is missing")
 
-    for shard in range(1, SHARDS + 1):
-        c.execute(f"adopt {shard} c")
+    a.execute(f"replace c {c.address}")
     hosts.await_health()
 
 

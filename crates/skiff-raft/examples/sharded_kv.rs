@@ -6,13 +6,16 @@
 //!     127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
 //! ```
 //!
-//! Type `create` into each, once. Then type `put KEY VALUE`, `get KEY` or `status` into any. To move
-//! shard 7 from `a` to a fourth host, start that with the same list, and type `adopt 7 a` into it.
+//! Type `create` into each, once. Then type `put KEY VALUE`, `get KEY` or `status` into any.
+//!
+//! To retire `a`, start a fourth host with the same list, and type `drain a 127.0.0.1:7004` into a
+//! host that has the shards. `replace a 127.0.0.1:7004` replaces a dead or wiped host. The commands
+//! `skiff hosts drain` and `skiff hosts replace` do the same from outside.
 //!
 //! With `HTTP_ADDRESS=127.0.0.1:9464` in its environment, a host serves `/metrics` for Prometheus,
 //! and the readiness of each replica at `/readyz/SHARD`.
 
-use std::{collections::BTreeMap, env, error::Error, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, env, error::Error, time::Duration};
 
 use axum::{
     Router,
@@ -22,17 +25,16 @@ use axum::{
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use serde::{Deserialize, Serialize};
-use skiff::{
-    At, Builder, Client, Consistency, Host, HostError, MemberChange, Node, NodeStanding, Queries,
-    StartError, StateMachine,
-};
+use skiff::{At, Client, Consistency, Host, MoveProgress, Queries, StateMachine, Supervisor};
 use tokio::{
     io::{AsyncBufReadExt, BufReader, stdin},
     net::TcpListener,
-    sync::Mutex,
 };
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+const COMMANDS: &str =
+    "expected create, put KEY VALUE, get KEY, status, drain NAME ADDRESSES or replace NAME ADDRESS";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Shard(BTreeMap<String, String>);
@@ -62,49 +64,13 @@ struct Store {
     /// The hosts on which the shards are created.
     first_hosts: Vec<String>,
     shards: u64,
-    replicas: Arc<Mutex<BTreeMap<u64, Node<Shard>>>>,
+    replicas: Supervisor<Shard>,
 }
 
 impl Store {
-    fn builder(&self, shard: u64) -> Builder<Shard> {
-        self.host.group(shard).state_machine(Shard::default()).answer_queries()
-    }
-
-    /// Starts a replica unless it runs, and keeps it running in the background.
-    async fn start(&self, shard: u64, builder: Builder<Shard>) -> Result {
-        let (node, store) = match builder.start().await {
-            Err(StartError::Host(HostError::Running { .. })) => return Ok(()),
-            started => (started?, self.clone()),
-        };
-        tokio::spawn(async move {
-            if let Err(error) = store.supervise(shard, node).await {
-                eprintln!("shard {shard}: {error}");
-            }
-        });
-        Ok(())
-    }
-
-    /// Restarts a replica that finds its data corrupt, so that it repairs it. Deletes a replica that
-    /// has moved to another host.
-    async fn supervise(&self, shard: u64, mut node: Node<Shard>) -> Result {
-        while !self.serve(shard, &node).await {
-            match node.stop().await {
-                Err(error) if error.is_damage() => {
-                    node = self.builder(shard).forbid_bootstrap().start().await?
-                }
-                stopped => return Ok(stopped?),
-            }
-        }
-        node.stop().await?;
-        Ok(self.host.delete(shard).await?)
-    }
-
-    /// Offers a replica to the probe until it stops or is removed. Returns true if it was removed.
-    async fn serve(&self, shard: u64, node: &Node<Shard>) -> bool {
-        self.replicas.lock().await.insert(shard, node.clone());
-        let removal = node.watch().wait_for(|it| it.standing() == NodeStanding::Removed).await;
-        self.replicas.lock().await.remove(&shard);
-        removal.is_some()
+    /// A client that finds the current hosts through this one, and has time to copy a shard.
+    fn admin(&self) -> Result<Client<Shard>> {
+        Ok(Client::new("skiff", [self.host.address()])?.with_timeout(Duration::from_secs(60)))
     }
 
     /// The hash must be the same in every process and release, which the standard library's is not.
@@ -123,16 +89,14 @@ impl Store {
             }
             ["create"] => {
                 for shard in 1..=self.shards {
-                    self.start(shard, self.builder(shard).peers(&self.first_hosts)).await?;
+                    self.replicas.create(shard, &self.first_hosts).await?;
                 }
             }
-            ["adopt", shard, from] => {
-                let shard = shard.parse()?;
-                // Fails for an unknown shard, before an empty replica starts.
-                self.client.group(shard).query(Consistency::Linearizable, String::new()).await?;
-                self.start(shard, self.builder(shard).forbid_bootstrap()).await?;
-                let (name, address) = (from.to_owned(), self.host.address().to_owned());
-                self.client.group(shard).change(MemberChange::Replace { name, address }).await?;
+            ["drain", name, targets] => {
+                self.admin()?.drain_host(name, targets.split(','), show_progress).await?;
+            }
+            ["replace", name, address] => {
+                self.admin()?.replace_host(name, address, show_progress).await?;
             }
             ["status"] => {
                 let status = self.host.status();
@@ -142,18 +106,18 @@ impl Store {
                     status.groups.len()
                 ));
             }
-            _ => {
-                return Err(
-                    "expected create, put KEY VALUE, get KEY, adopt SHARD FROM or status".into()
-                );
-            }
+            _ => return Err(COMMANDS.into()),
         }
         Ok("ok".to_owned())
     }
 }
 
+fn show_progress(progress: &MoveProgress) {
+    eprintln!("{} of {} shards have moved", progress.moved, progress.total);
+}
+
 async fn readiness(State(store): State<Store>, Path(shard): Path<u64>) -> (StatusCode, String) {
-    let Some(node) = store.replicas.lock().await.get(&shard).cloned() else {
+    let Some(node) = store.replicas.get(shard) else {
         return (StatusCode::SERVICE_UNAVAILABLE, format!("shard {shard} does not run here\n"));
     };
     match node.readiness(Duration::from_secs(1)).await {
@@ -204,23 +168,19 @@ async fn main() -> Result {
     };
     let shards = shards.parse::<std::num::NonZeroU64>()?.get();
     let monitoring = Monitoring::from_environment().await?;
-    let host = Host::builder().id(name).listen(listen).data_dir(dir);
+    let host = Host::builder().id(name).listen(listen).data_dir(dir).accept_replicas(true);
     let host = host.advertise(advertise.first().unwrap_or(listen)).start().await?;
     let first_hosts: Vec<_> = hosts.split(',').map(String::from).collect();
     let client = Client::new("skiff", &first_hosts)?.with_timeout(Duration::from_secs(10));
-    let store = Store { host, client, first_hosts, shards, replicas: Arc::default() };
+    let peers = first_hosts.clone();
+    let replicas = host.supervise(move |_, builder| {
+        builder.state_machine(Shard::default()).answer_queries().peers(&peers)
+    })?;
+    let store = Store { host, client, first_hosts, shards, replicas };
     if let Some(monitoring) = monitoring {
         tokio::spawn(monitoring.serve(store.clone()));
     }
 
-    for stored in store.host.status().groups {
-        match &*stored.standing {
-            "removed" => store.host.delete(stored.group).await?,
-            // An interrupted `create` or `adopt` must be repeated.
-            "fresh" => {}
-            _ => store.start(stored.group, store.builder(stored.group).forbid_bootstrap()).await?,
-        }
-    }
     println!("serving at {}", store.host.address());
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {

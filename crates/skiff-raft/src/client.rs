@@ -5,11 +5,13 @@ mod backup;
 mod balancer;
 mod cluster;
 mod commands;
+mod discovery;
 mod forwarding;
 mod groups;
 mod hedging;
 mod instances;
 mod link;
+mod moves;
 mod pool;
 mod retry;
 
@@ -22,6 +24,7 @@ use skiff_replica::{
 use skiff_tcp::{Address, TcpBuilder, TcpTransport};
 use tokio::time::Instant;
 
+pub use self::moves::{MoveError, MoveProgress};
 use self::{
     cluster::Cluster,
     commands::Command,
@@ -136,8 +139,8 @@ impl<M> Client<M> {
         let addresses = addresses.into_iter().map(Into::into).collect();
         let cluster = Cluster::new(Arc::new(transport), cluster.into(), addresses)?;
         let timeout = Duration::from_secs(3);
-        let groups = groups::Groups::new(Arc::clone(&cluster.transport));
         let cluster = Arc::new(cluster);
+        let groups = groups::Groups::new(Arc::clone(&cluster));
         Ok(Self { cluster, choice: None, groups, sessions: None, timeout, machine: PhantomData })
     }
 

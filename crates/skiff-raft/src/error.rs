@@ -121,6 +121,15 @@ pub enum HostError {
     /// The storage failed.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// [`supervise`](crate::Host::supervise) was called twice.
+    #[error("this host is supervised already; clone its `Supervisor` instead")]
+    Supervised,
+    /// The function given to [`supervise`](crate::Host::supervise) panicked.
+    #[error("the function that configures group {group} panicked; see the program's output")]
+    Panicked {
+        /// The group's number.
+        group: u64,
+    },
 }
 
 /// Why a node stopped, or why a wait for it failed.

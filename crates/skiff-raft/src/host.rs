@@ -14,6 +14,7 @@
 //! For example, `host.group(7).start()` reserves the number 7 in the host's register (`hosting`),
 //! opens that group in the journal, and starts a driver. The reservation ends with the driver.
 //! Deleting and importing take the same reservation, so they never overlap with a running group.
+//! The `supervisor` performs these operations on behalf of the program.
 
 mod builder;
 mod handler;
@@ -24,6 +25,7 @@ mod periodic;
 pub(crate) mod pool;
 pub(crate) mod share;
 mod space;
+mod supervisor;
 mod sweep;
 mod trim;
 pub(crate) mod turns;
@@ -38,8 +40,8 @@ use tokio::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub use self::builder::HostBuilder;
 use self::hosting::{Group, Hosting};
+pub use self::{builder::HostBuilder, supervisor::Supervisor};
 use crate::{
     driver::shutdown::SNAPSHOT_TIMEOUT,
     error::{HostError, NodeError},
@@ -199,6 +201,7 @@ impl Host {
         let host = &self.0;
         let mut result = Ok(());
         lock(&host.register).is_stopping = true;
+        lock(&host.register).supervisor = None;
         // A group that is still starting cannot be stopped yet, so it needs a further iteration.
         while !lock(&host.register).groups.is_empty() {
             let running: Vec<_> = lock(&host.register)

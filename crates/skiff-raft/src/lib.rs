@@ -26,11 +26,11 @@ mod threads;
 mod view_stream;
 
 pub use bytes::Bytes;
-pub use client::Client;
+pub use client::{Client, MoveError, MoveProgress};
 pub use condition::{Condition, Impact};
 pub use error::{HostError, NodeError, ReadinessError, StartError};
 pub use feed::{Changes, Cursor, Feed, FeedError, FeedItem};
-pub use host::{Host, HostBuilder};
+pub use host::{Host, HostBuilder, Supervisor};
 #[doc(hidden)]
 pub use interrupt::Interrupt;
 pub use node::{

@@ -203,6 +203,9 @@ pub struct MemberStatus {
     /// The [state machine version](crate::StateMachine::VERSION) that it last reported.
     #[serde(default)]
     pub machine_version: u32,
+    /// The name of the voter whose place this `joining` member is to take.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<String>,
 }
 
 impl MemberStatus {
@@ -499,7 +502,9 @@ fn members(core: &replica::core::Status) -> Vec<MemberStatus> {
     };
     let member = |id: replica::core::NodeId| {
         let node = all.nodes.get(&id).cloned().unwrap_or_default();
+        let replaced = all.wishes.get(&id).copied().flatten().and_then(|old| all.nodes.get(&old));
         MemberStatus {
+            replaces: replaced.map(|old| old.name.clone()),
             machine_version: node.machine_version(),
             name: node.name,
             node: format!("{:032x}", id.0),

@@ -16,6 +16,7 @@ pub(crate) fn describe(request: &Request, is_reading: impl FnOnce() -> bool) -> 
         Ask::Transfer { to: Some(name) } => format!("Transfer to {name:?}"),
         Ask::Transfer { to: None } => "Transfer".to_owned(),
         Ask::Demote { name } => format!("Demote {name:?}"),
+        Ask::StartReplica { group } => format!("Start a replica of group {group}"),
         Ask::Snapshot => "Snapshot".to_owned(),
         Ask::Compare => "Compare".to_owned(),
         Ask::Backup { position: None, .. } => "Backup".to_owned(),

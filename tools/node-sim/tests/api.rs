@@ -12,6 +12,7 @@ use std::{
 const TYPES: [&str; 5] = ["Node", "Client", "Host", "Builder", "HostBuilder"];
 
 const DEPRECATED: &str = "a deprecated name of a method that is used";
+const SUPERVISED: &str = "plans start and move each group; `groups/moves.rs` tests supervision";
 const TLS: &str = "no plan has certificates; live tests and fuzzing cover TLS";
 const TRANSPORT: &str = "the point of this simulator is the TCP transport";
 
@@ -21,9 +22,14 @@ const UNUSED: &[(&str, &str)] = &[
     ("Builder::id_generator", "the operator refers to servers by their names"),
     ("Builder::tls", TLS),
     ("Builder::transport", TRANSPORT),
+    ("Client::drain_host", SUPERVISED),
     ("Client::over", DEPRECATED),
+    ("Client::replace_host", SUPERVISED),
+    ("Client::start_replica", SUPERVISED),
     ("Client::with_tls", TLS),
     ("Client::with_transport", TRANSPORT),
+    ("Host::supervise", SUPERVISED),
+    ("HostBuilder::accept_replicas", SUPERVISED),
     ("HostBuilder::tls", TLS),
     ("Node::bound_address", "internal; only the program's startup line uses it"),
     ("Node::probe", DEPRECATED),

@@ -124,7 +124,8 @@ impl<M> Client<M> {
         let mut failed = BackupError::Snapshot(SnapshotError::Disconnected);
         for _ in 0..ROUNDS_MAX {
             // The loop appends the leaders that nodes name, so it cannot use an iterator.
-            let mut addresses = self.cluster.addresses.clone();
+            let mut addresses = cluster.candidates();
+            let known = addresses.len();
             // A node that is down, or a group that has not started, would use up a whole timeout.
             addresses.sort_by_cached_key(|at| !cluster.link(at).is_ok_and(|link| link.is_up()));
             let mut tried = 0;
@@ -157,7 +158,7 @@ impl<M> Client<M> {
                         if let BackupError::Snapshot(SnapshotError::NotLeader {
                             leader: Some(leader),
                         }) = &error
-                            && tried <= self.cluster.addresses.len()
+                            && tried <= known
                             && !addresses.contains(&leader.address)
                         {
                             addresses.push(leader.address.clone());

@@ -34,6 +34,7 @@ use tokio::{
 
 use super::{
     balancer::Redials,
+    discovery::Discovery,
     instances::Instances,
     link::{Attempt, FAILURE_POLL, Link, OTHER_INSTANCE, Presence, TLS_FAILED, refusal},
 };
@@ -51,6 +52,8 @@ pub(super) struct Cluster {
     pub(super) name: String,
     pub(super) transport: Arc<dyn Transport>,
     pub(super) addresses: Vec<String>,
+    /// The source of further addresses, if this is a group.
+    discovery: Option<Arc<Discovery>>,
     links: Mutex<BTreeMap<String, Arc<Link>>>,
     pub(super) instances: Arc<Instances>,
     /// Notified whenever a node completes its handshake.
@@ -76,18 +79,24 @@ impl Cluster {
             reason: "a client needs the address of at least one node".to_owned(),
         })?;
         let keys = Arc::new(random_u64()?.into());
-        Ok(Self::with_keys(transport, name, addresses, Instances::default(), keys))
+        Ok(Self::with_keys(transport, name, addresses, Instances::default(), keys, None))
     }
 
     /// Another *group* at the same addresses: one of many clusters whose nodes share processes,
     /// called *hosts*.
-    pub(super) fn sibling(&self, group: u64, transport: Arc<dyn Transport>) -> Self {
+    pub(super) fn sibling(
+        &self,
+        group: u64,
+        transport: Arc<dyn Transport>,
+        discovery: Arc<Discovery>,
+    ) -> Self {
         Self::with_keys(
             transport,
             self.name.clone(),
             self.addresses.clone(),
             Instances::of_group(group),
             Arc::clone(&self.keys),
+            Some(discovery),
         )
     }
 
@@ -97,12 +106,14 @@ impl Cluster {
         addresses: Vec<String>,
         instances: Instances,
         keys: Arc<AtomicU64>,
+        discovery: Option<Arc<Discovery>>,
     ) -> Self {
         let first = addresses.first().cloned().unwrap_or_default();
         Self {
             name,
             transport,
             addresses,
+            discovery,
             links: Mutex::default(),
             instances: Arc::new(instances),
             up: watch::channel(()).0,
@@ -122,6 +133,9 @@ impl Cluster {
     /// Fails while a node of another instance is connected. The first call contacts every address,
     /// which is called the *survey*, so that the result does not depend on their order.
     pub(super) async fn check_instances(&self, deadline: Instant) -> Result<(), Refused> {
+        if let Some(discovery) = &self.discovery {
+            discovery.start();
+        }
         if !self.surveyed.load(Ordering::Relaxed) && self.addresses.len() > 1 {
             let now = Instant::now();
             let end = now + SURVEY_TIMEOUT.min(deadline.saturating_duration_since(now) / 4);
@@ -177,6 +191,16 @@ impl Cluster {
         self.is_retired.load(Ordering::Relaxed)
     }
 
+    /// The addresses at which to look for a node: the given ones, and then the learned ones.
+    pub(super) fn candidates(&self) -> Vec<String> {
+        let mut addresses = self.addresses.clone();
+        if let Some(discovery) = &self.discovery {
+            discovery.refresh();
+            addresses.extend(discovery.learned());
+        }
+        addresses
+    }
+
     fn first(&self) -> String {
         self.first.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -188,9 +212,10 @@ impl Cluster {
     /// Prefers the address after `address` from now on.
     pub(super) fn rotate(&self, address: &str) {
         self.redial(address);
-        let at = self.addresses.iter().position(|one| one == address);
-        let next = at.map_or(0, |at| (at + 1) % self.addresses.len());
-        if let Some(next) = self.addresses.get(next) {
+        let addresses = self.candidates();
+        let at = addresses.iter().position(|one| one == address);
+        let next = at.map_or(0, |at| (at + 1) % addresses.len());
+        if let Some(next) = addresses.get(next) {
             self.prefer(next.clone());
         }
     }
@@ -263,13 +288,23 @@ impl Cluster {
         let mut up = self.up.subscribe();
         loop {
             let first = self.first();
-            let at = self.addresses.iter().position(|one| *one == first).unwrap_or(0);
-            let (before, after) = self.addresses.split_at(at);
+            // Checked on both sides of the refresh, which can end one wait and begin another.
+            let is_pending = || self.discovery.as_ref().is_some_and(|it| it.is_pending());
+            let was_pending = is_pending();
+            let addresses = self.candidates();
+            let at = addresses.iter().position(|one| *one == first).unwrap_or(0);
+            let (before, after) = addresses.split_at(at);
             let mut refused = None;
-            let mut may_connect = false;
+            let mut may_connect = was_pending || is_pending();
             for address in [&first].into_iter().chain(after).chain(before) {
                 match self.link(address) {
-                    Ok(link) if link.is_up() => return Ok((address.clone(), link)),
+                    Ok(link) if link.is_up() => {
+                        // A group may never return to the preferred host.
+                        if self.discovery.is_some() {
+                            self.prefer(address.clone());
+                        }
+                        return Ok((address.clone(), link));
+                    }
                     Ok(_) => may_connect = true,
                     Err(reason) => refused = Some(reason),
                 }
@@ -338,10 +373,12 @@ impl Cluster {
         }
         // Close unused links to former addresses of members, which would be redialled forever.
         let first = self.first();
+        let learned = self.discovery.as_ref().map(|it| it.learned()).unwrap_or_default();
         links.retain(|at, link| {
             // Another reference to the link belongs to a request in flight.
             let is_used = link.is_up() || Arc::strong_count(link) > 1;
-            let stays = is_used || *at == first || self.addresses.contains(at);
+            let stays =
+                is_used || *at == first || self.addresses.contains(at) || learned.contains(at);
             if !stays {
                 link.close();
             }

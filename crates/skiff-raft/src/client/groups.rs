@@ -14,19 +14,18 @@
 
 use std::{
     collections::HashMap,
+    marker::PhantomData,
     sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
-use skiff_replica::{
-    ReadError,
-    transport::{Ask, Transport},
-};
+use skiff_replica::{ReadError, transport::Ask};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
     Client,
     cluster::{Cluster, RETRY_DELAY},
+    discovery::Discovery,
     link::Presence,
     pool::Pool,
 };
@@ -41,7 +40,10 @@ const CHOICE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Shuts the transport down when the last client that shares it is dropped.
 pub(super) struct Groups {
+    /// The connections to the hosts themselves.
+    pub(super) root: Arc<Cluster>,
     mux: Arc<Mux>,
+    discovery: Arc<Discovery>,
     cached: Mutex<HashMap<u64, Cached>>,
 }
 
@@ -59,13 +61,14 @@ pub(super) struct Choice {
 }
 
 impl Groups {
-    pub(super) fn new(transport: Arc<dyn Transport>) -> Arc<Self> {
-        Arc::new(Self { mux: Mux::new(transport), cached: Mutex::default() })
+    pub(super) fn new(root: Arc<Cluster>) -> Arc<Self> {
+        let mux = Mux::new(Arc::clone(&root.transport));
+        let discovery = Discovery::new(Arc::clone(&mux), root.name.clone(), root.addresses.clone());
+        Arc::new(Self { root, mux, discovery, cached: Mutex::default() })
     }
 
-    /// The group's entry. A new one gets the addresses of `sibling`. With a timeout, the entry has
-    /// sessions that expire after that time.
-    fn get(&self, group: u64, sibling: &Cluster, session_timeout: Option<Duration>) -> Cached {
+    /// The group's entry. With a timeout, the entry has sessions that expire after that time.
+    fn get(&self, group: u64, session_timeout: Option<Duration>) -> Cached {
         let mut cached = lock(&self.cached);
         // Clean up only when the map would have to grow, so that the scan is rare.
         if cached.len() > CACHED_MAX && cached.len() == cached.capacity() {
@@ -73,7 +76,8 @@ impl Groups {
         }
         let entry = cached.entry(group).or_insert_with(|| {
             let transport = Arc::new(self.mux.group(group, true));
-            Cached { cluster: Arc::new(sibling.sibling(group, transport)), sessions: None }
+            let cluster = self.root.sibling(group, transport, Arc::clone(&self.discovery));
+            Cached { cluster: Arc::new(cluster), sessions: None }
         });
         let sessions = session_timeout.map(|timeout| {
             entry.sessions.take_if(|pool| pool.timeout != timeout);
@@ -91,7 +95,7 @@ impl Groups {
         }
         drop(cached);
         old.retire();
-        self.get(group, old, None).cluster
+        self.get(group, None).cluster
     }
 }
 
@@ -101,7 +105,8 @@ impl<M> Client<M> {
     /// remembered, so this can be called for every request.
     ///
     /// A request waits until its timeout for a group that a host stores but has not started. If no
-    /// host at these addresses has the group, the request fails early, with the code `EGROUP`.
+    /// known host has the group, the request fails early, with the code `EGROUP`. From its first
+    /// command or query on, the client learns of the hosts that share a group with a known one.
     ///
     /// The returned handle keeps to one instance of the group. After the group is created again,
     /// recovered or imported, its requests fail with the code `EOTHERINSTANCE`. A new handle reaches
@@ -110,7 +115,7 @@ impl<M> Client<M> {
     #[must_use]
     pub fn group(&self, group: u64) -> Self {
         let session_timeout = self.sessions.as_ref().map(|pool| pool.timeout);
-        let Cached { cluster, sessions } = self.groups.get(group, &self.cluster, session_timeout);
+        let Cached { cluster, sessions } = self.groups.get(group, session_timeout);
         let mut choice = None;
         if cluster.has_lost_its_instance() {
             choice = Some(Arc::new(Choice { group, cluster: OnceLock::new() }));
@@ -139,6 +144,18 @@ impl<M> Client<M> {
     /// If the address does not respond in time, or belongs to a standalone node.
     pub async fn host_status(&self, address: &str) -> Result<HostStatus, ReadError> {
         self.ask_json(address, &Ask::HostStatus).await
+    }
+
+    /// A client for admin requests to the hosts, even if this one is a group's handle.
+    pub(super) fn of_hosts(&self) -> Client<()> {
+        Client {
+            cluster: Arc::clone(&self.groups.root),
+            choice: None,
+            groups: Arc::clone(&self.groups),
+            timeout: self.timeout,
+            sessions: None,
+            machine: PhantomData,
+        }
     }
 
     /// The `Cluster` for a request with this deadline. All requests of a handle get the same one.

@@ -35,7 +35,7 @@ impl Cluster {
     async fn try_others(&self, slow: &str, ask: &Ask, deadline: Instant) -> Bytes {
         let delay = DELAY_MAX.min(deadline.saturating_duration_since(Instant::now()) / 5);
         sleep(delay).await;
-        for address in self.addresses.iter().filter(|address| *address != slow) {
+        for address in self.candidates().iter().filter(|address| *address != slow) {
             if let Some(link) = self.link(address).ok().filter(|link| link.is_up())
                 && !link.may_join_another_instance()
                 && let Attempt::Answered(Ok(answer)) =

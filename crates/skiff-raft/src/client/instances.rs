@@ -29,6 +29,10 @@ impl Instances {
         Self { group: Some(group), ..Self::default() }
     }
 
+    pub(super) const fn is_group(&self) -> bool {
+        self.group.is_some()
+    }
+
     pub(super) fn first(&self) -> Option<InstanceId> {
         self.first.get().map(|first| first.id)
     }

@@ -26,8 +26,8 @@ use skiff_replica::{
     ChangeRejection, InstanceId, Refused,
     core::NodeId,
     transport::{
-        Ask, Body, Connection, ConnectionError, Consistency, Envelope, Hello, Inbox, NotSent,
-        Refusal, Request, Signal, Standing, Transport, TransportError,
+        Ask, Body, Connection, ConnectionError, Consistency, Envelope, Hello, Inbox, Joins,
+        NotSent, Refusal, Request, Signal, Standing, Transport, TransportError,
     },
 };
 use tokio::{
@@ -100,6 +100,10 @@ struct State {
     connected: AtomicBool,
     /// Whether the node's latest hello named an instance.
     has_instance: AtomicBool,
+    /// Whether that hello showed the node as removed from its cluster.
+    is_removed: AtomicBool,
+    /// Whether that hello came from a host that accepts replicas.
+    accepts_replicas: AtomicBool,
     /// When the current series of TLS or absent-group failures was first noticed.
     fails_since: Mutex<Option<Instant>>,
     node: watch::Sender<Node>,
@@ -166,6 +170,8 @@ impl Link {
             feature_level: AtomicU32::new(0),
             connected: AtomicBool::new(false),
             has_instance: AtomicBool::new(false),
+            is_removed: AtomicBool::new(false),
+            accepts_replicas: AtomicBool::new(false),
             fails_since: Mutex::default(),
             node: watch::channel(Node::Unknown).0,
             on_hello,
@@ -261,6 +267,11 @@ impl Link {
         self.state.instances.first().is_some() && !self.state.has_instance.load(Ordering::Relaxed)
     }
 
+    /// Whether the node is a replica that was removed from its group.
+    pub(super) fn is_removed_replica(&self) -> bool {
+        self.state.instances.is_group() && self.state.is_removed.load(Ordering::Relaxed)
+    }
+
     /// Whether the node accepts requests and advertises this address.
     pub(super) fn is_at(&self, address: &str) -> bool {
         matches!(&*self.state.node.borrow(), Node::Up(at) if at == address)
@@ -324,6 +335,14 @@ impl Link {
         let action = match ask {
             Ask::Demote { .. } => "demote a voter",
             Ask::Query { consistency: Consistency::AtLeast(_), .. } => "wait for an index",
+            Ask::StartReplica { .. } if !self.state.accepts_replicas.load(Ordering::Relaxed) => {
+                let address = &self.state.address;
+                let message = format!(
+                    "{address} does not accept replicas: it must be a host whose program calls \
+                     `HostBuilder::accept_replicas`, which may need a newer release of Skiff"
+                );
+                return Some(refusal("ENOTACCEPTING", message));
+            }
             _ => return None,
         };
         let level = self.state.feature_level.load(Ordering::Relaxed);
@@ -438,11 +457,15 @@ impl State {
                 self.connected.store(true, Ordering::Relaxed);
                 self.send_hello(connection, false);
             }
-            Signal::Received(Envelope { body: Body::Hello(hello), .. }) => {
+            Signal::Received(Envelope { body: Body::Hello(hello), from, .. }) => {
                 // These are stored before `node` changes, which releases the requests that check
                 // them.
                 self.version.store(hello.machine_version, Ordering::Relaxed);
                 self.feature_level.store(hello.feature_level, Ordering::Relaxed);
+                self.is_removed.store(hello.standing == Standing::Removed, Ordering::Relaxed);
+                let is_host = from == NodeId(0);
+                self.accepts_replicas
+                    .store(is_host && hello.joins != Joins::Not, Ordering::Relaxed);
                 let has_instance = instance_of(&hello).is_some();
                 let node = self.classify(*hello);
                 // `presence` reads both values under the lock of `node`. If they changed

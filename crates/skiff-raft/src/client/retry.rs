@@ -153,6 +153,10 @@ impl Cluster {
                     if link.may_join_another_instance() {
                         return Ok((address, Attempt::NotSent));
                     }
+                    // A host stops a removed replica, which would leave the outcome unknown.
+                    if link.is_removed_replica() {
+                        return Ok((address, Attempt::Answered(Err(NO_LEADER))));
+                    }
                     let mut attempt = link.submit(ask.clone(), version, deadline).await;
                     if let Attempt::Answered(Err(Refused::NotLeader { leader: Some(leader) })) =
                         &attempt

@@ -51,8 +51,12 @@ pub struct HostBuilder {
 
 impl HostBuilder {
     pub(super) fn new() -> Self {
-        let own =
-            HostOptions { max_groups: GROUPS_MAX, max_log_bytes: 512 << 20, group_metrics: false };
+        let own = HostOptions {
+            max_groups: GROUPS_MAX,
+            max_log_bytes: 512 << 20,
+            group_metrics: false,
+            accepts_replicas: false,
+        };
         Self { node: Builder::new().max_queue_bytes(256 << 20), own, threads: None }
     }
 
@@ -127,6 +131,14 @@ impl HostBuilder {
     /// the number of series does not grow with the groups.
     pub const fn group_metrics(mut self, enabled: bool) -> Self {
         self.own.group_metrics = enabled;
+        self
+    }
+
+    /// Lets administrators [start replicas](crate::Client::start_replica) of any group here, so that
+    /// this host can take over from another. The program must also call [`Host::supervise`]. Without
+    /// TLS, every client counts as an administrator. Default: `false`.
+    pub const fn accept_replicas(mut self, enabled: bool) -> Self {
+        self.own.accepts_replicas = enabled;
         self
     }
 

@@ -3,23 +3,33 @@
 //! A *host* runs the nodes of many clusters, its *groups*, behind one port. The mux, which shares
 //! the host's connections among them, delivers a group's messages on a *channel*. All other
 //! messages on accepted connections arrive here. The host answers handshakes and requests for its
-//! status, refuses other requests, and ignores the rest.
+//! status or for the start of a replica, refuses other requests, and ignores the rest.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use skiff_replica::{
     FEATURE_LEVEL,
-    transport::{Ask, Body, Channel, Hello, Standing},
+    core::NodeId,
+    transport::{Ask, Body, Channel, Hello, Joins, Moved, Standing},
 };
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use super::{
-    hosting::Hosting,
+    hosting::{Hosting, RemoteStart},
     mux::{HostHandler, answer, refusal},
+};
+use crate::{
+    error::{HostError, StartError},
+    threads::lock,
 };
 
 /// The most status requests that are served at once. Each visits every group.
 const STATUSES_MAX: usize = 8;
+/// The most requests to start a replica that are served at once.
+const STARTS_MAX: usize = 1024;
+/// The most addresses in a hello.
+const NEIGHBOURS_MAX: usize = 64;
 
 /// Builds the function that the mux calls with each such message and a `reply` to its sender. The
 /// function runs where the connection receives, on a thread that groups share, so it must not
@@ -29,6 +39,7 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
     // cycle.
     let host = Arc::downgrade(host);
     let statuses = Arc::new(Semaphore::new(STATUSES_MAX));
+    let starts = Arc::new(Semaphore::new(STARTS_MAX));
     Arc::new(move |body, reply| {
         let Some(host) = host.upgrade() else { return };
         let address = host.mux.address().to_owned();
@@ -36,6 +47,7 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
             // A client's handshake gets the host's own in return, with the level of protocol
             // features that this release supports.
             Body::Hello(hello) if hello.standing == Standing::Client => {
+                let neighbours = host.mux.neighbours().into_iter().take(NEIGHBOURS_MAX);
                 reply(Body::Hello(Box::new(Hello {
                     cluster: host.options.cluster.clone(),
                     name: host.name.clone(),
@@ -45,6 +57,11 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
                     // it. The host has none, and claims the highest version so that the client
                     // sends the command and gets the accurate error below.
                     machine_version: u32::MAX,
+                    // Clients learn of further hosts from this list.
+                    moved: neighbours.map(|address| Moved { node: NodeId(0), address }).collect(),
+                    // An earlier release drops `StartReplica` without an answer, so a client sends
+                    // that request only to a host that announces its consent.
+                    joins: if host.own.accepts_replicas { Joins::AsVoter } else { Joins::Not },
                     ..Hello::default()
                 })));
             }
@@ -64,6 +81,9 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
                 });
             }
             Body::Request(request) => {
+                if let Ask::StartReplica { group } = request.ask {
+                    return start_replica(&host, &starts, group, request.id, reply);
+                }
                 let message = format!(
                     "{address} is a host of groups: name one with `Client::group` or --group, or \
                      check them all with `skiff hosts`"
@@ -74,4 +94,40 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
             _ => {}
         }
     })
+}
+
+/// Passes the request `id` to the supervisor, if the host allows that.
+fn start_replica(
+    host: &Hosting,
+    starts: &Arc<Semaphore>,
+    group: u64,
+    id: u64,
+    reply: Box<dyn FnOnce(Body) + Send>,
+) {
+    let name = host.name.clone();
+    let supervisor = lock(&host.register).supervisor.clone();
+    let Some(supervisor) = supervisor.filter(|_| host.own.accepts_replicas) else {
+        let message = format!(
+            "the host `{name}` does not accept replicas: it is stopping, or its program has not \
+             called both `HostBuilder::accept_replicas` and `Host::supervise`"
+        );
+        return reply(refusal(id, "ENOTACCEPTING", message));
+    };
+    let Ok(permit) = Arc::clone(starts).try_acquire_owned() else {
+        return reply(refusal(id, "EBUSY", "too many replicas are starting; retry".to_owned()));
+    };
+    let reply = Box::new(move |result: Result<(), StartError>| {
+        drop(permit);
+        reply(match result {
+            Ok(()) => answer(id, Bytes::new()),
+            Err(error) => refusal(
+                id,
+                "ESTART",
+                format!("the host `{name}` cannot start the replica: {error}"),
+            ),
+        });
+    });
+    if let Err(unsent) = supervisor.send(RemoteStart { group, reply }) {
+        (unsent.0.reply)(Err(HostError::Stopped.into()));
+    }
 }

@@ -7,12 +7,12 @@ use std::{
 
 use skiff_replica::Standing;
 use skiff_wal::journal::Journal;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::{mux::Mux, share::Budgets, turns::Turns};
 use crate::{
     driver::{mailbox::Mailbox, shutdown::Stopper},
-    error::HostError,
+    error::{HostError, StartError},
     options::{Options, OptionsError},
     status::{GroupStatus, HostStatus, Status},
     threads::lock,
@@ -24,6 +24,7 @@ pub(crate) struct HostOptions {
     pub(crate) max_groups: usize,
     pub(crate) max_log_bytes: u64,
     pub(crate) group_metrics: bool,
+    pub(crate) accepts_replicas: bool,
 }
 
 pub(crate) struct Hosting {
@@ -48,6 +49,14 @@ pub(crate) struct Register {
     pub(crate) groups: BTreeMap<u64, Option<Running>>,
     pub(crate) journal: Option<Journal>,
     pub(crate) is_stopping: bool,
+    /// Set while the host is supervised.
+    pub(crate) supervisor: Option<mpsc::UnboundedSender<RemoteStart>>,
+}
+
+/// An administrator's request to start a replica.
+pub(crate) struct RemoteStart {
+    pub(crate) group: u64,
+    pub(crate) reply: Box<dyn FnOnce(Result<(), StartError>) + Send>,
 }
 
 /// The means to observe and stop a group that runs.
@@ -63,6 +72,13 @@ impl Hosting {
 
     pub(crate) fn mailbox(&self, group: u64) -> Option<Mailbox> {
         Some(lock(&self.register).groups.get(&group)?.as_ref()?.stopper.mailbox.clone())
+    }
+
+    /// The thread that runs a group's driver.
+    pub(crate) fn thread(&self, group: u64) -> &Turns {
+        // Hashed, so that numbers with a common stride also spread over the threads.
+        let hash = xxhash_rust::xxh3::xxh3_64(&group.to_le_bytes()).to_le_bytes()[0];
+        &self.threads[usize::from(hash) % self.threads.len()]
     }
 
     /// Reserves a group's number, unless `limit` numbers are taken.
@@ -129,6 +145,7 @@ impl Hosting {
             groups: groups.into_values().collect(),
             tls: self.mux.transport.tls_status(),
             connection_errors: self.mux.transport.connection_errors(),
+            accepts_replicas: self.own.accepts_replicas,
         }
     }
 }
@@ -147,9 +164,7 @@ pub(crate) struct Reservation {
 
 impl Reservation {
     pub(crate) fn thread(&self) -> &Turns {
-        // Hashed, so that numbers with a common stride also spread over the threads.
-        let hash = xxhash_rust::xxh3::xxh3_64(&self.group.to_le_bytes()).to_le_bytes()[0];
-        &self.host.threads[usize::from(hash) % self.host.threads.len()]
+        self.host.thread(self.group)
     }
 
     /// Records that the group has started.

@@ -86,6 +86,10 @@ impl<M: Snapshots> Builder<M> {
         self.with_machine(MachineSource::opened_by(open))
     }
 
+    pub(crate) const fn options_mut(&mut self) -> &mut Options {
+        &mut self.options
+    }
+
     fn with_machine<N: Snapshots>(self, machine: MachineSource) -> Builder<N> {
         let Self { options, has_cluster, transport, persistence, group, hooks, .. } = self;
         // These hooks were made for the type of the previous state machine.

@@ -24,6 +24,9 @@ pub struct HostStatus {
     pub tls: Option<TlsStatus>,
     /// Why connections are down or were refused.
     pub connection_errors: Vec<ConnectionError>,
+    /// Whether it [accepts replicas](crate::HostBuilder::accept_replicas) from administrators.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_replicas: bool,
 }
 
 /// A short status of one replica on a host, up to a second old.

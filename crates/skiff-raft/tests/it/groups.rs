@@ -3,8 +3,10 @@
 mod clients;
 mod corruption;
 mod health;
+mod moves;
 #[cfg(unix)]
 mod sharded;
+mod supervision;
 mod timers;
 
 use std::{fs, sync::RwLock, time::Duration};
@@ -484,6 +486,13 @@ async fn roles_and_closed_state_machines_hold_on_a_host() {
     assert_eq!(client("read/app").group(1).command(5).await.unwrap_err().code(), "EDENIED");
     assert_eq!(client("admin/app").group(2).command(5).await.unwrap_err().code(), "EDENIED");
     assert!(client("read/app").host_status(&site.addresses[0]).await.unwrap().tls.is_some());
+
+    let new = site.builder(3).tls(ca.tls("peer/d")).accept_replicas(true).start().await.unwrap();
+    new.supervise(|_, builder| builder).unwrap();
+    let denied = client("write/app").start_replica(1, new.address()).await.unwrap_err();
+    assert_eq!(denied.code(), "EDENIED");
+    assert!(new.groups().is_empty());
+    client("admin/app").start_replica(1, new.address()).await.unwrap();
 }
 
 #[tokio::test]

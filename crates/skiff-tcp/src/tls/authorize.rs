@@ -36,6 +36,7 @@ const fn required_role(ask: &Ask) -> Role {
         Ask::Change(_)
         | Ask::Demote { .. }
         | Ask::Transfer { .. }
+        | Ask::StartReplica { .. }
         | Ask::Snapshot
         | Ask::Backup { .. }
         | Ask::Compare => Role::Admin,

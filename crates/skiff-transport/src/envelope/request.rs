@@ -83,6 +83,11 @@ pub enum Ask {
     /// client that cannot reach the leader. A follower forwards it, whatever its own settings.
     /// Earlier releases receive only the inner operation.
     Forward(Box<Self>),
+    /// Has a host start its replica of a group. The response is empty.
+    StartReplica {
+        /// The group's number.
+        group: u64,
+    },
 }
 
 impl Ask {

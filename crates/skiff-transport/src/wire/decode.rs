@@ -433,6 +433,7 @@ fn request(part: Bytes) -> Result<Request, WireError> {
         Some(pb::request::Ask::Snapshot(pb::TakeSnapshot {})) => Ask::Snapshot,
         Some(pb::request::Ask::Compare(pb::Compare {})) => Ask::Compare,
         Some(pb::request::Ask::HostStatus(pb::Status {})) => Ask::HostStatus,
+        Some(pb::request::Ask::StartReplica(group)) => Ask::StartReplica { group },
         Some(pb::request::Ask::LogTime(pb::LogTime {})) => Ask::Time,
         Some(pb::request::Ask::Backup(pb::Backup { position, offset, bytes_max })) => {
             let position = position.map(|position| core_position(Some(position)));

@@ -284,6 +284,7 @@ fn operation(ask: &Ask) -> pb::request::Ask {
         // The status of a process that runs many groups. It differs from `Status` only in its field
         // number.
         Ask::HostStatus => pb::request::Ask::HostStatus(pb::Status {}),
+        Ask::StartReplica { group } => pb::request::Ask::StartReplica(*group),
         Ask::Time => pb::request::Ask::LogTime(pb::LogTime {}),
         Ask::Backup { position: at, offset, bytes_max } => {
             // Without a position, the request starts a backup. With one, it reads a chunk of that

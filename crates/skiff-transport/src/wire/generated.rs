@@ -303,7 +303,7 @@ pub struct Request {
     pub forward: bool,
     #[prost(
         oneof = "request::Ask",
-        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33, 36, 37"
+        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33, 36, 37, 38"
     )]
     pub ask: ::core::option::Option<request::Ask>,
 }
@@ -344,6 +344,9 @@ pub mod request {
         Hold(::prost::bytes::Bytes),
         #[prost(message, tag = "37")]
         HostStatus(super::Status),
+        /// The group of which a host is to start a replica.
+        #[prost(uint64, tag = "38")]
+        StartReplica(u64),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

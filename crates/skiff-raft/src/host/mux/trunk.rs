@@ -9,7 +9,7 @@
 use std::{
     mem,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -19,8 +19,8 @@ use bytes::Bytes;
 use skiff_replica::{
     core::NodeId,
     transport::{
-        Answer, Body, Channel, Connection, ConnectionError, Envelope, Inbox, NotSent, Refusal,
-        Signal, Standing,
+        Answer, Body, Channel, Connection, ConnectionError, Envelope, Hello, Inbox, NotSent,
+        Refusal, Signal, Standing,
     },
 };
 use tokio::{runtime::Handle, time::sleep};
@@ -62,6 +62,10 @@ pub(super) struct Trunk {
     is_standalone: AtomicBool,
     /// Whether the connection has gone down. An accepted one never comes up again.
     has_ended: AtomicBool,
+    /// The hello with which a client's probe addresses the host itself.
+    pub(super) own_hello: OnceLock<Hello>,
+    /// The host's latest reply to that hello.
+    pub(super) host_hello: Mutex<Option<Box<Hello>>>,
 }
 
 #[derive(Default)]
@@ -97,6 +101,8 @@ impl Trunk {
             delayed: Mutex::default(),
             is_standalone: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
+            own_hello: OnceLock::new(),
+            host_hello: Mutex::default(),
         }
     }
 
@@ -113,6 +119,13 @@ impl Trunk {
 
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended.load(Relaxed)
+    }
+
+    /// Requests the host's hello, if this trunk has a probe. The probe repeats a lost request.
+    pub(super) fn send_hello(&self) {
+        if let Some(hello) = self.own_hello.get() {
+            _ = self.send(NO_CHANNEL, Body::Hello(Box::new(hello.clone())));
+        }
     }
 
     /// Opens a channel to a group of the peer.
@@ -160,11 +173,22 @@ impl Trunk {
 
     fn signal(self: &Arc<Self>, signal: Signal) {
         match signal {
-            Signal::Up => self.update(Channels::trunk_up),
+            Signal::Up => {
+                // First, so that a client knows of further hosts before it finds a group absent.
+                self.send_hello();
+                self.update(Channels::trunk_up);
+            }
             Signal::Down(reason) => {
                 self.update(|channels| channels.trunk_down(&reason));
                 self.has_ended.store(true, Relaxed);
             }
+            // Unlike a standalone node, a host has no node ID.
+            Signal::Received(Envelope {
+                group: NO_CHANNEL,
+                from: NodeId(0),
+                body: Body::Hello(hello),
+                ..
+            }) if self.own_hello.get().is_some() => *lock(&self.host_hello) = Some(hello),
             Signal::Received(Envelope { group: NO_CHANNEL, body, .. }) => {
                 self.receive_outside_channels(body);
             }

@@ -1,4 +1,4 @@
-//! Runs the example `sharded_kv` on four processes, with faults and moves, and checks each shard's
+//! Runs the example `sharded_kv` as processes, with faults and moves, and checks each shard's
 //! history. `SKIFF_SHARDS` sets the number of shards, and `SKIFF_SHARDED_KV` another build.
 
 use std::{
@@ -30,6 +30,10 @@ const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 const WAIT: Wait = Wait::within(Duration::from_secs(120));
 /// Longer than the transport's idle timeout.
 const FAULT: Duration = Duration::from_secs(4);
+
+fn shard_count() -> u64 {
+    env::var("SKIFF_SHARDS").map_or(20, |it| it.parse().unwrap())
+}
 
 /// The types of the example's state machine.
 struct Shard;
@@ -106,6 +110,24 @@ impl Network {
 struct Process(Child, Lines<BufReader<ChildStdout>>);
 
 impl Process {
+    async fn start(dir: &std::path::Path, arguments: &[&str]) -> Self {
+        let mut command = Command::new(
+            env::var_os("SKIFF_SHARDED_KV").map_or_else(|| example("sharded_kv"), Into::into),
+        );
+        command.args(arguments).current_dir(dir);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.kill_on_drop(true).spawn().unwrap();
+        let mut log = BufReader::new(child.stderr.take().unwrap()).lines();
+        tokio::spawn(async move {
+            while let Ok(Some(line)) = log.next_line().await {
+                println!("{line}")
+            }
+        });
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        lines.next_line().await.unwrap().expect("the host did not start");
+        Self(child, lines)
+    }
+
     async fn ask(&mut self, line: &str) -> String {
         self.0.stdin.as_mut().unwrap().write_all(format!("{line}\n").as_bytes()).await.unwrap();
         self.1.next_line().await.unwrap().expect("the host has exited")
@@ -179,7 +201,7 @@ fn corrupt_a_page(dir: &std::path::Path) -> usize {
 
 #[tokio::test]
 async fn every_shard_stays_linearizable_under_faults_and_moves() {
-    let shards: u64 = env::var("SKIFF_SHARDS").map_or(20, |it| it.parse().unwrap());
+    let shards = shard_count();
     let site = Site::new();
     let advertised = [(); 4].map(|()| free_address());
     let (isolated, diallers) = Default::default();
@@ -194,24 +216,11 @@ async fn every_shard_stays_linearizable_under_faults_and_moves() {
         });
     }
     let start = async |at: usize| {
-        let mut command = Command::new(
-            env::var_os("SKIFF_SHARDED_KV").map_or_else(|| example("sharded_kv"), Into::into),
-        );
-        command.args([NAMES[at], &site.addresses[at], NAMES[at], &shards.to_string()]);
-        command
-            .args([&network.advertised[..3].join(","), &network.advertised[at]])
-            .current_dir(&site.dir);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.kill_on_drop(true).spawn().unwrap();
-        let mut log = BufReader::new(child.stderr.take().unwrap()).lines();
-        tokio::spawn(async move {
-            while let Ok(Some(line)) = log.next_line().await {
-                println!("{line}")
-            }
-        });
-        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        lines.next_line().await.unwrap().expect("the host did not start");
-        Process(child, lines)
+        let hosts = network.advertised[..3].join(",");
+        let name = NAMES[at];
+        let arguments =
+            [name, &site.addresses[at], name, &shards.to_string(), &hosts, &network.advertised[at]];
+        Process::start(site.dir.path(), &arguments).await
     };
     let mut hosts = join_all((0..3).map(&start)).await;
     let mut fourth = start(3).await;
@@ -238,7 +247,8 @@ async fn every_shard_stays_linearizable_under_faults_and_moves() {
     let moves = async {
         for shard in 3..3 + moved {
             WAIT.eventually_async("a move", async || {
-                let reply = fourth.ask(&format!("adopt {shard} a")).await;
+                let started = clients[0].start_replica(shard, &network.advertised[3]).await;
+                let replaced = clients[0].group(shard).replace("a", &network.advertised[3]).await;
                 let members = clients[0]
                     .group(shard)
                     .status(&network.advertised[3])
@@ -247,7 +257,7 @@ async fn every_shard_stays_linearizable_under_faults_and_moves() {
                 members
                     .is_ok_and(|it| it.len() == 3 && it.iter().all(|it| it.name != "a"))
                     .then_some(())
-                    .ok_or(reply)
+                    .ok_or((started, replaced))
             })
             .await;
             sleep(5 * FAULT / u32::try_from(moved).unwrap()).await;
@@ -299,5 +309,64 @@ async fn every_shard_stays_linearizable_under_faults_and_moves() {
         "{shards} shards: {} operations, {moved} moves, {affected} repairs",
         operations.len()
     ));
+    assert_eq!(linearizability::check(&Register, &operations), Verdict::Linearizable);
+}
+
+#[tokio::test]
+#[ignore = "a long trial; the slice `soak-groups` runs it"]
+async fn no_request_fails_while_a_host_is_drained_and_a_killed_one_is_replaced() {
+    let shards = shard_count();
+    let dir = tempfile::tempdir().unwrap();
+    let addresses = [(); 5].map(|()| free_address());
+    let mut hosts = Vec::new();
+    for (name, address) in ["a", "b", "c", "d", "e"].into_iter().zip(&addresses) {
+        let arguments = [name, address, name, &shards.to_string(), &addresses[..3].join(",")];
+        hosts.push(Process::start(dir.path(), &arguments).await);
+    }
+    assert_eq!(join_all(hosts[..3].iter_mut().map(|it| it.ask("create"))).await, ["ok"; 3]);
+    join_all(hosts[..3].iter_mut().map(|it| it.all_ready(shards))).await;
+
+    // The client is never given `d` or `e`, and uses no sessions.
+    let client = Client::new("skiff", &addresses[..3]).unwrap();
+    let client = client.with_timeout(Duration::from_secs(60));
+    let history = History::default();
+    let is_done = AtomicBool::new(false);
+    // The crash itself may fail the commands in flight. Each holds this lock for reading.
+    let may_fail = AtomicBool::new(false);
+    let in_flight = tokio::sync::RwLock::new(());
+    let caller = async |mut rng: fastrand::Rng| {
+        while !is_done.load(SeqCst) {
+            sleep(Duration::from_millis(rng.u64(..20))).await;
+            let _in_flight = in_flight.read().await;
+            // The last shard stays unused.
+            let shard = rng.u64(1..shards);
+            let has_succeeded = history.record(&client, shard, rng.bool()).await;
+            assert!(has_succeeded || may_fail.load(SeqCst), "a request to shard {shard} failed");
+        }
+    };
+    let mut rng = rng();
+    let callers = join_all((0..16).map(|_| caller(rng.fork())));
+    tokio::join!(callers, async {
+        assert_eq!(hosts[2].ask(&format!("drain a {}", addresses[..4].join(","))).await, "ok");
+        hosts[0].all_ready(0).await;
+        hosts[0].0.kill().await.unwrap();
+        hosts[3].all_ready(shards).await;
+
+        may_fail.store(true, SeqCst);
+        hosts[1].0.kill().await.unwrap();
+        drop(in_flight.write().await);
+        may_fail.store(false, SeqCst);
+        assert_eq!(hosts[2].ask(&format!("replace b {}", addresses[4])).await, "ok");
+        hosts[4].all_ready(shards).await;
+        is_done.store(true, SeqCst);
+    });
+
+    // Only the new hosts remain, so every quorum needs both.
+    hosts[2].0.kill().await.unwrap();
+    for shard in 1..=shards {
+        assert!(history.record(&client, shard, false).await, "shard {shard}");
+    }
+    let operations = history.operations.into_inner().unwrap();
+    print_line(&format!("{shards} shards moved twice: {} operations", operations.len()));
     assert_eq!(linearizability::check(&Register, &operations), Verdict::Linearizable);
 }

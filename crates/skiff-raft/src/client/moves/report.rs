@@ -1,0 +1,64 @@
+//! The progress and the errors of draining or replacing a host.
+
+use std::collections::BTreeMap;
+
+use skiff_replica::ChangeError;
+use thiserror::Error;
+
+/// How far one call that [drains](crate::Client::drain_host) or
+/// [replaces](crate::Client::replace_host) a host has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MoveProgress {
+    /// The groups that had to move when the call began. A group without a leader counts too,
+    /// because its members are uncertain.
+    pub total: usize,
+    /// How many of those groups no longer have the old replica as a member.
+    pub moved: usize,
+    /// The groups that could not move, each with its last error.
+    pub failed: BTreeMap<u64, ChangeError>,
+    /// The addresses at which no host responded, each with the cause. Such a host may have further
+    /// groups that need to move.
+    pub unreachable: BTreeMap<String, String>,
+}
+
+/// Why a host was not completely drained or replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum MoveError {
+    /// None of the given hosts can take replicas. Nothing was changed.
+    #[error(
+        "no host can take the replicas ({}); name a running host whose program calls \
+         `HostBuilder::accept_replicas` and `Host::supervise`",
+        if reasons.is_empty() { "none was given".to_owned() } else { reasons.join("; ") }
+    )]
+    #[non_exhaustive]
+    NoTarget {
+        /// The reason for each address.
+        reasons: Vec<String>,
+    },
+    /// Neither a host nor a member of a group has this name. Nothing was changed.
+    #[error(
+        "no host and no member of a group is named `{name}`; check the name and the list of hosts, \
+         unless that host was emptied and stopped already"
+    )]
+    #[non_exhaustive]
+    UnknownHost {
+        /// The name.
+        name: String,
+    },
+    /// Some groups could not move, or may have been overlooked.
+    #[error("{} of {} groups have moved{}; fix the cause and repeat the request", .0.moved, .0.total, first_causes(.0))]
+    Incomplete(MoveProgress),
+}
+
+fn first_causes(progress: &MoveProgress) -> String {
+    let mut causes = Vec::new();
+    if let Some((group, error)) = progress.failed.first_key_value() {
+        causes.push(format!("; group {group}: {error}"));
+    }
+    if let Some((address, reason)) = progress.unreachable.first_key_value() {
+        causes.push(format!("; the groups at {address} are unknown: {reason}"));
+    }
+    causes.concat()
+}

@@ -1,0 +1,176 @@
+//! Finds the hosts, their groups, and the members of each group. Wakes no group.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures_util::{
+    StreamExt,
+    future::join_all,
+    stream::{self, FuturesUnordered},
+};
+
+use crate::{
+    client::Client,
+    status::{GroupStatus, HostStatus, MemberRole, MemberStatus, NodeStanding, Role, Status},
+};
+
+/// The longest wait for one response. A dead host costs this much.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most groups that are asked for their status at once.
+const REQUESTS_MAX: usize = 64;
+
+pub(super) struct Survey {
+    /// Has the timeout for single requests.
+    pub(super) client: Client<()>,
+    /// Each contacted address, with its host or the reason why none responded.
+    hosts: BTreeMap<String, Result<Host, String>>,
+    pub(super) groups: BTreeMap<u64, View>,
+}
+
+pub(super) struct Host {
+    /// The address at which the client reaches the host, which may advertise another.
+    pub(super) address: String,
+    pub(super) status: HostStatus,
+}
+
+/// A group's membership, according to its leader if one has responded.
+#[derive(Default)]
+pub(super) struct View {
+    pub(super) leader: Option<Leader>,
+    pub(super) members: Vec<MemberStatus>,
+}
+
+pub(super) struct Leader {
+    pub(super) name: String,
+    /// The address at which the client reaches the leader.
+    pub(super) address: String,
+    /// The addresses at which the leader has found the very member that it expects there.
+    pub(super) reaches: Vec<String>,
+}
+
+impl Host {
+    pub(super) fn replica(&self, group: u64) -> Option<&GroupStatus> {
+        let groups = &self.status.groups;
+        groups.get(groups.binary_search_by_key(&group, |it| it.group).ok()?)
+    }
+}
+
+impl Survey {
+    /// Starts with the client's addresses and `targets`, and follows the groups to further hosts.
+    pub(super) async fn take(client: &Client<()>, targets: &[String]) -> Self {
+        let client = client.clone().with_timeout(client.timeout.min(REQUEST_TIMEOUT));
+        let mut addresses: BTreeSet<_> =
+            client.cluster.addresses.iter().chain(targets).cloned().collect();
+        let mut survey = Self { client, hosts: BTreeMap::new(), groups: BTreeMap::new() };
+        while !addresses.is_empty() {
+            let hosts = join_all(addresses.iter().map(|address| survey.contact(address))).await;
+            survey.hosts.extend(addresses.into_iter().zip(hosts));
+            let views = survey.missing_views().await;
+            survey.groups.extend(views);
+            let unknown = survey
+                .members()
+                .filter(|it| !survey.hosts.contains_key(&it.address) && !survey.has_host(&it.name));
+            addresses = unknown.map(|it| it.address.clone()).collect();
+        }
+        survey
+    }
+
+    async fn contact(&self, address: &str) -> Result<Host, String> {
+        let status = self.client.host_status(address).await.map_err(|error| {
+            let cause =
+                self.client.connection_errors().into_iter().find(|it| it.address == address);
+            cause.map_or_else(|| error.to_string(), |it| it.reason)
+        })?;
+        Ok(Host { address: address.to_owned(), status })
+    }
+
+    /// Asks the groups whose leader has not responded yet.
+    async fn missing_views(&self) -> Vec<(u64, View)> {
+        let mut groups = BTreeSet::new();
+        for replica in self.responding().flat_map(|host| &host.status.groups) {
+            // Such a replica may be left over from a group that does not exist.
+            let outside = [NodeStanding::Fresh.as_str(), NodeStanding::Removed.as_str()];
+            if !outside.contains(&replica.standing.as_str()) && !self.had_leader(replica.group) {
+                groups.insert(replica.group);
+            }
+        }
+        stream::iter(groups)
+            .map(|group| async move { (group, self.view(group, None).await) })
+            .buffer_unordered(REQUESTS_MAX)
+            .collect()
+            .await
+    }
+
+    /// Asks a group's replicas for its current membership. `target` may have a replica by now.
+    pub(super) async fn view(&self, group: u64, target: Option<&Host>) -> View {
+        let client = &self.client.group(group);
+        let mut requests = FuturesUnordered::new();
+        for host in self.responding() {
+            if host.replica(group).is_some() || target.is_some_and(|it| it.address == host.address)
+            {
+                requests.push(async move { (host, client.status(&host.address).await) });
+            }
+        }
+        let mut members = Vec::new();
+        while let Some((host, response)) = requests.next().await {
+            match response {
+                Ok(status) if status.role() == Role::Leader => {
+                    return View::of_leader(host, status);
+                }
+                Ok(status) => members.extend(status.members),
+                Err(_) => {}
+            }
+        }
+        View { leader: None, members }
+    }
+
+    pub(super) fn had_leader(&self, group: u64) -> bool {
+        self.groups.get(&group).is_some_and(|view| view.leader.is_some())
+    }
+
+    pub(super) fn has_host(&self, name: &str) -> bool {
+        self.responding().any(|host| host.status.id == name)
+    }
+
+    pub(super) fn host_at(&self, address: &str) -> Result<&Host, &str> {
+        let contacted = self.hosts.get(address).ok_or("it was not contacted")?;
+        contacted.as_ref().map_err(String::as_str)
+    }
+
+    /// The addresses that did not respond, without those that are dead as expected: the source's,
+    /// and that of a host which has only begun to take the source's place.
+    pub(super) fn unreachable_except(&self, source: &str) -> BTreeMap<String, String> {
+        let is_expected = |it: &MemberStatus| {
+            it.name == source
+                || (it.role() == MemberRole::Joining && it.replaces.as_deref() == Some(source))
+        };
+        let mut unreachable = BTreeMap::new();
+        for (address, contacted) in &self.hosts {
+            let Err(reason) = contacted else { continue };
+            let mut members = self.members().filter(|it| it.address == *address).peekable();
+            if members.peek().is_none() || !members.all(is_expected) {
+                unreachable.insert(address.clone(), reason.clone());
+            }
+        }
+        unreachable
+    }
+
+    fn responding(&self) -> impl Iterator<Item = &Host> {
+        self.hosts.values().flatten()
+    }
+
+    fn members(&self) -> impl Iterator<Item = &MemberStatus> {
+        self.groups.values().flat_map(|view| &view.members)
+    }
+}
+
+impl View {
+    fn of_leader(host: &Host, status: Status) -> Self {
+        let reached = status.peers.into_iter().filter(|it| it.address_reachable == Some(true));
+        let reaches = reached.map(|it| it.address).chain([status.address]).collect();
+        let leader = Leader { name: status.id, address: host.address.clone(), reaches };
+        Self { leader: Some(leader), members: status.members }
+    }
+}
