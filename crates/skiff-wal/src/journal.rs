@@ -39,6 +39,7 @@ mod reclaim;
 mod record;
 mod replay;
 mod reserve;
+mod rounds;
 mod space;
 mod store;
 mod table;
@@ -62,6 +63,8 @@ use skiff_storage::{
 
 pub use self::extract::Inspection;
 pub(crate) use self::reserve::{create_reserve_file, is_reserve};
+#[doc(hidden)]
+pub use self::rounds::Rounds;
 use self::{
     layout::Layout,
     queue::{PendingChanges, Queue},
@@ -106,7 +109,7 @@ struct Shared {
     host: Identity,
     layout: Layout,
     logs: Arc<Logs<FileDisk>>,
-    queue: Queue,
+    queue: Arc<Queue>,
     /// The groups that have been used since the journal was opened.
     claims: Mutex<BTreeMap<u64, Usage>>,
     health: Mutex<Health>,
@@ -190,7 +193,7 @@ impl Journal {
             host,
             layout,
             logs: Arc::clone(&writer.logs),
-            queue: Queue::new(PendingChanges::default()),
+            queue: Arc::new(Queue::new(PendingChanges::default())),
             claims: Mutex::default(),
             health: Mutex::default(),
         });
@@ -210,6 +213,13 @@ impl Journal {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.shared.host.name
+    }
+
+    /// Lets a thread submit the writes of many groups together. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rounds(&self) -> Rounds {
+        Rounds(Arc::clone(&self.shared.queue))
     }
 
     /// The storage of one group. Its first use creates the group.

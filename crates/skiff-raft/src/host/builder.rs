@@ -189,7 +189,8 @@ impl HostBuilder {
         };
         // `Turns` runs the Raft tasks of one thread's groups in batches. State machines may block,
         // so they run on the separate threads of the `Pool`.
-        let threads: Vec<_> = runtimes.iter().map(Turns::spawn).collect();
+        let threads: Vec<_> =
+            runtimes.iter().map(|it| Turns::spawn(it, journal.as_ref())).collect();
         let pool = Pool::new(application, first.clone(), cores);
         let host = Arc::new(Hosting {
             // The mux carries all groups' traffic on one transport. That transport lets clients

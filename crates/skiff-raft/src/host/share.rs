@@ -229,7 +229,7 @@ mod tests {
     async fn a_group_sees_the_holds_of_the_other_running_groups() {
         let runtime = Handle::current();
         let pool = Pool::new(runtime.clone(), runtime.clone(), 1);
-        let budgets = Budgets::new(pool, Turns::spawn(&runtime), 0);
+        let budgets = Budgets::new(pool, Turns::spawn(&runtime, None), 0);
         let [mut a, mut b, mut c] = [(); 3].map(|()| Share::new(Arc::clone(&budgets), 0));
         a.other_holds(100);
         b.other_holds(50);

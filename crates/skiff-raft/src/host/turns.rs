@@ -2,6 +2,7 @@
 //!
 //! Tokio takes tasks that other threads wake one at a time, and runs the sockets' tasks in between.
 //! Each message would then cost a system call. So one task wakes all waiting drivers together.
+//! Their log writes likewise reach the journal together, as one *round*.
 
 use std::{
     future::poll_fn,
@@ -10,6 +11,7 @@ use std::{
     task::{Context, Poll, Wake, Waker},
 };
 
+use skiff_wal::journal::Journal;
 use tokio::{runtime::Handle, sync::mpsc, task::yield_now};
 
 use crate::threads::requeue;
@@ -25,7 +27,8 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    pub(crate) fn spawn(runtime: &Handle) -> Self {
+    pub(crate) fn spawn(runtime: &Handle, journal: Option<&Journal>) -> Self {
+        let rounds = journal.map(Journal::rounds);
         let (woken, mut queue) = mpsc::unbounded_channel();
         runtime.spawn(async move {
             let mut batch = Vec::new();
@@ -33,7 +36,10 @@ impl Turns {
                 batch.drain(..).for_each(Waker::wake);
                 // Let the woken drivers run, and then the sockets, which send all that the drivers
                 // have queued. Wake-ups that arrive meanwhile form the next batch.
-                requeue().await;
+                match &rounds {
+                    Some(rounds) => rounds.run(requeue()).await,
+                    None => requeue().await,
+                }
                 yield_now().await;
             }
         });

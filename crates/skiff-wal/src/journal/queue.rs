@@ -77,6 +77,10 @@ pub(super) struct PendingChanges {
     busy_since: Option<Instant>,
     /// The writer's reserve, as of the end of its last work.
     reserve: StoreReserve,
+    /// The number of [rounds](super::rounds) in progress.
+    open_rounds: usize,
+    /// Whether all `changes` are writes that wait for the end of a round.
+    awaits_round: bool,
 }
 
 impl PendingChanges {
@@ -89,6 +93,10 @@ impl PendingChanges {
 impl Pending for PendingChanges {
     fn is_empty(&self) -> bool {
         self.changes.is_empty()
+    }
+
+    fn is_due(&self) -> bool {
+        !self.is_empty() && !self.awaits_round
     }
 
     fn revoke(&mut self) -> Vec<Done> {
@@ -118,9 +126,30 @@ impl Queue {
         queued: Queued,
     ) -> Result<(), StoreError> {
         waiting.check()?;
-        waiting.pending.changes.push_back(queued);
-        self.unlock_and_wake(waiting);
+        let pending = &mut waiting.pending;
+        // Any other change has a thread that is blocked until the change is durable.
+        let may_wait = pending.open_rounds > 0 && matches!(queued.change, Change::Write(_));
+        pending.awaits_round = may_wait && !pending.is_due();
+        pending.changes.push_back(queued);
+        if pending.is_due() {
+            self.unlock_and_wake(waiting);
+        }
         Ok(())
+    }
+
+    pub(super) fn begin_round(&self) {
+        self.lock().pending.open_rounds += 1;
+    }
+
+    /// Makes all queued writes due. The rounds of several threads may overlap without a break, so
+    /// a write cannot wait for all of them.
+    pub(super) fn end_round(&self) {
+        let mut waiting = self.lock();
+        waiting.pending.open_rounds -= 1;
+        waiting.pending.awaits_round = false;
+        if waiting.pending.is_due() {
+            self.unlock_and_wake(waiting);
+        }
     }
 
     /// Blocks until the change is durable.

@@ -25,6 +25,11 @@ use skiff_storage::{Done, StoreError};
 pub(crate) trait Pending {
     fn is_empty(&self) -> bool;
 
+    /// Whether a waiting writer should take the writes now.
+    fn is_due(&self) -> bool {
+        !self.is_empty()
+    }
+
     /// Cancels all writes, because they may depend on a failed one. Returns their callbacks in
     /// order.
     fn revoke(&mut self) -> Vec<Done>;
@@ -56,7 +61,7 @@ impl<P: Pending> Waiting<P> {
 
     /// Records and returns whether the writer has nothing to do.
     fn update_idle(&mut self) -> bool {
-        self.is_idle = self.pending.is_empty() && !self.is_closing;
+        self.is_idle = !self.pending.is_due() && !self.is_closing;
         self.is_idle
     }
 }
@@ -81,7 +86,7 @@ impl<P: Pending> WriterQueue<P> {
         }
     }
 
-    /// Blocks the writer until a write is pending or `timeout` has passed. `None` once the queue is
+    /// Blocks the writer until a write is due or `timeout` has passed. `None` once the queue is
     /// closed and empty.
     pub(crate) fn wait<'a>(
         &self,
