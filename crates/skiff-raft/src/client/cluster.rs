@@ -164,11 +164,15 @@ impl Cluster {
         !links.values().any(|link| link.presence() == Presence::SameInstance)
     }
 
-    /// What runs at each of the given addresses, and at those of leaders that are connected.
+    /// What runs at each of the given addresses, and whether the instance runs at another.
     pub(super) fn presence(&self) -> Vec<Presence> {
         let mut found = Vec::new();
         for address in &self.addresses {
             found.push(self.open(address).map_or(Presence::Unreachable, |link| link.presence()));
+        }
+        // The instance may have moved to learned hosts. The next check counts their links.
+        for address in self.candidates().iter().skip(self.addresses.len()) {
+            _ = self.open(address);
         }
         if !self.has_lost_its_instance() {
             found.push(Presence::SameInstance);
