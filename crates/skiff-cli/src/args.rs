@@ -119,7 +119,7 @@ Example:
 
     /// Check the cluster's health, and name each problem and its remedy
     Doctor(doctor::Doctor),
-    /// Summarise hosts that run many Raft groups
+    /// Summarise, drain or replace hosts that run many Raft groups
     Hosts(hosts::Hosts),
 
     /// Create, renew, revoke and inspect TLS certificates

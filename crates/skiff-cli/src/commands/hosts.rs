@@ -1,5 +1,7 @@
 //! `skiff hosts`: a summary of each host of groups.
 
+mod moves;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
@@ -16,18 +18,23 @@ use crate::{
 const NAMED_MAX: usize = 10;
 
 const REPLICA_REMEDY: &str = "\
-Start these hosts and their replicas. If a replica's data is gone, start it empty and run
-`skiff member replace NAME ADDRESS --group N`. `skiff doctor --group N` examines one group.";
+Start these hosts and their replicas. If a host's data is gone, start an empty host and run
+`skiff hosts replace NAME ADDRESS`. `skiff doctor --group N` examines one group.";
 
 #[derive(Args, Debug)]
-#[command(after_help = "\
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "\
 A host is a program that runs many Raft groups with the library's `Host`. Asks each address in
 --nodes, and wakes no group. Exit code 1 if a host does not respond, or a group lacks a replica.
 For one group, use `skiff status --group N` or `skiff doctor --group N`.
 
 Example:
-  skiff hosts --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
+  skiff hosts --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
+)]
 pub(crate) struct Hosts {
+    #[command(subcommand)]
+    command: Option<moves::Move>,
     #[command(flatten)]
     nodes: Nodes,
     /// Print a JSON object for each host, with all its groups
@@ -35,7 +42,10 @@ pub(crate) struct Hosts {
     json: bool,
 }
 
-pub(crate) async fn run(Hosts { mut nodes, json }: Hosts) -> Result<(), Failure> {
+pub(crate) async fn run(Hosts { command, mut nodes, json }: Hosts) -> Result<(), Failure> {
+    if let Some(command) = command {
+        return moves::run(command).await;
+    }
     // The requests go to the hosts themselves, so `--group` only filters the result.
     let only = nodes.group.take();
     let client = nodes.client()?;

@@ -156,3 +156,41 @@ fn log_verify_checks_the_files_of_every_group() {
     assert!(json.contains(r#""sound":false"#) && json.contains(r#""group":4"#), "{json}");
     assert_eq!(verify(&["--group", "4"]).0, Some(5));
 }
+
+#[test]
+fn one_command_drains_or_replaces_a_host() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let start = async |name: &str| {
+        let host = Host::builder().id(name).listen(free_address()).accept_replicas(name != "a");
+        let host = host.max_groups(if name == "b" { 1 } else { 2 }).start().await.unwrap();
+        let groups = host.supervise(|_, it| it.state_machine(Kv::default()).answer_queries());
+        (host, groups.unwrap())
+    };
+    let hosts = ["a", "b", "c"].map(|name| runtime.block_on(start(name)));
+    let [a, b, c] = hosts.each_ref().map(|(host, _)| host.address());
+    let expect = |line: &str, code, text: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
+        command.args(line.split(' ')).env("SKIFF_NODES", [a, b, c].join(","));
+        let output = finish(command);
+        assert!(
+            output.status.code() == Some(code) && output_text(&output).contains(text),
+            "{line}: {output:?}"
+        );
+    };
+    for group in [7, 8] {
+        runtime.block_on(hosts[0].1.create(group, [a])).unwrap();
+        expect(&format!("put key stored --group {group} --timeout 20s"), 0, "");
+    }
+    expect("hosts drain --help", 0, "[default: 1m]");
+    expect("hosts drain a --group 7", 2, "omit --group");
+    expect("hosts drain typo", 1, "is named `typo`");
+    expect(&format!("hosts drain a --to {b}"), 1, "limit of 1 groups");
+    expect(&format!("hosts drain a --to {b} --json"), 1, r#""code":"ESTART""#);
+    expect("hosts drain a", 0, "moved 1 of 1 replicas of `a`");
+    expect("hosts drain a", 0, "no replica of `a` had to move");
+    expect(&format!("hosts replace b {a}"), 1, "does not accept replicas");
+    expect(&format!("hosts replace b {c} --json"), 0, r#""moved":1"#);
+    for group in [7, 8] {
+        expect(&format!("get key --group {group} --nodes {c} --timeout 20s"), 0, "stored");
+    }
+}
