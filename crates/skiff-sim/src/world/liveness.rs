@@ -25,6 +25,7 @@ mod lab;
 mod lab_cluster;
 mod one_cluster;
 mod progress;
+mod removed_leader;
 mod sleep_trial;
 mod sleeping_timer;
 mod stability;
@@ -161,6 +162,7 @@ impl Liveness {
             health::check(cluster)?;
             busy_group::check(cluster)?;
             sleeping_timer::check(cluster)?;
+            removed_leader::check(cluster)?;
         }
         Ok(())
     }

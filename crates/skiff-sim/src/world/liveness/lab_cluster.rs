@@ -26,7 +26,7 @@ const TIMEOUT: u64 = 60 * SECOND;
 pub(super) struct LabCluster<'w> {
     pub(super) lab: Lab<'w>,
     pub(super) leader: usize,
-    last_request: u64,
+    pub(super) last_request: u64,
 }
 
 type Check = fn(&mut LabCluster<'_>) -> Fallible;

@@ -15,12 +15,15 @@ pub(crate) type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 pub(crate) struct Standalone {
     process: Process,
     pub(crate) now: Instant,
+    /// While this is set, the state machine applies no batch.
+    pub(crate) is_machine_paused: bool,
+    unapplied: Vec<Apply>,
 }
 
 impl Standalone {
     pub(crate) fn new(launcher: &Launcher<'_>, opened: Opened<SimDisk>) -> Fallible<Self> {
         let process = Process::new(launcher, opened.into(), &Store::default())?;
-        Ok(Self { process, now: launcher.now })
+        Ok(Self { process, now: launcher.now, is_machine_paused: false, unapplied: Vec::new() })
     }
 
     pub(crate) const fn replica(&self) -> &Replica {
@@ -38,6 +41,12 @@ impl Standalone {
     /// Steps the replica, and runs its storage and state machine jobs. Returns all of its jobs.
     pub(crate) fn run(&mut self, inputs: impl IntoIterator<Item = Input>) -> Fallible<Vec<Job>> {
         inputs.into_iter().for_each(|input| self.process.replica.step(self.now, input));
+        if !self.is_machine_paused {
+            for apply in std::mem::take(&mut self.unapplied) {
+                let index = self.apply(&apply)?;
+                self.process.replica.step(self.now, Input::Applied { index });
+            }
+        }
         let mut jobs = Vec::new();
         while let Some(Task { job, .. }) = self.process.replica.next_task() {
             if let Some(result) = self.execute(job.clone())? {
@@ -53,6 +62,10 @@ impl Standalone {
         let process = &mut self.process;
         let applier = process.machine.applier_mut();
         Ok(Some(match job {
+            Job::Apply(apply) if self.is_machine_paused => {
+                self.unapplied.push(apply);
+                return Ok(None);
+            }
             Job::Apply(apply) => Input::Applied { index: self.apply(&apply)? },
             Job::Capture => Input::Captured { result: Ok(applier.capture()?) },
             Job::Restore { content, mark } => {

@@ -1,0 +1,62 @@
+//! Checks that a leader answers a committed command although it is removed before its state machine
+//! has applied that command. Otherwise, moving a busy group would fail requests.
+//!
+//! The check runs at the end of a run, on a cluster of its own.
+
+use skiff_replica::{
+    Input,
+    transport::{Ask, MemberChange},
+};
+
+use super::lab_cluster::{self, LabCluster};
+use crate::{
+    failure::must,
+    registers::Registers,
+    workload::Workload,
+    world::{cluster::Cluster, context::Step, node::Fallible},
+};
+
+/// One seed in this many runs the check.
+const SEED_INTERVAL: u64 = 32;
+
+pub(super) fn check(cluster: &Cluster<'_>) -> Step {
+    let cx = &cluster.cx;
+    if cx.plan.seed % SEED_INTERVAL != 9 || cluster.is_crash_point_run() {
+        return Ok(());
+    }
+    cx.check("busy_group", lab_cluster::run(&lab_cluster::group_plan(cx.plan.seed), check_cluster))
+}
+
+fn check_cluster(cluster: &mut LabCluster<'_>) -> Fallible {
+    let leader = cluster.leader;
+    cluster.lab.nodes[leader].process.is_machine_paused = true;
+    cluster.send(leader, Ask::Command(Registers.command(1)))?;
+    let command = cluster.last_request;
+
+    let name = cluster.replica(leader).identity().name.clone();
+    cluster.send(leader, Ask::Change(MemberChange::Remove { name }))?;
+    cluster.wait_for("the leader to step down", |cluster| {
+        cluster.replica(leader).raft().is_none_or(|raft| !raft.is_leader()).then_some(())
+    })?;
+
+    cluster.lab.nodes[leader].process.is_machine_paused = false;
+    cluster.lab.step(leader, Input::Timeout)?;
+    let answer = cluster.lab.answers.iter().find(|answer| answer.id == command);
+    let has_succeeded = answer.is_some_and(|answer| answer.result.is_ok());
+    must(has_succeeded, || format!("the removed leader's answer is {answer:?}"))?;
+    let has_left = cluster.replica(leader).raft().is_none();
+    Ok(must(has_left, || "the removed leader runs on after its last answer".to_owned())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_leader_answers_its_committed_command() {
+        for seed in 0..20 {
+            let result = lab_cluster::run(&lab_cluster::group_plan(seed), check_cluster);
+            result.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        }
+    }
+}
