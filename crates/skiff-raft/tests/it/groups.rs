@@ -71,11 +71,12 @@ fn counter(host: &Host, group: u64) -> Builder<Counter> {
 
 /// With short election timeouts, since rejoining takes twenty.
 fn fast_counter(host: &Host, group: u64) -> Builder<Counter> {
+    fast(counter(host, group))
+}
+
+fn fast<M: Snapshots>(builder: Builder<M>) -> Builder<M> {
     let [heartbeat, min, max] = [100, 400, 600].map(Duration::from_millis);
-    counter(host, group)
-        .heartbeat_interval(heartbeat)
-        .min_election_timeout(min)
-        .max_election_timeout(max)
+    builder.heartbeat_interval(heartbeat).min_election_timeout(min).max_election_timeout(max)
 }
 
 async fn alone<M: Snapshots>(builder: Builder<M>) -> Node<M> {

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use skiff::{At, Client, Host, MoveError, StateMachine, Supervisor};
 
-use super::Site;
+use super::{Site, fast};
 use crate::common::{Counter, TIMEOUT, eventually, soon, until};
 
 struct Server {
@@ -22,7 +22,8 @@ struct Server {
 async fn serve(site: &Site, at: usize) -> Server {
     let host = site.builder(at).accept_replicas(true).start().await.unwrap();
     let hosts = site.addresses.clone();
-    let groups = host.supervise(move |_, it| it.state_machine(Counter::default()).peers(&hosts));
+    let groups =
+        host.supervise(move |_, it| fast(it).state_machine(Counter::default()).peers(&hosts));
     Server { groups: groups.unwrap(), host }
 }
 
@@ -80,6 +81,7 @@ impl<const MS: u64> StateMachine for Slow<MS> {
 }
 
 #[tokio::test]
+#[ignore = "a long trial; the slice `soak-groups` runs it"]
 async fn no_command_fails_while_a_busy_leader_moves_away_and_back() {
     let site = Site::new();
     let a = site.builder(0).accept_replicas(true).start().await.unwrap();
@@ -184,6 +186,7 @@ async fn a_wiped_host_is_replaced_under_its_own_name() {
 }
 
 #[tokio::test]
+#[ignore = "a long trial; the slice `soak-groups` runs it"]
 async fn a_host_and_an_idle_client_follow_groups_that_have_left_all_hosts_they_knew() {
     let site = Site::new();
     let servers = serve_all(&site).await;
@@ -210,6 +213,7 @@ async fn a_host_and_an_idle_client_follow_groups_that_have_left_all_hosts_they_k
 }
 
 #[tokio::test]
+#[ignore = "a long trial; the slice `soak-groups` runs it"]
 async fn a_group_returns_to_a_host_that_has_missed_its_removal() {
     let site = Site::new();
     let servers = serve_all(&site).await;

@@ -11,7 +11,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use skiff::{At, HostError, StartError, StateMachine};
 
-use super::{Site, alone, counter};
+use super::{Site, alone, counter, fast};
 use crate::common::{Counter, TIMEOUT, eventually, soon};
 
 #[tokio::test]
@@ -19,7 +19,7 @@ async fn stored_groups_start_beside_a_faulty_one_and_only_create_bootstraps() {
     let site = Site::new();
     let host = site.builder(0).start().await.unwrap();
     for group in 1..=3 {
-        let node = alone(counter(&host, group)).await;
+        let node = alone(fast(counter(&host, group))).await;
         node.command(5).await.unwrap();
         node.stop().await.unwrap();
     }
@@ -31,7 +31,7 @@ async fn stored_groups_start_beside_a_faulty_one_and_only_create_bootstraps() {
     let fault = Arc::clone(&is_faulty);
     let groups = host.supervise(move |group, builder| {
         assert!(group != 1 || !fault.load(SeqCst), "on purpose");
-        builder.state_machine(Counter::default()).command_timeout(TIMEOUT).bootstrap()
+        fast(builder).state_machine(Counter::default()).command_timeout(TIMEOUT).bootstrap()
     });
     let groups = groups.unwrap();
     let again = host.supervise(|_, builder| builder);
@@ -75,7 +75,7 @@ impl StateMachine for Flaky {
 async fn a_failed_group_restarts_unless_it_is_deleted_or_was_stopped() {
     let site = Site::new();
     let host = site.builder(0).start().await.unwrap();
-    let groups = host.supervise(|_, it| it.state_machine(Flaky(0)).command_timeout(TIMEOUT));
+    let groups = host.supervise(|_, it| fast(it).state_machine(Flaky(0)).command_timeout(TIMEOUT));
     let groups = groups.unwrap();
     let mut nodes = Vec::new();
     for group in 1..=3 {
@@ -120,11 +120,11 @@ async fn a_diverged_replica_is_neither_restarted_nor_deleted() {
     let mut majority = Vec::new();
     for at in 0..2 {
         let builder = site.builder(at).start().await.unwrap().group(1).state_machine(Digest::<0>);
-        majority.push(builder.peers(&site.addresses[..3]).start().await.unwrap());
+        majority.push(fast(builder).peers(&site.addresses[..3]).start().await.unwrap());
     }
     let host = site.builder(2).start().await.unwrap();
     // With `rejoin`, a restart would succeed, and diverge again.
-    let groups = host.supervise(|_, it| it.state_machine(Digest::<1>).rejoin()).unwrap();
+    let groups = host.supervise(|_, it| fast(it).state_machine(Digest::<1>).rejoin()).unwrap();
     let node = groups.create(1, &site.addresses[..3]).await.unwrap();
     soon("the creation", node.ready()).await.unwrap();
     _ = site.client().group(1).compare().await;
@@ -143,11 +143,11 @@ async fn a_remote_start_needs_consent_and_a_removal_deletes_the_files() {
         client.start_replica(group, &site.addresses[at]).await.unwrap_err().code().to_owned()
     };
     let a = site.builder(0).start().await.unwrap();
-    let on_a = a.supervise(|_, builder| builder).unwrap();
+    let on_a = a.supervise(|_, builder| fast(builder)).unwrap();
     assert_eq!(code(7, 0).await, "ENOTACCEPTING");
     let b = site.builder(1).accept_replicas(true).max_groups(1).start().await.unwrap();
     assert_eq!(code(7, 1).await, "ENOTACCEPTING");
-    b.supervise(|_, builder| builder).unwrap();
+    b.supervise(|_, builder| fast(builder)).unwrap();
     assert_eq!(code(0, 1).await, "ESTART");
     for _ in 0..2 {
         client.start_replica(7, b.address()).await.unwrap();
