@@ -334,9 +334,12 @@ impl<M: Snapshots> Node<M> {
 
     /// Watches the status. The watch yields the current status at once, then every change of state,
     /// leader or peers, and the log's progress every 50 ms.
+    ///
+    /// A group reports its progress every second. On a host with many busy groups, the log's progress
+    /// in the first status can be 10 s old.
     #[must_use]
     pub fn watch(&self) -> Watch {
-        Watch::new(self.shared.status.clone())
+        Watch::new(self.shared.status.clone(), &self.shared.watches)
     }
 
     /// Subscribes to future events. To receive all events from the start, subscribe to an [`Idle`]

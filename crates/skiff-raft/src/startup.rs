@@ -77,6 +77,8 @@ pub(crate) struct RunningNode {
     pub(crate) leadership: watch::Receiver<Option<Term>>,
     pub(crate) events: Weak<EventBus>,
     pub(crate) status: watch::Receiver<Status>,
+    /// Counts the watches of the status.
+    pub(crate) watches: Weak<()>,
     pub(crate) stopper: Stopper,
     /// The address of the listening socket, if the node has created its own TCP transport.
     pub(crate) bound: Option<SocketAddr>,

@@ -6,7 +6,11 @@ mod host;
 mod logging;
 mod metrics;
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
 
 use skiff_replica::{Event, Replica, Standing, State};
 use tokio::sync::watch;
@@ -25,18 +29,21 @@ pub(crate) struct Telemetry {
     metrics: NodeMetrics,
     events: Arc<EventBus>,
     status: watch::Sender<Status>,
+    /// Each `Watch` holds a reference. The other receivers of `status` ignore the log's progress.
+    watches: Arc<()>,
     divergence: Option<Divergence>,
     /// The application's conditions, by source.
     reported: BTreeMap<&'static str, Vec<Condition>>,
 }
 
 impl Telemetry {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         metrics: NodeMetrics,
         events: Arc<EventBus>,
         status: watch::Sender<Status>,
     ) -> Self {
-        Self { metrics, events, status, divergence: None, reported: BTreeMap::new() }
+        let watches = Arc::default();
+        Self { metrics, events, status, watches, divergence: None, reported: BTreeMap::new() }
     }
 
     pub(crate) const fn metrics(&mut self) -> &mut NodeMetrics {
@@ -49,9 +56,11 @@ impl Telemetry {
 
     /// Whether a watch or a gauge shows each status that a group publishes.
     pub(crate) fn is_group_observed(&self) -> bool {
-        /// The node's handle and its host each keep a receiver.
-        const PERMANENT_RECEIVERS: usize = 2;
-        self.status.receiver_count() > PERMANENT_RECEIVERS || self.metrics.has_gauges()
+        Arc::strong_count(&self.watches) > 1 || self.metrics.has_gauges()
+    }
+
+    pub(crate) fn watches(&self) -> Weak<()> {
+        Arc::downgrade(&self.watches)
     }
 
     /// The last published status.

@@ -1,5 +1,7 @@
 //! Subscriptions to a node's events and status.
 
+use std::sync::{Arc, Weak};
+
 use futures_util::stream::{self, FusedStream, StreamExt};
 use skiff_replica::Event;
 use tokio::sync::{broadcast, watch};
@@ -41,30 +43,34 @@ impl Events {
 ///
 /// It never slows the node down. A slow subscriber skips to the newest status.
 #[derive(Clone, Debug)]
-pub struct Watch(watch::Receiver<Status>);
+pub struct Watch {
+    status: watch::Receiver<Status>,
+    /// Keeps a busy group from postponing its updates of the status.
+    _counted: Option<Arc<()>>,
+}
 
 impl Watch {
-    pub(crate) fn new(mut status: watch::Receiver<Status>) -> Self {
+    pub(crate) fn new(mut status: watch::Receiver<Status>, watches: &Weak<()>) -> Self {
         status.mark_changed();
-        Self(status)
+        Self { status, _counted: watches.upgrade() }
     }
 
     /// Returns the current status on the first call, and afterwards waits for a change. Returns
     /// `None` once the node has stopped and its last status was seen.
     pub async fn next(&mut self) -> Option<Status> {
-        self.0.changed().await.ok()?;
-        Some(self.0.borrow_and_update().clone())
+        self.status.changed().await.ok()?;
+        Some(self.status.borrow_and_update().clone())
     }
 
     /// Waits for a status that satisfies `wanted`; `None` if the node stops first.
     pub async fn wait_for(&mut self, mut wanted: impl FnMut(&Status) -> bool) -> Option<Status> {
         loop {
             // `wanted` gets a copy, because the node cannot publish while the status is borrowed.
-            let status = self.0.borrow_and_update().clone();
+            let status = self.status.borrow_and_update().clone();
             if wanted(&status) {
                 return Some(status);
             }
-            self.0.changed().await.ok()?;
+            self.status.changed().await.ok()?;
         }
     }
 

@@ -102,6 +102,7 @@ impl Parts {
         // reads with bounded staleness, and the leadership.
         let slot = machine.slot();
         let telemetry = Telemetry::new(metrics, events.clone(), status);
+        let watches = telemetry.watches();
         let applied = machine.applied_log();
         let publisher = Publisher::new(clock, Arc::clone(&applied));
         let permits = publisher.permits();
@@ -139,6 +140,7 @@ impl Parts {
             // Weak, so that subscriptions end with the node's tasks, even if a handle remains.
             events: Arc::downgrade(events),
             status: watched,
+            watches,
             stopper,
             bound,
         }
