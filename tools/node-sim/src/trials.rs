@@ -14,6 +14,7 @@
 #[macro_use]
 mod site;
 
+mod busy;
 mod demand;
 mod descriptors;
 mod directory;
@@ -90,6 +91,8 @@ pub(crate) enum Trial {
     SpaceReturns,
     /// A leader cannot create the segment for a write of several batches
     SplitWrite,
+    /// Some of many busy groups on a host lose their directories
+    BusyGroups,
 }
 
 impl Trial {
@@ -97,7 +100,7 @@ impl Trial {
     /// has a higher weight.
     const fn weight(self) -> usize {
         match self {
-            Self::FullMember | Self::LossBeforeStop => 1,
+            Self::FullMember | Self::LossBeforeStop | Self::BusyGroups => 1,
             Self::OtherDirectory | Self::LostFiles | Self::HungDisk | Self::LaggingLeader => 2,
             Self::StalledBackup | Self::CorruptEntry | Self::DelayedFollower | Self::ManyHolds => 3,
             Self::FullVolume | Self::UnsavedHistory | Self::SpaceReturns | Self::SegmentEnd => 4,
@@ -152,6 +155,11 @@ impl Trial {
                 settings.snapshots_on_demand && plan.voters == 3 && compacts_soon && is_fast
             }
             Self::ManyHolds => is_host && is_memory && has_small_volume,
+            // With metrics for each group, or a volume that fills, the groups check more often.
+            Self::BusyGroups => {
+                let has_large_volume = plan.hardware.volume_bytes > 256 << 20;
+                is_host && is_memory && has_large_volume && !settings.group_metrics
+            }
             Self::SpaceReturns => is_host && is_memory && plan.voters == 3,
             Self::SegmentEnd => settings.segment_bytes == Some(start::SMALL_SEGMENT_BYTES as u64),
             Self::SplitWrite => settings.segment_bytes == Some(split_write::SEGMENT_BYTES),
@@ -224,6 +232,7 @@ pub(crate) async fn run(world: &'static World) {
         Trial::SpaceReturns => Box::pin(recovery::needed_member(site, rng)).await,
         Trial::SegmentEnd => Box::pin(start::at_end_of_segment(site)).await,
         Trial::SegmentDue => Box::pin(start::without_next_segment(site)).await,
+        Trial::BusyGroups => Box::pin(busy::routine_checks(site)).await,
         Trial::SplitWrite => Box::pin(split_write::without_segment(site)).await,
     }
 }

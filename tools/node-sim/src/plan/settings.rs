@@ -108,7 +108,7 @@ pub(crate) struct Settings {
     pub(crate) max_feed_hold_bytes: Option<u64>,
     host_threads: Option<usize>,
     host_log_bytes: Option<u64>,
-    group_metrics: bool,
+    pub(crate) group_metrics: bool,
 }
 
 impl Settings {
