@@ -100,10 +100,11 @@ impl Trial {
     /// has a higher weight.
     const fn weight(self) -> usize {
         match self {
-            Self::FullMember | Self::LossBeforeStop | Self::BusyGroups => 1,
+            Self::FullMember | Self::LossBeforeStop => 1,
             Self::OtherDirectory | Self::LostFiles | Self::HungDisk | Self::LaggingLeader => 2,
             Self::StalledBackup | Self::CorruptEntry | Self::DelayedFollower | Self::ManyHolds => 3,
             Self::FullVolume | Self::UnsavedHistory | Self::SpaceReturns | Self::SegmentEnd => 4,
+            Self::BusyGroups => 6,
             Self::ReplaceSoleVoter | Self::CorruptSource | Self::SegmentDue | Self::SplitWrite => 8,
             Self::ExceededHold | Self::DemandBehindBackups => 12,
             Self::Reclaim => 24,

@@ -67,7 +67,7 @@ async fn start(program: &ServerProgram) -> Result<BusyGroup, String> {
 
 async fn keep_writing(node: Node<Ledger>) {
     loop {
-        let write = node.command(Command::put("busy", "x"));
+        let write = node.command(Command::put("busy", "value"));
         // A group refuses writes while its directory is gone.
         let _may_fail = tokio::join!(write, sleep(WRITE_INTERVAL));
     }
