@@ -21,6 +21,7 @@ mod handler;
 pub(crate) mod hosting;
 mod monitor;
 pub(crate) mod mux;
+mod neighbours;
 mod periodic;
 pub(crate) mod pool;
 pub(crate) mod share;
@@ -55,6 +56,7 @@ const START_POLL: Duration = Duration::from_millis(10);
 
 /// Supplies one port, one log and a few threads to many Raft groups. Each group is an ordinary
 /// [`Node`](crate::Node). Cheap to clone; the host ends with its last handle and its last group.
+/// A [supervised](Self::supervise) host runs until [`stop`](Self::stop), even without a handle.
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -102,7 +104,7 @@ impl Host {
     /// interval is 300 ms and the election timeout 1 to 2 s, since a host may have thousands awake.
     pub fn group(&self, group: u64) -> Builder {
         let [low, high, ..] = xxh3_64_with_seed(self.id().as_bytes(), group).to_le_bytes();
-        Builder::hosted(Group { host: Arc::clone(&self.0), number: group })
+        Builder::hosted(Group { host: Arc::clone(&self.0), number: group, supervision: None })
             .id(self.id())
             .cluster(&self.0.options.cluster)
             .heartbeat_interval(Duration::from_millis(300))

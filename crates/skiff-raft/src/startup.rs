@@ -61,6 +61,7 @@ use crate::{
     recover::RecoverError,
     status::Status,
     telemetry::{EventBus, RequestCounters},
+    threads::lock,
 };
 
 /// The state that all handles of a node share. Dropping it stops the node.
@@ -163,6 +164,7 @@ impl Startup {
     /// Starts the node. It returns once the driver is spawned, without waiting for a leader.
     async fn run(mut self) -> Result<RunningNode, StartError> {
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
+        let supervision = self.group.as_ref().and_then(|group| group.supervision);
         // Each blocking job of the start gets a share of the reservation, because the job continues
         // if this future is dropped. The group must not be started or deleted until it has ended.
         let reservation = self.reserve_group().await?.map(Arc::new);
@@ -172,6 +174,7 @@ impl Startup {
         // The settings record whether the node was given a transport and a store. So they are built
         // after a group's host has supplied those, and before the defaults are filled in below.
         let mut settings = self.settings()?;
+        settings.has_peers |= supervision.is_some_and(|it| it.has_peers);
         // A test may have paused tokio's clock. Real time passes while the store opens, so the
         // probe can tell afterwards whether that clock has stood still.
         let probe = PauseProbe::start();
@@ -262,8 +265,13 @@ impl Startup {
     /// Reserves a group's number, and supplies its host's transport and journal. Returns `None` for a
     /// standalone node.
     async fn reserve_group(&mut self) -> Result<Option<Reservation>, StartError> {
-        let Some(Group { host, number: group }) = self.group.take() else { return Ok(None) };
+        let Some(Group { host, number: group, supervision }) = self.group.take() else {
+            return Ok(None);
+        };
         let reservation = host.reserve(group, host.own.max_groups)?;
+        if supervision.is_some() {
+            lock(&host.register).supervised.insert(group);
+        }
         self.options.check_envelope_size(host.mux.transport.envelope_max())?;
         // A host that starts all its groups at once would make them miss their election timeouts.
         host.budgets.pace().await;

@@ -143,7 +143,7 @@ impl Receiver for Inbound {
                               use its front end, such as the etcd port";
                 return self.deny(&envelope, reason.to_owned());
             }
-            Body::Hello(hello) => {
+            Body::Hello(hello) | Body::HostHello(hello, _) => {
                 // Without a certificate, only the hello shows whether the sender is a client.
                 if hello.standing == Standing::Client {
                     self.require_client_place()?;

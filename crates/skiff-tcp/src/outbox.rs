@@ -119,7 +119,8 @@ impl Outbox {
         if unsent >= settings.queue {
             return Err(NotSent::Full);
         }
-        state.answers = matches!(envelope.body, Body::Answer(_) | Body::Hello(_));
+        state.answers =
+            matches!(envelope.body, Body::Answer(_) | Body::Hello(_) | Body::HostHello(..));
         let before = state.waiting.len();
         if !frame::put_envelope(envelope, settings.max_frame, &mut state.waiting) {
             return Err(NotSent::TooLarge);

@@ -162,6 +162,18 @@ pub enum Body {
     /// The reply to `FeedFetch`. Internal.
     #[doc(hidden)]
     FeedChunk(Box<FeedChunk>),
+    /// A host's reply to a client's hello. An older release reads it as `Hello`. Internal.
+    #[doc(hidden)]
+    HostHello(Box<Hello>, Box<HostInfo>),
+}
+
+/// What a host adds to its hello. Internal; not a stable API.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HostInfo {
+    /// The addresses at which the host's groups have reached their members.
+    pub neighbours: Vec<String>,
+    /// Whether the host accepts [`Ask::StartReplica`].
+    pub accepts_replicas: bool,
 }
 
 /// The body of [`Body::Channel`]. A channel is one group's part of a connection to a host.

@@ -22,7 +22,7 @@ pub use envelope::{
     Profile, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 #[doc(hidden)]
-pub use envelope::{FeedChunk, FeedFetch, FeedProfile};
+pub use envelope::{FeedChunk, FeedFetch, FeedProfile, HostInfo};
 pub use memory::{MemoryNetwork, MemoryTransport};
 pub use status::{CertificateStatus, ConnectionError, LinkStatus, TlsStatus};
 pub use transport::{

@@ -17,7 +17,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -29,7 +29,7 @@ use skiff_replica::{
 };
 use tokio::{
     sync::watch,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::{
@@ -38,7 +38,7 @@ use super::{
     instances::Instances,
     link::{Attempt, FAILURE_POLL, Link, OTHER_INSTANCE, Presence, TLS_FAILED, refusal},
 };
-use crate::{error::StartError, random::random_u64};
+use crate::{error::StartError, random::random_u64, threads::lock};
 
 /// The delay before a retry.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -46,6 +46,11 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A failed connection attempt sends no signal, so the survey polls.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(1);
+/// How long the links of a search for a group stay open. A request needs them for long enough to
+/// conclude that no host has the group.
+const SEARCH_LINGER: Duration = Duration::from_secs(2);
+
+type Links = Mutex<BTreeMap<String, Arc<Link>>>;
 
 /// The state that all clones of a client share.
 pub(super) struct Cluster {
@@ -54,7 +59,9 @@ pub(super) struct Cluster {
     pub(super) addresses: Vec<String>,
     /// The source of further addresses, if this is a group.
     discovery: Option<Arc<Discovery>>,
-    links: Mutex<BTreeMap<String, Arc<Link>>>,
+    links: Arc<Links>,
+    /// Whether a task will close the links of a search. It changes only while `links` is locked.
+    is_cleanup_due: Arc<AtomicBool>,
     pub(super) instances: Arc<Instances>,
     /// Notified whenever a node completes its handshake.
     up: watch::Sender<()>,
@@ -114,7 +121,8 @@ impl Cluster {
             transport,
             addresses,
             discovery,
-            links: Mutex::default(),
+            links: Arc::default(),
+            is_cleanup_due: Arc::default(),
             instances: Arc::new(instances),
             up: watch::channel(()).0,
             first: Mutex::new(first),
@@ -136,7 +144,9 @@ impl Cluster {
         if let Some(discovery) = &self.discovery {
             discovery.start();
         }
-        if !self.surveyed.load(Ordering::Relaxed) && self.addresses.len() > 1 {
+        // Even a single given host must be able to answer before the learned ones.
+        let has_choice = self.addresses.len() > 1 || self.discovery.is_some();
+        if !self.surveyed.load(Ordering::Relaxed) && has_choice {
             let now = Instant::now();
             let end = now + SURVEY_TIMEOUT.min(deadline.saturating_duration_since(now) / 4);
             let mut hellos = self.up.subscribe();
@@ -164,15 +174,15 @@ impl Cluster {
         !links.values().any(|link| link.presence() == Presence::SameInstance)
     }
 
-    /// What runs at each of the given addresses, and whether the instance runs at another.
+    /// What runs at each given or learned address, and whether the instance runs at another.
     pub(super) fn presence(&self) -> Vec<Presence> {
         let mut found = Vec::new();
-        for address in &self.addresses {
+        for address in &self.candidates() {
             found.push(self.open(address).map_or(Presence::Unreachable, |link| link.presence()));
         }
-        // The instance may have moved to learned hosts. The next check counts their links.
-        for address in self.candidates().iter().skip(self.addresses.len()) {
-            _ = self.open(address);
+        // The instance may have moved to a host that is about to be learned.
+        if self.discovery.as_ref().is_some_and(|it| it.is_pending()) {
+            found.push(Presence::Unreachable);
         }
         if !self.has_lost_its_instance() {
             found.push(Presence::SameInstance);
@@ -200,9 +210,18 @@ impl Cluster {
         let mut addresses = self.addresses.clone();
         if let Some(discovery) = &self.discovery {
             discovery.refresh();
-            addresses.extend(discovery.learned());
+            if !self.awaits_given_replica() {
+                addresses.extend(discovery.learned());
+            }
         }
         addresses
+    }
+
+    /// Whether a replica on a given host has yet to name the first instance. A learned host must not
+    /// do so instead, because its group of that number may be unrelated.
+    fn awaits_given_replica(&self) -> bool {
+        let is_silent = |at: &String| self.open(at).is_ok_and(|link| link.has_silent_replica());
+        self.instances.first().is_none() && self.addresses.iter().any(is_silent)
     }
 
     fn first(&self) -> String {
@@ -310,13 +329,13 @@ impl Cluster {
                         return Ok((address.clone(), link));
                     }
                     Ok(_) => may_connect = true,
+                    // Another instance explains more than the group's absence from further hosts.
+                    Err(_) if refused.as_ref().is_some_and(|it| has_code(it, OTHER_INSTANCE)) => {}
                     Err(reason) => refused = Some(reason),
                 }
             }
             // If the wait times out, a TLS failure at one address explains more than the timeout.
-            let is_tls =
-                |one: &Refused| matches!(one, Refused::Other(one) if one.code == TLS_FAILED);
-            let tls_failure = refused.clone().filter(is_tls);
+            let tls_failure = refused.clone().filter(|it| has_code(it, TLS_FAILED));
             if let (Some(refused), false) = (refused, may_connect) {
                 return Err(refused);
             }
@@ -390,6 +409,11 @@ impl Cluster {
         });
         let link = self.dial(address, Redials::first())?;
         links.insert(address.to_owned(), Arc::clone(&link));
+        let is_learned = learned.iter().any(|it| it == address);
+        if is_learned && !self.is_cleanup_due.swap(true, Ordering::Relaxed) {
+            let is_due = Arc::clone(&self.is_cleanup_due);
+            tokio::spawn(clean_up(Arc::downgrade(&self.links), self.addresses.clone(), is_due));
+        }
         Ok(link)
     }
 
@@ -413,7 +437,39 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let links = self.links.get_mut().unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(links).values().for_each(|link| link.close());
+        let links = std::mem::take(&mut *lock(&self.links));
+        links.values().for_each(|link| link.close());
     }
+}
+
+/// Closes the links at which a search has found no replica, except those to the `given` addresses.
+/// Each group would otherwise keep a channel to every host. This is a task because the request
+/// that searches ends with the first replica, before the other hosts have answered.
+async fn clean_up(links: Weak<Links>, given: Vec<String>, is_due: Arc<AtomicBool>) {
+    let mut must_repeat = true;
+    while must_repeat {
+        sleep(SEARCH_LINGER).await;
+        let Some(links) = links.upgrade() else { return };
+        let mut links = lock(&links);
+        must_repeat = false;
+        links.retain(|address, link| {
+            let has_replica = !matches!(link.presence(), Presence::Absent | Presence::Unreachable);
+            if has_replica || given.contains(address) {
+                return true;
+            }
+            // Another reference to the link belongs to a request in flight.
+            if link.is_expected() || Arc::strong_count(link) > 1 {
+                must_repeat = true;
+                return true;
+            }
+            link.close();
+            false
+        });
+        is_due.store(must_repeat, Ordering::Relaxed);
+        drop(links);
+    }
+}
+
+fn has_code(refused: &Refused, code: &str) -> bool {
+    matches!(refused, Refused::Other(refusal) if refusal.code == code)
 }

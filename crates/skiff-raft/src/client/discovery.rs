@@ -3,11 +3,11 @@
 //! Groups move, and in time every given host may be replaced. A leader's hint is not enough to
 //! follow them: it concerns one group, and reaches only a client that uses that group just then.
 //!
-//! A host's hello therefore lists the hosts that its groups dial. The client fetches that hello from
-//! every host that it knows, periodically and whenever a request looks for its group. A listed
-//! address is *learned* once a host of the client's cluster has responded there.
+//! A host's hello therefore lists the hosts at which its groups have reached their members. The client
+//! fetches that hello from every host that it knows, periodically and whenever a request looks for
+//! its group. A listed address is *learned* once a host of the client's cluster has responded there.
 //!
-//! For example, a client knows `a`, `b` and `c`, and `d` replaces `a`. The groups of `b` dial `d`,
+//! For example, a client knows `a`, `b` and `c`, and `d` replaces `a`. The groups of `b` reach `d`,
 //! so the client learns of `d`. Later it learns from `d` of the hosts that replace `b` and `c`.
 
 use std::{
@@ -105,10 +105,10 @@ impl Discovery {
         state.refreshed_at = Some(now);
         let mut listed = BTreeSet::new();
         for host in state.hosts.values_mut() {
-            if let Some(hello) = host.probe.poll().filter(|it| it.cluster == self.cluster) {
+            if let Some(reply) = host.probe.poll().filter(|it| it.hello.cluster == self.cluster) {
                 host.seen_at = now;
-                host.advertised = Some(hello.address);
-                listed.extend(hello.moved.into_iter().map(|it| it.address));
+                host.advertised = Some(reply.hello.address);
+                listed.extend(reply.info.neighbours);
             }
         }
         // A client that is cut off must not forget the only hosts that still exist.

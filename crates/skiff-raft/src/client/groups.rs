@@ -125,7 +125,7 @@ impl<M> Client<M> {
 
     /// Forgets which instance of a group this client and its clones have met, so that new
     /// [handles](Self::group) accept the one that runs now. Call it after the group was created
-    /// again, recovered or imported, if one of the client's addresses is unreachable.
+    /// again, recovered or imported, if a given or learned host is unreachable.
     ///
     /// The group's handles taken before the call fail with the code `EOTHERINSTANCE` from now on,
     /// even if they have made no request. Their sessions are left to expire. Other groups are not

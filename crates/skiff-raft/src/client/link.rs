@@ -26,7 +26,7 @@ use skiff_replica::{
     ChangeRejection, InstanceId, Refused,
     core::NodeId,
     transport::{
-        Ask, Body, Connection, ConnectionError, Consistency, Envelope, Hello, Inbox, Joins,
+        Ask, Body, Connection, ConnectionError, Consistency, Envelope, Hello, HostInfo, Inbox,
         NotSent, Refusal, Request, Signal, Standing, Transport, TransportError,
     },
 };
@@ -288,6 +288,13 @@ impl Link {
             && (self.state.connected.load(Ordering::Relaxed) || self.connection.is_first_attempt())
     }
 
+    /// Whether the host has a replica that has yet to send its hello, such as a stored one.
+    pub(super) fn has_silent_replica(&self) -> bool {
+        let is_stored = self.connection.last_error().is_some_and(|error| error.group_stored);
+        let has_replica = is_stored || self.state.connected.load(Ordering::Relaxed);
+        has_replica && matches!(*self.state.node.borrow(), Node::Unknown)
+    }
+
     /// The error to report if the node belongs to another instance.
     pub(super) fn conflict(&self) -> Option<Refused> {
         let is_other = matches!(*self.state.node.borrow(), Node::OtherInstance(_));
@@ -447,6 +454,28 @@ impl State {
         }
     }
 
+    /// Handles the hello of a node or a host.
+    fn on_handshake(&self, connection: &dyn Connection, hello: Hello, host: &HostInfo) {
+        // These are stored before `node` changes, which releases the requests that check
+        // them.
+        self.version.store(hello.machine_version, Ordering::Relaxed);
+        self.feature_level.store(hello.feature_level, Ordering::Relaxed);
+        self.is_removed.store(hello.standing == Standing::Removed, Ordering::Relaxed);
+        self.accepts_replicas.store(host.accepts_replicas, Ordering::Relaxed);
+        let has_instance = instance_of(&hello).is_some();
+        let node = self.classify(hello);
+        // `presence` reads both values under the lock of `node`. If they changed
+        // separately, a node that has just joined another instance could briefly pass for
+        // one of ours.
+        self.node.send_modify(|known| {
+            *known = node;
+            self.has_instance.store(has_instance, Ordering::Relaxed);
+        });
+        self.on_hello.send_replace(());
+        // If the node has just announced its shutdown, there may be no request to wait for.
+        self.send_farewell(connection);
+    }
+
     /// Handles an event of the connection. The transport calls it, possibly from within `listen` or
     /// `send`. It must not block.
     fn on_signal(&self, connection: &dyn Connection, signal: Signal) {
@@ -457,27 +486,11 @@ impl State {
                 self.connected.store(true, Ordering::Relaxed);
                 self.send_hello(connection, false);
             }
-            Signal::Received(Envelope { body: Body::Hello(hello), from, .. }) => {
-                // These are stored before `node` changes, which releases the requests that check
-                // them.
-                self.version.store(hello.machine_version, Ordering::Relaxed);
-                self.feature_level.store(hello.feature_level, Ordering::Relaxed);
-                self.is_removed.store(hello.standing == Standing::Removed, Ordering::Relaxed);
-                let is_host = from == NodeId(0);
-                self.accepts_replicas
-                    .store(is_host && hello.joins != Joins::Not, Ordering::Relaxed);
-                let has_instance = instance_of(&hello).is_some();
-                let node = self.classify(*hello);
-                // `presence` reads both values under the lock of `node`. If they changed
-                // separately, a node that has just joined another instance could briefly pass for
-                // one of ours.
-                self.node.send_modify(|known| {
-                    *known = node;
-                    self.has_instance.store(has_instance, Ordering::Relaxed);
-                });
-                self.on_hello.send_replace(());
-                // If the node has just announced its shutdown, there may be no request to wait for.
-                self.send_farewell(connection);
+            Signal::Received(Envelope { body: Body::Hello(hello), .. }) => {
+                self.on_handshake(connection, *hello, &HostInfo::default());
+            }
+            Signal::Received(Envelope { body: Body::HostHello(hello, host), .. }) => {
+                self.on_handshake(connection, *hello, &host);
             }
             Signal::Received(Envelope { body: Body::Answer(answer), .. }) => {
                 let mut waiting = self.waiting();

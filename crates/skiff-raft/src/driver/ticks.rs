@@ -205,6 +205,9 @@ impl Driver {
         let batches = self.machine.batches_in_flight();
         let status = self.status(with_process);
         self.routine.status_published(&status);
+        if let Some(share) = &mut self.share {
+            share.set_peers(&status.peers);
+        }
         let is_joining = status.leader.is_some() && !status.is_ready();
         let summary = self.replica.group().map(|group| GroupStatus::of(group, &status));
         self.telemetry.publish(&self.replica, status, &counts, self.mailbox.queued(), batches);

@@ -10,8 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use skiff_replica::{
     FEATURE_LEVEL,
-    core::NodeId,
-    transport::{Ask, Body, Channel, Hello, Joins, Moved, Standing},
+    transport::{Ask, Body, Channel, Hello, HostInfo, Standing},
 };
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
@@ -47,8 +46,7 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
             // A client's handshake gets the host's own in return, with the level of protocol
             // features that this release supports.
             Body::Hello(hello) if hello.standing == Standing::Client => {
-                let neighbours = host.mux.neighbours().into_iter().take(NEIGHBOURS_MAX);
-                reply(Body::Hello(Box::new(Hello {
+                let hello = Hello {
                     cluster: host.options.cluster.clone(),
                     name: host.name.clone(),
                     address,
@@ -57,13 +55,15 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
                     // it. The host has none, and claims the highest version so that the client
                     // sends the command and gets the accurate error below.
                     machine_version: u32::MAX,
-                    // Clients learn of further hosts from this list.
-                    moved: neighbours.map(|address| Moved { node: NodeId(0), address }).collect(),
+                    ..Hello::default()
+                };
+                let info = HostInfo {
+                    neighbours: host.budgets.neighbours.list(NEIGHBOURS_MAX),
                     // An earlier release drops `StartReplica` without an answer, so a client sends
                     // that request only to a host that announces its consent.
-                    joins: if host.own.accepts_replicas { Joins::AsVoter } else { Joins::Not },
-                    ..Hello::default()
-                })));
+                    accepts_replicas: host.own.accepts_replicas,
+                };
+                reply(Body::HostHello(Box::new(hello), Box::new(info)));
             }
             // Any other handshake is from a standalone node that was given a host's address. From
             // this reply, that node learns that its peer is a host, reports it, and disconnects.

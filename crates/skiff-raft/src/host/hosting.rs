@@ -1,7 +1,7 @@
 //! What a host supplies to its groups, and the register of those that run.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, atomic::Ordering::Relaxed},
 };
 
@@ -47,6 +47,8 @@ pub(crate) struct Hosting {
 pub(crate) struct Register {
     /// `None` for a group that is being started or deleted.
     pub(crate) groups: BTreeMap<u64, Option<Running>>,
+    /// Those of `groups` that the supervisor has started.
+    pub(crate) supervised: BTreeSet<u64>,
     pub(crate) journal: Option<Journal>,
     pub(crate) is_stopping: bool,
     /// Set while the host is supervised.
@@ -133,11 +135,16 @@ impl Hosting {
         let stored = self.journal().map(|journal| journal.groups()).unwrap_or_default();
         let mut groups: BTreeMap<_, _> =
             stored.iter().map(|it| (it.group, GroupStatus::stored(it))).collect();
-        for (group, running) in &lock(&self.register).groups {
+        let register = lock(&self.register);
+        for (group, running) in &register.groups {
             if let Some(running) = running {
-                groups.insert(*group, GroupStatus::of(*group, &running.status.borrow()));
+                let mut status = GroupStatus::of(*group, &running.status.borrow());
+                status.outside_supervisor =
+                    register.supervisor.is_some() && !register.supervised.contains(group);
+                groups.insert(*group, status);
             }
         }
+        drop(register);
         HostStatus {
             id: self.name.clone(),
             cluster: self.options.cluster.clone(),
@@ -154,6 +161,14 @@ impl Hosting {
 pub(crate) struct Group {
     pub(crate) host: Arc<Hosting>,
     pub(crate) number: u64,
+    /// Set if the supervisor starts the group.
+    pub(crate) supervision: Option<Supervision>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Supervision {
+    /// Whether the supervisor knows other hosts, which it contacts if the replica finds no leader.
+    pub(crate) has_peers: bool,
 }
 
 /// The exclusive use of a group's number on a host.
@@ -179,7 +194,10 @@ impl Drop for Reservation {
         self.host.mux.stop_accepting(self.group);
         // The number is still reserved, so this cannot undo the work of the next reservation.
         self.host.publish_stored(self.group);
-        let _running = lock(&self.host.register).groups.remove(&self.group);
+        let mut register = lock(&self.host.register);
+        register.supervised.remove(&self.group);
+        let _running = register.groups.remove(&self.group);
+        drop(register);
         self.host.budgets.has_changed.store(true, Relaxed);
     }
 }

@@ -48,13 +48,11 @@ use std::{
         Arc, Mutex, OnceLock, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    time::Duration,
 };
 
 use skiff_replica::transport::{
     Accepted, Connection, ConnectionError, Local, TlsStatus, Transport, TransportError,
 };
-use tokio::time::Instant;
 
 use self::{
     channels::{Listener, Listeners},
@@ -66,9 +64,6 @@ pub(crate) use self::{
 };
 use crate::threads::lock;
 
-/// How long an address without a trunk still counts as a neighbour.
-const NEIGHBOUR_LIFETIME: Duration = Duration::from_secs(600);
-
 /// The trunks of one transport. Dropping it shuts that transport down.
 pub(crate) struct Mux {
     pub(crate) transport: Arc<dyn Transport>,
@@ -78,8 +73,6 @@ pub(crate) struct Mux {
     listeners: Arc<Listeners>,
     /// The dialled trunks by address. Their channels own them, so a trunk ends with its last one.
     dialled: Mutex<BTreeMap<String, Weak<Trunk>>>,
-    /// When each address was last known to have a dialled trunk.
-    neighbours: Mutex<BTreeMap<String, Instant>>,
     /// The accepted trunks. They are owned here, because they may have no channel.
     accepted: Mutex<Vec<Arc<Trunk>>>,
 }
@@ -91,7 +84,6 @@ impl Mux {
             address: OnceLock::new(),
             listeners: Arc::default(),
             dialled: Mutex::default(),
-            neighbours: Mutex::default(),
             accepted: Mutex::default(),
         })
     }
@@ -128,22 +120,6 @@ impl Mux {
             dialled: Mutex::default(),
             is_shut_down: AtomicBool::new(false),
         }
-    }
-
-    /// The addresses that the groups dial, followed by those that they have dialled recently. With
-    /// the latter, a drained host can still lead clients to its successors.
-    pub(crate) fn neighbours(&self) -> Vec<String> {
-        let now = Instant::now();
-        let mut neighbours = lock(&self.neighbours);
-        for (address, trunk) in &*lock(&self.dialled) {
-            if trunk.strong_count() > 0 {
-                neighbours.insert(address.clone(), now);
-            }
-        }
-        neighbours.retain(|_, seen_at| now < *seen_at + NEIGHBOUR_LIFETIME);
-        let mut addresses: Vec<_> = neighbours.keys().cloned().collect();
-        addresses.sort_by_key(|address| neighbours.get(address) != Some(&now));
-        addresses
     }
 
     /// Connects to the host at `address` as a client of `cluster`.
@@ -203,7 +179,6 @@ impl Mux {
         dialled.insert(address.to_owned(), Arc::downgrade(&trunk));
         // Starting may deliver signals at once, to groups that dial in turn.
         drop(dialled);
-        lock(&self.neighbours).insert(address.to_owned(), Instant::now());
         trunk.start();
         Ok(trunk)
     }

@@ -23,8 +23,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{pool::Pool, turns::Turns};
-use crate::{GroupStatus, driver::network::Intake};
+use super::{neighbours::Neighbours, pool::Pool, turns::Turns};
+use crate::{GroupStatus, driver::network::Intake, status::PeerStatus};
 
 /// This many groups may start, campaign, or wake for a change of their connections in each interval.
 const PACE_GROUPS: usize = 16;
@@ -50,6 +50,7 @@ pub(crate) struct Budgets {
     pub(crate) snapshots: Arc<Semaphore>,
     pub(crate) feed_reads: Arc<Semaphore>,
     pub(crate) intake: Intake,
+    pub(crate) neighbours: Neighbours,
     /// A group's status has changed since the host last looked.
     pub(crate) has_changed: AtomicBool,
     /// The warnings of all groups since then.
@@ -80,6 +81,7 @@ impl Budgets {
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
             feed_reads: Arc::new(Semaphore::new(FEED_READS_MAX)),
             intake: Intake::default(),
+            neighbours: Neighbours::default(),
             has_changed: AtomicBool::new(true),
             warnings: AtomicUsize::new(0),
             thread,
@@ -139,6 +141,8 @@ pub(crate) struct Share {
     held_bytes: u64,
     /// The part of the last status that the host reports.
     published: GroupStatus,
+    /// The group's part of the host's `neighbours`.
+    reached: Vec<String>,
 }
 
 impl Share {
@@ -150,6 +154,7 @@ impl Share {
             is_writing: false,
             held_bytes: 0,
             published: GroupStatus::default(),
+            reached: Vec::new(),
         }
     }
 
@@ -159,6 +164,16 @@ impl Share {
         if status != self.published {
             self.published = status;
             self.budgets.has_changed.store(true, Relaxed);
+        }
+    }
+
+    /// Records the addresses at which the group reaches its members.
+    pub(crate) fn set_peers(&mut self, peers: &[PeerStatus]) {
+        let reached = peers.iter().filter(|it| it.address_reachable == Some(true));
+        let reached = reached.map(|it| &it.address);
+        if !reached.clone().eq(&self.reached) {
+            let old = std::mem::replace(&mut self.reached, reached.cloned().collect());
+            self.budgets.neighbours.replace(&old, &self.reached);
         }
     }
 
@@ -216,6 +231,7 @@ impl Drop for Share {
     fn drop(&mut self) {
         self.set_writing(false);
         self.set_held_bytes(0);
+        self.set_peers(&[]);
     }
 }
 

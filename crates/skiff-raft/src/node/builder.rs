@@ -90,6 +90,10 @@ impl<M: Snapshots> Builder<M> {
         &mut self.options
     }
 
+    pub(crate) const fn group_mut(&mut self) -> Option<&mut Group> {
+        self.group.as_mut()
+    }
+
     fn with_machine<N: Snapshots>(self, machine: MachineSource) -> Builder<N> {
         let Self { options, has_cluster, transport, persistence, group, hooks, .. } = self;
         // These hooks were made for the type of the previous state machine.
@@ -162,7 +166,7 @@ impl<M: Snapshots> Builder<M> {
     ///
     /// If an option is invalid, or two options conflict.
     pub fn build(mut self) -> Result<Idle<M>, OptionsError> {
-        if let Some(Group { host, number }) = &self.group {
+        if let Some(Group { host, number, .. }) = &self.group {
             host.check(&self.options, self.transport.is_some())?;
             if *number == 0 {
                 return Err(OptionsError::Zero("a group's number"));

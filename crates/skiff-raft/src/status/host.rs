@@ -29,7 +29,9 @@ pub struct HostStatus {
     pub accepts_replicas: bool,
 }
 
-/// A short status of one replica on a host, up to a second old.
+/// A short status of one replica on a host.
+///
+/// It is usually up to a second old. Among many busy groups, `log_bytes` can be 20 s old.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -55,6 +57,10 @@ pub struct GroupStatus {
     #[doc(alias = "underreplicated")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_replicas: Vec<String>,
+    /// Whether the host has a [supervisor](crate::Host::supervise), but the program runs this
+    /// replica itself. A drain does not move such a group.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outside_supervisor: bool,
 }
 
 impl GroupStatus {
@@ -78,6 +84,7 @@ impl GroupStatus {
             standing: status.standing.clone(),
             log_bytes: status.log_bytes.unwrap_or(0),
             missing_replicas,
+            outside_supervisor: false,
         }
     }
 

@@ -11,7 +11,7 @@ pub(super) fn authorize(identity: &Identity, envelope: &Envelope) -> Verdict {
         return Verdict::Close(format!("the client {identity} claimed a node ID"));
     }
     match &envelope.body {
-        Body::Hello(hello) => check_hello(identity, hello),
+        Body::Hello(hello) | Body::HostHello(hello, _) => check_hello(identity, hello),
         Body::Request(request) => match required_role(request.ask.operation()) {
             needed if identity.role >= needed => Verdict::Allow,
             needed => Verdict::Deny(format!(

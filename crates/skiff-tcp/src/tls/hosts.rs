@@ -108,7 +108,7 @@ pub(super) fn check_address(chain: &[CertificateDer<'_>], address: &str) -> Resu
 /// Allows everything but the hello of a node on a host that `chain` does not name. The receiver
 /// compares the cluster's name itself, and takes Raft messages only after a node's hello.
 pub(super) fn authorize(chain: &[CertificateDer<'_>], envelope: &Envelope) -> Verdict {
-    if let Body::Hello(hello) = &envelope.body
+    if let Body::Hello(hello) | Body::HostHello(hello, _) = &envelope.body
         && hello.standing != Standing::Client
         && let Err(reason) = check_address(chain, &hello.address)
     {

@@ -41,8 +41,8 @@ use super::{
 };
 use crate::envelope::{
     Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, FeedChunk, FeedFetch,
-    FeedProfile, Fetch, Fetched, Fitness, Found, Genesis, Got, Hello, Joins, Listed, MemberChange,
-    Moved, Newcomer, Offer, Outcome, Profile, Progress, Refusal, Request, SessionAsk,
+    FeedProfile, Fetch, Fetched, Fitness, Found, Genesis, Got, Hello, HostInfo, Joins, Listed,
+    MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress, Refusal, Request, SessionAsk,
     SnapshotPiece, Standing,
 };
 
@@ -107,7 +107,7 @@ pub(super) fn take_field(bytes: &mut Bytes) -> Result<Bytes, WireError> {
 fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
     // Only the arms for Raft messages yield a value. All others return their body directly.
     let message = match tag {
-        body::HELLO => return hello(part).map(|it| Body::Hello(Box::new(it))),
+        body::HELLO => return hello(part),
         body::GENESIS => return genesis(part).map(|it| Body::Genesis(Box::new(it))),
         body::REQUEST => return request(part).map(|it| Body::Request(Box::new(it))),
         body::ANSWER => return answer(part).map(|it| Body::Answer(Box::new(it))),
@@ -259,7 +259,7 @@ fn append_reply(part: Bytes) -> Result<AppendReply, WireError> {
 }
 
 /// Decodes a hello of at most `MAX_HELLO` bytes.
-fn hello(part: Bytes) -> Result<Hello, WireError> {
+fn hello(part: Bytes) -> Result<Body, WireError> {
     // The items of a hello's lists take many times more memory decoded than on the wire.
     if part.len() > MAX_HELLO {
         return Err(WireError::TooLarge { what: "hello size in bytes", limit: MAX_HELLO });
@@ -274,7 +274,7 @@ fn hello(part: Bytes) -> Result<Hello, WireError> {
     };
     let listed = |it: pb::Listed| Listed { name: it.name, node: node_id(it.node) };
     let moved = |it: pb::Moved| Moved { node: node_id(it.node), address: it.address };
-    Ok(Hello {
+    let hello = Box::new(Hello {
         cluster: it.cluster,
         instance: it.instance.map(number),
         name: it.name,
@@ -298,7 +298,11 @@ fn hello(part: Bytes) -> Result<Hello, WireError> {
         former: node_id(it.former),
         committed: Index(it.committed),
         moved: it.moved.into_iter().map(moved).collect(),
-    })
+    });
+    let Some(pb::HostInfo { neighbours, accepts_replicas }) = it.host else {
+        return Ok(Body::Hello(hello));
+    };
+    Ok(Body::HostHello(hello, Box::new(HostInfo { neighbours, accepts_replicas })))
 }
 
 /// Decodes the requested role. An unknown role from a newer version is treated as a learner.

@@ -52,6 +52,11 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
     put_number(4, envelope.boot, out);
     match &envelope.body {
         Body::Hello(it) => message::encode(body::HELLO, &hello(it), out),
+        Body::HostHello(it, host) => {
+            let neighbours = host.neighbours.clone();
+            let host = Some(pb::HostInfo { neighbours, accepts_replicas: host.accepts_replicas });
+            message::encode(body::HELLO, &pb::Hello { host, ..hello(it) }, out);
+        }
         Body::Genesis(it) => message::encode(body::GENESIS, &genesis(it), out),
         Body::Request(it) => message::encode(body::REQUEST, &request(it), out),
         Body::Answer(it) => message::encode(body::ANSWER, &answer(it), out),
@@ -198,6 +203,7 @@ fn hello(hello: &Hello) -> pb::Hello {
         former: node(hello.former),
         committed: hello.committed.0,
         moved: hello.moved.iter().map(moved).collect(),
+        host: None,
     }
 }
 

@@ -168,6 +168,18 @@ pub struct Hello {
     /// Connected members whose address may differ from the one in the log.
     #[prost(message, repeated, tag = "24")]
     pub moved: ::prost::alloc::vec::Vec<Moved>,
+    /// Present if the sender is a host of groups, and answers a client outside any channel.
+    #[prost(message, optional, tag = "25")]
+    pub host: ::core::option::Option<HostInfo>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostInfo {
+    /// The addresses at which the host's groups have reached their members.
+    #[prost(string, repeated, tag = "1")]
+    pub neighbours: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the host accepts the request `start_replica`.
+    #[prost(bool, tag = "2")]
+    pub accepts_replicas: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Moved {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use skiff_replica::transport::{Hello, Standing};
 
-use super::trunk::Trunk;
+use super::trunk::{HostReply, Trunk};
 use crate::threads::lock;
 
 /// Keeps the trunk to a host open, and fetches that host's hello.
@@ -20,7 +20,7 @@ impl HostProbe {
     }
 
     /// Returns the hello that has arrived since the last call, and requests another.
-    pub(crate) fn poll(&self) -> Option<Box<Hello>> {
+    pub(crate) fn poll(&self) -> Option<HostReply> {
         let hello = lock(&self.0.host_hello).take();
         self.0.send_hello();
         hello

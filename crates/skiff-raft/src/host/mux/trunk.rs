@@ -19,8 +19,8 @@ use bytes::Bytes;
 use skiff_replica::{
     core::NodeId,
     transport::{
-        Answer, Body, Channel, Connection, ConnectionError, Envelope, Hello, Inbox, NotSent,
-        Refusal, Signal, Standing,
+        Answer, Body, Channel, Connection, ConnectionError, Envelope, Hello, HostInfo, Inbox,
+        NotSent, Refusal, Signal, Standing,
     },
 };
 use tokio::{runtime::Handle, time::sleep};
@@ -65,7 +65,13 @@ pub(super) struct Trunk {
     /// The hello with which a client's probe addresses the host itself.
     pub(super) own_hello: OnceLock<Hello>,
     /// The host's latest reply to that hello.
-    pub(super) host_hello: Mutex<Option<Box<Hello>>>,
+    pub(super) host_hello: Mutex<Option<HostReply>>,
+}
+
+/// A host's reply to a client's hello.
+pub(crate) struct HostReply {
+    pub(crate) hello: Box<Hello>,
+    pub(crate) info: Box<HostInfo>,
 }
 
 #[derive(Default)]
@@ -182,13 +188,22 @@ impl Trunk {
                 self.update(|channels| channels.trunk_down(&reason));
                 self.has_ended.store(true, Relaxed);
             }
-            // Unlike a standalone node, a host has no node ID.
+            Signal::Received(Envelope {
+                group: NO_CHANNEL,
+                body: Body::HostHello(hello, info),
+                ..
+            }) if self.own_hello.get().is_some() => {
+                *lock(&self.host_hello) = Some(HostReply { hello, info });
+            }
+            // A host of an earlier release. Unlike a standalone node, it has no node ID.
             Signal::Received(Envelope {
                 group: NO_CHANNEL,
                 from: NodeId(0),
                 body: Body::Hello(hello),
                 ..
-            }) if self.own_hello.get().is_some() => *lock(&self.host_hello) = Some(hello),
+            }) if self.own_hello.get().is_some() => {
+                *lock(&self.host_hello) = Some(HostReply { hello, info: Box::default() });
+            }
             Signal::Received(Envelope { group: NO_CHANNEL, body, .. }) => {
                 self.receive_outside_channels(body);
             }

@@ -20,7 +20,7 @@ use tokio::{
 use super::watcher;
 use crate::{
     error::{HostError, NodeError, StartError},
-    host::{Host, share::Budgets},
+    host::{Host, hosting::Supervision, share::Budgets},
     node::{Builder, Node},
     status::NodeStanding,
     threads::lock,
@@ -200,15 +200,21 @@ impl<M: Snapshots> Keeper<M> {
         let mut builder = catch_unwind(configure).map_err(|_| HostError::Panicked { group })?;
         let options = builder.options_mut();
         options.normalize_addresses()?;
-        let hosts = options.peers.take().unwrap_or_default();
+        let mut hosts = options.peers.take().unwrap_or_default();
+        hosts.retain(|it| it != host.address());
         options.bootstrap = false;
         options.forbid_bootstrap = founders.is_none();
         options.peers = founders;
         // The invitation decides the role. A replica with this option could replace no member.
         options.learner = false;
+        if let Some(group) = builder.group_mut() {
+            group.supervision = Some(Supervision { has_peers: !hosts.is_empty() });
+        }
         let node = builder.start().await?;
 
-        let watch = watcher::watch(node.shared.status.clone(), node.shared.mailbox.clone(), hosts);
+        let transport = host.0.mux.group(group, false);
+        let search = watcher::Search { transport, mailbox: node.shared.mailbox.clone(), hosts };
+        let watch = watcher::watch(node.shared.status.clone(), search);
         let watcher = host.0.thread(group).runtime.spawn(watch);
         self.needs_stored = self.stored().is_some();
         self.enter(State::Running { node: node.clone(), since: Instant::now(), watcher });
@@ -230,6 +236,8 @@ impl<M: Snapshots> Keeper<M> {
             self.warn(error, "the group is still stopping");
             result = node.stop().await;
         }
+        // An error of the driver hides the timeout of its workers.
+        node.shared.stopper.workers.clone().all_ended().await;
         match result {
             // If the removal did not reach the disk, the replica restarts and learns of it again.
             _ if is_removed(&node) => {

@@ -219,3 +219,36 @@ async fn a_replacement_under_the_same_name_succeeds_and_can_be_repeated() {
     };
     join_all((1..).zip(nodes).map(replace)).await;
 }
+
+#[tokio::test]
+async fn a_client_learns_only_the_hosts_of_members_and_keeps_to_its_instances_there() {
+    let site = Site::new();
+    let hosts = join_all((0..3).map(async |at| site.builder(at).start().await.unwrap())).await;
+    let [given, learned, foreign] = &hosts[..] else { unreachable!() };
+    let start = async |host, group| alone(fast_counter(host, group)).await;
+    let (moved, shared, stored, _unrelated, _foreign) = tokio::join!(
+        start(learned, 1),
+        start(given, 2),
+        start(given, 3),
+        start(learned, 3),
+        start(foreign, 4)
+    );
+    stored.stop().await.unwrap();
+    shared.join(foreign.address());
+    let _member = fast_counter(learned, 2).forbid_bootstrap().start().await.unwrap();
+    shared.add_voter(learned.address()).await.unwrap();
+    let client = client_of(&site, 1);
+    let old = client.group(1);
+    assert_eq!(eventually("the discovery", async || old.command(5).await).await, 5);
+
+    let absent = client.group(4);
+    assert_eq!(absent.command(1).await.unwrap_err().code(), "EGROUP");
+    assert_times_out(&client.group(3)).await;
+    eventually("the search's links to close", async || absent.connection_errors().len() == 1).await;
+
+    delete(learned, &moved, 1).await;
+    let _again = start(learned, 1).await;
+    eventually("a connection", async || old.status(learned.address()).await).await;
+    assert_refused(&old).await;
+    assert_eq!(client.group(1).command(1).await, Ok(1));
+}

@@ -6,11 +6,11 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use skiff::{At, Consistency, StateMachine};
+use skiff::{At, Consistency, StartError, StateMachine};
 use skiff_test_support::Wait;
 
-use super::{Site, alone, settled};
-use crate::common::TIMEOUT;
+use super::{Site, alone, fast, settled};
+use crate::common::{TIMEOUT, eventually};
 
 /// Counts its commands.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -92,4 +92,29 @@ async fn sleeping_groups_replace_their_deleted_snapshots() {
     Wait::within(3 * TIMEOUT).eventually_async("new snapshots", all_have_one).await;
     settled(&host).await;
     host.stop().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "a long trial; the slice `soak-groups` runs it"]
+async fn a_supervised_founder_repairs_the_entries_that_added_the_other_member() {
+    let site = Site::new();
+    let a = site.builder(0).start().await.unwrap();
+    let b = site.builder(1).start().await.unwrap();
+    let founder = alone(fast(a.group(1)).state_machine(Count::default())).await;
+    let other = fast(b.group(1)).state_machine(Count::default()).forbid_bootstrap();
+    let _other = other.start().await.unwrap();
+    founder.add_learner(b.address()).await.unwrap();
+    founder.command("one".to_owned()).await.unwrap();
+    settled(&b).await;
+    a.stop().await.unwrap();
+    corrupt(&site.dir.path().join(format!("a/journal/log-{:020}", 1)), b.address());
+
+    let a = site.builder(0).start().await.unwrap();
+    let without_peers = a.group(1).state_machine(Count::default()).start().await;
+    assert!(matches!(without_peers, Err(StartError::Replica(_))), "{without_peers:?}");
+    let hosts = site.addresses.clone();
+    let groups = a.supervise(move |_, it| fast(it).state_machine(Count::default()).peers(&hosts));
+    let node = groups.unwrap().start(1).await.unwrap();
+    let read = async || node.read(Consistency::Linearizable, |count| count.0).await;
+    assert_eq!(eventually("the repair", read).await, 1);
 }

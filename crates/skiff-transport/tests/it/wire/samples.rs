@@ -8,8 +8,9 @@ use skiff_core::{
 };
 use skiff_transport::{
     Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, FeedChunk, FeedFetch,
-    FeedProfile, Fetch, Fetched, Found, Genesis, Got, Hello, Joins, Listed, MemberChange, Moved,
-    Newcomer, Offer, Outcome, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
+    FeedProfile, Fetch, Fetched, Found, Genesis, Got, Hello, HostInfo, Joins, Listed, MemberChange,
+    Moved, Newcomer, Offer, Outcome, Progress, Refusal, Request, SessionAsk, SnapshotPiece,
+    Standing,
 };
 
 pub(super) fn any_envelope() -> BoxedStrategy<Envelope> {
@@ -50,6 +51,10 @@ fn any_body() -> BoxedStrategy<Body> {
     let raft = (number(), any_message());
     prop_oneof![
         1 => any_hello().prop_map(|it| Body::Hello(Box::new(it))),
+        1 => (any_hello(), any::<([String; 2], bool)>()).prop_map(|(hello, (list, accepts))| {
+            let host = HostInfo { neighbours: list.into(), accepts_replicas: accepts };
+            Body::HostHello(Box::new(hello), Box::new(host))
+        }),
         1 => any_genesis().prop_map(|it| Body::Genesis(Box::new(it))),
         1 => any_request().prop_map(|it| Body::Request(Box::new(it))),
         1 => any_answer().prop_map(|it| Body::Answer(Box::new(it))),
