@@ -33,7 +33,7 @@ const MOVES_MAX: usize = 32;
 struct Plan<'a> {
     source: &'a str,
     targets: Vec<String>,
-    /// Whether a target may have the source's name, as a host does that has lost its disk.
+    /// Whether the source may be dead, and a target may have its name, as after the loss of a disk.
     is_replacement: bool,
 }
 
@@ -64,7 +64,8 @@ impl<M> Client<M> {
     ///
     /// # Errors
     ///
-    /// As [`replace_host`](Self::replace_host).
+    /// As [`replace_host`](Self::replace_host). The result is also [`MoveError::Incomplete`] if the
+    /// drained host does not respond, because it may have groups that no other host knows.
     pub async fn drain_host<A: Into<String>>(
         &self,
         name: &str,
@@ -90,7 +91,8 @@ impl<M> Client<M> {
     /// # Errors
     ///
     /// [`MoveError::Incomplete`] if a group could not move, or a host other than the old one did not
-    /// respond. The other groups have moved then.
+    /// respond. The other groups have moved then. [`MoveError::UnknownHost`] if no responding host
+    /// and no member has the name, as after the complete replacement of a dead host.
     pub async fn replace_host(
         &self,
         name: &str,
@@ -110,12 +112,12 @@ impl<'a> Plan<'a> {
         report: &'a mut (dyn FnMut(&MoveProgress) + Send),
     ) -> BoxFuture<'a, Result<MoveProgress, MoveError>> {
         Box::pin(async move {
-            let survey = Survey::take(&client, &self.targets).await;
+            let survey = Survey::take(&client, self.source, &self.targets).await;
             let targets = self.usable_targets(&survey)?;
-            // A mistyped name must not pass for a host that is empty and can be retired. But a dead
-            // host leaves no trace once it is replaced, and repeating that call must succeed.
-            let may_be_repeated =
-                self.is_replacement && targets.iter().any(|host| !host.status.groups.is_empty());
+            // A mistyped name must not pass for a host that is empty and can be retired.
+            if !survey.knows(self.source) {
+                return Err(MoveError::UnknownHost { name: self.source.to_owned() });
+            }
             let mover = Mover::new(&survey, self.source, targets, client.timeout);
             let groups = mover.remaining_groups();
             let mut progress = MoveProgress {
@@ -123,9 +125,9 @@ impl<'a> Plan<'a> {
                 unreachable: survey.unreachable_except(self.source),
                 ..MoveProgress::default()
             };
-            let is_trivial = groups.is_empty() && progress.unreachable.is_empty();
-            if is_trivial && !survey.has_host(self.source) && !may_be_repeated {
-                return Err(MoveError::UnknownHost { name: self.source.to_owned() });
+            // Only the source knows the groups that have no other replica.
+            if !self.is_replacement {
+                progress.unreachable.extend(survey.silent_addresses_of(self.source));
             }
             report(&progress);
 

@@ -22,7 +22,7 @@ pub(super) enum Move {
     /// Move all replicas of a host to the other hosts
     #[command(mut_args = adapt, after_help = "\
 Each replica goes to the host with the fewest replicas that is not in its group. The groups keep
-serving. Exit code 1 if a group could not move, or another host did not respond. After a failure
+serving. Exit code 1 if a group could not move, or any host did not respond. After a failure
 or an interruption, repeat the command to resume.
 
 Example:

@@ -75,7 +75,9 @@ impl<'a> Mover<'a> {
     /// The groups that may have to move. Those without a leader come last, so that they have time
     /// for an election, and delay no other group.
     pub(super) fn remaining_groups(&self) -> Vec<u64> {
-        let remaining = self.survey.groups.iter().filter(|(_, view)| !self.is_done(view));
+        let remaining = self.survey.groups.iter().filter(|(group, view)| {
+            !self.is_done(view) || self.survey.has_stray_replica(**group, self.source)
+        });
         let mut groups: Vec<_> = remaining.map(|(group, _)| *group).collect();
         groups.sort_by_key(|group| !self.survey.had_leader(*group));
         groups
@@ -88,6 +90,9 @@ impl<'a> Mover<'a> {
         loop {
             let view = self.survey.view(group, choice.target.map(|it| it.host)).await;
             if self.is_done(&view) {
+                if self.survey.has_stray_replica(group, self.source) {
+                    return Err(stray_replica(self.source));
+                }
                 return Ok(());
             }
             // The groups without a quorum share one timeout, since there may be thousands.
@@ -138,6 +143,10 @@ impl<'a> Mover<'a> {
         let is_joint = view.members.iter().any(|it| it.role() == MemberRole::Leaving);
         if is_joint || view.members.iter().all(|it| it.name != self.source) {
             return Err(Setback::Transient(UNFINISHED));
+        }
+        // The target's supervisor would give the group its own type of state machine.
+        if let Some(host) = self.survey.host_outside_supervisor(group) {
+            return Err(Setback::Final(unsupervised(&host.status.id)));
         }
         let host = self.choose(group, view, choice)?.host;
         match self.survey.client.start_replica(group, &host.address).await {
@@ -215,6 +224,22 @@ impl Target<'_> {
     fn runs(&self, member: &MemberStatus) -> bool {
         member.name == self.host.status.id && member.address == self.host.status.address
     }
+}
+
+fn stray_replica(source: &str) -> ChangeError {
+    let message = format!(
+        "the group's leader does not list `{source}`, whose replica does not respond and may have \
+         other data; start that replica, or delete it if it is obsolete"
+    );
+    refusal("EGROUP", message).into()
+}
+
+fn unsupervised(host: &str) -> ChangeError {
+    let message = format!(
+        "the host `{host}` runs this group outside its supervisor, so it may have another type of \
+         state machine; start the new replica in your program, and call `replace`"
+    );
+    refusal("EUNSUPERVISED", message).into()
 }
 
 fn no_target() -> ChangeError {

@@ -37,10 +37,10 @@ pub enum MoveError {
         /// The reason for each address.
         reasons: Vec<String>,
     },
-    /// Neither a host nor a member of a group has this name. Nothing was changed.
+    /// Neither a responding host nor a member of a group has this name. Nothing was changed.
     #[error(
-        "no host and no member of a group is named `{name}`; check the name and the list of hosts, \
-         unless that host was emptied and stopped already"
+        "no responding host and no member of a group is named `{name}`; check the name, the list of \
+         hosts and that the host runs, unless it was emptied or replaced already"
     )]
     #[non_exhaustive]
     UnknownHost {

@@ -27,6 +27,24 @@ pub(super) struct Survey {
     /// Each contacted address, with its host or the reason why none responded.
     hosts: BTreeMap<String, Result<Host, String>>,
     pub(super) groups: BTreeMap<u64, View>,
+    /// How far each of the source's `member` replicas had come; `None` if it did not respond.
+    baselines: BTreeMap<u64, Option<Baseline>>,
+}
+
+/// What a leader must have reached to speak for the source's replica. A deposed leader, or one of
+/// another instance, may never have heard of the source, and would make the group seem moved.
+struct Baseline {
+    instance: Option<String>,
+    term: u64,
+    committed: u64,
+}
+
+impl Baseline {
+    fn is_met_by(&self, leader: &Status) -> bool {
+        leader.instance == self.instance
+            && leader.term >= self.term
+            && leader.committed >= self.committed
+    }
 }
 
 pub(super) struct Host {
@@ -59,13 +77,23 @@ impl Host {
 
 impl Survey {
     /// Starts with the client's addresses and `targets`, and follows the groups to further hosts.
-    pub(super) async fn take(client: &Client<()>, targets: &[String]) -> Self {
+    pub(super) async fn take(client: &Client<()>, source: &str, targets: &[String]) -> Self {
         let client = client.clone().with_timeout(client.timeout.min(REQUEST_TIMEOUT));
         let mut addresses: BTreeSet<_> =
             client.cluster.addresses.iter().chain(targets).cloned().collect();
-        let mut survey = Self { client, hosts: BTreeMap::new(), groups: BTreeMap::new() };
+        let mut survey = Self {
+            client,
+            hosts: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            baselines: BTreeMap::new(),
+        };
         while !addresses.is_empty() {
             let hosts = join_all(addresses.iter().map(|address| survey.contact(address))).await;
+            for host in hosts.iter().flatten() {
+                if host.status.id == source {
+                    survey.record_baselines(host).await;
+                }
+            }
             survey.hosts.extend(addresses.into_iter().zip(hosts));
             let views = survey.missing_views().await;
             survey.groups.extend(views);
@@ -84,6 +112,39 @@ impl Survey {
             cause.map_or_else(|| error.to_string(), |it| it.reason)
         })?;
         Ok(Host { address: address.to_owned(), status })
+    }
+
+    async fn record_baselines(&mut self, source: &Host) {
+        let mut groups = Vec::new();
+        for replica in &source.status.groups {
+            if replica.standing == NodeStanding::Member.as_str() {
+                groups.push(replica.group);
+            }
+        }
+        let client = &self.client;
+        let mut responses = stream::iter(groups)
+            .map(|group| async move { (group, client.group(group).status(&source.address).await) })
+            .buffer_unordered(REQUESTS_MAX);
+        while let Some((group, response)) = responses.next().await {
+            let is_deleted = || {
+                let errors = client.group(group).connection_errors();
+                errors
+                    .iter()
+                    .any(|it| it.address == source.address && it.no_group && !it.group_stored)
+            };
+            let baseline = match response {
+                // A move that an earlier call began may have completed meanwhile.
+                Ok(status) if status.standing() != NodeStanding::Member => continue,
+                Err(_) if is_deleted() => continue,
+                Ok(Status { instance, term, committed, .. }) => {
+                    Some(Baseline { instance, term, committed })
+                }
+                Err(_) => None,
+            };
+            self.baselines.insert(group, baseline);
+            // An earlier view was not checked against the baseline.
+            self.groups.remove(&group);
+        }
     }
 
     /// Asks the groups whose leader has not responded yet.
@@ -113,10 +174,14 @@ impl Survey {
                 requests.push(async move { (host, client.status(&host.address).await) });
             }
         }
+        let baseline = self.baselines.get(&group).and_then(Option::as_ref);
         let mut members = Vec::new();
         while let Some((host, response)) = requests.next().await {
             match response {
-                Ok(status) if status.role() == Role::Leader => {
+                Ok(status)
+                    if status.role() == Role::Leader
+                        && baseline.is_none_or(|it| it.is_met_by(&status)) =>
+                {
                     return View::of_leader(host, status);
                 }
                 Ok(status) => members.extend(status.members),
@@ -130,7 +195,38 @@ impl Survey {
         self.groups.get(&group).is_some_and(|view| view.leader.is_some())
     }
 
-    pub(super) fn has_host(&self, name: &str) -> bool {
+    /// Whether the source has a `member` replica that nothing ties to the group on the other hosts:
+    /// the replica did not respond, and that group did not list the source.
+    pub(super) fn has_stray_replica(&self, group: u64, source: &str) -> bool {
+        let lists_source = |view: &View| view.members.iter().any(|it| it.name == source);
+        matches!(self.baselines.get(&group), Some(None))
+            && !self.groups.get(&group).is_some_and(lists_source)
+    }
+
+    /// A host that runs the group, but not through its supervisor.
+    pub(super) fn host_outside_supervisor(&self, group: u64) -> Option<&Host> {
+        self.responding().find(|host| host.replica(group).is_some_and(|it| it.outside_supervisor))
+    }
+
+    /// Whether a responding host or a member has this name.
+    pub(super) fn knows(&self, name: &str) -> bool {
+        self.has_host(name) || self.members().any(|it| it.name == name)
+    }
+
+    /// If no host of this name has responded, the addresses that the groups have for it, each with
+    /// the cause.
+    pub(super) fn silent_addresses_of(&self, name: &str) -> BTreeMap<String, String> {
+        let mut silent = BTreeMap::new();
+        if !self.has_host(name) {
+            for member in self.members().filter(|it| it.name == name) {
+                let cause = self.host_at(&member.address).err().unwrap_or("another host is there");
+                silent.insert(member.address.clone(), cause.to_owned());
+            }
+        }
+        silent
+    }
+
+    fn has_host(&self, name: &str) -> bool {
         self.responding().any(|host| host.status.id == name)
     }
 
@@ -172,5 +268,23 @@ impl View {
         let reaches = reached.map(|it| it.address).chain([status.address]).collect();
         let leader = Leader { name: status.id, address: host.address.clone(), reaches };
         Self { leader: Some(leader), members: status.members }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_must_be_of_the_replicas_instance_and_not_behind_it() {
+        let baseline = Baseline { instance: Some("own".to_owned()), term: 3, committed: 9 };
+        let is_accepted = |instance: &str, term, committed| {
+            let instance = Some(instance.to_owned());
+            baseline.is_met_by(&Status { instance, term, committed, ..Status::default() })
+        };
+        assert!(is_accepted("own", 3, 9));
+        assert!(!is_accepted("own", 2, 9));
+        assert!(!is_accepted("own", 3, 8));
+        assert!(!is_accepted("other", 4, 10));
     }
 }

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use skiff::{At, Client, Host, MoveError, StateMachine, Supervisor};
 
-use super::{Site, fast};
+use super::{Site, alone, fast, fast_counter};
 use crate::common::{Counter, TIMEOUT, eventually, soon, until};
 
 struct Server {
@@ -234,6 +234,16 @@ async fn a_drain_names_the_groups_that_it_cannot_move_or_see() {
     let stopped = servers[0].groups.create(2, &site.addresses[..1]).await.unwrap();
     stopped.ready().await.unwrap();
     stopped.stop().await.unwrap();
+    // Group 3 runs outside the supervisor. `b` has other instances of the groups 4 and 5, which know
+    // nothing of `a`.
+    let _outside = alone(fast_counter(&servers[0].host, 3)).await;
+    for server in &servers {
+        for group in [4, 5] {
+            let node = server.groups.create(group, [server.host.address()]).await.unwrap();
+            soon("the creation", node.ready()).await.unwrap();
+        }
+    }
+    servers[0].groups.get(4).unwrap().stop().await.unwrap();
     let client = site.client().with_timeout(Duration::from_secs(1));
     // On a loaded machine, further requests can miss this short timeout.
     eventually("the report", async || {
@@ -242,10 +252,48 @@ async fn a_drain_names_the_groups_that_it_cannot_move_or_see() {
             return Err(result.unwrap_err());
         };
         let failed = report.failed.iter().map(|(group, error)| (*group, error.code()));
-        let is_expected = failed.eq([(1, "ENOTARGET"), (2, "ENOTLEADER")])
-            && report.unreachable.keys().eq([&site.addresses[2]]);
+        let codes = ["ENOTARGET", "ENOTLEADER", "EUNSUPERVISED", "EGROUP", "EOTHERINSTANCE"];
+        let is_expected =
+            failed.eq((1..).zip(codes)) && report.unreachable.keys().eq([&site.addresses[2]]);
         if is_expected { Ok(()) } else { result.map(drop) }
     })
     .await;
     await_members(&servers[0], 1, &["a voter", "b voter"]).await;
+
+    // Neither a group without a leader nor a target with groups hides a mistyped name.
+    let client = connect(&site.addresses[..2]);
+    let drained = client.drain_host("typo", &site.addresses[..2], |_| ());
+    let replaced = client.replace_host("typo", &site.addresses[1], |_| ());
+    for result in <[_; 2]>::from(tokio::join!(drained, replaced)) {
+        assert!(matches!(result, Err(MoveError::UnknownHost { .. })), "{result:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "a long trial; the slice `soak-groups` runs it"]
+async fn a_drain_of_a_dead_host_moves_its_known_groups_but_is_incomplete() {
+    let site = Site::new();
+    let servers = serve_all(&site).await;
+    create(&servers[..3], 1).await;
+    servers[0].host.stop().await.unwrap();
+    let result = connect(&site.addresses[1..]).drain_host("a", &site.addresses[3..], |_| ()).await;
+    let Err(MoveError::Incomplete(report)) = result else { panic!("{result:?}") };
+    assert_eq!(report.moved, 1);
+    assert!(report.unreachable.keys().eq(&site.addresses[..1]));
+}
+
+#[tokio::test]
+#[ignore = "a long trial; the slice `soak-groups` runs it"]
+async fn a_replica_without_a_leader_dials_only_hosts_that_run_its_group() {
+    let site = Site::new();
+    let servers = serve_all(&site).await;
+    create(&servers[..2], 1).await;
+    servers[1].host.stop().await.unwrap();
+    servers[2].groups.start(1).await.unwrap();
+    let node = servers[0].groups.get(1).unwrap();
+    let dials = async |at: usize| {
+        node.status().await.peers.iter().any(|it| it.address == site.addresses[at])
+    };
+    eventually("the search", async || dials(2).await).await;
+    assert!(!dials(3).await);
 }
