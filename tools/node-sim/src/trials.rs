@@ -159,7 +159,9 @@ impl Trial {
             // With metrics for each group, or a volume that fills, the groups check more often.
             Self::BusyGroups => {
                 let has_large_volume = plan.hardware.volume_bytes > 256 << 20;
-                is_host && is_memory && has_large_volume && !settings.group_metrics
+                // A small budget for the logs causes snapshots, whose events publish the status.
+                let has_space = has_large_volume && settings.host_log_bytes.is_none();
+                is_host && is_memory && has_space && !settings.group_metrics
             }
             Self::SpaceReturns => is_host && is_memory && plan.voters == 3,
             Self::SegmentEnd => settings.segment_bytes == Some(start::SMALL_SEGMENT_BYTES as u64),

@@ -107,7 +107,7 @@ pub(crate) struct Settings {
     disk_reserve_bytes: Option<u64>,
     pub(crate) max_feed_hold_bytes: Option<u64>,
     host_threads: Option<usize>,
-    host_log_bytes: Option<u64>,
+    pub(crate) host_log_bytes: Option<u64>,
     pub(crate) group_metrics: bool,
 }
 
