@@ -23,9 +23,9 @@ pub(crate) fn node_span(replica: &Replica) -> Span {
     )
 }
 
-/// Logs an event of a group. Routine events get the debug level, because one failed host causes
-/// thousands. So do the others once `may_warn` says that the host's limit on lines is used up. A
-/// fatal error is always logged in full.
+/// Logs an event of a group. Routine events get the debug level, because one failed or drained
+/// host causes thousands. So do the others once `may_warn` says that the host's limit on lines is
+/// used up. A fatal error is always logged in full.
 pub(crate) fn log_for_group(event: &Event, may_warn: impl Fn() -> bool) {
     use Event::*;
     let is_routine = matches!(
@@ -42,7 +42,17 @@ pub(crate) fn log_for_group(event: &Event, may_warn: impl Fn() -> bool) {
             | TransferStarted { .. }
             | TransferDone { .. }
             | NeedsSnapshot { .. }
+            | MemberJoined { .. }
+            | MemberPromoted { .. }
+            | MemberDemoted { .. }
+            | MemberMoved { .. }
+            | MemberLeft { .. }
+            | SnapshotStarted { .. }
             | SnapshotTaken { .. }
+            | SnapshotSending { .. }
+            | SnapshotSent { .. }
+            | SnapshotReceiving { .. }
+            | SnapshotInstalled { .. }
             | LogCompacted { .. }
     );
     if !is_routine && (matches!(event, Error(_)) || may_warn()) {
@@ -278,6 +288,19 @@ mod tests {
             .with_writer(file.reopen().unwrap());
         tracing::subscriber::with_default(subscriber.finish(), || log(event));
         std::fs::read_to_string(file.path()).unwrap()
+    }
+
+    #[test]
+    fn a_snapshot_transfer_leaves_the_hosts_limit_to_real_warnings() {
+        let position = skiff_replica::Position::ZERO;
+        let counts = |event| {
+            let has_asked = std::cell::Cell::new(false);
+            log_for_group(&event, || has_asked.replace(true));
+            has_asked.get()
+        };
+        assert!(!counts(Event::SnapshotStarted { position }));
+        assert!(!counts(Event::SnapshotSent { node: NodeId(1), position }));
+        assert!(counts(Event::SlowDisk { write: WriteId(1) }));
     }
 
     #[test]
