@@ -95,7 +95,14 @@ pub(crate) async fn run(Hosts { command, mut nodes, json }: Hosts) -> Result<(),
 /// A line for each host whose replicas are missing, and then the remedy.
 fn missing_replicas(hosts: &[HostStatus]) -> Vec<String> {
     let mut missing = BTreeMap::<&str, BTreeSet<u64>>::new();
-    for replica in hosts.iter().flat_map(|host| &host.groups) {
+    let replicas = hosts.iter().flat_map(|host| &host.groups);
+    let led: BTreeSet<_> = replicas.clone().filter(|it| it.leading).map(|it| it.group).collect();
+    for replica in replicas {
+        // A replica that is joining has an old membership, and an empty one may be left over from
+        // an interrupted move. The leader knows which replicas the group really lacks.
+        if !replica.ready && !replica.leading && led.contains(&replica.group) {
+            continue;
+        }
         for name in &replica.missing_replicas {
             missing.entry(name).or_default().insert(replica.group);
         }
@@ -133,13 +140,18 @@ fn print(hosts: &[HostStatus]) {
                 output::line(format_args!("{state} on {}: {groups}", escaped(&host.id)));
             }
         };
-        report("not ready", |it| it.running && !it.ready);
-        report("stopped", |it| !it.running);
+        report("not ready", |it| it.running && !it.ready && !is_removed(it));
+        report("stopped", |it| !it.running && !is_removed(it));
+        report("removed", |it| is_removed(it));
         report("disk full", |it| it.disk_full);
         for error in &host.connection_errors {
             output::line(escaped(&connection_error(&host.id, error)));
         }
     }
+}
+
+fn is_removed(replica: &GroupStatus) -> bool {
+    replica.standing == "removed"
 }
 
 /// The first few group numbers; `None` if there are none.
@@ -148,4 +160,28 @@ pub(super) fn list(mut groups: impl Iterator<Item = u64>) -> Option<String> {
     let more =
         Some(groups.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
     (!named.is_empty()).then(|| named.join(", ") + &more.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn host(is_leader: bool, missing: &[&str]) -> HostStatus {
+        let mut replica = GroupStatus::default();
+        replica.group = 7;
+        replica.leading = is_leader;
+        replica.ready = is_leader;
+        replica.missing_replicas = missing.iter().map(ToString::to_string).collect();
+        let mut host = HostStatus::default();
+        host.groups.push(replica);
+        host
+    }
+
+    #[test]
+    fn the_leader_overrules_a_replica_that_is_not_ready() {
+        let empty = || host(false, &["d"]);
+        assert!(missing_replicas(&[empty(), host(true, &[])]).is_empty());
+        assert!(missing_replicas(&[empty(), host(true, &["d"])])[0].ends_with("on d: 7"));
+        assert!(missing_replicas(&[empty()])[0].ends_with("on d: 7"));
+    }
 }
