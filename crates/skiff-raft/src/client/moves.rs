@@ -155,12 +155,17 @@ impl<'a> Plan<'a> {
         let mut reasons = Vec::new();
         for address in &self.targets {
             match survey.host_at(address) {
-                Err(reason) => reasons.push(format!("no host responds at {address}: {reason}")),
+                Err(reason) => {
+                    reasons.push(format!("cannot connect to a host at {address}: {reason}"))
+                }
                 Ok(host) if host.status.id == self.source && !self.is_replacement => {
                     reasons.push(format!("{address} is the drained host itself"));
                 }
                 Ok(host) if !host.status.accepts_replicas => {
-                    reasons.push(format!("the host at {address} does not accept replicas"));
+                    reasons.push(format!(
+                        "the host at {address} does not accept replicas: its program must call \
+                         `HostBuilder::accept_replicas` and `Host::supervise`"
+                    ));
                 }
                 Ok(host) => usable.push(host),
             }

@@ -152,7 +152,8 @@ impl<'a> Mover<'a> {
         match self.survey.client.start_replica(group, &host.address).await {
             Ok(()) => {}
             Err(ChangeError::Disconnected) => {
-                let message = format!("no response from {}: start that host", host.address);
+                let message =
+                    format!("no response from {}: start that host, or use another", host.address);
                 let why = ChangeRejection::NobodyThere;
                 return Err(Setback::TargetDown(ChangeError::Refused { why, message }));
             }
@@ -212,7 +213,8 @@ impl<'a> Mover<'a> {
             return Err(Setback::Transient(UNFINISHED));
         }
         let Some(target) = best else {
-            return Err(Setback::Final(choice.last_refusal.take().unwrap_or_else(no_target)));
+            let error = choice.last_refusal.take().unwrap_or_else(|| no_target(&self.targets));
+            return Err(Setback::Final(error));
         };
         target.replicas.fetch_add(1, Relaxed);
         choice.target = Some(target);
@@ -242,8 +244,17 @@ fn unsupervised(host: &str) -> ChangeError {
     refusal("EUNSUPERVISED", message).into()
 }
 
-fn no_target() -> ChangeError {
-    let message = "each host that could take the replica is in the group already, or has stopped \
-                   responding; name a further host";
-    refusal("ENOTARGET", message.to_owned()).into()
+/// Names each target, because a new host may have been given a member's name by mistake.
+fn no_target(targets: &[Target<'_>]) -> ChangeError {
+    let mut reasons = Vec::new();
+    for Target { host, is_down, .. } in targets {
+        let reason =
+            if is_down.load(Relaxed) { "has stopped responding" } else { "has a member's name" };
+        reasons.push(format!("`{}` at {} {reason}", host.status.id, host.address));
+    }
+    let message = format!(
+        "no host can take the replica ({}); use a running host whose name is not in the group",
+        reasons.join(", ")
+    );
+    refusal("ENOTARGET", message).into()
 }

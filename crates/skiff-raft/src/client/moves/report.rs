@@ -28,8 +28,7 @@ pub struct MoveProgress {
 pub enum MoveError {
     /// None of the given hosts can take replicas. Nothing was changed.
     #[error(
-        "no host can take the replicas ({}); name a running host whose program calls \
-         `HostBuilder::accept_replicas` and `Host::supervise`",
+        "no host can take the replicas ({}); fix the cause, or name another host",
         if reasons.is_empty() { "none was given".to_owned() } else { reasons.join("; ") }
     )]
     #[non_exhaustive]
