@@ -120,7 +120,7 @@ Example:
     /// Check the cluster's health, and name each problem and its remedy
     Doctor(doctor::Doctor),
     /// Summarise, drain or replace hosts that run many Raft groups
-    Hosts(hosts::Hosts),
+    Hosts(Box<hosts::Hosts>),
 
     /// Create, renew, revoke and inspect TLS certificates
     Cert(cert::Cert),

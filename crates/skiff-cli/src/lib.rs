@@ -95,7 +95,7 @@ fn run() -> Result<(), Failure> {
         Command::Delete(args) => block_on_command(keys::delete(args)),
         Command::List(args) => block_on_command(keys::list(args)),
         Command::Status(args) => block_on_command(status::run(args)),
-        Command::Hosts(args) => block_on_command(commands::hosts::run(args)),
+        Command::Hosts(args) => block_on_command(commands::hosts::run(*args)),
         Command::Doctor(args) => block_on_command(doctor::run(args)),
         Command::Cert(args) => cert::run(&args),
         Command::Completions(args) => completions::run(&args, Cli::command()),
