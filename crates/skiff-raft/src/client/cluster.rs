@@ -317,6 +317,7 @@ impl Cluster {
             let addresses = self.candidates();
             let at = addresses.iter().position(|one| *one == first).unwrap_or(0);
             let (before, after) = addresses.split_at(at);
+            let is_learned = |at: &String| addresses.contains(at) && !self.addresses.contains(at);
             let mut refused = None;
             let mut may_connect = was_pending || is_pending();
             for address in [&first].into_iter().chain(after).chain(before) {
@@ -328,6 +329,12 @@ impl Cluster {
                         }
                         return Ok((address.clone(), link));
                     }
+                    // A retired host stays learned for minutes. It must not turn the prompt error
+                    // for an unknown group into a timeout.
+                    Ok(link)
+                        if is_learned(address)
+                            && link.presence() == Presence::Unreachable
+                            && !link.is_expected() => {}
                     Ok(_) => may_connect = true,
                     // Another instance explains more than the group's absence from further hosts.
                     Err(_) if refused.as_ref().is_some_and(|it| has_code(it, OTHER_INSTANCE)) => {}

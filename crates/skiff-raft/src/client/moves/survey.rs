@@ -117,8 +117,14 @@ impl Survey {
     async fn record_baselines(&mut self, source: &Host) {
         let mut groups = Vec::new();
         for replica in &source.status.groups {
-            if replica.standing == NodeStanding::Member.as_str() {
+            if replica.standing != NodeStanding::Member.as_str() {
+                continue;
+            }
+            if replica.running {
                 groups.push(replica.group);
+            } else {
+                // A request for a stopped replica would take its whole timeout.
+                self.baselines.insert(replica.group, None);
             }
         }
         let client = &self.client;

@@ -251,4 +251,7 @@ async fn a_client_learns_only_the_hosts_of_members_and_keeps_to_its_instances_th
     eventually("a connection", async || old.status(learned.address()).await).await;
     assert_refused(&old).await;
     assert_eq!(client.group(1).command(1).await, Ok(1));
+
+    learned.stop().await.unwrap();
+    assert_eq!(client.group(5).command(1).await.unwrap_err().code(), "EGROUP");
 }
