@@ -307,7 +307,9 @@ impl State {
     /// Takes the connection down if the peer has restarted: in-flight calls belong to its previous
     /// run.
     fn detect_restart(&mut self, envelope: &Envelope) -> Replies {
-        let Body::Hello(hello) = &envelope.body else { return Replies::new() };
+        let (Body::Hello(hello) | Body::HostHello(hello, _)) = &envelope.body else {
+            return Replies::new();
+        };
         let run = Some(Run { boot: envelope.boot, nonce: hello.nonce });
         let restarted = self.run.is_some() && self.run != run;
         self.run = run;
