@@ -137,7 +137,8 @@ impl<'a> Plan<'a> {
                 .buffer_unordered(MOVES_MAX);
             while let Some((group, result)) = moves.next().await {
                 match result {
-                    Ok(()) => progress.moved += 1,
+                    Ok(true) => progress.moved += 1,
+                    Ok(false) => progress.total -= 1,
                     Err(error) => _ = progress.failed.insert(group, error),
                 }
                 report(&progress);

@@ -83,7 +83,13 @@ impl<'a> Mover<'a> {
         groups
     }
 
-    pub(super) async fn move_group(&self, group: u64) -> Result<(), ChangeError> {
+    /// Returns whether the source had a replica to move. A group that was changing its leader during
+    /// the survey may turn out to have none.
+    pub(super) async fn move_group(&self, group: u64) -> Result<bool, ChangeError> {
+        let lists_source = |view: &View| {
+            view.leader.is_some() && view.members.iter().any(|it| it.name == self.source)
+        };
+        let mut had_replica = self.survey.groups.get(&group).is_some_and(lists_source);
         let deadline = Instant::now() + self.timeout;
         let mut choice = Choice::default();
         let mut had_leader = self.survey.had_leader(group);
@@ -93,8 +99,9 @@ impl<'a> Mover<'a> {
                 if self.survey.has_stray_replica(group, self.source) {
                     return Err(stray_replica(self.source));
                 }
-                return Ok(());
+                return Ok(had_replica);
             }
+            had_replica |= lists_source(&view);
             // The groups without a quorum share one timeout, since there may be thousands.
             had_leader |= view.leader.is_some();
             if !had_leader && self.began.elapsed() >= self.timeout {
@@ -104,7 +111,7 @@ impl<'a> Mover<'a> {
             match result {
                 Err(Setback::Final(error)) => return Err(error),
                 _ if Instant::now() < deadline => sleep(PAUSE).await,
-                Ok(()) => return Ok(()),
+                Ok(()) => return Ok(true),
                 Err(Setback::Transient(error)) => return Err(error),
                 Err(Setback::TargetDown(error)) => {
                     if let Some(target) = choice.target {

@@ -11,7 +11,7 @@ use thiserror::Error;
 #[non_exhaustive]
 pub struct MoveProgress {
     /// The groups that had to move when the call began. A group without a leader counts too,
-    /// because its members are uncertain.
+    /// until a leader shows that the group need not move.
     pub total: usize,
     /// How many of those groups no longer have the old replica as a member.
     pub moved: usize,
