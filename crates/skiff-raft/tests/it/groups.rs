@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use skiff::{
     At, Builder, Client, CommandError, Consistency, Event, Host, HostBuilder, HostError,
     MemberChange, Node, NodeStanding, OptionsError, Refusal, Snapshots, StartError, StateMachine,
-    disk::journal::Inspection, recover::Recovery,
+    disk::journal::Inspection, recover::Recovery, transport::MemoryNetwork,
 };
 use skiff_test_support::{Wait, free_address};
 use tempfile::TempDir;
@@ -77,6 +77,11 @@ fn fast_counter(host: &Host, group: u64) -> Builder<Counter> {
 fn fast<M: Snapshots>(builder: Builder<M>) -> Builder<M> {
     let [heartbeat, min, max] = [100, 400, 600].map(Duration::from_millis);
     builder.heartbeat_interval(heartbeat).min_election_timeout(min).max_election_timeout(max)
+}
+
+/// A node with the first host's name. It has its own network, because several tests use that name.
+fn standalone_a() -> Builder {
+    Node::builder().id("a").transport(MemoryNetwork::new().transport())
 }
 
 async fn alone<M: Snapshots>(builder: Builder<M>) -> Node<M> {
@@ -232,7 +237,7 @@ async fn a_last_replica_is_saved_from_a_journal_that_lost_its_end() {
 async fn a_host_finishes_an_interrupted_import_once() {
     let site = Site::new();
     site.builder(0).start().await.unwrap().stop().await.unwrap();
-    let source = Node::builder().id("a").data_dir(site.dir.path().join("a/import/1"));
+    let source = standalone_a().data_dir(site.dir.path().join("a/import/1"));
     let source = alone(source.state_machine(Counter::default())).await;
     source.command(1).await.unwrap();
     source.stop().await.unwrap();
@@ -250,7 +255,7 @@ async fn a_finished_import_is_removed_and_not_repeated() {
     let site = Site::new();
     site.builder(0).start().await.unwrap().stop().await.unwrap();
     let imports = site.dir.path().join("a/import");
-    let source = Node::builder().id("a").data_dir(imports.join("1.done"));
+    let source = standalone_a().data_dir(imports.join("1.done"));
     alone(source.state_machine(Counter::default())).await.stop().await.unwrap();
     // The removal of a directory fails on a file.
     fs::write(imports.join("2.done"), "").unwrap();
@@ -266,8 +271,7 @@ async fn a_running_host_imports_a_node_but_replaces_no_member() {
     let host = site.builder(0).start().await.unwrap();
     let dir = site.dir.path();
     // The source contains the host's own directory, which must not be copied.
-    let source =
-        alone(Node::builder().id("a").data_dir(dir).state_machine(Counter::default())).await;
+    let source = alone(standalone_a().data_dir(dir).state_machine(Counter::default())).await;
     source.command(1).await.unwrap();
     assert!(matches!(host.import(1, dir).await, Err(HostError::Store(_))));
     source.stop().await.unwrap();

@@ -86,7 +86,7 @@ async fn a_new_handle_reaches_a_group_that_was_recovered_and_imported() {
     delete(&host, &node, 1).await;
 
     let dir = site.dir.path().join("survivor");
-    let survivor = Node::builder().id("a").data_dir(&dir).state_machine(Counter::default());
+    let survivor = super::standalone_a().data_dir(&dir).state_machine(Counter::default());
     let survivor = alone(survivor).await;
     survivor.command(20).await.unwrap();
     survivor.stop().await.unwrap();
