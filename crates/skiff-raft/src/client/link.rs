@@ -12,6 +12,10 @@
 //! request except for the status, and sends a *farewell* once its last request has ended. The node
 //! waits a limited time for that, so that the requests in flight can finish.
 
+mod signals;
+#[cfg(test)]
+mod tests;
+
 use std::{
     collections::BTreeMap,
     sync::{
@@ -26,8 +30,8 @@ use skiff_replica::{
     ChangeRejection, InstanceId, Refused,
     core::NodeId,
     transport::{
-        Ask, Body, Connection, ConnectionError, Consistency, Envelope, Hello, HostInfo, Inbox,
-        NotSent, Refusal, Request, Signal, Standing, Transport, TransportError,
+        Ask, Body, Connection, ConnectionError, Consistency, Envelope, Inbox, NotSent, Refusal,
+        Request, Transport, TransportError,
     },
 };
 use tokio::{
@@ -415,123 +419,6 @@ impl State {
     fn waiting(&self) -> MutexGuard<'_, InFlight> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    /// Classifies a node by its hello. The first member met determines the client's instance.
-    fn classify(&self, hello: Hello) -> Node {
-        if hello.cluster != self.cluster {
-            return Node::OtherCluster(hello.cluster);
-        }
-        match instance_of(&hello) {
-            Some(theirs) if self.instances.is_other(theirs, &self.address) => {
-                Node::OtherInstance(theirs)
-            }
-            _ if hello.leaving => Node::Leaving,
-            _ => Node::Up(hello.address),
-        }
-    }
-
-    fn send_hello(&self, connection: &dyn Connection, farewell: bool) {
-        let hello = Hello {
-            cluster: self.cluster.clone(),
-            standing: Standing::Client,
-            farewell,
-            ..Hello::default()
-        };
-        // If sending fails, the connection reports that it is down.
-        let _down = connection.send(envelope(Body::Hello(Box::new(hello))));
-    }
-
-    /// Sends the farewell, if the node is shutting down and no request to it is in flight.
-    fn send_farewell(&self, connection: &dyn Connection) {
-        // Hold the lock, so that a concurrent request either sees `Leaving` or is counted here.
-        let waiting = self.waiting();
-        let leaves = matches!(*self.node.borrow(), Node::Leaving);
-        let is_due = leaves && waiting.requests.is_empty();
-        // A transport may signal from within `send`, and `on_signal` takes this lock.
-        drop(waiting);
-        if is_due {
-            self.send_hello(connection, true);
-        }
-    }
-
-    /// Handles the hello of a node or a host.
-    fn on_handshake(&self, connection: &dyn Connection, hello: Hello, host: &HostInfo) {
-        // These are stored before `node` changes, which releases the requests that check
-        // them.
-        self.version.store(hello.machine_version, Ordering::Relaxed);
-        self.feature_level.store(hello.feature_level, Ordering::Relaxed);
-        self.is_removed.store(hello.standing == Standing::Removed, Ordering::Relaxed);
-        self.accepts_replicas.store(host.accepts_replicas, Ordering::Relaxed);
-        let has_instance = instance_of(&hello).is_some();
-        let node = self.classify(hello);
-        // `presence` reads both values under the lock of `node`. If they changed
-        // separately, a node that has just joined another instance could briefly pass for
-        // one of ours.
-        self.node.send_modify(|known| {
-            *known = node;
-            self.has_instance.store(has_instance, Ordering::Relaxed);
-        });
-        self.on_hello.send_replace(());
-        // If the node has just announced its shutdown, there may be no request to wait for.
-        self.send_farewell(connection);
-    }
-
-    /// Handles an event of the connection. The transport calls it, possibly from within `listen` or
-    /// `send`. It must not block.
-    fn on_signal(&self, connection: &dyn Connection, signal: Signal) {
-        match signal {
-            // The link accepts no command yet: `node` becomes `Up` only with the node's hello.
-            Signal::Up => {
-                *self.fails_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
-                self.connected.store(true, Ordering::Relaxed);
-                self.send_hello(connection, false);
-            }
-            Signal::Received(Envelope { body: Body::Hello(hello), .. }) => {
-                self.on_handshake(connection, *hello, &HostInfo::default());
-            }
-            Signal::Received(Envelope { body: Body::HostHello(hello, host), .. }) => {
-                self.on_handshake(connection, *hello, &host);
-            }
-            Signal::Received(Envelope { body: Body::Answer(answer), .. }) => {
-                let mut waiting = self.waiting();
-                // A response that arrives after a timeout or a cancellation finds no entry.
-                let reply = waiting.requests.remove(&answer.id);
-                let was_last = waiting.requests.is_empty();
-                // `send_farewell` takes this lock again.
-                drop(waiting);
-                if let Some(reply) = reply {
-                    // This fails only if the caller has stopped waiting.
-                    let _gone = reply.send(answer.result.map_err(Into::into));
-                }
-                if was_last {
-                    self.send_farewell(connection);
-                }
-            }
-            // A client has no use for any other message.
-            Signal::Received(_) => {}
-            Signal::Down(_) => {
-                self.connected.store(false, Ordering::Relaxed);
-                // The next connection may reach another node, so forget this one. `OtherCluster`
-                // stays: such a node closes the connection itself, and requests must still fail
-                // with that reason instead of a timeout.
-                self.node.send_if_modified(|node| {
-                    let was_up =
-                        matches!(node, Node::Up(_) | Node::OtherInstance(_) | Node::Leaving);
-                    if was_up {
-                        *node = Node::Unknown;
-                    }
-                    was_up
-                });
-                // Dropping the reply channels ends the requests in flight with `Attempt::Lost`.
-                self.waiting().requests.clear();
-            }
-        }
-    }
-}
-
-/// A node that is new or has lost its data may not know its instance.
-fn instance_of(hello: &Hello) -> Option<InstanceId> {
-    hello.instance.map(InstanceId).filter(|instance| *instance != InstanceId::UNKNOWN)
 }
 
 fn connection_refusal(ConnectionError { address, reason, tls, .. }: ConnectionError) -> Refused {
@@ -547,94 +434,4 @@ pub(super) fn refusal(code: &str, message: String) -> Refused {
 /// A client's envelope. Clients have no node ID, and need not know the recipient's.
 const fn envelope(body: Body) -> Envelope {
     Envelope { group: 0, from: NodeId(0), to: NodeId(0), boot: 0, body }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::OnceLock;
-
-    use super::*;
-
-    /// A node that announces its shutdown when it is sent a request, and never responds.
-    #[derive(Default)]
-    struct LeavingNode {
-        inbox: OnceLock<Inbox>,
-        is_queue_full: bool,
-        fails_at_farewell: bool,
-        farewells: AtomicU32,
-    }
-
-    impl Connection for LeavingNode {
-        fn send(&self, sent: Envelope) -> Result<(), NotSent> {
-            if let Body::Hello(hello) = sent.body {
-                self.farewells.fetch_add(u32::from(hello.farewell), Ordering::Relaxed);
-                if hello.farewell && self.fails_at_farewell {
-                    self.inbox.get().unwrap().tell(Signal::Down("gone".to_owned()));
-                }
-                return Ok(());
-            }
-            let hello = Hello { cluster: "c".to_owned(), leaving: true, ..Hello::default() };
-            let announcement = envelope(Body::Hello(Box::new(hello)));
-            self.inbox.get().unwrap().tell(Signal::Received(announcement));
-            assert_eq!(self.farewells.load(Ordering::Relaxed), 0, "the request is in flight");
-            if self.is_queue_full { Err(NotSent::Full) } else { Ok(()) }
-        }
-
-        fn listen(&self, to: Inbox) {
-            self.inbox.get_or_init(|| to);
-        }
-
-        fn close(&self) {}
-    }
-
-    struct Network(Arc<dyn Connection>);
-
-    impl Transport for Network {
-        fn connect(&self, _: &str) -> Result<Arc<dyn Connection>, TransportError> {
-            Ok(Arc::clone(&self.0))
-        }
-    }
-
-    fn link_to(node: &Arc<LeavingNode>) -> Arc<Link> {
-        let network = Network(Arc::<LeavingNode>::clone(node));
-        let on_hello = watch::channel(()).0;
-        Link::open(&network, "a", "c", Arc::default(), on_hello, Redials::first()).unwrap()
-    }
-
-    fn deadline() -> Instant {
-        Instant::now() + Duration::from_secs(10)
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_farewell_follows_a_request_that_times_out() {
-        let node = Arc::new(LeavingNode::default());
-        let link = link_to(&node);
-        assert!(matches!(link.ask(Ask::Status, deadline()).await, Attempt::TimedOut));
-        assert_eq!(node.farewells.load(Ordering::Relaxed), 1);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_farewell_follows_a_request_that_cannot_be_sent() {
-        let node = Arc::new(LeavingNode { is_queue_full: true, ..LeavingNode::default() });
-        let link = link_to(&node);
-        assert!(matches!(link.ask(Ask::Status, deadline()).await, Attempt::NotSent));
-        assert_eq!(node.farewells.load(Ordering::Relaxed), 1);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_farewell_follows_a_request_that_is_cancelled() {
-        let node = Arc::new(LeavingNode::default());
-        let link = link_to(&node);
-        let request = link.ask(Ask::Status, deadline());
-        assert!(tokio::time::timeout(Duration::from_secs(1), request).await.is_err());
-        assert_eq!(node.farewells.load(Ordering::Relaxed), 1);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_connection_may_fail_from_within_the_sending_of_the_farewell() {
-        let node = Arc::new(LeavingNode { fails_at_farewell: true, ..LeavingNode::default() });
-        let link = link_to(&node);
-        assert!(matches!(link.ask(Ask::Status, deadline()).await, Attempt::TimedOut));
-        assert_eq!(node.farewells.load(Ordering::Relaxed), 1);
-    }
 }
