@@ -120,11 +120,11 @@ impl Survey {
             if replica.standing != NodeStanding::Member.as_str() {
                 continue;
             }
+            // A replica counts as silent until it has responded.
+            self.baselines.insert(replica.group, None);
+            // A request for a stopped replica would take its whole timeout.
             if replica.running {
                 groups.push(replica.group);
-            } else {
-                // A request for a stopped replica would take its whole timeout.
-                self.baselines.insert(replica.group, None);
             }
         }
         let client = &self.client;
@@ -138,18 +138,21 @@ impl Survey {
                     .iter()
                     .any(|it| it.address == source.address && it.no_group && !it.group_stored)
             };
-            let baseline = match response {
+            match response {
                 // A move that an earlier call began may have completed meanwhile.
-                Ok(status) if status.standing() != NodeStanding::Member => continue,
-                Err(_) if is_deleted() => continue,
-                Ok(Status { instance, term, committed, .. }) => {
-                    Some(Baseline { instance, term, committed })
+                Ok(status) if status.standing() != NodeStanding::Member => {
+                    self.baselines.remove(&group);
                 }
-                Err(_) => None,
-            };
-            self.baselines.insert(group, baseline);
-            // An earlier view was not checked against the baseline.
-            self.groups.remove(&group);
+                Err(_) if is_deleted() => _ = self.baselines.remove(&group),
+                Ok(Status { instance, term, committed, .. }) => {
+                    self.baselines.insert(group, Some(Baseline { instance, term, committed }));
+                    // An earlier view was not checked against the baseline.
+                    self.groups.remove(&group);
+                }
+                // If the host has died, each further batch of requests would cost a timeout.
+                Err(_) if client.host_status(&source.address).await.is_err() => return,
+                Err(_) => {}
+            }
         }
     }
 
@@ -279,7 +282,38 @@ impl View {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
+    use tokio::time::Instant;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_source_that_dies_costs_the_same_time_for_any_number_of_groups() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap().to_string();
+        let timeout = Duration::from_millis(100);
+        let mut survey = Survey {
+            client: Client::new("skiff", [&address]).unwrap().with_timeout(timeout),
+            hosts: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            baselines: BTreeMap::new(),
+        };
+        let member = |group| GroupStatus {
+            group,
+            running: true,
+            standing: "member".to_owned(),
+            ..GroupStatus::default()
+        };
+        let status =
+            HostStatus { groups: (1..=1000).map(member).collect(), ..HostStatus::default() };
+
+        let began = Instant::now();
+        survey.record_baselines(&Host { address, status }).await;
+        assert!(began.elapsed() < 3 * timeout, "{:?}", began.elapsed());
+        // No leader has listed the source, so none of its replicas may pass for moved.
+        assert!((1..=1000).all(|group| survey.has_stray_replica(group, "a")));
+    }
 
     #[test]
     fn a_leader_must_be_of_the_replicas_instance_and_not_behind_it() {
