@@ -10,7 +10,10 @@ mod suggestions;
 
 use std::env;
 
-use clap::{Command, error::ErrorKind};
+use clap::{
+    Command,
+    error::{ContextKind, ContextValue, ErrorKind},
+};
 
 use crate::config;
 
@@ -26,6 +29,12 @@ pub(crate) fn improve(mut error: clap::Error, program: Command) -> clap::Error {
         }
         ErrorKind::InvalidSubcommand => {
             suggestions::add_tip(&mut error, &program);
+            error
+        }
+        // Clap says that the subcommand cannot be used with an option, if that merely precedes it.
+        ErrorKind::ArgumentConflict if error.get(ContextKind::InvalidSubcommand).is_some() => {
+            let tips = vec!["put the options after the subcommand".into()];
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
             error
         }
         _ => error,

@@ -183,6 +183,7 @@ fn one_command_drains_or_replaces_a_host() {
     }
     expect("hosts drain --help", 0, "[default: 1m]");
     expect("hosts drain a --group 7", 2, "omit --group");
+    expect("hosts --json drain a", 2, "put the options after the subcommand");
     expect("hosts drain typo", 1, "is named `typo`");
     expect(&format!("hosts drain a --to {b}"), 1, "limit of 1 groups");
     expect(&format!("hosts drain a --to {b} --json"), 1, r#""code":"ESTART""#);
