@@ -1,7 +1,7 @@
 //! Fuzzes the wire format. Input is either rejected or decodes to an envelope that round-trips.
 
 use bytes::{Bytes, BytesMut};
-use skiff_transport::{Envelope, wire};
+use skiff_transport::{Ask, Body, Envelope, HostInfo, wire};
 
 use crate::{messages, source::Source};
 
@@ -11,7 +11,7 @@ pub fn target(data: &[u8]) {
     match source.pick(3) {
         0 => drop(read(Bytes::copy_from_slice(source.rest()))),
         1 => {
-            let envelope = messages::envelope(&mut source);
+            let envelope = envelope(&mut source);
             let read = read(encode(&envelope));
             // Messages that no correct node sends, such as non-consecutive entries, may be
             // rejected.
@@ -19,7 +19,7 @@ pub fn target(data: &[u8]) {
         }
         _ => {
             let flips = source.list(4, |source| (source.short(), source.byte()));
-            let mut bytes = BytesMut::from(&encode(&messages::envelope(&mut source))[..]);
+            let mut bytes = BytesMut::from(&encode(&envelope(&mut source))[..]);
             for (at, with) in flips {
                 let at = usize::from(at) % bytes.len();
                 bytes[at] ^= with;
@@ -27,6 +27,27 @@ pub fn target(data: &[u8]) {
             read(bytes.freeze());
         }
     }
+}
+
+/// Generates an envelope. Further input turns a hello or a request into a form that only hosts use.
+fn envelope(source: &mut Source<'_>) -> Envelope {
+    let mut envelope = messages::envelope(source);
+    envelope.body = match envelope.body {
+        Body::Hello(hello) if source.flag() => {
+            let neighbours = source.list(70, |source| source.text(300));
+            let info = HostInfo { neighbours, accepts_replicas: source.flag() };
+            Body::HostHello(hello, Box::new(info))
+        }
+        Body::Request(mut request) if source.flag() => {
+            request.ask = match source.flag() {
+                true => Ask::StartReplica { group: source.number() },
+                false => Ask::HostStatus,
+            };
+            Body::Request(request)
+        }
+        body => body,
+    };
+    envelope
 }
 
 fn encode(envelope: &Envelope) -> Bytes {
