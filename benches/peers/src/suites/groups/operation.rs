@@ -25,18 +25,24 @@ pub(crate) async fn run(args: &Args, program: &Path) -> Result<Report> {
         title: "Three hosts of durable groups; each figure is the worst host's".into(),
         axis: "Measurement",
         systems: &[SKIFF],
+        baselines: &[BASELINE],
         metrics: const { &[Metric::lower("")] },
         ..Report::default()
     };
-    let mut record = |group: &str, name: &str, value| {
-        report.record(&Row::new(group, name), SKIFF, "", Ok(vec![value]))
+    let mut record = |system, group: &str, name: &str, value| {
+        report.record(&Row::new(group, name), system, "", Ok(vec![value]))
     };
-    for _ in 0..args.rounds(ROUNDS) {
-        let workload = "47 groups with one caller each";
-        neighbours(args, program, |name, value| record(workload, name, value)).await?;
+    for round in 0..args.rounds(ROUNDS) {
+        for (system, program) in rotated(versions(args, program), round) {
+            let workload = "47 groups with one caller each";
+            neighbours(args, program, |name, value| record(system, workload, name, value)).await?;
+        }
         for groups in args.groups(&[1000, 10_000]) {
             let workload = format!("{groups} groups");
-            life_cycle(args, program, groups, |name, value| record(&workload, name, value)).await?;
+            for (system, program) in rotated(versions(args, program), round) {
+                let record = |name: &str, value| record(system, &workload, name, value);
+                life_cycle(args, program, groups, record).await?;
+            }
         }
     }
     Ok(report)
