@@ -139,7 +139,7 @@ pub(crate) struct Share {
     is_writing: bool,
     /// The group's part of the host's `held_bytes`.
     held_bytes: u64,
-    /// The part of the last status that the host reports.
+    /// The part of the last status that the host counts.
     published: GroupStatus,
     /// The group's part of the host's `neighbours`.
     reached: Vec<String>,
@@ -161,6 +161,8 @@ impl Share {
     /// Has the host count its groups again if that could give a new result. An idle host would
     /// otherwise do so after each check of a sleeping group's files.
     pub(crate) fn status_published(&mut self, status: GroupStatus) {
+        // No count depends on the log's size, which such a check often updates.
+        let status = GroupStatus { log_bytes: 0, ..status };
         if status != self.published {
             self.published = status;
             self.budgets.has_changed.store(true, Relaxed);
@@ -241,11 +243,27 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn a_group_sees_the_holds_of_the_other_running_groups() {
+    fn budgets() -> Arc<Budgets> {
         let runtime = Handle::current();
         let pool = Pool::new(runtime.clone(), runtime.clone(), 1);
-        let budgets = Budgets::new(pool, Turns::spawn(&runtime, None), 0);
+        Budgets::new(pool, Turns::spawn(&runtime, None), 0)
+    }
+
+    #[tokio::test]
+    async fn a_new_log_size_does_not_make_the_host_count_its_groups() {
+        let mut share = Share::new(budgets(), 0);
+        let mut causes_count = |ready, log_bytes| {
+            share.status_published(GroupStatus { ready, log_bytes, ..GroupStatus::default() });
+            share.budgets.has_changed.swap(false, Relaxed)
+        };
+        assert!(causes_count(true, 100));
+        assert!(!causes_count(true, 200));
+        assert!(causes_count(false, 200));
+    }
+
+    #[tokio::test]
+    async fn a_group_sees_the_holds_of_the_other_running_groups() {
+        let budgets = budgets();
         let [mut a, mut b, mut c] = [(); 3].map(|()| Share::new(Arc::clone(&budgets), 0));
         a.other_holds(100);
         b.other_holds(50);
