@@ -21,6 +21,7 @@ mod parse;
 mod peer_files;
 mod platform;
 mod signals;
+mod stack;
 mod status_page;
 mod version;
 
@@ -47,7 +48,12 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 #[doc(hidden)]
 #[must_use]
 pub fn main() -> ExitCode {
-    match run().and_then(|()| Ok(output::check_written()?)) {
+    let result = stack::run(run).unwrap_or_else(|error| {
+        Err(Failure::failed(format_args!(
+            "cannot start a thread: {error}; raise the limits on threads and memory"
+        )))
+    });
+    match result.and_then(|()| Ok(output::check_written()?)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             logging::fatal(&failure);

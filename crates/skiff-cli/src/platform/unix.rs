@@ -72,6 +72,11 @@ pub(crate) fn raise_open_file_limit() {
     }
 }
 
+/// The size to which the main thread's stack may grow.
+pub(crate) fn main_stack_bytes() -> u64 {
+    getrlimit(Resource::Stack).current.unwrap_or(u64::MAX)
+}
+
 /// Whether `path` exists and this process may not write to it.
 pub(crate) fn is_write_denied(path: &Path) -> bool {
     matches!(access(path, Access::WRITE_OK), Err(Errno::ACCESS | Errno::ROFS))

@@ -50,6 +50,11 @@ pub(crate) fn own_process_group(command: &mut Command) -> &mut Command {
 /// Windows has no adjustable limit on handles.
 pub(crate) const fn raise_open_file_limit() {}
 
+/// The size of the main thread's stack, as Microsoft's linker sets it.
+pub(crate) const fn main_stack_bytes() -> u64 {
+    1 << 20
+}
+
 /// Whether `path` is a read-only file. Access control lists are not evaluated.
 pub(crate) fn is_write_denied(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| found.is_file() && found.permissions().readonly())

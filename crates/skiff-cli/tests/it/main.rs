@@ -55,6 +55,8 @@ mod sim;
 mod site;
 #[cfg(target_os = "linux")]
 mod slow_readers;
+#[cfg(unix)]
+mod small_stack;
 #[cfg(target_os = "linux")]
 mod systemd;
 mod tls;

@@ -130,7 +130,7 @@ const CLI_LAYERS: &[&[&str]] = &[
     &["etcd_mode"],
     &["config", "local_cluster", "status_page"],
     &["diagnosis"],
-    &["connect", "filesystem", "group_copy", "logging", "signals"],
+    &["connect", "filesystem", "group_copy", "logging", "signals", "stack"],
     &["peer_files"],
     &["output"],
     &["clock", "error", "machine", "parse", "platform", "version"],
