@@ -30,7 +30,7 @@ mod yaml;
 
 use std::{env, ffi::OsString, path::Path};
 
-use socket2::{Domain, Socket, Type};
+use skiff::tcp::bind::is_dual_stack;
 
 use self::{
     arguments::Request,
@@ -118,13 +118,6 @@ fn load(mut input: Input) -> Result<Flags, Failure> {
         notes.iter().for_each(logging::status);
     }
     Ok(flags)
-}
-
-/// Whether a listener on `[::]` also accepts IPv4. It does not on Windows, or with Linux's
-/// `bindv6only`.
-fn is_dual_stack() -> bool {
-    let socket = Socket::new(Domain::IPV6, Type::STREAM, None);
-    matches!(socket.and_then(|socket| socket.only_v6()), Ok(false))
 }
 
 fn print_help() {

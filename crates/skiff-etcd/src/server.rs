@@ -107,7 +107,7 @@ impl Server {
         let Prepared { resolved, security, advertised } = prepare(&config).await?;
         let mut listeners = Vec::new();
         for endpoint in resolved {
-            let listener = endpoint.bind().await?;
+            let listener = endpoint.bind()?;
             listener.warn_if_open(&security);
             listeners.push(listener);
         }

@@ -6,6 +6,8 @@ mod address;
 mod admission;
 mod audit;
 mod backoff;
+#[doc(hidden)]
+pub mod bind;
 mod builder;
 mod compat;
 mod complaints;

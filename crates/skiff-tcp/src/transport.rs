@@ -14,6 +14,7 @@ use tokio::net::TcpListener;
 use crate::{
     accept::Acceptor,
     address::Address,
+    bind::{self, Families},
     connection::{Registered, TcpConnection},
     counters::TcpCounters,
     dial,
@@ -66,11 +67,10 @@ impl TcpTransport {
     }
 
     fn bind_one(&self, at: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
-        let listener = std::net::TcpListener::bind(at)?;
-        listener.set_nonblocking(true)?;
-        let bound = listener.local_addr()?;
         let _runtime = self.shared.runtime().enter();
-        Ok((TcpListener::from_std(listener)?, bound))
+        let listener = bind::listen(at, Families::Both)?;
+        let bound = listener.local_addr()?;
+        Ok((listener, bound))
     }
 
     /// Refuses plaintext outside loopback, unless the operator has accepted the risk.

@@ -172,7 +172,7 @@ async fn serve<M: Snapshots>(
     // Bind before the node starts, so that the probes are answered while it loads its data.
     let http_server = match args.metrics.as_ref().zip(metrics) {
         Some((address, metrics)) => {
-            Some(HttpServer::bind(address, args.allows_public_metrics(), metrics, etcd).await?)
+            Some(HttpServer::bind(address, args.allows_public_metrics(), metrics, etcd)?)
         }
         None => None,
     };

@@ -13,19 +13,17 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use socket2::SockRef;
-use tokio::net::{TcpListener, TcpSocket, lookup_host};
+use skiff::tcp::bind::{self, Families};
+use tokio::net::{TcpListener, lookup_host};
 
 use super::tls::Security;
 use crate::{Config, ConfigError, Endpoint, LOG_TARGET, Scheme};
-
-/// The most connections that wait to be accepted on a wildcard URL.
-const BACKLOG: u32 = 1024;
 
 /// An endpoint with its IP address.
 pub(super) struct Resolved {
     endpoint: Endpoint,
     address: SocketAddr,
+    families: Families,
 }
 
 #[derive(Debug)]
@@ -63,9 +61,21 @@ pub(super) async fn resolve(config: &Config) -> Result<(Vec<Resolved>, Security)
                 None => exposed = exposed.or(Some(address)),
             }
         }
-        resolved.push(Resolved { endpoint, address });
+        resolved.push(Resolved { endpoint, address, families: Families::Both });
     }
+    leave_listed_ipv4_ports(&mut resolved);
     Ok((resolved, Security::load(config, exposed.as_ref())?))
+}
+
+/// Lets a list have both `0.0.0.0:2379` and `[::]:2379`, which would otherwise compete for IPv4.
+fn leave_listed_ipv4_ports(resolved: &mut [Resolved]) {
+    let ipv4 = resolved.iter().map(|it| it.address).filter(SocketAddr::is_ipv4);
+    let ports: Vec<u16> = ipv4.map(|address| address.port()).filter(|port| *port != 0).collect();
+    for item in resolved {
+        if ports.contains(&item.address.port()) {
+            item.families = Families::Ipv6Only;
+        }
+    }
 }
 
 async fn look_up(endpoint: &Endpoint) -> io::Result<SocketAddr> {
@@ -86,12 +96,12 @@ fn cannot_listen(endpoint: &Endpoint, source: io::Error) -> ConfigError {
 }
 
 impl Resolved {
-    pub(super) async fn bind(self) -> Result<Listener, ConfigError> {
-        let Self { endpoint, mut address } = self;
+    pub(super) fn bind(self) -> Result<Listener, ConfigError> {
+        let Self { endpoint, mut address, families } = self;
         let bound = if endpoint.scheme.is_some() && address.ip().is_unspecified() {
-            bind_both_families(address.port()).await
+            bind_both_families(address.port())
         } else {
-            TcpListener::bind(address).await
+            bind::listen(address, families)
         };
         let failed = |error| cannot_listen(&endpoint, error);
         let socket = bound.map_err(failed)?;
@@ -101,19 +111,13 @@ impl Resolved {
 }
 
 /// Listens on all addresses. A system that has no socket for both families gets only IPv4.
-async fn bind_both_families(port: u16) -> io::Result<TcpListener> {
-    let dual_stack = TcpSocket::new_v6().and_then(|socket| {
-        SockRef::from(&socket).set_only_v6(false)?;
-        Ok(socket)
-    });
-    let Ok(socket) = dual_stack else {
-        return TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await;
+fn bind_both_families(port: u16) -> io::Result<TcpListener> {
+    let address = if bind::is_dual_stack() {
+        SocketAddr::from((Ipv6Addr::UNSPECIFIED, port))
+    } else {
+        SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))
     };
-    // A restart must not wait for the old connections to time out. On Windows, this option would
-    // instead allow a port that is in use.
-    socket.set_reuseaddr(cfg!(unix))?;
-    socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
-    socket.listen(BACKLOG)
+    bind::listen(address, Families::Both)
 }
 
 impl Listener {

@@ -9,7 +9,10 @@ use std::{
 
 use hyper::StatusCode;
 use metrics_exporter_prometheus::PrometheusHandle;
-use skiff::{Address, Node, ReadinessError, Snapshots};
+use skiff::{
+    Address, Node, ReadinessError, Snapshots,
+    tcp::bind::{self, Families},
+};
 use skiff_etcd::Server;
 use tokio::{net::TcpListener, time::timeout};
 
@@ -37,7 +40,7 @@ pub(crate) struct HttpServer {
 
 impl HttpServer {
     /// Binds to `address`. An address other than loopback needs `consent`.
-    pub(crate) async fn bind(
+    pub(crate) fn bind(
         address: &Address,
         consent: bool,
         metrics: PrometheusHandle,
@@ -60,7 +63,7 @@ impl HttpServer {
             ));
         }
         let listener =
-            TcpListener::bind(at).await.map_err(|error| listen_error(error.to_string()))?;
+            bind::listen(at, Families::Both).map_err(|error| listen_error(error.to_string()))?;
         let address = listener.local_addr()?;
         Ok(Self { listener, address, metrics, etcd })
     }

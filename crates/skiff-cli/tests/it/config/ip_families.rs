@@ -4,7 +4,7 @@ use std::process::Command;
 
 use super::{assert_contains, deploy::read, succeeded};
 use crate::{
-    common::{SKIFF, Server, finish},
+    common::{SKIFF, Server, eventually, finish},
     requirements::{can_trace, works},
 };
 
@@ -59,6 +59,35 @@ fn the_shipped_address_serves_each_family_that_the_host_has() {
             client.args(["--user", "--net", "--preserve-credentials", SKIFF]);
             client.args(["status", "--timeout=30s", &target]);
             succeeded(&finish(client));
+        }
+    }
+}
+
+/// With `bindv6only`, Linux has the default of Windows.
+#[test]
+fn every_wildcard_accepts_ipv4_whatever_the_default_of_the_system() {
+    const ISOLATE: [&str; 4] = ["--map-root-user", "--net", "sh", "-c"];
+    const PREPARE: &str = "echo 1 >/proc/sys/net/ipv6/bindv6only && ip link set lo up";
+    if !works(Command::new("unshare").args(ISOLATE).arg(PREPARE)) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut isolated = Command::new("unshare");
+    isolated.current_dir(&dir).args(ISOLATE).arg(format!("{PREPARE} && exec \"$0\" \"$@\""));
+    isolated.args([SKIFF, "serve", "--bootstrap", "--insecure", "--data-dir=d"]);
+    isolated.args(["--listen=[::]:7001", "--advertise=127.0.0.1:7001", "--metrics=[::]:9464"]);
+    isolated.arg("--etcd=[::]:2379,[::]:2378,0.0.0.0:2378");
+    let mut server = Server::spawn(isolated);
+    server.wait_for_line("listens on");
+    for port in [7001, 9464, 2379, 2378] {
+        for host in ["127.0.0.1", "::1"] {
+            eventually(&format!("{host} accepts on port {port}"), || {
+                let mut client = Command::new("nsenter");
+                client.args(["--target", &server.pid().to_string()]);
+                client.args(["--user", "--net", "--preserve-credentials", "bash", "-c"]);
+                client.arg(format!(": </dev/tcp/{host}/{port}"));
+                finish(client).status.success().then_some(())
+            });
         }
     }
 }
