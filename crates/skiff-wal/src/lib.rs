@@ -9,6 +9,8 @@ mod format;
 pub mod inspect;
 pub mod journal;
 mod platform;
+#[doc(hidden)]
+pub mod portable;
 mod read;
 mod recovery;
 mod snapshot;

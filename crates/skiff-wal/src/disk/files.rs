@@ -13,7 +13,10 @@ use std::{
 use skiff_storage::StoreError;
 
 use super::{Disk, DiskFile, LockError, Space};
-use crate::platform::{self, Access, Directory, FileId};
+use crate::{
+    platform::{self, Access, Directory, FileId},
+    portable,
+};
 
 const LOCK: &str = "LOCK";
 /// Caps the pause after a background sync, so that a stalled disk does not cause a long pause too.
@@ -67,7 +70,7 @@ impl FileDisk {
         let mut disk = Self::new(path);
         // A new directory can get the inode of a deleted one, but not that of the open `root`.
         for path in [root, path] {
-            disk.anchors.push(Anchor { path: path.to_owned(), id: platform::file_id(path)? });
+            disk.anchors.push(Anchor { path: path.to_owned(), id: FileId::of_path(path)? });
         }
         Ok(disk)
     }
@@ -75,7 +78,7 @@ impl FileDisk {
     /// The path, unless it now leads to another directory, whose files may be another node's.
     fn own_path(&self) -> io::Result<&Path> {
         for anchor in &self.anchors {
-            if !false_if_absent(platform::file_id(&anchor.path).map(|id| id == anchor.id))? {
+            if !false_if_absent(FileId::of_path(&anchor.path).map(|id| id == anchor.id))? {
                 let reason = "the directory was deleted, moved or replaced";
                 return Err(io::Error::new(io::ErrorKind::NotFound, reason));
             }
@@ -159,8 +162,11 @@ impl Disk for FileDisk {
 
     fn open(&self, name: &str) -> io::Result<OpenFile> {
         match self.file(name, Access::ReadWrite) {
-            // Fall back to read-only access to allow inspection; a write fails later.
-            Err(error) if may_be_read_only(&error) => self.file(name, Access::Read),
+            // Fall back to read-only access, to allow inspection and to read a file that a backup
+            // program on Windows protects from writes. A write fails later.
+            Err(error) if may_be_read_only(&error) || platform::may_be_held(&error) => {
+                self.file(name, Access::Read)
+            }
             opened => opened,
         }
         .map(OpenFile)
@@ -173,14 +179,14 @@ impl Disk for FileDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         match self.pinned() {
             Some(dir) => dir.directory.rename(from, to),
-            None => fs::rename(self.own_path()?.join(from), self.path.join(to)),
+            None => portable::rename(self.own_path()?.join(from), self.path.join(to)),
         }
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         match self.pinned() {
             Some(dir) => dir.directory.remove(name),
-            None => fs::remove_file(self.own_path()?.join(name)),
+            None => portable::remove_file(self.own_path()?.join(name)),
         }
     }
 
@@ -249,15 +255,12 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
 /// A service may be unable to read an outer directory, and not every file system can sync one. So
 /// only a failure of the device counts, and any other error only for the parent of a new directory.
 pub(crate) fn sync_ancestors(dir: &Path, is_new: bool) -> io::Result<()> {
-    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
-    const IMPOSSIBLE: [io::ErrorKind; 4] =
-        [InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported];
-
     let real = fs::canonicalize(dir).or_else(|_| path::absolute(dir))?;
     let depth = if is_new { usize::MAX } else { 1 };
     for (level, ancestor) in real.ancestors().skip(1).take(depth).enumerate() {
         let Err(error) = Directory::open(ancestor).and_then(|open| open.sync()) else { continue };
-        let is_needed = is_new && level == 0 && !IMPOSSIBLE.contains(&error.kind());
+        let is_impossible = may_be_read_only(&error) || portable::is_unsupported(&error);
+        let is_needed = is_new && level == 0 && !is_impossible;
         if is_needed || platform::is_device_failure(&error) {
             return Err(error);
         }
@@ -316,7 +319,7 @@ impl DiskFile for OpenFile {
 
     fn sync(&self) -> io::Result<()> {
         // `fdatasync`, which also persists a changed length; `F_FULLFSYNC` on macOS.
-        self.0.sync_data()
+        portable::sync_data(&self.0)
     }
 
     fn sync_and_rest(&self) -> io::Result<()> {

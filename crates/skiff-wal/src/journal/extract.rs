@@ -8,7 +8,7 @@
 //! until the directory is renamed to `import/N.done`.
 
 use std::{
-    fmt, fs,
+    fmt,
     path::Path,
     sync::{Arc, Mutex},
 };
@@ -33,6 +33,7 @@ use crate::{
     disk::{self, Disk, files::FileDisk},
     format::{identity, synced::Watermark},
     inspect::ReadOnlyDisk,
+    portable,
     read::reader::{Reader, Shared, Visible},
     recovery::{Recovery, open::Opened, recover, recover_to, tail_copy},
     write::{log::Log, store::options},
@@ -167,9 +168,9 @@ impl Journal {
         // A failed import may have left files of another source.
         layout::remove_if_present(&staged)
             .and_then(|()| layout::copy(from, &staged, files::holds_node_data))
-            .and_then(|()| fs::rename(&staged, imports.join(group.to_string())))
+            .and_then(|()| portable::rename(&staged, imports.join(group.to_string())))
             .and_then(|()| FileDisk::new(&imports).sync_dir())
-            .inspect_err(|_| drop(fs::remove_dir_all(&staged)))
+            .inspect_err(|_| drop(portable::remove_dir_all(&staged)))
             .map_err(|error| disk::failed("write", staged, error))?;
         drop(source);
         drop(claim);
@@ -188,12 +189,12 @@ impl Journal {
             self.replace(group, &dir)?;
             // A partly removed directory must not be imported again.
             let done = imports.join(format!("{name}.done"));
-            fs::rename(&dir, &done).map_err(|error| disk::failed("rename", dir, error))?;
+            portable::rename(&dir, &done).map_err(|error| disk::failed("rename", dir, error))?;
             dir = done;
         }
         FileDisk::new(&imports)
             .sync_dir()
-            .and_then(|()| fs::remove_dir_all(&dir))
+            .and_then(|()| portable::remove_dir_all(&dir))
             .map_err(|error| disk::failed("remove", dir, error))
     }
 
@@ -267,7 +268,7 @@ pub(super) fn write_log<D: Disk>(
     });
     if let Err(error) = written {
         // A retry needs an empty directory.
-        let _best_effort = fs::remove_dir_all(to);
+        let _best_effort = portable::remove_dir_all(to);
         return Err(error);
     }
     Ok(found.holes.first().cloned())

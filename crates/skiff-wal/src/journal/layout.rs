@@ -19,7 +19,7 @@ use crate::{
         self, Disk, DiskFile,
         files::{FileDisk, create_dir, sync_ancestors},
     },
-    snapshot,
+    portable, snapshot,
 };
 
 /// A copy of a replica's identity. It lets the replica rejoin if the journal loses it.
@@ -114,7 +114,7 @@ impl Layout {
             self.sync_groups(Ok(())).map_err(|error| disk::failed("sync", self.groups(), error))?;
         }
         for name in list(&dir)?.iter().filter(|name| files::is_unfinished(name)) {
-            let _harmless_if_left = fs::remove_file(dir.join(name));
+            let _harmless_if_left = portable::remove_file(dir.join(name));
         }
         // A kill may have left a snapshot whose name is not durable. The start may discard the log
         // for it.
@@ -160,7 +160,7 @@ impl Layout {
     /// that a tombstone never needs to touch files: they may be those of a later group.
     pub(super) fn begin_deletion(&self, group: u64) -> Result<(), StoreError> {
         let dir = self.group(group);
-        let renamed = fs::rename(&dir, self.deleting(group));
+        let renamed = portable::rename(&dir, self.deleting(group));
         self.sync_groups(renamed).map_err(|error| disk::failed("rename", dir, error))
     }
 
@@ -173,7 +173,7 @@ impl Layout {
             let removed = remove_if_present(&marked);
             self.sync_groups(removed).map_err(|error| disk::failed("remove", marked, error))
         } else {
-            let renamed = fs::rename(&marked, self.group(state.group));
+            let renamed = portable::rename(&marked, self.group(state.group));
             self.sync_groups(renamed).map_err(|error| disk::failed("rename", marked, error))
         }
     }
@@ -215,7 +215,7 @@ fn sync_if_present(dir: &Path) -> io::Result<()> {
 
 /// Removes a directory with its files, without a sync.
 pub(super) fn remove_if_present(dir: &Path) -> io::Result<()> {
-    ignore_missing(fs::remove_dir_all(dir))
+    ignore_missing(portable::remove_dir_all(dir))
 }
 
 pub(super) fn list(dir: &Path) -> Result<Vec<String>, StoreError> {
@@ -242,7 +242,7 @@ pub(super) fn transfer(from: &Path, to: &Path, how: Transfer) -> Result<(), Stor
         sync_ancestors(to, true)?;
         for name in &names {
             match how {
-                Transfer::Move => fs::rename(from.join(name), to.join(name))?,
+                Transfer::Move => portable::rename(from.join(name), to.join(name))?,
                 Transfer::Copy => copy(&from.join(name), &to.join(name), |_| true)?,
             }
         }
@@ -260,7 +260,7 @@ pub(super) fn transfer(from: &Path, to: &Path, how: Transfer) -> Result<(), Stor
 pub(super) fn copy(from: &Path, to: &Path, is_wanted: fn(&str) -> bool) -> io::Result<()> {
     if !from.is_dir() {
         fs::copy(from, to)?;
-        return fs::File::options().write(true).open(to)?.sync_data();
+        return portable::sync_data(&fs::File::options().write(true).open(to)?);
     }
     create_dir(to)?;
     for name in FileDisk::new(from).list()? {

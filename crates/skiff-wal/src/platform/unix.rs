@@ -2,7 +2,7 @@
 //! the directory is synced. Files and directories are accessible to their owner only.
 
 use std::{
-    fs::{DirBuilder, File},
+    fs::{DirBuilder, File, Metadata},
     io,
     os::{
         fd::AsFd,
@@ -19,8 +19,8 @@ use rustix::{
     io::{Errno, retry_on_intr},
 };
 
-use super::Access;
-use crate::disk::Space;
+use super::{Access, FileId};
+use crate::{disk::Space, portable};
 
 /// An open directory. Operations use its descriptor, so they are unaffected if another directory
 /// is moved or mounted to its path.
@@ -86,7 +86,7 @@ impl Directory {
     }
 
     pub(crate) fn sync(&self) -> io::Result<()> {
-        self.0.sync_all()
+        portable::sync_all(&self.0)
     }
 
     #[cfg(target_os = "linux")]
@@ -144,16 +144,20 @@ impl Drop for Lock {
     }
 }
 
-/// Tells a file or directory from the others that exist at the same time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FileId {
-    device: u64,
-    inode: u64,
-}
+impl FileId {
+    /// Identifies the file or directory that `path` leads to.
+    pub fn of_path(path: &Path) -> io::Result<Self> {
+        path.metadata().map(|metadata| Self::of_metadata(&metadata))
+    }
 
-pub(crate) fn file_id(path: &Path) -> io::Result<FileId> {
-    let metadata = path.metadata()?;
-    Ok(FileId { device: metadata.dev(), inode: metadata.ino() })
+    /// Identifies an open file or directory.
+    pub fn of_file(file: &File) -> io::Result<Self> {
+        file.metadata().map(|metadata| Self::of_metadata(&metadata))
+    }
+
+    fn of_metadata(metadata: &Metadata) -> Self {
+        Self { volume: metadata.dev(), number: metadata.ino() }
+    }
 }
 
 /// Returns `true` if the open file is known to have no name left in any directory.
@@ -180,6 +184,29 @@ pub(crate) fn read_at(file: &File, into: &mut [u8], at: u64) -> io::Result<usize
 
 pub(crate) fn write_all_at(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
     file.write_all_at(bytes, at)
+}
+
+/// Handles the `error` of a sync. Only macOS has a weaker sync to try.
+pub(crate) fn fall_back_to_fsync(file: &File, error: io::Error) -> io::Result<()> {
+    if cfg!(target_vendor = "apple") { fsync_if_unsupported(file, error) } else { Err(error) }
+}
+
+fn fsync_if_unsupported(file: &File, error: io::Error) -> io::Result<()> {
+    // After a real failure, a second sync could succeed although the data is lost.
+    if !portable::is_unsupported(&error) {
+        return Err(error);
+    }
+    Ok(retry_on_intr(|| rustix::fs::fsync(file))?)
+}
+
+/// A file system on macOS rejects an unknown `fcntl` with either of these errors.
+pub(crate) fn is_unsupported(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NOTSUP | Errno::NOTTY))
+}
+
+/// Always `false`: on Unix, an open file can be written, renamed and removed by others.
+pub(crate) const fn may_be_held(_: &io::Error) -> bool {
+    false
 }
 
 pub(crate) fn is_device_failure(error: &io::Error) -> bool {
@@ -228,6 +255,22 @@ mod tests {
         assert!(directory.try_lock("LOCK").unwrap().is_none());
         drop(lock);
         assert!(directory.try_lock("LOCK").unwrap().is_some());
+    }
+
+    #[test]
+    fn only_an_unsupported_sync_falls_back_to_fsync() {
+        let file = tempfile::tempfile().unwrap();
+        for errno in [Errno::NOTSUP, Errno::NOTTY, Errno::INVAL] {
+            fsync_if_unsupported(&file, errno.into()).unwrap();
+        }
+        for errno in [Errno::IO, Errno::NOSPC, Errno::DQUOT] {
+            let error = fsync_if_unsupported(&file, errno.into()).unwrap_err();
+            assert_eq!(Errno::from_io_error(&error), Some(errno));
+        }
+        // A pipe cannot be synced, so this error shows that `fsync` was called.
+        let (_reader, writer) = io::pipe().unwrap();
+        let pipe = File::from(std::os::fd::OwnedFd::from(writer));
+        assert!(fsync_if_unsupported(&pipe, Errno::NOTSUP.into()).is_err());
     }
 
     #[test]

@@ -7,19 +7,24 @@ use std::{
     io,
     os::windows::fs::{FileExt, OpenOptionsExt},
     path::{self, Path, PathBuf},
-    time::SystemTime,
 };
 
 use windows_sys::Win32::{
-    Foundation::{ERROR_SHARING_VIOLATION, ERROR_TOO_MANY_OPEN_FILES},
+    Foundation::{
+        ERROR_ACCESS_DENIED, ERROR_INVALID_FUNCTION, ERROR_NOT_SUPPORTED, ERROR_SHARING_VIOLATION,
+        ERROR_TOO_MANY_OPEN_FILES,
+    },
     Storage::FileSystem::{
         FILE_ADD_FILE, FILE_ADD_SUBDIRECTORY, FILE_FLAG_BACKUP_SEMANTICS, FILE_GENERIC_READ,
         FILE_SHARE_READ, FILE_SHARE_WRITE,
     },
 };
 
-use super::Access;
-use crate::disk::Space;
+use super::{Access, FileId};
+use crate::{
+    disk::Space,
+    portable::{self, Retries},
+};
 
 /// An open directory.
 #[derive(Debug)]
@@ -66,11 +71,11 @@ impl Directory {
     }
 
     pub(crate) fn is_at(&self, path: &Path) -> io::Result<bool> {
-        has_same_creation_time(path, &self.handle)
+        Ok(FileId::of_path(path)? == FileId::of_file(&self.handle)?)
     }
 
     pub(crate) fn is_same_file(&self, name: &str, file: &File) -> io::Result<bool> {
-        has_same_creation_time(&self.path.join(name), file)
+        Ok(FileId::of_path(&self.path.join(name))? == FileId::of_file(file)?)
     }
 
     pub(crate) fn list(&self) -> io::Result<Vec<String>> {
@@ -79,11 +84,11 @@ impl Directory {
     }
 
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.path.join(from), self.path.join(to))
+        portable::rename(self.path.join(from), self.path.join(to))
     }
 
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path.join(name))
+        portable::remove_file(self.path.join(name))
     }
 
     /// `FlushFileBuffers` commits a directory's metadata.
@@ -107,15 +112,23 @@ pub(crate) struct Lock {
     pub(crate) file: File,
 }
 
-/// The creation time, with the limit that [`has_same_creation_time`] describes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FileId(SystemTime);
+impl FileId {
+    /// Identifies the file or directory that `path` leads to.
+    pub fn of_path(path: &Path) -> io::Result<Self> {
+        // A handle without access rights conflicts with no other handle's share mode.
+        let mut options = File::options();
+        options.access_mode(0).custom_flags(FILE_FLAG_BACKUP_SEMANTICS);
+        Self::of_file(&options.open(path)?)
+    }
 
-pub(crate) fn file_id(path: &Path) -> io::Result<FileId> {
-    fs::metadata(path)?.created().map(FileId)
+    /// Identifies an open file or directory.
+    pub fn of_file(file: &File) -> io::Result<Self> {
+        let found = winapi_util::file::information(file)?;
+        Ok(Self { volume: found.volume_serial_number(), number: found.file_index() })
+    }
 }
 
-/// Always `false`, because the standard library does not report the number of links on Windows.
+/// Always `false`, so a removed file is freed at once instead of gradually.
 pub(crate) const fn has_no_name(_file: &File) -> bool {
     false
 }
@@ -123,7 +136,21 @@ pub(crate) const fn has_no_name(_file: &File) -> bool {
 pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {
     let writes = !matches!(access, Access::Read);
     let creates = matches!(access, Access::Create);
-    File::options().read(true).write(writes).create(creates).truncate(creates).open(path)
+    let mut options = File::options();
+    options.read(true).write(writes).create(creates).truncate(creates);
+    // The caller falls back to reading, which a program that copies the file allows.
+    if matches!(access, Access::ReadWrite) {
+        return options.open(path);
+    }
+    let mut retries = Retries::default();
+    loop {
+        match options.open(path) {
+            Err(error) if has_code(&error, ERROR_SHARING_VIOLATION) => {
+                retries.pause_after(error)?
+            }
+            opened => return opened,
+        }
+    }
 }
 
 /// Always `None`: a lock would block the writes through other handles.
@@ -155,10 +182,19 @@ pub(crate) fn is_too_many_files(error: &io::Error) -> bool {
     has_code(error, ERROR_TOO_MANY_OPEN_FILES)
 }
 
-/// The standard library does not expose file IDs. This misses a replacement that inherits the
-/// creation time of the original.
-fn has_same_creation_time(path: &Path, file: &File) -> io::Result<bool> {
-    Ok(fs::metadata(path)?.created()? == file.metadata()?.created()?)
+/// Returns the `error` of a sync, because Windows has no other sync to try.
+pub(crate) const fn fall_back_to_fsync(_: &File, error: io::Error) -> io::Result<()> {
+    Err(error)
+}
+
+pub(crate) fn is_unsupported(error: &io::Error) -> bool {
+    has_code(error, ERROR_INVALID_FUNCTION) || has_code(error, ERROR_NOT_SUPPORTED)
+}
+
+/// Whether the cause may be that another program has a file open. Access is denied if that file is
+/// the target of a rename, or lies in a directory that is renamed.
+pub(crate) fn may_be_held(error: &io::Error) -> bool {
+    has_code(error, ERROR_SHARING_VIOLATION) || has_code(error, ERROR_ACCESS_DENIED)
 }
 
 fn has_code(error: &io::Error, code: u32) -> bool {

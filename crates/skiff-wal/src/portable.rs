@@ -1,0 +1,94 @@
+//! File operations that behave alike on all platforms. Internal; not a stable API.
+//!
+//! Skiff's crates use these functions in place of the standard library's, for three reasons:
+//!
+//! - On Windows, a virus scanner or a backup program that has a file open can block its renaming
+//!   and removal. Most let go within moments, so these operations are retried.
+//! - On macOS, the standard library syncs with `F_FULLFSYNC`, which network shares can lack. There
+//!   the sync falls back to `fsync`.
+//! - The standard library identifies files only on Unix.
+
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+    thread,
+    time::Duration,
+};
+
+pub use crate::platform::FileId;
+use crate::platform::{self, Directory};
+
+/// How long one operation waits in total for other programs to close a file.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Paces the attempts of one operation on a file that another program may have open.
+#[derive(Debug, Default)]
+pub struct Retries {
+    waited: Duration,
+}
+
+impl Retries {
+    /// Pauses before the next attempt, or returns `error` if there should be none.
+    pub fn pause_after(&mut self, error: io::Error) -> io::Result<()> {
+        if !platform::may_be_held(&error) || self.waited >= WAIT_MAX {
+            return Err(error);
+        }
+        let pause = self.waited.clamp(PAUSE_MIN, PAUSE_MAX);
+        thread::sleep(pause);
+        self.waited += pause;
+        Ok(())
+    }
+}
+
+fn retry(mut operation: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    let mut retries = Retries::default();
+    while let Err(error) = operation() {
+        retries.pause_after(error)?;
+    }
+    Ok(())
+}
+
+/// Like [`fs::rename`], with retries.
+pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
+    retry(|| fs::rename(&from, &to))
+}
+
+/// Like [`fs::remove_file`], with retries.
+pub fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
+    retry(|| fs::remove_file(&path))
+}
+
+/// Like [`fs::remove_dir`], with retries.
+pub fn remove_dir(path: impl AsRef<Path>) -> io::Result<()> {
+    retry(|| fs::remove_dir(&path))
+}
+
+/// Like [`fs::remove_dir_all`], with retries.
+pub fn remove_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
+    retry(|| fs::remove_dir_all(&path))
+}
+
+/// Like [`File::sync_data`], with the fallback for macOS.
+pub fn sync_data(file: &File) -> io::Result<()> {
+    file.sync_data().or_else(|error| platform::fall_back_to_fsync(file, error))
+}
+
+/// Like [`File::sync_all`], with the fallback for macOS.
+pub fn sync_all(file: &File) -> io::Result<()> {
+    file.sync_all().or_else(|error| platform::fall_back_to_fsync(file, error))
+}
+
+/// Makes the names in a directory durable.
+pub fn sync_directory(path: &Path) -> io::Result<()> {
+    Directory::open(path)?.sync()
+}
+
+/// Whether a sync failed because the file system lacks the operation, and not because of the disk.
+#[must_use]
+pub fn is_unsupported(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
+        || platform::is_unsupported(error)
+}
