@@ -18,7 +18,10 @@ use skiff_replica::{
     storage::{SnapshotInfo, SnapshotMeta, StoreError},
     transport::{Ask, Body, Offer, wire},
 };
-use skiff_wal::backup::{BackupWriter, CompleteBackup};
+use skiff_wal::{
+    backup::{BackupWriter, CompleteBackup},
+    portable,
+};
 use thiserror::Error;
 use tokio::task::spawn_blocking;
 
@@ -117,7 +120,7 @@ struct PartialFile(PathBuf);
 
 impl Drop for PartialFile {
     fn drop(&mut self) {
-        let _already_renamed = std::fs::remove_file(&self.0);
+        let _already_renamed = portable::remove_file(&self.0);
     }
 }
 

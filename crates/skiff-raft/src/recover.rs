@@ -33,7 +33,7 @@ mod stub;
 
 use std::{
     convert::Infallible,
-    fmt, fs,
+    fmt,
     path::{Path, PathBuf},
 };
 
@@ -48,6 +48,7 @@ use skiff_wal::{
     backup::{Backup, LockedDirectory, Restore, Survivor, is_recovery_interrupted},
     disk::files::FileDisk,
     inspect::Inspection,
+    portable,
 };
 use thiserror::Error;
 
@@ -370,13 +371,13 @@ impl Plan {
         // snapshot.
         let (meta, view) = state.capture(&survivor, true)?;
         let copy = self.recovery.dir.join(SALVAGED);
-        let _absent_unless_killed = fs::remove_file(&copy);
+        let _absent_unless_killed = portable::remove_file(&copy);
         let recovered = export::write(&copy, true, &self.cluster, meta, view).and_then(|_| {
             drop(state);
             let survivor = survivor.with_snapshot(Backup::open(&copy)?);
             self.recovery.plan_for(&survivor)?.recover(&locked, &survivor)
         });
-        let _harmless_if_left = fs::remove_file(&copy);
+        let _harmless_if_left = portable::remove_file(&copy);
         recovered
     }
 
@@ -467,7 +468,7 @@ pub struct Recovered {
 pub fn finish(dir: &Path) -> Result<Recovered, RecoverError> {
     let locked = lock(dir)?;
     let originals = locked.finish_recovery()?;
-    let _usually_absent = fs::remove_file(dir.join(SALVAGED));
+    let _usually_absent = portable::remove_file(dir.join(SALVAGED));
     Ok(Recovered { instance: read(dir)?.snapshot().info().meta.instance, originals })
 }
 

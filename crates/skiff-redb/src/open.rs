@@ -76,7 +76,8 @@ fn try_open(path: &Path, cache_bytes: usize, health: &Arc<Health>) -> DbResult<R
         file.set_len(0)?;
     }
     let placement = Placement::of(&file, path)?;
-    let pages = Arc::new(Pages::new(FileBackend::new(file)?, Arc::clone(health)));
+    let syncer = platform::Syncer::new(&file)?;
+    let pages = Arc::new(Pages::new(FileBackend::new(file)?, syncer, Arc::clone(health)));
     let database = open_database(Backend(Arc::clone(&pages)), cache_bytes)?;
     let opened = inspect(&database)?;
     Ok(RedbKv { database, opened, pages, health: Arc::clone(health), placement })

@@ -14,7 +14,7 @@ use redb::{BackendError, StorageBackend, backends::FileBackend};
 use skiff::{MachineError, SpaceWait};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::health::Health;
+use crate::{health::Health, platform::Syncer};
 
 const PAGE: usize = 4096;
 /// A scrub reads this many pages at a time.
@@ -25,6 +25,7 @@ const UNKNOWN: u64 = 0;
 
 pub(crate) struct Pages {
     file: FileBackend,
+    syncer: Syncer,
     health: Arc<Health>,
     /// By page number. Locked while the file changes, so that a scrub can exclude writes.
     hashes: Mutex<Vec<u64>>,
@@ -59,8 +60,8 @@ const fn offset_of(page: usize) -> u64 {
 }
 
 impl Pages {
-    pub(crate) fn new(file: FileBackend, health: Arc<Health>) -> Self {
-        Self { file, health, hashes: Mutex::default() }
+    pub(crate) fn new(file: FileBackend, syncer: Syncer, health: Arc<Health>) -> Self {
+        Self { file, syncer, health, hashes: Mutex::default() }
     }
 
     fn hashes(&self) -> MutexGuard<'_, Vec<u64>> {
@@ -191,7 +192,7 @@ impl StorageBackend for Backend {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.file.sync_data()
+        self.0.syncer.sync(&self.0.file)
     }
 
     fn close(&self) -> io::Result<()> {

@@ -7,9 +7,7 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
-use skiff::MachineError;
-
-use crate::platform::FileId;
+use skiff::{MachineError, disk::portable::FileId};
 
 pub(crate) struct Placement {
     /// Absolute, because the program may change its working directory.
@@ -19,12 +17,12 @@ pub(crate) struct Placement {
 
 impl Placement {
     pub(crate) fn of(file: &File, path: &Path) -> io::Result<Self> {
-        Ok(Self { path: path::absolute(path)?, id: FileId::of(&file.metadata()?) })
+        Ok(Self { path: path::absolute(path)?, id: FileId::of_file(file)? })
     }
 
     pub(crate) fn check(&self) -> Result<(), MachineError> {
-        let problem = match self.path.metadata() {
-            Ok(found) if FileId::of(&found) == self.id => return Ok(()),
+        let problem = match FileId::of_path(&self.path) {
+            Ok(found) if found == self.id => return Ok(()),
             Ok(_) => "was replaced while in use".to_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 "was deleted or moved while in use".to_owned()

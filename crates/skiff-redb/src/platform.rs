@@ -1,6 +1,12 @@
-//! File permissions and identities, which differ between operating systems.
+//! File permissions and syncs, which differ between operating systems.
 
-use std::fs::{Metadata, OpenOptions};
+use std::{
+    fs::{File, OpenOptions},
+    io,
+};
+
+use redb::{StorageBackend, backends::FileBackend};
+use skiff::disk::portable;
 
 /// Options that create a file for its owner only. On Windows the file inherits the access control
 /// list of its directory.
@@ -12,22 +18,22 @@ pub(crate) fn private_file() -> OpenOptions {
     options
 }
 
-/// Tells an open file from every other file. Outside Unix, all files count as the same.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FileId {
-    device: u64,
-    inode: u64,
+/// Syncs the database. On macOS it bypasses redb, whose sync fails without `F_FULLFSYNC`.
+pub(crate) struct Syncer {
+    /// A second descriptor of the file, on macOS only.
+    file: Option<File>,
 }
 
-impl FileId {
-    #[cfg(unix)]
-    pub(crate) fn of(metadata: &Metadata) -> Self {
-        use std::os::unix::fs::MetadataExt;
-        Self { device: metadata.dev(), inode: metadata.ino() }
+impl Syncer {
+    pub(crate) fn new(file: &File) -> io::Result<Self> {
+        let file = if cfg!(target_vendor = "apple") { Some(file.try_clone()?) } else { None };
+        Ok(Self { file })
     }
 
-    #[cfg(not(unix))]
-    pub(crate) fn of(_: &Metadata) -> Self {
-        Self::default()
+    pub(crate) fn sync(&self, backend: &FileBackend) -> io::Result<()> {
+        match &self.file {
+            Some(file) => portable::sync_data(file),
+            None => StorageBackend::sync_data(backend),
+        }
     }
 }

@@ -10,7 +10,10 @@ use std::{
 use rusqlite::{Connection, OpenFlags};
 use skiff::{
     MachineError,
-    disk::disk::{Disk, files::FileDisk},
+    disk::{
+        disk::{Disk, files::FileDisk},
+        portable,
+    },
 };
 use tempfile::NamedTempFile;
 
@@ -89,7 +92,7 @@ impl File {
         for entry in fs::read_dir(self.directory())? {
             let entry = entry?;
             if entry.file_name().as_encoded_bytes().starts_with(prefix.as_encoded_bytes()) {
-                fs::remove_file(entry.path())?;
+                portable::remove_file(entry.path())?;
             }
         }
         if self.path.try_exists()? { Ok(()) } else { self.replace(self.create_copy()?) }
@@ -102,9 +105,7 @@ impl File {
 
     /// Durably replaces the file, which must have no connection.
     pub(crate) fn replace(&self, copy: NamedTempFile) -> io::Result<()> {
-        copy.as_file().sync_all()?;
-        copy.persist(&self.path)?;
-        placement::sync_directory(&self.path)
+        placement::publish(copy, &self.path)
     }
 
     pub(crate) fn on_corruption(&self, report: Report) {

@@ -12,10 +12,11 @@
 //! Opening a database first finishes steps 2 and 3, if the copy exists.
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
+use skiff::disk::portable::{self, FileId};
 use tempfile::NamedTempFile;
 
 const RESCUE: &str = "-skiff-rescue";
@@ -34,7 +35,7 @@ pub(crate) struct Placement {
 #[derive(Debug)]
 struct Identified {
     path: PathBuf,
-    inode: Option<u64>,
+    id: Option<FileId>,
 }
 
 impl Placement {
@@ -66,20 +67,29 @@ impl Placement {
 
 impl Identified {
     fn new(path: PathBuf) -> io::Result<Self> {
-        Ok(Self { inode: inode(&path)?, path })
+        Ok(Self { id: identify(&path)?, path })
     }
 
     fn is_in_place(&self) -> io::Result<bool> {
-        Ok(inode(&self.path)? == self.inode)
+        Ok(identify(&self.path)? == self.id)
     }
 }
 
 /// Durably makes `copy` the database at `path`, whatever is there now.
 pub(crate) fn rescue(path: &Path, copy: NamedTempFile) -> io::Result<()> {
-    copy.as_file().sync_all()?;
-    copy.persist(with_suffix(path, RESCUE))?;
-    sync_directory(path)?;
+    publish(copy, &with_suffix(path, RESCUE))?;
     finish_rescue(path)
+}
+
+/// Makes `copy` durable under the name `path`, replacing any file there.
+pub(crate) fn publish(copy: NamedTempFile, path: &Path) -> io::Result<()> {
+    portable::sync_all(copy.as_file())?;
+    // On Windows, `persist` fails while any program has the target open, and does not retry.
+    let temporary = copy.into_temp_path().keep()?;
+    portable::rename(&temporary, path).inspect_err(|_| {
+        let _removed_by_the_next_start = portable::remove_file(&temporary);
+    })?;
+    sync_directory(path)
 }
 
 /// Does nothing unless a rescue has begun.
@@ -91,14 +101,14 @@ pub(crate) fn finish_rescue(path: &Path) -> io::Result<()> {
     // An operator may have put these files here on purpose, so they are kept.
     let aside = with_suffix(path, DISPLACED);
     for suffix in ["", "-wal", "-shm"] {
-        match fs::rename(with_suffix(path, suffix), with_suffix(&aside, suffix)) {
+        match portable::rename(with_suffix(path, suffix), with_suffix(&aside, suffix)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
     }
     // The old write-ahead log must never appear beside the copy.
     sync_directory(path)?;
-    fs::rename(copy, path)?;
+    portable::rename(copy, path)?;
     sync_directory(path)
 }
 
@@ -108,7 +118,11 @@ pub(crate) fn directory(path: &Path) -> &Path {
 
 /// Makes the names in the directory of the file at `path` durable.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    if cfg!(unix) { fs::File::open(directory(path))?.sync_all() } else { Ok(()) }
+    match portable::sync_directory(directory(path)) {
+        // SQLite itself never syncs a directory on Windows, so it works on volumes that cannot.
+        Err(error) if cfg!(windows) && portable::is_unsupported(&error) => Ok(()),
+        synced => synced,
+    }
 }
 
 pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -117,13 +131,10 @@ pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     path.into()
 }
 
-/// `None` if the file does not exist. Only Unix lets a file that SQLite has open be replaced.
-fn inode(path: &Path) -> io::Result<Option<u64>> {
-    match path.metadata() {
+/// `None` if the file does not exist.
+fn identify(path: &Path) -> io::Result<Option<FileId>> {
+    match FileId::of_path(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        #[cfg(unix)]
-        found => Ok(Some(std::os::unix::fs::MetadataExt::ino(&found?))),
-        #[cfg(not(unix))]
-        found => found.map(|_| Some(0)),
+        found => found.map(Some),
     }
 }

@@ -6,7 +6,7 @@ use rusqlite::{
     Connection,
     backup::{Backup, StepResult},
 };
-use skiff::{Checkpoint, SpaceWait};
+use skiff::{Checkpoint, SpaceWait, disk::portable};
 use tempfile::NamedTempFile;
 
 use crate::{
@@ -29,7 +29,7 @@ pub(crate) fn write(file: &File, view: View, to: &mut dyn Write) -> Fallible {
     db.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
     let backup = Backup::new(&view, &mut db)?;
     while backup.step(STEP_PAGES)? != StepResult::Done {
-        copy.as_file().sync_data()?;
+        portable::sync_data(copy.as_file())?;
         // Fails once the node no longer wants the snapshot.
         to.flush().map_err(Failure::Io)?;
     }
@@ -55,7 +55,7 @@ pub(crate) fn read<A: Application>(
     let mut chunk = Vec::new();
     while from.take(STEP_BYTES).read_to_end(&mut chunk)? > 0 {
         write_waiting_for_space(&copy, &chunk)?;
-        copy.as_file().sync_data()?;
+        portable::sync_data(copy.as_file())?;
         chunk.clear();
     }
     match prepare::<A>(file, &copy, checkpoint) {

@@ -6,10 +6,12 @@
 
 use std::{
     env,
-    fs::{self, File, OpenOptions},
+    fs::{File, OpenOptions},
     io::{self, BufReader, Read, Seek, Write},
     path::Path,
 };
+
+use skiff::disk::portable;
 
 /// The bytes that a spool with a directory keeps in memory before it moves to a file.
 const MEMORY_BYTES: usize = 4 << 20;
@@ -93,6 +95,6 @@ fn unnamed_file(directory: &Path) -> io::Result<File> {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let file = options.open(&path)?;
-    fs::remove_file(&path)?;
+    portable::remove_file(&path)?;
     Ok(file)
 }

@@ -4,14 +4,10 @@
 //! sync fails. But some network shares can never sync a directory. There the backup is only renamed,
 //! with a warning, because the alternative is to have no backup at all.
 
-use std::{
-    fs::{self, File},
-    io::ErrorKind,
-    path::Path,
-};
+use std::path::Path;
 
 use skiff_replica::storage::StoreError;
-use skiff_wal::backup::CompleteBackup;
+use skiff_wal::{backup::CompleteBackup, portable};
 use tracing::warn;
 
 /// Renames `backup` from its temporary path `from` to its target `to`, replacing any file there.
@@ -22,7 +18,7 @@ pub(crate) fn publish(backup: CompleteBackup, from: &Path, to: &Path) -> Result<
         return backup.place();
     }
     // Dropping `backup` afterwards removes only the temporary name, if that still exists.
-    fs::rename(from, to).map_err(|error| StoreError::io("replace", to, error))?;
+    portable::rename(from, to).map_err(|error| StoreError::io("replace", to, error))?;
     warn!(
         target: "skiff::backup",
         ?dir,
@@ -38,7 +34,5 @@ pub(crate) fn publish(backup: CompleteBackup, from: &Path, to: &Path) -> Result<
 #[doc(hidden)]
 #[must_use]
 pub fn can_sync_directory(dir: &Path) -> bool {
-    let Ok(opened) = File::open(dir) else { return true };
-    let Err(error) = opened.sync_all() else { return true };
-    !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported)
+    !portable::sync_directory(dir).is_err_and(|error| portable::is_unsupported(&error))
 }

@@ -6,7 +6,7 @@
 //! other.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io::Read,
     path::{Path, PathBuf},
 };
@@ -21,6 +21,7 @@ use skiff_wal::{
     LogId, Options,
     backup::{BackupReader, RestoreError as NotRestored},
     disk::files::FileDisk,
+    portable,
 };
 use thiserror::Error;
 
@@ -215,7 +216,7 @@ fn run(
             // `remove_dir` removes only empty directories, so this cannot delete data. A failure
             // does not end the cleanup, because the restore may have created only the outer ones.
             for dir in new_dirs {
-                let _absent_or_not_empty = fs::remove_dir(dir);
+                let _absent_or_not_empty = portable::remove_dir(dir);
             }
             match error {
                 NotRestored::NotEmpty { path, found } => RestoreError::NotEmpty { path, found },

@@ -13,6 +13,7 @@ use skiff::{InstanceId, storage::SnapshotSource};
 use skiff_wal::{
     backup::Backup,
     disk::{Disk, files::FileDisk},
+    portable,
 };
 use tokio::time::sleep;
 
@@ -103,7 +104,7 @@ impl Archive {
         }
         let old: Vec<_> = own.into_iter().skip(keep.get() - 1).collect();
         for path in &old {
-            fs::remove_file(path).with_context(|| path.display().to_string())?;
+            portable::remove_file(path).with_context(|| path.display().to_string())?;
         }
         Ok(old)
     }

@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use skiff_wal::portable;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, tcp::OwnedWriteHalf},
@@ -138,13 +139,14 @@ fn start_log(
 ) -> io::Result<blocking::Sender<()>> {
     // Write the whole file first, so that a measured sync never has to allocate space.
     (0..COMMANDS).try_for_each(|_| file.write_all(&[0; WRITE_BYTES]))?;
-    file.sync_all()?;
+    portable::sync_all(&file)?;
     file.rewind()?;
     let (log, requests) = blocking::channel();
     thread::Builder::new().spawn(move || {
         for () in &requests {
             let count = 1 + requests.try_iter().count();
-            let synced = file.write_all(&[7; WRITE_BYTES]).and_then(|()| file.sync_data());
+            let synced =
+                file.write_all(&[7; WRITE_BYTES]).and_then(|()| portable::sync_data(&file));
             let synced = synced.map_err(|error| {
                 output::note(format_args!("cannot write a file for the latency floor: {error}"))
             });

@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use skiff_wal::portable;
 
 use super::platform::{keep_owner, private_dir, sync_dir, with_mode};
 
@@ -53,27 +54,28 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     // The name is fixed, so that a rerun removes what an interrupted command left.
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let temporary = path.with_file_name(format!(".{name}.new"));
-    ignore_missing(fs::remove_file(&temporary))?;
+    ignore_missing(portable::remove_file(&temporary))?;
     // Set the mode at creation, so that a key is never readable by others.
     let mode = if name.ends_with(".key") { 0o600 } else { 0o644 };
     let mut file = with_mode(mode).write(true).create_new(true).open(&temporary)?;
     keep_owner(&file, path);
     file.write_all(text.as_bytes())?;
     // Without this sync, a crash could leave the final name on an empty file.
-    file.sync_all()?;
+    portable::sync_all(&file)?;
     drop(file);
-    fs::rename(&temporary, path)?;
+    portable::rename(&temporary, path)?;
     sync_parent(path)
 }
 
 pub(super) fn rename(from: &Path, to: &Path) -> Result<()> {
-    let moved = fs::rename(from, to).and_then(|()| sync_parent(to));
+    let moved = portable::rename(from, to).and_then(|()| sync_parent(to));
     moved.with_context(|| format!("cannot move {} to {}", from.display(), to.display()))
 }
 
 /// Removes a file or a directory, if it exists.
 pub(super) fn remove(path: &Path) -> Result<()> {
-    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    let removed =
+        if path.is_dir() { portable::remove_dir_all(path) } else { portable::remove_file(path) };
     ignore_missing(removed).with_context(|| format!("cannot remove {}", path.display()))
 }
 

@@ -32,7 +32,7 @@ mod unix {
     }
 
     pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-        File::open(dir)?.sync_all()
+        skiff_wal::portable::sync_directory(dir)
     }
 }
 

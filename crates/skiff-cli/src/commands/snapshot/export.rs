@@ -13,6 +13,7 @@ use skiff_etcd::{SnapshotFile, Store};
 use skiff_wal::{
     backup::{BackupReader, UNFINISHED},
     disk::{Disk, files::FileDisk},
+    portable::{self, Retries},
 };
 use tempfile::NamedTempFile;
 
@@ -107,10 +108,15 @@ fn create(Export { file, force, .. }: &Export) -> Result<Option<NamedTempFile>, 
 }
 
 /// Durably gives the complete file its final name.
-fn place(temporary: NamedTempFile, Export { file, force, .. }: &Export) -> io::Result<()> {
-    temporary.as_file().sync_all()?;
+fn place(mut temporary: NamedTempFile, Export { file, force, .. }: &Export) -> io::Result<()> {
+    portable::sync_all(temporary.as_file())?;
     // Another process may have created the target since `create` checked it.
-    if *force { temporary.persist(file) } else { temporary.persist_noclobber(file) }?;
+    let persist = if *force { NamedTempFile::persist } else { NamedTempFile::persist_noclobber };
+    let mut retries = Retries::default();
+    while let Err(failed) = persist(temporary, file) {
+        retries.pause_after(failed.error)?;
+        temporary = failed.file;
+    }
     let dir = directory_of(file)?;
     if !skiff::backup::can_sync_directory(&dir) {
         logging::warning(filesystem::unsynced_warning(file));
