@@ -71,6 +71,14 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// If the file cannot be removed.
     fn remove(&self, name: &str) -> io::Result<()>;
 
+    /// Returns `true` if another program keeps the file from being renamed, written or removed,
+    /// which only Windows allows. Internal; not a stable API.
+    #[doc(hidden)]
+    fn is_held_open(&self, name: &str) -> bool {
+        let _ = name;
+        false
+    }
+
     /// Makes creations, renames and removals durable.
     ///
     /// # Errors

@@ -190,6 +190,11 @@ impl Disk for FileDisk {
         }
     }
 
+    #[cfg(windows)]
+    fn is_held_open(&self, name: &str) -> bool {
+        self.dir().is_ok_and(|dir| dir.directory.is_held_open(name))
+    }
+
     fn sync_dir(&self) -> io::Result<()> {
         self.dir()?.sync()
     }

@@ -17,6 +17,7 @@ use skiff_storage::StoreError;
 use crate::{
     disk::{Disk, DiskFile, exhaustion_error},
     format::location::{Alignment, LogId, PAGE, whole_pages},
+    platform,
 };
 
 const MAGIC: &[u8; 8] = b"SKIFFSEG";
@@ -162,7 +163,7 @@ pub(crate) fn allocate<D: Disk>(
 }
 
 /// Turns the obsolete segment `old` into the requested one. Creates a new file instead if the old
-/// one is missing or too short.
+/// one is missing, too short or held open by another program.
 fn recycle<D: Disk>(
     disk: &D,
     request: &SegmentRequest,
@@ -172,6 +173,10 @@ fn recycle<D: Disk>(
     match disk.rename(old, name) {
         // The file was removed in the meantime.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return create(disk, request, name);
+        }
+        // The other program came after the log chose this file. The next start removes the file.
+        Err(error) if platform::may_be_held(&error) || disk.is_held_open(old) => {
             return create(disk, request, name);
         }
         renamed => renamed?,

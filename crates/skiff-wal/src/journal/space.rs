@@ -178,7 +178,10 @@ impl<D: Disk> Space<D> {
         let mut spare = mem::take(&mut log.spare).into_iter();
         log.spare.extend(spare.next());
         for file in spare {
-            if self.reserve.len() < wanted {
+            if log.directory.disk().is_held_open(&file) {
+                // Waiting for the other program would stall the writes of all groups.
+                log.spare.push(file);
+            } else if self.reserve.len() < wanted {
                 self.reserve.adopt(&file);
             } else {
                 let _removed_by_the_next_start = log.directory.disk().remove(&file);

@@ -15,8 +15,8 @@ use windows_sys::Win32::{
         ERROR_TOO_MANY_OPEN_FILES,
     },
     Storage::FileSystem::{
-        FILE_ADD_FILE, FILE_ADD_SUBDIRECTORY, FILE_FLAG_BACKUP_SEMANTICS, FILE_GENERIC_READ,
-        FILE_SHARE_READ, FILE_SHARE_WRITE,
+        DELETE, FILE_ADD_FILE, FILE_ADD_SUBDIRECTORY, FILE_FLAG_BACKUP_SEMANTICS,
+        FILE_GENERIC_READ, FILE_SHARE_READ, FILE_SHARE_WRITE, FILE_WRITE_DATA,
     },
 };
 
@@ -89,6 +89,13 @@ impl Directory {
 
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
         portable::remove_file(self.path.join(name))
+    }
+
+    /// Whether the share mode of another handle forbids writing, renaming or removing the file.
+    pub(crate) fn is_held_open(&self, name: &str) -> bool {
+        let opened =
+            File::options().access_mode(DELETE | FILE_WRITE_DATA).open(self.path.join(name));
+        opened.is_err_and(|error| has_code(&error, ERROR_SHARING_VIOLATION))
     }
 
     /// `FlushFileBuffers` commits a directory's metadata.

@@ -19,6 +19,7 @@ mod gaps;
 mod gaps_model;
 mod gaps_with_faults;
 mod group_commit;
+mod held_files;
 mod large_snapshots;
 mod lost;
 mod model;

@@ -2,6 +2,9 @@
 //!
 //! The log requests its next segment from the allocator in advance, so that a write rarely waits
 //! for a new file. A compacted segment becomes a *spare* file, which a later request can reuse.
+//!
+//! On Windows, a backup program may hold a spare file open for minutes. Waiting for that file would
+//! stall the writes, so the log skips it, and keeps it listed for a later request.
 
 use skiff_storage::StoreError;
 
@@ -106,7 +109,9 @@ impl<D: Disk> Log<D> {
         let disk = self.directory.disk();
         let is_ample = disk.space().ok().flatten().is_some_and(|space| space.free >= AMPLE_SPACE);
         let kept = if is_ample && !disk.is_copy_on_write() { SPARE_MAX } else { SPARE_MIN };
-        let too_many = self.spare.split_off(self.spare.len().min(kept));
+        let excess = self.spare.len().min(kept)..;
+        let too_many: Vec<_> =
+            self.spare.extract_if(excess, |name| !disk.is_held_open(name)).collect();
         if !too_many.is_empty() {
             self.allocator.remove(too_many);
         }
@@ -116,7 +121,14 @@ impl<D: Disk> Log<D> {
         let number = self.next_segment;
         self.next_segment += 1;
         // A spare file of the default size cannot be recycled as a larger segment.
-        let reuse = if size > self.options.segment_size() { None } else { self.spare.pop() };
+        let reuse = if size > self.options.segment_size() { None } else { self.take_spare() };
         SegmentRequest { log: self.log, number, size, reuse, batch_bytes: self.mean_batch }
+    }
+
+    /// Takes the newest spare file that can be renamed now.
+    fn take_spare(&mut self) -> Option<String> {
+        let disk = self.directory.disk();
+        let position = self.spare.iter().rposition(|name| !disk.is_held_open(name))?;
+        Some(self.spare.remove(position))
     }
 }
