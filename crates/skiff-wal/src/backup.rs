@@ -61,7 +61,7 @@ pub struct BackupWriter<D: Disk = FileDisk> {
 
 impl BackupWriter {
     /// Starts a backup at `path` of the snapshot described by `info`, for the cluster named
-    /// `cluster`. On Linux, removes the temporary files that killed backups to `path` have left.
+    /// `cluster`. Removes the temporary files that killed backups to `path` have left.
     ///
     /// # Errors
     ///
@@ -73,13 +73,12 @@ impl BackupWriter {
         let unfinished = format!("{name}.{random:08x}{UNFINISHED}");
         remove_abandoned(&disk, &name);
         let mut writer = Self::begin(disk, &name, unfinished, cluster, info)?;
-        writer.lock = platform::try_lock_file(&writer.unfinished());
+        writer.lock = platform::mark_as_written(&writer.unfinished());
         Ok(writer)
     }
 }
 
-/// Removes the temporary files of earlier backups to `name` whose writers have died. A live writer
-/// holds a lock on its file.
+/// Removes the temporary files of earlier backups to `name` whose writers have died.
 fn remove_abandoned(disk: &FileDisk, name: &str) {
     let is_temporary = |other: &&String| {
         let random = other.strip_prefix(name).and_then(|rest| rest.strip_suffix(UNFINISHED));
@@ -91,7 +90,7 @@ fn remove_abandoned(disk: &FileDisk, name: &str) {
         // The writer of a new, empty file may not have locked it yet.
         let is_old = |at: SystemTime| at.elapsed().is_ok_and(|age| age.as_secs() >= 60);
         let is_started = |file: Metadata| file.len() > 0 || file.modified().is_ok_and(is_old);
-        if fs::metadata(&path).is_ok_and(is_started) && platform::try_lock_file(&path).is_some() {
+        if fs::metadata(&path).is_ok_and(is_started) && platform::has_no_writer(&path) {
             let _left_for_the_next_backup = disk.remove(other);
         }
     }

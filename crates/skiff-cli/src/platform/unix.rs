@@ -72,6 +72,11 @@ pub(crate) fn raise_open_file_limit() {
     }
 }
 
+/// Opens the file whose lock stands for the directory `dir`. That is the directory itself.
+pub(crate) fn open_directory_lock(dir: &Path) -> io::Result<File> {
+    File::open(dir)
+}
+
 /// The size to which the main thread's stack may grow.
 pub(crate) fn main_stack_bytes() -> u64 {
     getrlimit(Resource::Stack).current.unwrap_or(u64::MAX)

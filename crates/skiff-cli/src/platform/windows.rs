@@ -1,6 +1,6 @@
 //! Console events and permissions on Windows.
 
-use std::{io, os::windows::process::CommandExt, path::Path, process::Command};
+use std::{fs::File, io, os::windows::process::CommandExt, path::Path, process::Command};
 
 use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close, ctrl_shutdown};
 use windows_sys::Win32::{
@@ -49,6 +49,15 @@ pub(crate) fn own_process_group(command: &mut Command) -> &mut Command {
 
 /// Windows has no adjustable limit on handles.
 pub(crate) const fn raise_open_file_limit() {}
+
+/// Opens the file whose lock stands for the directory `dir`, because Windows cannot lock a
+/// directory. The file is never removed, or two processes could lock different files.
+pub(crate) fn open_directory_lock(dir: &Path) -> io::Result<File> {
+    let path = dir.join(".skiff-lock");
+    let created = File::options().write(true).create(true).truncate(false).open(&path);
+    // The file may belong to another user, or be open in a scanner. Read access suffices for a lock.
+    created.or_else(|_| File::open(&path))
+}
 
 /// The size of the main thread's stack, as Microsoft's linker sets it.
 pub(crate) const fn main_stack_bytes() -> u64 {

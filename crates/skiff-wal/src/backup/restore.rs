@@ -140,7 +140,7 @@ fn close<D: Disk>(disk: &D, created: Option<Opened<D>>) -> Result<Identity, Rest
 
 /// Removes the files of a failed restore of `node`, unless another process has taken the directory.
 fn roll_back<D: Disk>(disk: &D, node: NodeId, keeps_lock_file: bool) -> Option<()> {
-    let _lock = disk.lock().ok()?;
+    let lock = disk.lock().ok()?;
     let owner = identity::read(disk).ok()?.map(|stored| stored.identity.node);
     if owner.is_some_and(|owner| owner != node) {
         return None;
@@ -156,6 +156,11 @@ fn roll_back<D: Disk>(disk: &D, node: NodeId, keeps_lock_file: bool) -> Option<(
         disk.remove(identity::NAME).ok()?;
     }
     if !keeps_lock_file {
+        // Windows cannot remove the file while any process has it locked, this one included. On
+        // Unix the lock must stay, or this could remove the file of the next holder.
+        if cfg!(windows) {
+            drop(lock);
+        }
         let _absent_on_some_disks = disk.remove(LOCK);
     }
     disk.sync_dir().ok()

@@ -169,13 +169,38 @@ pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {
     open_at(CWD, path, flags(access))
 }
 
-/// Opens and locks a file. `None` if that fails for any reason, such as another holder.
-pub(crate) fn try_lock_file(path: &Path) -> Option<File> {
+/// Returns a lock that makes [`has_no_writer`] false, if the file system has such locks.
+pub(crate) fn mark_as_written(path: &Path) -> Option<File> {
     let file = open_at(CWD, path, OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK).ok()?;
     // On SMB a lock is mandatory, and would block the writes through other descriptors.
-    let kind = i128::from(rustix::fs::fstatfs(&file).ok()?.f_type) & 0xffff_ffff;
-    let is_advisory = cfg!(target_os = "linux") && ![0xff53_4d42, 0xfe53_4d42].contains(&kind);
-    (is_advisory && flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok()).then_some(file)
+    if !has_advisory_locks(&file) {
+        return None;
+    }
+    flock(&file, FlockOperation::NonBlockingLockExclusive).ok()?;
+    Some(file)
+}
+
+/// Whether it is certain that no live process has marked the file as being written.
+pub(crate) fn has_no_writer(path: &Path) -> bool {
+    mark_as_written(path).is_some()
+}
+
+#[cfg(target_os = "linux")]
+fn has_advisory_locks(file: &File) -> bool {
+    const SMB_TYPES: [i128; 2] = [0xff53_4d42, 0xfe53_4d42];
+    let found = rustix::fs::fstatfs(file);
+    found.is_ok_and(|found| !SMB_TYPES.contains(&(i128::from(found.f_type) & 0xffff_ffff)))
+}
+
+#[cfg(target_os = "macos")]
+fn has_advisory_locks(file: &File) -> bool {
+    const MNT_LOCAL: u32 = 0x1000;
+    rustix::fs::fstatfs(file).is_ok_and(|found| found.f_flags & MNT_LOCAL != 0)
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+const fn has_advisory_locks(_: &File) -> bool {
+    false
 }
 
 pub(crate) fn read_at(file: &File, into: &mut [u8], at: u64) -> io::Result<usize> {

@@ -16,7 +16,7 @@ use windows_sys::Win32::{
     },
     Storage::FileSystem::{
         DELETE, FILE_ADD_FILE, FILE_ADD_SUBDIRECTORY, FILE_FLAG_BACKUP_SEMANTICS,
-        FILE_GENERIC_READ, FILE_SHARE_READ, FILE_SHARE_WRITE, FILE_WRITE_DATA,
+        FILE_GENERIC_READ, FILE_SHARE_DELETE, FILE_SHARE_READ, FILE_SHARE_WRITE, FILE_WRITE_DATA,
     },
 };
 
@@ -160,9 +160,14 @@ pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {
     }
 }
 
-/// Always `None`: a lock would block the writes through other handles.
-pub(crate) const fn try_lock_file(_: &Path) -> Option<File> {
+/// Always `None`: the writer's own handle is enough for [`has_no_writer`].
+pub(crate) const fn mark_as_written(_: &Path) -> Option<File> {
     None
+}
+
+/// Whether it is certain that no process has the file open for writing.
+pub(crate) fn has_no_writer(path: &Path) -> bool {
+    File::options().read(true).share_mode(FILE_SHARE_READ | FILE_SHARE_DELETE).open(path).is_ok()
 }
 
 pub(crate) fn read_at(file: &File, into: &mut [u8], at: u64) -> io::Result<usize> {

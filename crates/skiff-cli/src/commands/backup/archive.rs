@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use crate::{
     clock::{now, seconds},
     error::Failure,
-    filesystem, output,
+    filesystem, output, platform,
 };
 
 /// A backup has this name until it is verified, so the next run cleans up after a killed one.
@@ -31,7 +31,7 @@ pub(crate) struct Archive(pub(crate) PathBuf);
 
 impl Archive {
     /// Waits for other backups to this directory. Returns the file to write the next one to, and
-    /// the lock, if the file system has locks on directories.
+    /// the lock, if the file system has locks.
     pub(super) fn begin(&self) -> Result<(PathBuf, Option<File>), Failure> {
         let dir = self.0.display();
         // It is not created, because it may be on a volume that is not mounted.
@@ -45,7 +45,7 @@ impl Archive {
                  directory. To back up a stopped node, add --data-dir {dir}"
             )));
         }
-        let lock = File::open(&self.0).ok();
+        let lock = platform::open_directory_lock(&self.0).ok();
         if let Some(lock) = &lock
             && matches!(lock.try_lock(), Err(TryLockError::WouldBlock))
         {
