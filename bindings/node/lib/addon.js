@@ -3,8 +3,7 @@
 const loadError = require('./load-error');
 
 try {
-  // Bundlers and file tracers can follow only a literal path.
-  module.exports = require('../skiff.node');
+  module.exports = require('./binary');
 } catch (cause) {
   throw loadError(cause);
 }

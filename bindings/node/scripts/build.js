@@ -7,6 +7,7 @@ const { execFileSync } = require('node:child_process');
 const fs = require('node:fs');
 const path = require('node:path');
 
+const { platformName } = require('../lib/platform');
 const notices = require('./notices');
 
 const root = path.resolve(__dirname, '../../..');
@@ -20,6 +21,9 @@ try {
   console.error(`cannot run cargo (${error.message}): install Rust to build skiff-raft, or install a packed tarball`);
   process.exit(1);
 }
+
+// With musl, Rust links statically by default, and then builds no shared library.
+if (platformName().endsWith('-musl')) process.env.RUSTFLAGS = `${process.env.RUSTFLAGS ?? ''} -C target-feature=-crt-static`;
 
 const profile = process.env.SKIFF_PROFILE || 'release';
 const build = ['rustc', '--locked', '--profile', profile, '--package', 'skiff-node', '--message-format', 'json-render-diagnostics'];

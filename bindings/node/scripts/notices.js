@@ -1,7 +1,7 @@
 'use strict';
 
 // Collects the licence texts of the crates that a binary is linked from.
-// Usage: node scripts/notices.js CARGO_PACKAGE
+// Usage: node scripts/notices.js CARGO_PACKAGE [RUST_TARGET...]
 
 const { execFileSync } = require('node:child_process');
 const fs = require('node:fs');
@@ -48,17 +48,20 @@ const notice = ({ name, version, license, authors, repository, manifest_path: ma
 
 /**
  * @param {string} cargoPackage
- * @returns {string} The notices for a build of this package on the current platform.
+ * @param {string[]} [targets] The default is the current platform.
+ * @returns {string} The notices for the builds of this package for these Rust targets.
  */
-const notices = (cargoPackage) => {
-  const tree = cargo(['tree', '--locked', '--package', cargoPackage, '--edges', 'normal,no-proc-macro', '--prefix', 'none']);
+const notices = (cargoPackage, targets = []) => {
+  const triples = targets.length > 0 ? targets : [execFileSync('rustc', ['--print', 'host-tuple'], { encoding: 'utf8' }).trim()];
+  const selection = ['--package', cargoPackage, ...triples.map((triple) => `--target=${triple}`)];
+  const tree = cargo(['tree', '--locked', ...selection, '--edges', 'normal,no-proc-macro', '--prefix', 'none']);
   const linked = new Set(tree.split('\n').map((line) => line.split(' ', 2).join(' ')));
-  const host = execFileSync('rustc', ['--print', 'host-tuple'], { encoding: 'utf8' }).trim();
+  const filters = triples.map((triple) => `--filter-platform=${triple}`);
   /** @type {{ packages: Crate[] }} */
-  const { packages } = JSON.parse(cargo(['metadata', '--locked', '--format-version', '1', '--filter-platform', host]));
+  const { packages } = JSON.parse(cargo(['metadata', '--locked', '--format-version', '1', ...filters]));
   const crates = packages.filter(({ name, version, source }) => source && linked.has(`${name} v${version}`));
   return ['This binary contains the following Rust crates, unmodified.', ...crates.map(notice)].join('\n\n');
 };
 
 module.exports = notices;
-if (require.main === module) console.log(notices(process.argv[2] ?? 'skiff-node'));
+if (require.main === module) console.log(notices(process.argv[2] ?? 'skiff-node', process.argv.slice(3)));
