@@ -86,16 +86,16 @@ install-test *args:
     .ci/install-test "$@"
 
 # build all release artifacts in target/dist; publishes nothing
-release:
+release *platforms:
     .ci/tools release
-    release/build
+    release/build "$@"
 
 # install each `release` artifact and run it as a cluster, then test the manifests (needs root)
 release-test:
     .ci/tools release-test test-programs etcd-clients containers
     release/test
-    compat/containers/run "${CARGO_TARGET_DIR:-target}"/dist/skiff-[0-9]*.oci.tar
-    compat/containers/run "${CARGO_TARGET_DIR:-target}"/dist/skiff-etcd-*.oci.tar --only etcd-image
+    compat/containers/run "${CARGO_TARGET_DIR:-target}"/dist/skiff-[0-9]*-"$(uname -m)".oci.tar
+    compat/containers/run "${CARGO_TARGET_DIR:-target}"/dist/skiff-etcd-*-"$(uname -m)".oci.tar --only etcd-image
 
 # print the licence notices to ship with the `skiff` binary (needs Node.js)
 notices:
