@@ -9,7 +9,7 @@ use std::{
 };
 
 use redb::{Database, Error, StorageBackend, backends::FileBackend};
-use skiff::{Checkpoint, MachineError, Opened, StateMachine};
+use skiff::{Checkpoint, MachineError, Opened, StateMachine, disk::portable};
 
 use crate::{
     DbResult, RedbKv,
@@ -70,7 +70,7 @@ fn classify<T>(
 
 fn try_open(path: &Path, cache_bytes: usize, health: &Arc<Health>) -> DbResult<RedbKv> {
     // The file is accessible only to its owner.
-    let file = platform::private_file().open(path)?;
+    let file = portable::open(&platform::private_file(), path)?;
     // A crash during creation leaves a file that redb would reject, although it never held data.
     if is_unfinished(&file)? {
         file.set_len(0)?;

@@ -144,6 +144,16 @@ pub enum StoreError {
     /// Any other failure, such as one specific to a provider.
     #[error("{0}")]
     Other(String),
+    /// Another program has a file open and forbids changes to it, which only Windows allows.
+    #[error(
+        "cannot change {}: another program has a file open; exclude the data directory from \
+         virus scans and file backups",
+        path.display()
+    )]
+    HeldOpen {
+        /// The file, or its directory.
+        path: PathBuf,
+    },
 }
 
 fn at_index(index: Option<Index>) -> String {
@@ -200,6 +210,7 @@ impl StoreError {
             self,
             Self::Full { .. }
                 | Self::TooManyFiles { .. }
+                | Self::HeldOpen { .. }
                 | Self::Detached { .. }
                 | Self::Compacted { .. }
                 | Self::Missing { .. }

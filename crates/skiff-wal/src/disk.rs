@@ -5,6 +5,7 @@
 //! ([`SimDisk`](sim::SimDisk)).
 
 pub mod files;
+mod late_writer;
 pub mod sim;
 
 use std::{io, path::PathBuf};
@@ -224,10 +225,14 @@ pub(crate) fn read_at(file: &impl DiskFile, into: &mut [u8], at: u64) -> io::Res
 }
 
 /// Returns a recoverable error if creating or extending a file failed for lack of space or file
-/// descriptors. Such a failure changes nothing and may be transient.
+/// descriptors, or because another program has it open. Such a failure changes nothing and may be
+/// transient.
 pub(crate) fn exhaustion_error(error: &io::Error, path: PathBuf) -> Option<StoreError> {
     if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
         return Some(StoreError::Full { path });
+    }
+    if platform::is_sharing_violation(error) {
+        return Some(StoreError::HeldOpen { path });
     }
     platform::is_too_many_files(error).then_some(StoreError::TooManyFiles { path })
 }

@@ -9,7 +9,7 @@
 //! - The standard library identifies files only on Unix.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, OpenOptions},
     io,
     path::Path,
     thread,
@@ -49,6 +49,17 @@ fn retry(mut operation: impl FnMut() -> io::Result<()>) -> io::Result<()> {
         retries.pause_after(error)?;
     }
     Ok(())
+}
+
+/// Like [`OpenOptions::open`], with retries. A denied access is final here: the file is protected.
+pub fn open(options: &OpenOptions, path: &Path) -> io::Result<File> {
+    let mut retries = Retries::default();
+    loop {
+        match options.open(path) {
+            Err(error) if platform::is_sharing_violation(&error) => retries.pause_after(error)?,
+            opened => return opened,
+        }
+    }
 }
 
 /// Like [`fs::rename`], with retries.

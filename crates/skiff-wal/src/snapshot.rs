@@ -191,6 +191,10 @@ impl<D: Disk> Sink<D> {
         let existed = names(self.disk())?.contains(&self.name);
         let disk = self.directory.disk();
         let renamed = disk.rename(&unfinished, &file);
+        // Windows reports a held target only as a denied access.
+        if renamed.is_err() && disk.is_held_open(&file) {
+            return Err(StoreError::HeldOpen { path: disk.path(&file) });
+        }
         if let Err(error) = &renamed
             && let Some(shortage) = exhaustion_error(error, disk.path(&file))
         {

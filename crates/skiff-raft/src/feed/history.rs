@@ -358,12 +358,16 @@ impl History {
     }
 }
 
-/// Whether a checkpoint can wait for the end of this error. Space and descriptors return, and a
-/// failed store stops the node. Any other error could last while the log grows without a limit.
+/// Whether a checkpoint can wait for the end of this error. Space and descriptors return, other
+/// programs close their files, and a failed store stops the node. Any other error could last while
+/// the log grows without a limit.
 const fn has_end(error: &StoreError) -> bool {
     matches!(
         error,
-        StoreError::Full { .. } | StoreError::TooManyFiles { .. } | StoreError::Poisoned { .. }
+        StoreError::Full { .. }
+            | StoreError::TooManyFiles { .. }
+            | StoreError::HeldOpen { .. }
+            | StoreError::Poisoned { .. }
     )
 }
 

@@ -45,12 +45,14 @@ impl Incoming {
         store: &dyn SnapshotStore,
         piece: &Chunk,
     ) -> (u64, Result<(), NotKept>) {
-        use StoreError::{Busy, Detached, Full, TooManyFiles};
+        use StoreError::{Busy, Detached, Full, HeldOpen, TooManyFiles};
         let result = self.try_keep(store, piece);
         // A sender takes a failure at the snapshot's full size for corruption of its own file. A
         // chunk that the store merely refused must therefore not count.
-        let is_refused =
-            matches!(result, Err(Full { .. } | TooManyFiles { .. } | Detached { .. } | Busy(_)));
+        let is_refused = matches!(
+            result,
+            Err(Full { .. } | TooManyFiles { .. } | HeldOpen { .. } | Detached { .. } | Busy(_))
+        );
         let upto = piece.offset + if is_refused { 0 } else { piece.bytes.len() as u64 };
         (upto, result.map_err(NotKept::from))
     }

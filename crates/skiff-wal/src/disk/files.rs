@@ -12,7 +12,7 @@ use std::{
 
 use skiff_storage::StoreError;
 
-use super::{Disk, DiskFile, LockError, Space};
+use super::{Disk, DiskFile, LockError, Space, late_writer::LateWriter};
 use crate::{
     platform::{self, Access, Directory, FileId},
     portable,
@@ -162,18 +162,20 @@ impl Disk for FileDisk {
 
     fn open(&self, name: &str) -> io::Result<OpenFile> {
         match self.file(name, Access::ReadWrite) {
-            // Fall back to read-only access, to allow inspection and to read a file that a backup
-            // program on Windows protects from writes. A write fails later.
-            Err(error) if may_be_read_only(&error) || platform::may_be_held(&error) => {
-                self.file(name, Access::Read)
+            Err(error) if platform::is_sharing_violation(&error) => {
+                let file = self.file(name, Access::Read)?;
+                let late_writer = LateWriter::new(self.dir()?.path.join(name));
+                return Ok(OpenFile { file, late_writer: Some(late_writer) });
             }
+            // Fall back to read-only access to allow inspection; a write fails later.
+            Err(error) if may_be_read_only(&error) => self.file(name, Access::Read),
             opened => opened,
         }
-        .map(OpenFile)
+        .map(OpenFile::new)
     }
 
     fn create(&self, name: &str) -> io::Result<OpenFile> {
-        self.file(name, Access::Create).map(OpenFile)
+        self.file(name, Access::Create).map(OpenFile::new)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -217,7 +219,7 @@ impl Disk for FileDisk {
     }
 
     fn is_same_file(&self, name: &str, file: &OpenFile) -> io::Result<bool> {
-        false_if_absent(self.dir()?.directory.is_same_file(name, &file.0))
+        false_if_absent(self.dir()?.directory.is_same_file(name, &file.file))
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -293,17 +295,21 @@ pub struct FileLock {
 
 /// A file of a [`FileDisk`].
 #[derive(Debug)]
-pub struct OpenFile(File);
+pub struct OpenFile {
+    file: File,
+    /// Present if another program allowed `file` only to be opened for reading.
+    late_writer: Option<LateWriter>,
+}
 
 impl DiskFile for OpenFile {
     fn size(&self) -> io::Result<u64> {
-        self.0.metadata().map(|metadata| metadata.len())
+        self.file.metadata().map(|metadata| metadata.len())
     }
 
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<usize> {
         let mut read = 0;
         while read < into.len() {
-            match platform::read_at(&self.0, &mut into[read..], at + read as u64) {
+            match platform::read_at(&self.file, &mut into[read..], at + read as u64) {
                 Ok(0) => break,
                 Ok(count) => read += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -314,17 +320,17 @@ impl DiskFile for OpenFile {
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
-        platform::write_all_at(&self.0, bytes, at)
+        platform::write_all_at(self.writer()?, bytes, at)
     }
 
     #[cfg(target_os = "linux")]
     fn allocate(&self, size: u64) -> io::Result<()> {
-        Ok(rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, size)?)
+        Ok(rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, size)?)
     }
 
     fn sync(&self) -> io::Result<()> {
         // `fdatasync`, which also persists a changed length; `F_FULLFSYNC` on macOS.
-        portable::sync_data(&self.0)
+        portable::sync_data(self.writer()?)
     }
 
     fn sync_and_rest(&self) -> io::Result<()> {
@@ -338,7 +344,7 @@ impl DiskFile for OpenFile {
 
     fn free_gradually(self) {
         // An operator may keep the file under another name, as `cp --link` does.
-        if !platform::has_no_name(&self.0) {
+        if !platform::has_no_name(&self.file) {
             return;
         }
         // After any failure the file is closed, which frees the rest at once.
@@ -348,6 +354,17 @@ impl DiskFile for OpenFile {
 }
 
 impl OpenFile {
+    const fn new(file: File) -> Self {
+        Self { file, late_writer: None }
+    }
+
+    fn writer(&self) -> io::Result<&File> {
+        match &self.late_writer {
+            Some(late) => late.get(&self.file),
+            None => Ok(&self.file),
+        }
+    }
+
     /// Lets a long write reuse its memory. Otherwise it would push the log and the state machine's
     /// files out of the cache, and the file's removal would release all that memory at once.
     #[cfg(target_os = "linux")]
@@ -358,7 +375,7 @@ impl OpenFile {
 
         let excess = self.size().unwrap_or(0).saturating_sub(CACHED_BYTES);
         if let Some(excess) = NonZeroU64::new(excess) {
-            let _only_advice = fadvise(&self.0, 0, Some(excess), Advice::DontNeed);
+            let _only_advice = fadvise(&self.file, 0, Some(excess), Advice::DontNeed);
         }
     }
 
@@ -367,7 +384,7 @@ impl OpenFile {
         while size > 0 {
             let start = Instant::now();
             size = size.saturating_sub(FREE_STEP_BYTES);
-            self.0.set_len(size)?;
+            self.file.set_len(size)?;
             // A journal would otherwise collect many steps, and free their blocks together.
             self.sync()?;
             rest(start);

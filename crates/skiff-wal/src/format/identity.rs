@@ -207,6 +207,10 @@ pub(crate) fn replace<D: Disk>(disk: &D, name: &str, content: &[&[u8]]) -> Resul
     // The content is synced before the rename, or a power cut could leave an incomplete file under
     // the real name. The rename is synced before success is reported, or a power cut could bring
     // the old version back.
-    let moved = disk.rename(&unfinished, name).and_then(|()| disk.sync_dir());
+    let renamed = disk.rename(&unfinished, name);
+    if renamed.is_err() && (disk.is_held_open(name) || disk.is_held_open(&unfinished)) {
+        return Err(StoreError::HeldOpen { path: disk.path(name) });
+    }
+    let moved = renamed.and_then(|()| disk.sync_dir());
     moved.map_err(|error| StoreError::io("replace", disk.path(name), error))
 }

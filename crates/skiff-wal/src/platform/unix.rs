@@ -234,6 +234,10 @@ pub(crate) const fn may_be_held(_: &io::Error) -> bool {
     false
 }
 
+pub(crate) const fn is_sharing_violation(_: &io::Error) -> bool {
+    false
+}
+
 pub(crate) fn is_device_failure(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::IO)
 }

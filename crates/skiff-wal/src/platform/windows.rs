@@ -63,10 +63,16 @@ impl Directory {
     pub(crate) fn try_lock(&self, name: &str) -> io::Result<Option<Lock>> {
         let mut options = File::options();
         options.write(true).create(true).truncate(false).share_mode(FILE_SHARE_READ);
-        match options.open(self.path.join(name)) {
-            Ok(file) => Ok(Some(Lock { file })),
-            Err(error) if has_code(&error, ERROR_SHARING_VIOLATION) => Ok(None),
-            Err(error) => Err(error),
+        let path = self.path.join(name);
+        let mut retries = Retries::default();
+        loop {
+            match options.open(&path) {
+                Ok(file) => return Ok(Some(Lock { file })),
+                Err(error) if !is_sharing_violation(&error) => return Err(error),
+                // A program that only reads the file is not a node.
+                Err(error) if has_no_writer(&path) => retries.pause_after(error)?,
+                Err(_) => return Ok(None),
+            }
         }
     }
 
@@ -95,7 +101,7 @@ impl Directory {
     pub(crate) fn is_held_open(&self, name: &str) -> bool {
         let opened =
             File::options().access_mode(DELETE | FILE_WRITE_DATA).open(self.path.join(name));
-        opened.is_err_and(|error| has_code(&error, ERROR_SHARING_VIOLATION))
+        opened.is_err_and(|error| is_sharing_violation(&error))
     }
 
     /// `FlushFileBuffers` commits a directory's metadata.
@@ -149,15 +155,7 @@ pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {
     if matches!(access, Access::ReadWrite) {
         return options.open(path);
     }
-    let mut retries = Retries::default();
-    loop {
-        match options.open(path) {
-            Err(error) if has_code(&error, ERROR_SHARING_VIOLATION) => {
-                retries.pause_after(error)?
-            }
-            opened => return opened,
-        }
-    }
+    portable::open(&options, path)
 }
 
 /// Always `None`: the writer's own handle is enough for [`has_no_writer`].
@@ -206,7 +204,11 @@ pub(crate) fn is_unsupported(error: &io::Error) -> bool {
 /// Whether the cause may be that another program has a file open. Access is denied if that file is
 /// the target of a rename, or lies in a directory that is renamed.
 pub(crate) fn may_be_held(error: &io::Error) -> bool {
-    has_code(error, ERROR_SHARING_VIOLATION) || has_code(error, ERROR_ACCESS_DENIED)
+    is_sharing_violation(error) || has_code(error, ERROR_ACCESS_DENIED)
+}
+
+pub(crate) fn is_sharing_violation(error: &io::Error) -> bool {
+    has_code(error, ERROR_SHARING_VIOLATION)
 }
 
 fn has_code(error: &io::Error, code: u32) -> bool {

@@ -205,9 +205,11 @@ fn repeatable(
     report: Report,
 ) -> DiskJob {
     Box::new(move |log| match job(log) {
-        Err(error @ (StoreError::Full { .. } | StoreError::TooManyFiles { .. })) => {
-            Attempt::Short { retry: repeatable(job, report), error, report }
-        }
+        Err(
+            error @ (StoreError::Full { .. }
+            | StoreError::TooManyFiles { .. }
+            | StoreError::HeldOpen { .. }),
+        ) => Attempt::Short { retry: repeatable(job, report), error, report },
         result => Attempt::Done(Some(report(result.map_err(|error| error.to_string())))),
     })
 }

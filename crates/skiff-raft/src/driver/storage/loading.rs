@@ -23,8 +23,8 @@ pub(crate) async fn load(
     read_when_possible(move || reader.read(from, to, bytes_max), is_wanted).await
 }
 
-/// Runs a read. Running out of file descriptors is transient, so that error is retried while
-/// `is_wanted` returns `true`.
+/// Runs a read. A lack of file descriptors is transient, and so is another program's hold on a
+/// file, so those errors are retried while `is_wanted` returns `true`.
 pub(crate) async fn read_when_possible<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, StoreError> + Clone + Send + 'static,
     is_wanted: impl Fn() -> bool,
@@ -32,9 +32,11 @@ pub(crate) async fn read_when_possible<T: Send + 'static>(
     loop {
         let result = spawn_blocking(read.clone()).await;
         match result.unwrap_or_else(|_| Err(StoreError::Other("the store panicked".to_owned()))) {
-            Err(error @ StoreError::TooManyFiles { .. }) if is_wanted() => {
+            Err(error @ (StoreError::TooManyFiles { .. } | StoreError::HeldOpen { .. }))
+                if is_wanted() =>
+            {
                 tracing::warn!(target: "skiff::loading", %error,
-                    "out of file descriptors; retrying a read");
+                    "cannot open a file; retrying a read");
                 sleep(RETRY_DELAY).await;
             }
             result => return result,

@@ -36,6 +36,7 @@ fn stores() -> Vec<StoreError> {
         StoreError::io("open", "data/a", denied),
         StoreError::Full { path: path() },
         StoreError::TooManyFiles { path: path() },
+        StoreError::HeldOpen { path: path() },
         StoreError::Poisoned { reason: reason() },
         StoreError::Locked { path: path(), holder: "process 123".into() },
         StoreError::Corrupt {

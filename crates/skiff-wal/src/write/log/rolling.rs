@@ -86,7 +86,9 @@ impl<D: Disk> Log<D> {
     fn take_segment(&mut self) -> Result<Segment<D::File>, StoreError> {
         self.is_requested = false;
         let taken = self.allocator.take();
-        if taken.as_ref().is_err_and(StoreError::is_recoverable) {
+        // A file that another program holds keeps its name, so the retry needs another number.
+        let is_held = matches!(taken, Err(StoreError::HeldOpen { .. }));
+        if !is_held && taken.as_ref().is_err_and(StoreError::is_recoverable) {
             // No segment was created. Reusing its number keeps retries from consuming numbers.
             self.next_segment -= 1;
         }
