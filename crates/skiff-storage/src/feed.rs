@@ -48,6 +48,13 @@ pub trait FeedStore: Send + Sync {
     /// If the storage fails.
     fn remove(&self, segment: Index) -> Result<(), StoreError>;
 
+    /// Returns `true` if another program blocks the segment's removal. Internal; not a stable API.
+    #[doc(hidden)]
+    fn is_held_open(&self, segment: Index) -> bool {
+        let _ = segment;
+        false
+    }
+
     /// Returns a segment's size in bytes. The default reads the segment.
     ///
     /// # Errors

@@ -219,6 +219,15 @@ pub(crate) fn open_if_present<D: Disk>(
     }
 }
 
+/// Removes a file whose removal can be left for later. Fails at once if another program holds the
+/// file open, because waiting would delay writes or snapshots.
+pub(crate) fn remove_obsolete<D: Disk>(disk: &D, name: &str) -> io::Result<()> {
+    if disk.is_held_open(name) {
+        return Err(io::Error::new(io::ErrorKind::ResourceBusy, "another program has it open"));
+    }
+    disk.remove(name)
+}
+
 /// Reads at offset `at`, retrying once because some failures are transient.
 pub(crate) fn read_at(file: &impl DiskFile, into: &mut [u8], at: u64) -> io::Result<usize> {
     file.read_at(into, at).or_else(|_| file.read_at(into, at))

@@ -93,6 +93,10 @@ impl<D: Disk> FeedStore for FeedFiles<D> {
         self.on_file("remove", &name(self.prefix, segment), D::remove)
     }
 
+    fn is_held_open(&self, segment: Index) -> bool {
+        self.directory.disk().is_held_open(&name(self.prefix, segment))
+    }
+
     fn size(&self, segment: Index) -> Result<u64, StoreError> {
         self.on_file("read", &name(self.prefix, segment), |disk, name| disk.open(name)?.size())
     }

@@ -264,6 +264,10 @@ impl History {
             stored.retain(|segment| *segment < first);
             stored.sort_unstable();
             stored.pop();
+            // A checkpoint must not wait for another program. The next save tries again.
+            if stored.iter().any(|segment| store.is_held_open(*segment)) {
+                return Ok(());
+            }
             stored.into_iter().try_for_each(|segment| store.remove(segment))?;
             writer.trimmed_for = first;
         }

@@ -12,7 +12,7 @@
 use std::io;
 
 use crate::{
-    disk::{Disk, DiskFile},
+    disk::{Disk, DiskFile, remove_obsolete},
     format::segment,
 };
 
@@ -101,7 +101,8 @@ impl<D: Disk> Reserve<D> {
 
     /// Gives up a reserve segment, and returns its file's name.
     pub(super) fn take(&mut self) -> Option<String> {
-        self.segments.pop()
+        let position = self.segments.iter().rposition(|name| !self.disk.is_held_open(name))?;
+        Some(self.segments.remove(position))
     }
 
     /// Adds a reserve segment from the volume's free space.
@@ -119,14 +120,14 @@ impl<D: Disk> Reserve<D> {
         if self.size_of(file) >= self.segment_size && self.disk.rename(file, &name).is_ok() {
             self.add(name);
         } else {
-            let _removed_by_the_next_start = self.disk.remove(file);
+            let _removed_by_the_next_start = remove_obsolete(&self.disk, file);
         }
     }
 
     /// Returns all but `count` reserve segments to the volume.
     pub(super) fn shrink_to(&mut self, count: usize) {
         for name in self.segments.drain(count.min(self.segments.len())..) {
-            let _best_effort = self.disk.remove(&name);
+            let _best_effort = remove_obsolete(&self.disk, &name);
         }
     }
 
@@ -151,7 +152,7 @@ impl<D: Disk> Reserve<D> {
     }
 
     pub(super) fn release_ballast(&mut self) {
-        if self.has_ballast {
+        if self.has_ballast && !self.disk.is_held_open(BALLAST) {
             self.has_ballast = false;
             let _best_effort = self.disk.remove(BALLAST);
         }

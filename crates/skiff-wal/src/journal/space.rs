@@ -155,7 +155,7 @@ impl<D: Disk> Space<D> {
             self.reserve.create_ballast();
         }
 
-        let unused = self.reserve.len() + log.spare.len();
+        let unused = self.reserve.len() + log.usable_spares();
         self.admits_small_writes = unused + 1 >= wanted;
         // The log takes a file halfway through each segment. So the second term ends at the start
         // of the last segment for small writes, and `admits_small_writes` ends half a segment
@@ -191,7 +191,7 @@ impl<D: Disk> Space<D> {
 
     /// Gives the log a file for its next segment, unless it has one.
     fn lend(&mut self, log: &mut Log<D>) {
-        if log.spare.is_empty() {
+        if log.usable_spares() == 0 {
             log.spare.extend(self.reserve.take());
         }
     }

@@ -18,7 +18,7 @@ use skiff_storage::StoreError;
 use super::name::{Name, names};
 use crate::{
     directory::Directory,
-    disk::{Disk, DiskFile},
+    disk::{Disk, DiskFile, remove_obsolete},
     platform,
 };
 
@@ -59,7 +59,7 @@ impl Retention {
         let old = names.into_iter().filter(|name| name.index > Index(1)).rev().skip(RETAINED);
         for name in old.filter(|name| *name != published) {
             let large = if size > LARGE_BYTES { disk.open(&name.file()).ok() } else { None };
-            let is_removed = disk.remove(&name.file()).is_ok();
+            let is_removed = remove_obsolete(disk, &name.file()).is_ok();
             if let Some(file) = large
                 && is_removed
                 && !self.has_reader(name)

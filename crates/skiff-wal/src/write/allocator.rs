@@ -8,7 +8,7 @@ use std::{
 use skiff_storage::StoreError;
 
 use crate::{
-    disk::Disk,
+    disk::{Disk, remove_obsolete},
     format::segment::{self, Segment, SegmentRequest},
 };
 
@@ -60,7 +60,7 @@ impl<D: Disk> Allocator<D> for OnDemand<D> {
 
 /// Best effort: a file that remains is removed after the next open.
 fn remove<D: Disk>(disk: &D, names: &[String]) {
-    names.iter().for_each(|name| drop(disk.remove(name)));
+    names.iter().for_each(|name| drop(remove_obsolete(disk, name)));
 }
 
 /// Preallocates segments on a background thread, so that the log writer does not wait for megabytes

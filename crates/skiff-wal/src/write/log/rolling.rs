@@ -111,9 +111,9 @@ impl<D: Disk> Log<D> {
         let disk = self.directory.disk();
         let is_ample = disk.space().ok().flatten().is_some_and(|space| space.free >= AMPLE_SPACE);
         let kept = if is_ample && !disk.is_copy_on_write() { SPARE_MAX } else { SPARE_MIN };
-        let excess = self.spare.len().min(kept)..;
-        let too_many: Vec<_> =
-            self.spare.extract_if(excess, |name| !disk.is_held_open(name)).collect();
+        let held: Vec<_> = self.spare.extract_if(.., |name| disk.is_held_open(name)).collect();
+        let too_many = self.spare.split_off(self.spare.len().min(kept));
+        self.spare.extend(held);
         if !too_many.is_empty() {
             self.allocator.remove(too_many);
         }
@@ -127,7 +127,13 @@ impl<D: Disk> Log<D> {
         SegmentRequest { log: self.log, number, size, reuse, batch_bytes: self.mean_batch }
     }
 
-    /// Takes the newest spare file that can be renamed now.
+    /// The number of spare files that can be renamed now.
+    pub(crate) fn usable_spares(&self) -> usize {
+        let disk = self.directory.disk();
+        self.spare.iter().filter(|name| !disk.is_held_open(name)).count()
+    }
+
+    /// Takes the last spare file that can be renamed now.
     fn take_spare(&mut self) -> Option<String> {
         let disk = self.directory.disk();
         let position = self.spare.iter().rposition(|name| !disk.is_held_open(name))?;
