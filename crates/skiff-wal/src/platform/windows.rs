@@ -106,7 +106,7 @@ impl Directory {
 
     /// `FlushFileBuffers` commits a directory's metadata.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        self.handle.sync_all()
+        portable::sync_all(&self.handle)
     }
 
     pub(crate) const fn is_copy_on_write(&self) -> bool {

@@ -397,6 +397,26 @@ fn own_versions(manifest: &str) -> Vec<&str> {
     broken
 }
 
+/// The standard library's versions fail on Windows and macOS, which the gate does not run.
+#[test]
+fn files_are_renamed_removed_and_synced_through_the_portable_module() {
+    const CALLS: [&str; 4] = ["fs::rename(", "fs::remove_", ".sync_all()", ".sync_data()"];
+    let crates = root().join("crates");
+    let mut broken = Vec::new();
+    for (path, text) in imports::sources(&crates) {
+        let path = path.strip_prefix(&crates).unwrap().with_extension("");
+        let is_in = |name| path.iter().any(|part| part == name);
+        if !is_in("src") || is_in("tests") || path.ends_with("skiff-wal/src/portable") {
+            continue;
+        }
+        let code = text.split("\nmod tests {").next().unwrap();
+        for call in CALLS.iter().filter(|call| code.contains(**call)) {
+            broken.push(format!("{}: use skiff_wal::portable for `{call}`", path.display()));
+        }
+    }
+    assert_kept(&broken);
+}
+
 /// The names of the crates in a listing of `cargo tree`.
 fn names_in(tree: &str) -> BTreeSet<&str> {
     tree.lines().filter_map(|line| line.split_whitespace().next()).collect()
