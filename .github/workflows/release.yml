@@ -56,7 +56,7 @@ jobs:
           git config --global --add safe.directory "$PWD"
           apt-get update
           apt-get install --yes python3-venv
-          .ci/tools release
+          .ci/tools rust-targets release
           SKIFF_ADDONS=target/addons release/build
           test ! -e target/dist/TEST-ONLY.txt
       - uses: actions/upload-artifact@v4
