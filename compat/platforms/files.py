@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness import Process, require, require_equal, wait_for
 from store import TIMEOUT, Store
-from systems import TOOLS, Setup
+from systems import TOOLS, WINDOWS, Setup
 
 MEGABYTE = 1_000_000
 
@@ -28,6 +28,14 @@ def failed_restore(setup: Setup) -> None:
     command = setup.system.skiff("restore", "truncated", "--data-dir=new/data", "--id=r")
     require_equal([setup.workspace.attempt(command).returncode], [5], "the exit code")
     require(not (data / "new").exists(), f"the restore has left {list(data.glob('new/**/*'))}")
+
+
+def suggested_paths(setup: Setup) -> None:
+    """A suggested command quotes its path for the platform's shell."""
+    expected = '"my data"' if setup.system.name == WINDOWS else "'my data'"
+    for args in (["init", "--data-dir"], ["log", "repair-plan"]):
+        printed = setup.workspace.run(setup.system.skiff(*args, "my data"))
+        require(expected in printed, f"{expected} is missing from: {printed}")
 
 
 def killed_backup(setup: Setup) -> None:

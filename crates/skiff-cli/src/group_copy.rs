@@ -35,7 +35,7 @@ impl GroupCopy {
         let Some(stored) = host.groups().into_iter().find(|it| it.group == group) else {
             return Err(usage(format!(
                 "holds no group {group}; `skiff log verify {} --json` lists its groups",
-                dir.display()
+                output::quoted(dir)
             )));
         };
         let is_lost = stored.standing == Standing::Lost;

@@ -27,7 +27,7 @@ use std::{
 use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
 
-pub use self::escape::{escape, escape_json, escaped, quoted};
+pub use self::escape::{escape, escape_json, escaped, quoted, quoted_for_windows};
 
 /// Lines beyond this many are dropped while the reader is stalled.
 const MAX_QUEUED_LINES: usize = 4096;

@@ -33,6 +33,7 @@ pub(crate) fn run(args: &Log) -> Result<(), Failure> {
     let mut diagnosis = Diagnosis::of(copy.as_ref().map_or(&target.dir, |copy| copy.dir.path()))?;
     if let Some(group) = target.group {
         diagnosis.label = format!("{} --group {group}", target.dir.display());
+        diagnosis.arguments = format!("{} --group {group}", output::quoted(&target.dir));
         diagnosis.host = Some((target.dir.clone(), group));
     }
     // These two print only the log, so they skip the check that reads the whole state machine.

@@ -95,6 +95,7 @@ fn the_simulator_is_silent_by_default() {
 fn remote_text_cannot_control_a_terminal_or_a_shell() {
     assert_eq!(escaped("é\x1b[2J\n\u{202e}"), r"é\u{1b}[2J\n\u{202e}");
     assert_eq!(quoted("a.test:1,b:2"), "a.test:1,b:2");
+    #[cfg(unix)]
     assert_eq!(quoted("it's $(x)"), r"'it'\''s $(x)'");
 }
 
@@ -110,4 +111,13 @@ fn escaped_json_has_the_same_value() {
     let json = escape_json(&serde_json::to_string(text).unwrap());
     assert!(!json.contains(char::is_control), "{json:?}");
     assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
+}
+
+#[test]
+fn windows_paths_get_double_quotation_marks_unless_powershell_would_expand_them() {
+    use skiff_console::output::quoted_for_windows;
+
+    assert_eq!(quoted_for_windows(r"C:\Zoë's data"), r#""C:\Zoë's data""#);
+    assert_eq!(quoted_for_windows(r"C:\my data\"), r#""C:\my data\\""#);
+    assert_eq!(quoted_for_windows("it's $(x)"), "'it''s $(x)'");
 }

@@ -16,12 +16,33 @@ pub fn quoted(word: impl AsRef<OsStr>) -> String {
     let word = word.as_ref().to_string_lossy();
     if !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "_-.,/:@+".contains(c)) {
         word.into_owned()
+    } else if cfg!(windows) {
+        quoted_for_windows(&escaped(&word))
     } else if escaped(&word) != word {
         // Only the shell's `$'...'` form can express a control character as an escape.
         format!("$'{}'", word.as_bytes().escape_ascii())
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))
     }
+}
+
+/// `cmd.exe` knows only double quotation marks, which PowerShell accepts too. Internal.
+#[doc(hidden)]
+pub fn quoted_for_windows(word: &str) -> String {
+    // PowerShell interprets these between double quotation marks, so they need its own form.
+    if word.contains(['$', '`', '"', '“', '”', '„']) {
+        let mut literal = String::new();
+        for c in word.chars() {
+            if "'‘’‚‛".contains(c) {
+                literal.push(c);
+            }
+            literal.push(c);
+        }
+        return format!("'{literal}'");
+    }
+    // Backslashes before the closing mark are doubled, or the last one would escape that mark.
+    let backslashes = &word[word.trim_end_matches('\\').len()..];
+    format!("\"{word}{backslashes}\"")
 }
 
 /// Escapes control characters other than `kept`, and bytes that are not UTF-8.

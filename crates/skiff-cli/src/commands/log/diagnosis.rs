@@ -34,7 +34,7 @@ use super::{
     describe,
     files::{self, Effect, Findings, Problem, Verified},
 };
-use crate::{error::Failure, group_copy::group_dir, platform};
+use crate::{error::Failure, group_copy::group_dir, output::quoted, platform};
 
 /// Limit on rescans of a directory in use while waiting for two scans to agree.
 const MAX_RESCANS: usize = 8;
@@ -46,6 +46,8 @@ pub(super) struct Diagnosis {
     pub(super) dir: PathBuf,
     /// The directory as the user named it, with `--group` for the copy of a group.
     pub(super) label: String,
+    /// The label as the arguments of a suggested command, quoted for a shell.
+    pub(super) arguments: String,
     /// If the directory is a group's copy: the host's directory, and the group.
     pub(super) host: Option<(PathBuf, u64)>,
     pub(super) inspection: Inspection,
@@ -97,6 +99,7 @@ impl Diagnosis {
         Ok(Self {
             dir: dir.to_owned(),
             label: dir.display().to_string(),
+            arguments: quoted(dir),
             host: None,
             inspection,
             holder,
@@ -351,7 +354,7 @@ impl Diagnosis {
                     ". If the directory is certainly not an old copy, `skiff recover {} \
                  --clear-lost-mark` clears the mark; on an old copy that can lose acknowledged \
                  writes",
-                    self.label
+                    self.arguments
                 )
             }
             _ => String::new(),
@@ -360,7 +363,7 @@ impl Diagnosis {
 
     /// The remaining options if no intact copy exists.
     fn salvage_advice(&self) -> String {
-        let dir = &self.label;
+        let dir = &self.arguments;
         format!(
             "`skiff log export {dir}` prints the readable entries, and `skiff recover {dir} \
              --dry-run` shows whether a new cluster can be created from them"

@@ -47,7 +47,7 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
     }
     let is_corrupt = errors.iter().any(|failure| failure.exit == Exit::Corrupt);
     let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
-    let next = format!("run `skiff log repair-plan {}` for advice", diagnosis.label);
+    let next = format!("run `skiff log repair-plan {}` for advice", diagnosis.arguments);
     let exit = if is_corrupt { Exit::Corrupt } else { Exit::Failed };
     Err(Failure::new(exit, format!("{}; {next}", messages.join("; "))))
 }

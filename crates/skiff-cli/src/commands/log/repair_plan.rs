@@ -78,7 +78,7 @@ fn skip_hint(diagnosis: &Diagnosis) -> Option<String> {
         format!(
             "if an entry crashes the state machine on every node, skip it on one of them with \
              `skiff recover {} --skip INDEX`",
-            diagnosis.label
+            diagnosis.arguments
         )
     })
 }
