@@ -53,8 +53,7 @@ impl ConfigFile {
     pub(super) fn settings(&self, definition: &Command) -> Result<Settings, Failure> {
         let table = DeTable::parse(&self.text).map_err(|error| {
             let start = error.span().map_or(0, |span| span.start);
-            let hint =
-                if self.is_unquoted(start) { "; put the value in quotation marks" } else { "" };
+            let hint = self.quoting_hint(start);
             self.source(start).error(format_args!("invalid TOML: {}{hint}", error.message()))
         })?;
         let mut entries: Vec<_> = table.get_ref().iter().collect();
@@ -87,13 +86,18 @@ impl ConfigFile {
         value.get_ref().as_str().map(str::to_owned)
     }
 
-    /// Whether the line at `offset` assigns a value that has no quotation mark.
-    fn is_unquoted(&self, offset: usize) -> bool {
+    /// A remedy to append to an error, if the value in the line at `offset` is quoted wrongly.
+    fn quoting_hint(&self, offset: usize) -> &'static str {
         let line = self.text.lines().nth(self.line_index(offset)).unwrap_or_default();
         let value = line.split_once('=').map_or("", |(_, value)| value.trim());
-        value.parse::<i64>().is_err()
-            && !["", "true", "false"].contains(&value)
-            && !value.contains(['"', '\''])
+        let needs_no_marks = value.parse::<i64>().is_ok() || ["", "true", "false"].contains(&value);
+        if value.contains('\\') && !value.starts_with('\'') {
+            "; put a path with backslashes in single quotation marks"
+        } else if needs_no_marks || value.contains(['"', '\'']) {
+            ""
+        } else {
+            "; put the value in quotation marks"
+        }
     }
 
     fn source(&self, offset: usize) -> Source {

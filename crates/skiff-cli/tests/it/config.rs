@@ -214,6 +214,7 @@ fn a_mistake_in_the_file_is_named_with_its_line() {
         ("tls = ''", &["empty"]),
         ("data-dir = '~/data'", &["full path"]),
         ("data-dir = \"C:\\new\"", &["single quotation marks"]),
+        ("data-dir = \"C:\\skiff\"", &["invalid TOML", "single quotation marks"]),
         ("listen = 127.0.0.1:7001", &["invalid TOML"]),
         (&format!("peers = {}", "[".repeat(100_000)), &["invalid TOML"]),
     ] {
