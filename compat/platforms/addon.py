@@ -19,7 +19,7 @@ INSTALLERS: dict[str, Command] = {
 RUNTIMES: dict[str, Command] = {
     "node": [CURRENT_NODE],
     "bun": [PROGRAMS / "bun"],
-    "deno": [PROGRAMS / "deno", "run", "--allow-ffi", "--allow-read", "--allow-env", "--allow-sys"],
+    "deno": [PROGRAMS / "deno", "run", "--allow-ffi", "--allow-read", "--allow-sys"],
 }
 
 
@@ -104,4 +104,6 @@ def runtimes(setup: Setup) -> None:
     for name, runtime in RUNTIMES.items():
         readme_examples(setup, name, runtime)
         verified(f"{name} runs the examples")
+    refusal = setup.workspace.attempt([PROGRAMS / "deno", "run", "--allow-read", "deno.cjs"]).stderr
+    require("start Deno with --allow-ffi" in refusal, f"Deno gets no remedy: {refusal}")
     durable_cluster(setup, list(RUNTIMES.values()))

@@ -32,7 +32,7 @@ test('what npm packs runs in an empty folder, and says what is missing if it can
   const assertLoadError = () => {
     const program = `try { require('skiff-raft') } catch (e) { console.log(JSON.stringify([e.message, e.cause.message])) }`;
     const [message, reason] = JSON.parse(run(process.execPath, ['-e', program]));
-    assert.match(message, /cannot load skiff\.node/);
+    assert.match(message, /cannot load its addon.*skiff\.node/);
     assert(message.includes(reason.split('\n')[0]), message);
     assert.match(message, /reinstall.*C library.*bundler/);
     assert.doesNotMatch(message, /install skiff-raft-/);

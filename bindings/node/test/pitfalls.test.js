@@ -48,7 +48,7 @@ test('a process that may not load addons is told the flag', async () => {
   const permission = process.allowedNodeEnvironmentFlags.has('--permission') ? '--permission' : '--experimental-permission';
   const program = `try { require(${JSON.stringify(require.resolve('..'))}) } catch (error) { console.log(error.message) }`;
   const { stdout } = await promisify(execFile)(process.execPath, [permission, '--allow-fs-read=*', '-e', program]);
-  assert.match(stdout, /cannot load skiff\.node.*--allow-addons/);
+  assert.match(stdout, /cannot load its addon.*--allow-addons/);
   assert.doesNotMatch(stdout, /reinstall/);
 });
 
