@@ -5,7 +5,7 @@
 //! messages on accepted connections arrive here. The host answers handshakes and requests for its
 //! status or for the start of a replica, refuses other requests, and ignores the rest.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use skiff_replica::{
@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     error::{HostError, StartError},
+    status::{GroupStatus, HostStatus, NodeStanding},
     threads::lock,
 };
 
@@ -38,7 +39,7 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
     // cycle.
     let host = Arc::downgrade(host);
     let statuses = Arc::new(Semaphore::new(STATUSES_MAX));
-    let starts = Arc::new(Semaphore::new(STARTS_MAX));
+    let starts = Starts::default();
     Arc::new(move |body, reply| {
         let Some(host) = host.upgrade() else { return };
         let address = host.mux.address().to_owned();
@@ -73,9 +74,12 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
                     let message = "too many status requests; retry".to_owned();
                     return reply(refusal(request.id, "EBUSY", message));
                 };
+                // Read first, so that a start that ends meanwhile is in one of the two lists.
+                let starting = lock(&starts).clone();
                 // A host may have thousands of groups, so the status is built on another thread.
                 spawn_blocking(move || {
-                    let json = serde_json::to_vec(&host.status()).unwrap_or_default();
+                    let status = with_starting(host.status(), starting);
+                    let json = serde_json::to_vec(&status).unwrap_or_default();
                     reply(answer(request.id, json.into()));
                     drop(permit);
                 });
@@ -96,10 +100,53 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
     })
 }
 
+/// The group of each unanswered request to start a replica.
+type Starts = Arc<Mutex<Vec<u64>>>;
+
+/// Keeps a request in [`Starts`] until it is dropped.
+struct PendingStart {
+    starts: Starts,
+    group: u64,
+}
+
+impl PendingStart {
+    /// `None` if too many requests are unanswered.
+    fn admit(starts: &Starts, group: u64) -> Option<Self> {
+        let mut groups = lock(starts);
+        if groups.len() >= STARTS_MAX {
+            return None;
+        }
+        groups.push(group);
+        Some(Self { starts: Arc::clone(starts), group })
+    }
+}
+
+impl Drop for PendingStart {
+    fn drop(&mut self) {
+        let mut groups = lock(&self.starts);
+        if let Some(position) = groups.iter().position(|group| *group == self.group) {
+            groups.swap_remove(position);
+        }
+    }
+}
+
+/// Adds the requested replicas that are not stored yet. A drain that resumes would otherwise miss
+/// such a replica, choose another host for its group, and leave an empty replica here.
+fn with_starting(mut status: HostStatus, starting: Vec<u64>) -> HostStatus {
+    for group in starting {
+        if let Err(position) = status.groups.binary_search_by_key(&group, |it| it.group) {
+            let standing = NodeStanding::Fresh.as_str().to_owned();
+            let replica = GroupStatus { group, standing, ..GroupStatus::default() };
+            status.groups.insert(position, replica);
+        }
+    }
+    status
+}
+
 /// Passes the request `id` to the supervisor, if the host allows that.
 fn start_replica(
     host: &Hosting,
-    starts: &Arc<Semaphore>,
+    starts: &Starts,
     group: u64,
     id: u64,
     reply: Box<dyn FnOnce(Body) + Send>,
@@ -113,11 +160,11 @@ fn start_replica(
         );
         return reply(refusal(id, "ENOTACCEPTING", message));
     };
-    let Ok(permit) = Arc::clone(starts).try_acquire_owned() else {
+    let Some(pending) = PendingStart::admit(starts, group) else {
         return reply(refusal(id, "EBUSY", "too many replicas are starting; retry".to_owned()));
     };
     let reply = Box::new(move |result: Result<(), StartError>| {
-        drop(permit);
+        drop(pending);
         reply(match result {
             Ok(()) => answer(id, Bytes::new()),
             Err(error) => refusal(

@@ -146,6 +146,30 @@ async fn an_interrupted_drain_resumes_without_orphans_and_keeps_the_roles() {
     }
 }
 
+/// A resumed drain relies on this to keep its earlier choice of a target.
+#[tokio::test]
+async fn a_host_reports_a_replica_from_the_request_for_its_start() {
+    let site = Site::new();
+    let host = site.builder(0).accept_replicas(true).start().await.unwrap();
+    // Nothing drives the supervisor's runtime, so the start never proceeds.
+    let idle = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let entered = idle.enter();
+    let _groups = host.supervise(|_, it| it.state_machine(Counter::default())).unwrap();
+    drop(entered);
+    let client = connect(&site.addresses[..1]);
+    let reported = async || client.host_status(host.address()).await.unwrap().groups;
+    let is_listed =
+        async || reported().await.iter().any(|it| it.group == 7 && it.standing == "fresh");
+    tokio::select! {
+        result = client.start_replica(7, host.address()) => panic!("{result:?}"),
+        _ = eventually("the report of the replica", is_listed) => {}
+    }
+    assert!(host.groups().is_empty());
+
+    idle.shutdown_background();
+    eventually("the end of the request", async || reported().await.is_empty()).await;
+}
+
 #[tokio::test]
 async fn another_target_supersedes_one_that_cannot_catch_up() {
     let site = Site::new();
