@@ -11,6 +11,8 @@ from systems import TOOLS, Setup, only_file
 PACKAGE = REPOSITORY / "bindings/node"
 PROGRAMS = TOOLS / "js-runtimes/node_modules/.bin"
 CURRENT_NODE = TOOLS / "node-current/bin/node"
+# An emulated leader misses the default timeouts, and then leaves its command's outcome unknown.
+TIMERS = '{"heartbeatInterval":300,"minElectionTimeout":2000,"maxElectionTimeout":4000}'
 INSTALLERS: dict[str, Command] = {
     "npm": [PROGRAMS / "npm", "install", "--offline", "--no-audit"],
     "pnpm": [PROGRAMS / "pnpm", "add", "--offline"],
@@ -78,7 +80,7 @@ def durable_cluster(setup: Setup, runtimes: Sequence[Command]) -> None:
         for member, address in enumerate(addresses):
             runtime = runtimes[(member + turn) % len(runtimes)]
             added = "21" if member == 0 else "0"
-            args = ["counter.cjs", address, ",".join(addresses), f"data-{member}", added]
+            args = ["counter.cjs", address, ",".join(addresses), f"data-{member}", added, TIMERS]
             processes.append(workspace.spawn(f"counter-{turn}-{member}", [*runtime, *args]))
         for process in processes:
             await_total(process, 21 * turn)

@@ -6,9 +6,10 @@ const { setTimeout: sleep } = require('node:timers/promises');
 
 const Node = require('skiff-raft');
 
-const [listen, peers, dataDir, add] = process.argv.slice(2);
+const [listen, peers, dataDir, add, timers = '{}'] = process.argv.slice(2);
 let total = 0;
-const node = new Node({ listen, peers: peers.split(','), dataDir, forwardCommands: true, apply: (by) => (total += by) });
+const options = { listen, peers: peers.split(','), dataDir, forwardCommands: true, ...JSON.parse(timers) };
+const node = new Node({ ...options, apply: (by) => (total += by) });
 
 node.ready().then(async () => {
   if (add !== '0') await node.command(Number(add));
