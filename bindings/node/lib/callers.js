@@ -18,6 +18,8 @@ const extended = new WeakSet();
 const addCallers = (error) => {
   try {
     if (typeof error.stack !== 'string' || extended.has(error)) return;
+    // In Node.js 26, `stack` is an accessor, which freezing does not protect.
+    if (Object.isFrozen(error)) return;
     const here = { stack: '' };
     Error.captureStackTrace(here, addCallers);
     // The first line is the heading, and the second is the frame of `withCallers`.
@@ -26,7 +28,7 @@ const addCallers = (error) => {
     extended.add(error);
     error.stack = [error.stack, ...frames].join('\n');
   } catch {
-    // The program can throw `null` or a frozen error, and can replace the format of stacks.
+    // The program can throw `null`, and can replace the format of stacks.
   }
 };
 
