@@ -384,13 +384,18 @@ fn start_error(args: &Serve, error: StartError) -> Failure {
     let failure = Failure::start(error);
     let Some(dir) = args.data_dir.as_ref().filter(|_| is_foreign) else { return failure };
     let file = database_file(dir);
-    let dir = dir.display();
-    let file = file.display();
+    let mut aside = file.clone().into_os_string();
+    aside.push(".old");
+    let aside = output::quoted(aside);
+    let dir = output::quoted(dir);
+    let file = output::quoted(file);
+    // `cmd.exe` has no `mv`, and PowerShell accepts both names.
+    let rename = if cfg!(windows) { "move" } else { "mv" };
     Failure::new(
         failure.exit,
         format_args!(
             "{failure}. To move the engine's file aside so that the node rebuilds it:\n  \
-             mv {file} {file}.old\n  \
+             {rename} {file} {aside}\n  \
              skiff serve --engine redb --data-dir {dir} ... (other options as before)"
         ),
     )

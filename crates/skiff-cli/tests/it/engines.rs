@@ -164,6 +164,7 @@ fn engine_file_from_another_directory_is_rejected() {
     );
     let from = path(&file).to_owned();
     let to = format!("{}.old", path(&file));
+    #[cfg(unix)]
     nodes.server(0).wait_for_line(&format!("mv {from} {to}"));
     nodes.server(0).wait_for_line("skiff serve --engine redb --data-dir");
     assert!(!nodes.server(0).ended().success());
@@ -171,13 +172,14 @@ fn engine_file_from_another_directory_is_rejected() {
     nodes.start_with(0, &options("redb"));
     assert_eq!(holds(&nodes, 0), holds(&nodes, 1));
     // The file is also rejected in an otherwise empty directory.
-    let lone = nodes.directory.path().join("lone");
+    let lone = nodes.directory.path().join("lone node");
     fs::create_dir(&lone).unwrap();
     fs::copy(dir.join(FILE), lone.join(FILE)).unwrap();
     let own = ["--data-dir", path(&lone), "--listen", &at, "--engine", "redb"];
     let mut server = Server::start(&[&own[..], &["--bootstrap"]].concat());
     server.wait_for_line("but the data directory is new");
-    server.wait_for_line(&format!("mv {}", path(&lone.join(FILE))));
+    #[cfg(unix)]
+    server.wait_for_line(&format!("mv '{0}' '{0}.old'", path(&lone.join(FILE))));
     assert!(!server.ended().success());
 }
 

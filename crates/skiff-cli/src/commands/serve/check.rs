@@ -40,7 +40,7 @@ pub fn check_file(path: &Path) -> Result<Vec<String>, (u8, String)> {
 /// the service may add `--etcd` as a flag or a variable.
 pub(crate) fn warn_of_other_store(file: &NodeFile, dir: &Path) {
     if let Some(problem) = file.machine_mismatch(dir.display(), Machine::of_directory(dir)) {
-        let file = file.path.display();
+        let file = output::quoted(&file.path);
         logging::warning(format_args!("`skiff serve --config {file}` would fail: {problem}"));
     }
 }
@@ -60,7 +60,7 @@ pub(crate) async fn warn_of_refusal(file: &NodeFile) {
         Ok::<_, Failure>(())
     };
     if let Err(failure) = check.await {
-        let file = file.path.display();
+        let file = output::quoted(&file.path);
         logging::warning(format_args!("`skiff serve --config {file}` would fail: {failure}"));
     }
 }

@@ -56,6 +56,8 @@ fn a_file_that_serve_would_refuse_causes_a_warning() {
     assert_contains(&site.ok("recover --yes --config f"), &warning);
     fs::remove_dir_all(site.path("d")).unwrap();
     assert_contains(&site.ok("restore kv.backup --config f"), &warning);
+    fs::rename(site.path("f"), site.path("$f")).unwrap();
+    assert_contains(&site.ok("recover --yes --config $f"), &["--config '$f'` would fail"]);
 }
 
 #[test]
