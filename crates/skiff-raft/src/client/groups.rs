@@ -139,6 +139,9 @@ impl<M> Client<M> {
 
     /// The status of the host at `address`. The client must not be one of a [group](Self::group).
     ///
+    /// A replica is listed from the [request for its start](Self::start_replica) on, at first as
+    /// not running.
+    ///
     /// # Errors
     ///
     /// If the address does not respond in time, or belongs to a standalone node.
