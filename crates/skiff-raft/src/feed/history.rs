@@ -429,6 +429,50 @@ mod tests {
         }
     }
 
+    /// Lists segments, of which another program may hold one open.
+    struct Scanned {
+        segments: Mutex<Vec<Index>>,
+        held: Option<Index>,
+    }
+
+    impl FeedStore for Scanned {
+        fn list(&self) -> Result<Vec<Index>, StoreError> {
+            Ok(self.segments.lock().unwrap().clone())
+        }
+
+        fn read(&self, _: Index) -> Result<Vec<Bytes>, StoreError> {
+            Ok(Vec::new())
+        }
+
+        fn append(&self, _: Index, offset: u64, frame: &[u8]) -> Result<u64, StoreError> {
+            Ok(offset + frame.len() as u64)
+        }
+
+        fn remove(&self, segment: Index) -> Result<(), StoreError> {
+            assert!(!self.is_held_open(segment), "this removal would wait for seconds");
+            self.segments.lock().unwrap().retain(|other| *other != segment);
+            Ok(())
+        }
+
+        fn is_held_open(&self, segment: Index) -> bool {
+            self.held == Some(segment)
+        }
+    }
+
+    #[test]
+    fn a_held_segment_fails_no_save_and_goes_once_it_is_closed() {
+        let segments = Mutex::new(vec![Index(1), Index(10), Index(20)]);
+        let mut store = Scanned { segments, held: Some(Index(10)) };
+        let history = History::default();
+        history.state().bounds.first = Index(25);
+        history.save(&store);
+        assert!(!history.has_save_failed());
+
+        store.held = None;
+        history.save(&store);
+        assert_eq!(store.list().unwrap(), [Index(20)]);
+    }
+
     #[test]
     fn memory_is_bounded_also_while_the_store_fails() {
         let items = Emitted(vec![0; 300 << 10].into());
