@@ -3,10 +3,11 @@
 import shutil
 import signal
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from harness import Process, require, require_equal, wait_for
+from harness import HOST, Process, require, require_equal, wait_for
+from servers import ENGINES, ShardedHost
 from store import TIMEOUT, Store
 from systems import TOOLS, WINDOWS, Setup
 
@@ -86,15 +87,23 @@ def hold(setup: Setup, name: str, files: Iterable[Path]) -> Process:
 
 def held_files(setup: Setup) -> None:
     """A node keeps writing while its files are held, and removes the obsolete ones afterwards."""
-    store = started(setup, "--snapshot-after=8MiB", "--log-keep=1MiB")
-    directory = setup.workspace.data / "n0"
+    for engine in ENGINES:
+        write_past_held_files(setup, engine)
+
+
+def write_past_held_files(setup: Setup, engine: str) -> None:
+    flags = [f"--engine={engine}", "--snapshot-after=8MiB", "--log-keep=1MiB"]
+    store = Store(setup, engine, 1, flags)
+    store.start(0, setup.system)
+    store.write(3, size=100_000)
+    directory = setup.workspace.data / f"{engine}0"
 
     def write_megabytes(count: int) -> None:
         for _ in range(count):
             store.put("large", MEGABYTE)
 
     write_megabytes(20)
-    holder = hold(setup, "holder", directory.iterdir())
+    holder = hold(setup, f"holder-{engine}", directory.iterdir())
     old_snapshot = max(file for file in directory.glob("snapshot-*") if not file.suffix)
     write_megabytes(56)
     store.verify()
@@ -104,6 +113,39 @@ def held_files(setup: Setup) -> None:
     store.kill(0)
     store.start(0, setup.system)
     store.verify()
+    store.stop(0)
+
+
+def held_journal(setup: Setup) -> None:
+    """A host keeps writing while its files are held, and frees the obsolete ones afterwards."""
+    address = f"{HOST}:{setup.workspace.free_port()}"
+    host = ShardedHost(setup, "first", setup.system, address)
+    host.expect("create", "ok")
+    host.expect("put early value", "ok")
+    files = [path for path in (setup.workspace.data / "host").rglob("*") if path.is_file()]
+    oldest = min(file for file in files if file.name.startswith("log-"))
+
+    def write_until(subject: str, is_done: Callable[[], bool]) -> None:
+        for _ in range(400):
+            if is_done():
+                return
+            host.expect(f"put large {'x' * MEGABYTE}", "ok")
+        require(False, f"400 MB were written without {subject}")
+
+    holder = hold(setup, "holder", files)
+    # Segments become obsolete in order, so the end of a later one shows that the oldest is too.
+    write_until("a new segment", lambda: max(oldest.parent.glob("log-*")) not in files)
+    later = max(oldest.parent.glob("log-*"))
+    write_until("the reuse of a segment", lambda: not later.exists())
+    require(oldest.exists(), "the oldest segment was not held")
+    holder.kill()
+    write_until("the reuse of the held segment", lambda: not oldest.exists())
+    host.expect("put late value", "ok")
+    host.process.kill()
+
+    restarted = ShardedHost(setup, "second", setup.system, address)
+    for key in ("early", "late"):
+        restarted.expect(f"get {key}", 'Some("value")')
 
 
 def held_at_start(setup: Setup) -> None:

@@ -110,8 +110,9 @@ class ShardedHost:
     def expect(self, line: str, answer: str) -> None:
         count = len(self.process.live_lines())
         self._input.write_text(f"{line}\n")
-        found = wait_for(line, lambda: self.process.live_lines()[count:], TIMEOUT)
-        require_equal(found, [answer], line)
+        subject = line[:40]
+        found = wait_for(subject, lambda: self.process.live_lines()[count:], TIMEOUT)
+        require_equal(found, [answer], subject)
 
 
 def journal(setup: Setup) -> None:
