@@ -40,6 +40,10 @@ fn cloned_directory() {
     let mut cluster = Cluster::bootstrapped();
     put(&cluster, "before");
     let original = cluster.dir(1);
+    // The write needed only a majority. A copy without it would be refused as stale instead.
+    eventually("the write is in the original's log", || {
+        output_text(&skiff(&["log", "export", path(&original)])).contains("before").then_some(())
+    });
     let elsewhere = cluster.directory.path().join("copy");
     copy(&original, &elsewhere);
     let address = free_address();
