@@ -84,6 +84,27 @@ def backups(setup: Setup) -> None:
         source = restored
 
 
+def certificates(setup: Setup) -> None:
+    """A node on the host accepts certificates that the platform has renewed and rotated."""
+    store = Store(setup, "n", 1)
+    store.use_tls(setup.system)
+    for command, *args in [
+        ["add", "--role=write", "shop"],
+        ["revoke", "shop"],
+        ["add", "--role=write", "shop"],
+        ["renew", "--all"],
+        ["rotate-ca", "trust"],
+        ["rotate-ca", "reissue"],
+        ["rotate-ca", "drop"],
+    ]:
+        setup.workspace.run(setup.system.skiff("cert", command, "certs", *args))
+        # This command fails if any holder's files are unusable.
+        setup.workspace.run(setup.host.skiff("cert", "show", "certs"))
+    store.start(0, setup.host)
+    store.write(1, client=setup.system)
+    store.verify()
+
+
 def dual_stack(setup: Setup) -> None:
     """Each listener on [::] accepts both families."""
     ports = {flag: setup.workspace.free_port() for flag in ("listen", "metrics", "etcd")}

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use skiff_wal::portable;
 
-use super::platform::{keep_owner, private_dir, sync_dir, with_mode};
+use super::platform::{keep_owner, private_dir, with_mode};
 
 pub(super) const CA: &str = "ca.crt";
 pub(super) const CERT: &str = "tls.crt";
@@ -86,7 +86,11 @@ fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
 fn sync_parent(path: &Path) -> io::Result<()> {
     // The parent of a bare name is the empty path, which cannot be opened.
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    sync_dir(parent.unwrap_or_else(|| Path::new(".")))
+    match portable::sync_directory(parent.unwrap_or_else(|| Path::new("."))) {
+        // A tree may be on a network share, where Windows cannot sync a directory.
+        Err(error) if cfg!(windows) && portable::is_unsupported(&error) => Ok(()),
+        synced => synced,
+    }
 }
 
 /// Waits for an exclusive lock, which lasts until the file is closed or the process ends.

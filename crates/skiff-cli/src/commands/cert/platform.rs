@@ -1,4 +1,4 @@
-//! File permissions and directory syncs, which only Unix has.
+//! File modes and owners, which only Unix has.
 
 #[cfg(not(unix))]
 pub(super) use self::other::*;
@@ -9,7 +9,6 @@ pub(super) use self::unix::*;
 mod unix {
     use std::{
         fs::{DirBuilder, File, OpenOptions},
-        io,
         os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown},
         path::Path,
     };
@@ -30,17 +29,12 @@ mod unix {
             let _only_root_may = fchown(file, Some(old.uid()), Some(old.gid()));
         }
     }
-
-    pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-        skiff_wal::portable::sync_directory(dir)
-    }
 }
 
 #[cfg(not(unix))]
 mod other {
     use std::{
         fs::{DirBuilder, File, OpenOptions},
-        io,
         path::Path,
     };
 
@@ -53,8 +47,4 @@ mod other {
     }
 
     pub(crate) const fn keep_owner(_: &File, _: &Path) {}
-
-    pub(crate) const fn sync_dir(_: &Path) -> io::Result<()> {
-        Ok(())
-    }
 }
