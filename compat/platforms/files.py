@@ -47,6 +47,18 @@ def killed_backup(setup: Setup) -> None:
     require(not abandoned.exists(), "the temporary file is still there")
 
 
+def reserved_names(setup: Setup) -> None:
+    """An output name that is not a file on Windows is refused with the reason."""
+    store = started(setup)
+    store.request("backup", "null.backup", client=setup.system)
+    reasons = {"NUL": "device", "com1": "device", r"\\.\NUL": "device", "at-12:30": "colon"}
+    for command in (["backup", *store.client_flags()], ["snapshot", "export", "null.backup"]):
+        for name, reason in reasons.items():
+            refused = setup.workspace.attempt(setup.system.skiff(*command, name, "--force"))
+            require(reason in refused.stderr, f"no {reason} is mentioned in: {refused.stderr}")
+            require_equal([refused.returncode], [1], "the exit code")
+
+
 def archive_lock(setup: Setup) -> None:
     """Two runs of `backup --keep` take turns."""
     store = started(setup)

@@ -72,6 +72,25 @@ pub(crate) fn is_data_directory(dir: &Path) -> bool {
     dir.join("IDENTITY").is_file() || platform::lock_holder(dir).is_some()
 }
 
+/// Refuses an output name that Windows does not treat as a file: a device such as `NUL`, or a name
+/// with a colon, which NTFS takes for a hidden stream of another file.
+pub(crate) fn check_output_name(file: &Path) -> Result<(), Failure> {
+    if !cfg!(windows) {
+        return Ok(());
+    }
+    // The reserved names differ between versions of Windows. The system resolves each of them to a
+    // path without a file name, such as `\\.\NUL`.
+    let problem = match path::absolute(file)?.file_name() {
+        None => "this path names a device",
+        Some(name) if name.to_string_lossy().contains(':') => "a file name cannot contain a colon",
+        Some(_) => return Ok(()),
+    };
+    Err(Failure::failed(format!(
+        "cannot write {}: on Windows, {problem}; choose another name, or `-` for stdout",
+        file.display()
+    )))
+}
+
 /// Refuses to replace a file in or below a data directory, unless the file is a backup. A state
 /// machine chooses the names of its own files, so a name does not show whether a node needs it.
 pub(crate) fn check_replaceable(file: &Path) -> Result<(), Failure> {

@@ -108,6 +108,7 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
     let started = clock::now();
     let pipe = Output::open(&args.file)?;
     if pipe.is_none() && args.keep.is_none() {
+        filesystem::check_output_name(&args.file)?;
         filesystem::check_replaceable(&args.file)?;
     }
     let is_stdout = pipe.as_ref().is_some_and(|pipe| pipe.is_stdout);

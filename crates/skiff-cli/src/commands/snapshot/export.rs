@@ -98,6 +98,7 @@ fn create(Export { file, force, .. }: &Export) -> Result<Option<NamedTempFile>, 
         Ok(found) if !found.is_file() => "is not a regular file; name one, or `-` for stdout",
         Ok(_) if !force => "already exists; use --force to replace it, or choose another name",
         _ => {
+            filesystem::check_output_name(file)?;
             filesystem::check_replaceable(file)?;
             let created =
                 directory_of(file).and_then(|dir| NamedTempFile::with_suffix_in(UNFINISHED, dir));
