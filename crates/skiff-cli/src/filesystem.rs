@@ -81,7 +81,7 @@ pub(crate) fn check_output_name(file: &Path) -> Result<(), Failure> {
     // The reserved names differ between versions of Windows. The system resolves each of them to a
     // path without a file name, such as `\\.\NUL`.
     let problem = match path::absolute(file)?.file_name() {
-        None => "this path names a device",
+        None => "this path names a device, a drive or a share",
         Some(name) if name.to_string_lossy().contains(':') => "a file name cannot contain a colon",
         Some(_) => return Ok(()),
     };
