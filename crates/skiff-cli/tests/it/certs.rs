@@ -15,6 +15,9 @@ use tempfile::TempDir;
 
 use crate::common::{SKIFF, eventually, output_text, skip, such_that};
 
+#[cfg(target_os = "linux")]
+mod syncs;
+
 const HOUR: i64 = 3600;
 const YEAR: i64 = 8766 * HOUR;
 

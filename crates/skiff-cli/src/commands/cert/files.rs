@@ -4,6 +4,7 @@ use std::{
     fs::{self, File, TryLockError},
     io::{self, ErrorKind, Write},
     path::Path,
+    sync::Once,
     thread,
     time::{Duration, Instant},
 };
@@ -12,6 +13,7 @@ use anyhow::{Context, Result, bail};
 use skiff_wal::portable;
 
 use super::platform::{keep_owner, private_dir, with_mode};
+use crate::logging;
 
 pub(super) const CA: &str = "ca.crt";
 pub(super) const CERT: &str = "tls.crt";
@@ -23,11 +25,15 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 
 /// Creates `dir` and its missing ancestors, accessible only to their owner.
 pub(super) fn create_dir(dir: &Path) -> Result<()> {
-    if dir.is_dir() {
-        return Ok(());
+    let context = || format!("cannot create the directory {}", dir.display());
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.is_dir();
+    let missing: Vec<_> = dir.ancestors().take_while(is_missing).collect();
+    private_dir().recursive(true).create(dir).with_context(context)?;
+    // A crash that loses the name of an outer directory loses all files below that directory.
+    for created in missing {
+        sync_parent(created).with_context(context)?;
     }
-    let created = private_dir().recursive(true).create(dir).and_then(|()| sync_parent(dir));
-    created.with_context(|| format!("cannot create the directory {}", dir.display()))
+    Ok(())
 }
 
 /// Whether anything is at `path`, including a dangling symbolic link.
@@ -83,14 +89,30 @@ fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
+/// Makes the name of `path` durable. Where that is impossible, as on some network shares, the
+/// command only warns: stopping could leave a new key beside an old certificate.
 fn sync_parent(path: &Path) -> io::Result<()> {
+    static WARNING: Once = Once::new();
+
     // The parent of a bare name is the empty path, which cannot be opened.
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    match portable::sync_directory(parent.unwrap_or_else(|| Path::new("."))) {
-        // A tree may be on a network share, where Windows cannot sync a directory.
-        Err(error) if cfg!(windows) && portable::is_unsupported(&error) => Ok(()),
-        synced => synced,
+    let parent = parent.unwrap_or_else(|| Path::new("."));
+    let Err(error) = portable::sync_directory(parent) else { return Ok(()) };
+    // On Windows, any program that has the directory open can prevent the sync.
+    let is_tolerated = cfg!(windows)
+        || portable::is_unsupported(&error)
+        || error.kind() == ErrorKind::PermissionDenied;
+    if !is_tolerated {
+        return Err(error);
     }
+    WARNING.call_once(|| {
+        logging::warning(format!(
+            "cannot sync the directory {}: {error}; a crash could undo this command, so check the \
+             tree with `skiff cert show` after a crash",
+            parent.display()
+        ));
+    });
+    Ok(())
 }
 
 /// Waits for an exclusive lock, which lasts until the file is closed or the process ends.
