@@ -17,7 +17,10 @@ use std::{
 };
 
 pub use crate::platform::FileId;
-use crate::platform::{self, Directory};
+use crate::{
+    disk::files,
+    platform::{self, Directory},
+};
 
 /// How long one operation waits in total for other programs to close a file.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -95,6 +98,17 @@ pub fn sync_all(file: &File) -> io::Result<()> {
 /// Makes the names in a directory durable.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
     Directory::open(path)?.sync()
+}
+
+/// Makes the whole path of a new directory durable, as far as the outer directories allow syncs.
+pub fn sync_ancestors(dir: &Path) -> io::Result<()> {
+    files::sync_ancestors(dir, true)
+}
+
+/// Whether the cause may be that another program has the file or directory open.
+#[must_use]
+pub fn may_be_held(error: &io::Error) -> bool {
+    platform::may_be_held(error)
 }
 
 /// Whether a sync failed because the file system lacks the operation, and not because of the disk.

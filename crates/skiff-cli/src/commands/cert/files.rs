@@ -25,15 +25,16 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 
 /// Creates `dir` and its missing ancestors, accessible only to their owner.
 pub(super) fn create_dir(dir: &Path) -> Result<()> {
-    let context = || format!("cannot create the directory {}", dir.display());
-    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.is_dir();
-    let missing: Vec<_> = dir.ancestors().take_while(is_missing).collect();
-    private_dir().recursive(true).create(dir).with_context(context)?;
-    // A crash that loses the name of an outer directory loses all files below that directory.
-    for created in missing {
-        sync_parent(created).with_context(context)?;
-    }
-    Ok(())
+    let created = private_dir().recursive(true).create(dir);
+    created.with_context(|| format!("cannot create the directory {}", dir.display()))?;
+    // An existing directory is synced too, because an interrupted command may have created it.
+    sync_parent(dir).with_context(|| format!("cannot sync the path of {}", dir.display()))
+}
+
+/// Makes the path of a new tree durable. A crash that loses an outer directory loses the CA.
+pub(super) fn sync_ancestors(root: &Path) -> Result<()> {
+    let context = || format!("cannot sync the path of {}", root.display());
+    portable::sync_ancestors(root).with_context(context)
 }
 
 /// Whether anything is at `path`, including a dangling symbolic link.
@@ -78,11 +79,13 @@ pub(super) fn rename(from: &Path, to: &Path) -> Result<()> {
     moved.with_context(|| format!("cannot move {} to {}", from.display(), to.display()))
 }
 
-/// Removes a file or a directory, if it exists.
+/// Durably removes a file or a directory, if it exists.
 pub(super) fn remove(path: &Path) -> Result<()> {
     let removed =
         if path.is_dir() { portable::remove_dir_all(path) } else { portable::remove_file(path) };
-    ignore_missing(removed).with_context(|| format!("cannot remove {}", path.display()))
+    // Without the sync, a crash could bring back a deleted key.
+    let synced = removed.and_then(|()| sync_parent(path));
+    ignore_missing(synced).with_context(|| format!("cannot remove {}", path.display()))
 }
 
 fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
@@ -98,8 +101,7 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or_else(|| Path::new("."));
     let Err(error) = portable::sync_directory(parent) else { return Ok(()) };
-    // On Windows, any program that has the directory open can prevent the sync.
-    let is_tolerated = cfg!(windows)
+    let is_tolerated = portable::may_be_held(&error)
         || portable::is_unsupported(&error)
         || error.kind() == ErrorKind::PermissionDenied;
     if !is_tolerated {
@@ -107,8 +109,8 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     }
     WARNING.call_once(|| {
         logging::warning(format!(
-            "cannot sync the directory {}: {error}; a crash could undo this command, so check the \
-             tree with `skiff cert show` after a crash",
+            "cannot sync the directory {}: {error}; a crash could undo all or part of this command, \
+             so check the tree with `skiff cert show` after a crash",
             parent.display()
         ));
     });

@@ -77,6 +77,7 @@ impl Tree {
         authority: &Authority,
     ) -> Result<Option<Self>> {
         files::create_dir(&root.join(CA_DIR))?;
+        files::sync_ancestors(root)?;
         let lock = files::lock(&root.join(CA_DIR).join(LOCK))?;
         let record = Record::new(cluster.to_owned(), authority.ca.clone());
         let mut tree = Self::new(root, record, command, lock);
@@ -241,13 +242,14 @@ impl Tree {
         let dir = self.holder_dir(name);
         let archive = self.archive_dir(revoked);
         // The archive also marks this step as done, so it is created even if it stays empty.
-        match (files::exists(&archive), files::exists(&dir)) {
-            (true, _) => Ok(()),
-            (false, false) => files::create_dir(&archive),
-            (false, true) => {
-                files::create_dir(&self.ca_file(REVOKED))?;
-                files::rename(&dir, &archive)
-            }
+        if files::exists(&archive) {
+            return Ok(());
+        }
+        files::create_dir(&self.ca_file(REVOKED))?;
+        if files::exists(&dir) {
+            files::rename(&dir, &archive)
+        } else {
+            files::create_dir(&archive)
         }
     }
 

@@ -1,6 +1,9 @@
 //! The directory syncs of `skiff cert`, with failures that `strace` injects.
 
-use std::process::{Command, Output};
+use std::{
+    fs,
+    process::{Command, Output},
+};
 
 use super::Site;
 use crate::{
@@ -28,15 +31,20 @@ fn init_fails_if_the_disk_cannot_store_a_new_name() {
         return;
     }
     for directory in DIRECTORIES {
-        let output = init(&Site::empty(), directory, "EIO");
-        let text = output_text(&output);
-        assert_eq!(output.status.code(), Some(1), "{directory}: {text}");
-        assert!(text.contains("(os error 5)"), "{directory}: {text}");
+        let site = Site::empty();
+        // The second run finds the directories that the first one could not sync.
+        let runs = if directory.starts_with("/new/certs/") { 1 } else { 2 };
+        for _ in 0..runs {
+            let output = init(&site, directory, "EIO");
+            let text = output_text(&output);
+            assert_eq!(output.status.code(), Some(1), "{directory}: {text}");
+            assert!(text.contains("(os error 5)"), "{directory}: {text}");
+        }
     }
 }
 
 #[test]
-fn init_warns_once_if_a_directory_does_not_allow_syncs() {
+fn init_completes_if_a_directory_does_not_allow_syncs() {
     if !can_trace() {
         return;
     }
@@ -46,8 +54,26 @@ fn init_warns_once_if_a_directory_does_not_allow_syncs() {
             let output = init(&site, directory, error);
             let text = output_text(&output);
             assert!(output.status.success(), "{directory}: {text}");
-            assert_eq!(text.matches("warning: cannot sync").count(), 1, "{directory}: {text}");
+            // Directories outside the tree are often unreadable, and cause no warning.
+            let expected = usize::from(directory.starts_with("/new/certs"));
+            let warnings = text.matches("warning: cannot sync").count();
+            assert_eq!(warnings, expected, "{directory}: {text}");
             site.ok("show new/certs/a");
         }
     }
+}
+
+#[test]
+fn the_removal_of_staged_keys_is_synced() {
+    if !can_trace() {
+        return;
+    }
+    let site = Site::new();
+    let mut strace = Command::new("strace");
+    strace.current_dir(&site.0).args(["-f", "-qq", "-y", "--seccomp-bpf", "-o", "trace"]);
+    strace.args(["-e", "trace=fsync,unlinkat", SKIFF, "cert", "renew", "certs", "a"]);
+    assert!(finish(strace).status.success());
+    let trace = fs::read_to_string(site.path("trace")).unwrap();
+    let (_, after_removal) = trace.rsplit_once("ca/staged").unwrap();
+    assert!(after_removal.contains("fsync(") && after_removal.contains("certs/ca>"), "{trace}");
 }
