@@ -398,7 +398,8 @@ fn each_rotation_step_works_with_the_previous_one() {
         for other in refused {
             site.refuses(2, &format!("rotate-ca certs {other}"), &format!("certs {step}`"));
         }
-        assert!(site.ok(&format!("rotate-ca certs {step}")).contains("skiff status --tls"));
+        let advice = site.ok(&format!("rotate-ca certs {step}"));
+        assert!(advice.contains("skiff status --tls") && advice.contains("--links"), "{advice}");
         if step != "drop" {
             let before = site.files("");
             site.ok(&format!("rotate-ca certs {step}"));

@@ -97,7 +97,7 @@ pub(super) fn rotated(tree: &Tree) {
     let admin = tree.record.active().find(|issued| issued.holder.role == Role::Admin);
     let admin = admin.map(|admin| tree.holder_dir(&admin.holder.name));
     let admin = admin.filter(|dir| files::exists(dir)).map_or_else(|| "DIR".to_owned(), quoted);
-    let status = format!("`skiff status --tls {admin} --nodes ADDRESS`");
+    let status = format!("`skiff status --tls {admin} --nodes ADDRESS --links`");
     match &tree.record.rotation {
         Some(Rotation::Trusted { new }) => output::line(format_args!(
             "Step 1 of 3: created {new:?}. The directories in {root} now trust both CAs.\n\n\
