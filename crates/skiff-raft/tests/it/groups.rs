@@ -26,11 +26,17 @@ use crate::common::{Counter, TIMEOUT, eventually, soon, until};
 struct Site {
     dir: TempDir,
     addresses: [String; 4],
+    /// Configures the replicas of [`Self::start`].
+    replica: fn(&Host, u64) -> Builder<Counter>,
 }
 
 impl Site {
     fn new() -> Self {
-        Self { dir: TempDir::new().unwrap(), addresses: [(); 4].map(|()| free_address()) }
+        Self {
+            dir: TempDir::new().unwrap(),
+            addresses: [(); 4].map(|()| free_address()),
+            replica: fast_counter,
+        }
     }
 
     fn builder(&self, at: usize) -> HostBuilder {
@@ -41,7 +47,7 @@ impl Site {
     async fn start(&self, builder: HostBuilder, groups: u64) -> (Host, Vec<Node<Counter>>) {
         let host = builder.start().await.unwrap();
         let nodes = (1..=groups)
-            .map(|group| fast_counter(&host, group).peers(&self.addresses[..3]).start());
+            .map(|group| (self.replica)(&host, group).peers(&self.addresses[..3]).start());
         let nodes = join_all(nodes).await.into_iter().map(Result::unwrap).collect();
         (host, nodes)
     }
@@ -77,6 +83,14 @@ fn fast_counter(host: &Host, group: u64) -> Builder<Counter> {
 fn fast<M: Snapshots>(builder: Builder<M>) -> Builder<M> {
     let [heartbeat, min, max] = [100, 400, 600].map(Duration::from_millis);
     builder.heartbeat_interval(heartbeat).min_election_timeout(min).max_election_timeout(max)
+}
+
+/// With a standalone node's timeouts, which are shorter still. A busy machine can exceed them, so
+/// the test must tolerate an election at any time.
+fn fastest_counter(host: &Host, group: u64) -> Builder<Counter> {
+    let [heartbeat, min, max] = [50, 150, 300].map(Duration::from_millis);
+    let builder = counter(host, group).heartbeat_interval(heartbeat);
+    builder.min_election_timeout(min).max_election_timeout(max)
 }
 
 /// A node with the first host's name. It has its own network, because several tests use that name.
@@ -172,7 +186,7 @@ async fn a_group_moves_and_stays_deleted() {
 
 #[tokio::test]
 async fn a_host_without_its_journal_starts_only_to_rejoin() {
-    let site = Site::new();
+    let site = Site { replica: fastest_counter, ..Site::new() };
     let hosts = site.three(2).await;
     hosts[0].0.stop().await.unwrap();
     fs::remove_dir_all(site.dir.path().join("a/journal")).unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use skiff::{Client, Consistency, Host, Node, Outcome, recover::Recovery};
 
-use super::{Site, alone, counter, fast_counter};
+use super::{Site, alone, counter, fast_counter, fastest_counter};
 use crate::common::{Counter, TIMEOUT, eventually};
 
 /// A client with sessions, for the first `count` hosts.
@@ -66,7 +66,7 @@ async fn old_handles_do_not_lock_new_ones_out() {
     let client = client_of(&site, 1);
     let mut handles = Vec::new();
     for _ in 0..18 {
-        let node = alone(counter(&host, 1)).await;
+        let node = alone(fastest_counter(&host, 1)).await;
         let handle = client.group(1);
         assert_eq!(handle.command(1).await, Ok(1));
         handles.push(handle);

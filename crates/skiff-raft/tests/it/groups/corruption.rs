@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use skiff::{At, Consistency, StartError, StateMachine};
 use skiff_test_support::Wait;
@@ -69,14 +70,14 @@ async fn a_sleeping_sole_voter_saves_its_state_when_reclaiming_finds_a_corrupt_e
 async fn sleeping_groups_replace_their_deleted_snapshots() {
     let site = Site::new();
     let host = site.builder(0).start().await.unwrap();
-    let mut nodes = Vec::new();
-    // More groups than the host checks at once.
-    for group in 1..=12 {
+    let start = async |group| {
         let node = alone(host.group(group).state_machine(Count::default())).await;
         node.command("one".to_owned()).await.unwrap();
         node.snapshot().await.unwrap();
-        nodes.push(node);
-    }
+        node
+    };
+    // More groups than the host checks at once.
+    let _nodes = join_all((1..=12).map(start)).await;
     settled(&host).await;
     let snapshots = |group: u64| -> Vec<PathBuf> {
         let files = fs::read_dir(site.dir.path().join(format!("a/groups/{group}"))).unwrap();

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use skiff::{Host, Node};
 use skiff_test_support::Wait;
 
-use super::{Site, fast_counter, settled};
+use super::{Site, fast_counter, fastest_counter, settled};
 use crate::common::{Counter, TIMEOUT, eventually};
 
 /// Waits until every group of the host lacks exactly these replicas.
@@ -76,7 +76,7 @@ async fn a_sleeping_replica_becomes_ready_once_an_old_instance_is_deleted() {
     let _idle = join_all((2..1_000).map(idle)).await;
     let create = async |other: &Host| {
         let peers = [host.address(), other.address()];
-        let start = async |on| fast_counter(on, 1).peers(peers).start().await.unwrap();
+        let start = async |on| fastest_counter(on, 1).peers(peers).start().await.unwrap();
         let nodes = join_all([&host, other].map(start)).await;
         settled(other).await;
         nodes
@@ -89,7 +89,7 @@ async fn a_sleeping_replica_becomes_ready_once_an_old_instance_is_deleted() {
     let is_ready = async || host.status().groups[0].ready;
     eventually("readiness", is_ready).await;
 
-    let old = fast_counter(&stale, 1).forbid_bootstrap().start().await.unwrap();
+    let old = fastest_counter(&stale, 1).forbid_bootstrap().start().await.unwrap();
     eventually("the conflict", async || !is_ready().await).await;
     old.stop().await.unwrap();
     stale.force_delete(1).await.unwrap();
