@@ -127,6 +127,17 @@ fn two_of_three_wiped() {
 /// the node is recognised by its address and replaces its old member, so three voters remain.
 #[test]
 fn wiped_without_a_name() {
+    wipe_unnamed_nodes(&[1]);
+}
+
+#[test]
+#[ignore = "long form: .ci/run runs it"]
+fn wiped_without_a_name_long_form() {
+    wipe_unnamed_nodes(&[1, 2]);
+}
+
+/// Each replacement waits until the old member has been silent for 16 seconds.
+fn wipe_unnamed_nodes(in_turn: &[usize]) {
     let mut cluster = Cluster::new();
     let start = |cluster: &mut Cluster, node: usize| {
         let dir = cluster.dir(node);
@@ -139,7 +150,7 @@ fn wiped_without_a_name() {
     for server in cluster.servers.iter_mut().flatten() {
         server.wait_for_line("member of a cluster of 3");
     }
-    for wiped in [1, 2] {
+    for &wiped in in_turn {
         put(&cluster, &format!("before-{wiped}"));
         cluster.kill(wiped);
         fs::remove_dir_all(cluster.dir(wiped)).unwrap();
