@@ -73,12 +73,16 @@ impl Network {
     }
 
     fn start_at(&self, name: &str, address: &str) -> Server {
+        let mut server = self.spawn(name, address);
+        server.wait_for_line("listens on");
+        server
+    }
+
+    fn spawn(&self, name: &str, address: &str) -> Server {
         let dir = self.directory.path().join(name);
         let mode = if name == "a" { "--bootstrap" } else { "--wait" };
         let args = ["serve", "--id", name, "--listen", address, "--data-dir", path(&dir), mode];
-        let mut server = Server::spawn(self.command(&args));
-        server.wait_for_line("listens on");
-        server
+        Server::spawn(self.command(&args))
     }
 
     /// Returns what a successful client command printed, on stdout and stderr.
@@ -147,7 +151,14 @@ fn a_cluster_restarts_behind_a_name_server_that_drops_queries() {
     let Ok(_name_server) = UdpSocket::bind((silent, 53)) else {
         return skip("cannot bind port 53");
     };
-    let start = || ["a", "b"].map(|name| network.start(name, name));
+    // The nodes start together, so that the slow lookups of their own names overlap.
+    let start = || {
+        let mut servers = ["a", "b"].map(|name| network.spawn(name, &network.address(name)));
+        for server in &mut servers {
+            server.wait_for_line("listens on");
+        }
+        servers
+    };
     let servers = start();
     network.run(&["member", "add", &network.address("b")]);
     network.run(&["put", "k", "v"]);
