@@ -73,8 +73,6 @@ jobs:
       run:
         shell: bash
     steps:
-      # Golden files are compared byte by byte.
-      - run: git config --global core.autocrlf false
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       # With CI set, a test would fail for the lack of a Linux tool, instead of being skipped.
