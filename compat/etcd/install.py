@@ -6,12 +6,12 @@ import shlex
 import shutil
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
 from harness import Failure, require
 
+REPOSITORY = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
 TOOLS = Path(os.environ.get("SKIFF_TOOLS") or CACHE / "skiff-tools").absolute()
 
@@ -29,7 +29,7 @@ def etcdctl() -> Path:
 
 def etcd() -> Path:
     """Returns the server, with etcdutl beside it."""
-    script = Path(__file__).resolve().parents[2] / "benches/peers/fetch-etcd.sh"
+    script = REPOSITORY / "benches/peers/fetch-etcd.sh"
 
     def install(prefix: Path) -> None:
         _run(script, prefix)
@@ -96,12 +96,11 @@ def _once(name: str, install: Callable[[Path], None]) -> Path:
     return prefix
 
 
-def _run(*command: str | Path, cwd: Path | None = None) -> str:
+def _run(*command: str | Path) -> None:
     require(shutil.which(command[0]), f"{command[0]} is missing; it is needed to install a client")
-    result = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
     if result.returncode != 0:
         raise Failure(f"{shlex.join(map(str, command))}:\n{result.stdout}{result.stderr}")
-    return result.stdout
 
 
 def _conda(prefix: Path, *packages: str) -> None:
@@ -113,30 +112,5 @@ def _pip(prefix: Path, *packages: str) -> None:
     _run(prefix / "bin/python", "-m", "pip", "install", "--quiet", *packages)
 
 
-def _debian_mirror() -> str:
-    targets = _run("apt-get", "indextargets", "--no-release-info", "--format", "$(REPO_URI)")
-    for uri in targets.split():
-        if uri.rstrip("/").endswith("/debian"):
-            return uri
-    raise Failure("apt has no Debian mirror; set DEBIAN_MIRROR")
-
-
 def _unpack_etcd_client(prefix: Path) -> None:
-    """Unpacks Debian sid's package, using a private source list and package index."""
-    mirror = os.environ.get("DEBIAN_MIRROR") or _debian_mirror()
-    keyring = os.environ.get("DEBIAN_KEYRING", "/usr/share/keyrings/debian-archive-keyring.gpg")
-    with tempfile.TemporaryDirectory() as name:
-        apt = Path(name)
-        (apt / "lists/partial").mkdir(parents=True)
-        (apt / "cache").mkdir()
-        (apt / "sources.list").write_text(f"deb [signed-by={keyring}] {mirror} sid main\n")
-        options = [
-            f"-oDir::Etc::SourceList={apt}/sources.list",
-            "-oDir::Etc::SourceParts=-",
-            f"-oDir::State::Lists={apt}/lists",
-            f"-oDir::Cache={apt}/cache",
-            "-oAcquire::Languages=none",
-        ]
-        _run("apt-get", *options, "--error-on=any", "update")
-        _run("apt-get", *options, "download", "etcd-client", cwd=apt)
-        _run("dpkg-deb", "-x", next(apt.glob("etcd-client_*.deb")), prefix)
+    _run(REPOSITORY / ".ci/debian-packages", "sid", prefix, "etcd-client")
