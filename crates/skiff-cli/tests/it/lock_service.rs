@@ -3,7 +3,6 @@
 mod clients;
 mod history;
 mod http;
-mod program;
 mod service;
 
 use std::{

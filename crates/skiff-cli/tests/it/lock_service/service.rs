@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use super::{http::request, program::PROGRAM};
-use crate::common::{Cluster, eventually, free_address};
+use super::http::request;
+use crate::common::{Cluster, eventually, example, free_address};
 
 pub(super) struct Service {
     pub(super) http: Vec<String>,
@@ -60,7 +60,7 @@ impl Service {
     }
 
     fn spawn(&mut self, node: usize) {
-        let mut command = Command::new(&*PROGRAM);
+        let mut command = Command::new(example("lock_service"));
         let raft = &self.nodes.addresses;
         command.arg(&self.http[node]).arg(self.nodes.dir(node));
         command.args(&raft[node..]).args(&raft[..node]);
