@@ -6,10 +6,13 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
+use crate::open_files::raise_open_file_limit;
+
 /// Returns an address that no other test uses. The port is below the ephemeral range, so no
 /// outgoing connection takes it while a node restarts, and above the ports that the guides name.
 pub fn free_address() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
+    raise_open_file_limit();
     let [_, high, middle, low] = process::id().to_be_bytes();
     let mut candidates = (0..1_000).map(|_| {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);

@@ -6,6 +6,7 @@ mod address;
 mod cluster;
 mod environment;
 mod example;
+mod open_files;
 #[cfg(feature = "pki")]
 pub mod pki;
 mod process;
@@ -17,6 +18,7 @@ pub use self::{
     cluster::{Cluster, name},
     environment::{print_line, rng, skip},
     example::example,
+    open_files::raise_open_file_limit,
     process::{Program, Server, end_of, finish, output_text, path},
     relay::Relay,
     wait::{Attempt, TIMEOUT, Wait, eventually, eventually_async, such_that},

@@ -12,7 +12,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::wait::{TIMEOUT, Wait};
+use crate::{
+    open_files::raise_open_file_limit,
+    wait::{TIMEOUT, Wait},
+};
 
 /// The time that a program may take to finish a long task on a slow machine.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(150);
@@ -182,6 +185,7 @@ pub fn path(path: &Path) -> &str {
 }
 
 fn spawn_piped(command: &mut Command) -> Child {
+    raise_open_file_limit();
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     child.unwrap_or_else(|error| panic!("cannot run {command:?}: {error}"))
 }

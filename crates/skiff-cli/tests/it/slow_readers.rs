@@ -11,7 +11,6 @@ use std::{
 
 use bytes::BytesMut;
 use crc32c::crc32c;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use skiff::{
     Client, Consistency, Encoded,
     core::NodeId,
@@ -19,7 +18,7 @@ use skiff::{
 };
 use skiff_kv::{Answer, Command, Kv, Query};
 
-use crate::common::{Server, TIMEOUT, free_address, skip};
+use crate::common::{Server, TIMEOUT, free_address, raise_open_file_limit, skip};
 
 const READERS: u32 = 1_000;
 
@@ -103,11 +102,9 @@ fn peak_mebibytes(server: &Server) -> u64 {
 
 #[tokio::test]
 async fn node_serves_a_thousand_slow_readers_with_bounded_memory() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    if maximum.is_some_and(|files| files < 8_192) {
+    if raise_open_file_limit() < 8_192 {
         return skip("the limit of open files is below 8192");
     }
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     let address = free_address();
     let server = Server::start(&["--dev", "--listen", &address]);
     let client = || Client::<Kv>::new("skiff", [&address]).unwrap().with_timeout(TIMEOUT);

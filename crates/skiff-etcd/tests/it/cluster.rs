@@ -7,7 +7,7 @@ use skiff::{
     transport::{Body, MemoryNetwork},
 };
 use skiff_etcd::{Config, Server, Store};
-use skiff_test_support::Wait;
+use skiff_test_support::{Wait, raise_open_file_limit};
 
 use crate::client::{Client, TIMEOUT};
 
@@ -40,6 +40,7 @@ impl Member {
         builder: Builder<Store>,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
+        raise_open_file_limit();
         let mut config = Config::new(Address::listen("127.0.0.1:0").unwrap());
         configure(&mut config);
         let server = Server::bind(config).await.unwrap();

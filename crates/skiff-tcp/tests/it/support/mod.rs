@@ -69,6 +69,7 @@ impl Node {
 
     /// A transport that is not opened, like a client's.
     pub(crate) fn client(builder: TcpBuilder) -> Self {
+        skiff_test_support::raise_open_file_limit();
         let runtime = runtime();
         let transport =
             builder.runtime(runtime.handle().clone()).build().expect("the limits are sound");
