@@ -44,11 +44,19 @@ fn alone() -> Cluster {
     nodes
 }
 
+#[cfg(unix)]
 fn stop(nodes: &mut Cluster) {
     nodes.signal(0, rustix::process::Signal::TERM);
     assert_eq!(nodes.server(0).ended().code(), Some(0));
 }
 
+/// Windows has no signal for a graceful shutdown of a single child.
+#[cfg(not(unix))]
+fn stop(nodes: &mut Cluster) {
+    nodes.kill(0);
+}
+
+#[cfg(unix)]
 #[test]
 fn a_database_that_is_deleted_or_replaced_while_in_use_loses_no_write() {
     for is_replaced in [false, true] {
@@ -76,6 +84,7 @@ fn a_database_that_is_deleted_or_replaced_while_in_use_loses_no_write() {
     }
 }
 
+#[cfg(unix)]
 #[test]
 fn a_database_that_is_deleted_just_before_a_stop_loses_no_write() {
     let mut nodes = alone();
@@ -203,8 +212,7 @@ fn a_recovery_uses_the_database_after_the_stubs_were_deleted() {
     nodes.serve(0, &[&OPTIONS[..], &["--bootstrap"]].concat());
     put(&nodes, 0..12);
     until_stub(&nodes, 0);
-    nodes.signal(0, rustix::process::Signal::TERM);
-    eventually("the exit", || !nodes.server(0).runs());
+    stop(&mut nodes);
     let snapshots = skiff::disk::inspect::inspect(nodes.dir(0)).unwrap().snapshot_files();
     snapshots[1..].iter().for_each(|stub| fs::remove_file(stub).unwrap());
     let done = skiff(&["recover", "--yes", "--force", path(&nodes.dir(0))]);

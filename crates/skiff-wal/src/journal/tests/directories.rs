@@ -2,8 +2,11 @@
 
 use std::{fs, path::Path};
 
+#[cfg(unix)]
 use skiff_core::Position;
-use skiff_storage::{Opening, Persistence, SnapshotMeta, Standing, StoreError};
+use skiff_storage::{Opening, Persistence, Standing};
+#[cfg(unix)]
+use skiff_storage::{SnapshotMeta, StoreError};
 use tempfile::TempDir;
 
 use crate::journal::{Inspection, Journal};
