@@ -11,7 +11,7 @@ fn main() -> Result<()> {
     let is_check = match &env::args_os().skip(1).collect::<Vec<_>>()[..] {
         [] => false,
         [flag] if flag == "--check" => true,
-        _ => bail!("usage: cargo run -p skiff-schemas [-- --check]"),
+        _ => bail!("usage: cargo run -p skiff-schemas -F compiler [-- --check]"),
     };
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
     let wire = crates.join("skiff-transport/proto");
@@ -23,7 +23,10 @@ fn main() -> Result<()> {
     ] {
         let path = crates.join(name);
         if !fs::read(&path).is_ok_and(|committed| committed == expected) {
-            ensure!(!is_check, "crates/{name} is outdated; run `cargo run -p skiff-schemas`");
+            ensure!(
+                !is_check,
+                "crates/{name} is outdated; run `cargo run -p skiff-schemas -F compiler`"
+            );
             fs::write(&path, expected).with_context(|| format!("cannot write crates/{name}"))?;
         }
     }
