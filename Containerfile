@@ -6,7 +6,7 @@ FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends nodejs
 WORKDIR /skiff
 COPY . .
-RUN cargo build --release --locked && release/rootfs target/release/skiff /rootfs
+RUN cargo build --release --locked -p skiff-cli && release/rootfs target/release/skiff /rootfs
 
 # Takes the place of etcd's image, and so has its user, directory and command. Deployments of etcd
 # mount volumes and keys that only root can use, and their commands begin with the program's name.

@@ -26,8 +26,11 @@ try {
 if (platformName().endsWith('-musl')) process.env.RUSTFLAGS = `${process.env.RUSTFLAGS ?? ''} -C target-feature=-crt-static`;
 
 const profile = process.env.SKIFF_PROFILE || 'release';
-const build = ['rustc', '--locked', '--profile', profile, '--package', 'skiff-node', '--message-format', 'json-render-diagnostics'];
-const messages = cargo([...build, '--', '-C', 'strip=symbols'], { stdio: ['ignore', 'pipe', 'inherit'] });
+// With skiff-features, a debug build reuses the libraries of `cargo test`.
+const packages = ['--package', 'skiff-node', ...(profile === 'dev' ? ['--package', 'skiff-features'] : [])];
+const strip = ['--config', `profile.${profile}.package.skiff-node.strip=true`];
+const build = ['build', '--locked', '--profile', profile, ...packages, ...strip, '--message-format', 'json-render-diagnostics'];
+const messages = cargo(build, { stdio: ['ignore', 'pipe', 'inherit'] });
 const artifact = messages
   .toString()
   .trim()

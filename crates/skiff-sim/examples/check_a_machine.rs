@@ -1,6 +1,6 @@
 //! Checks four state machines with the simulator: one correct and three faulty.
 //!
-//!     cargo run --release -p skiff-sim --example check_a_machine
+//!     cargo run -p skiff-sim --example check_a_machine
 
 use std::{
     collections::HashMap,

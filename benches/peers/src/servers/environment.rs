@@ -72,7 +72,7 @@ pub(crate) fn host_program(args: &Args) -> Result<PathBuf> {
 }
 
 fn build_skiff() -> Result<PathBuf> {
-    build("../..", "skiff", &[]).context("cannot build skiff; pass --skiff")
+    build("../..", "skiff", &["-p", "skiff-cli"]).context("cannot build skiff; pass --skiff")
 }
 
 /// Builds a workspace, given relative to this package, and returns its program called `name`.

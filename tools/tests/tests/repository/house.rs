@@ -59,6 +59,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("skiff-transport", &["skiff-core"]),
     ("skiff-original", &["skiff-core"]),
     ("skiff-storage", &["skiff-core"]),
+    ("skiff-features", &["skiff-core", "skiff-test-support"]),
     ("skiff-core", &[]),
     ("skiff-schemas", &[]),
     ("skiff-sim-kernel", &[]),
@@ -75,6 +76,7 @@ const TOKIO: &[(&str, DependencyKind)] = &[
     ("skiff-cli", DependencyKind::Development),
     ("skiff-etcd", DependencyKind::Normal),
     ("skiff-etcd", DependencyKind::Development),
+    ("skiff-features", DependencyKind::Normal),
     ("skiff-fuzz", DependencyKind::Normal),
     ("skiff-instructions", DependencyKind::Normal),
     ("skiff-kv", DependencyKind::Development),
@@ -296,6 +298,15 @@ fn the_program_without_default_features_has_no_simulator() {
 }
 
 #[test]
+fn the_installed_program_and_addon_lack_the_features_of_tests() {
+    for package in ["skiff-cli", "skiff-node"] {
+        let tree = tree(&["--package", package, "--edges", "normal", "--format", "{p} {f}"]);
+        assert!(tree.contains("rt-multi-thread"), "no features in the tree of {package}: {tree}");
+        assert!(!tree.contains("test-util") && !tree.contains("use-libc"), "{tree}");
+    }
+}
+
+#[test]
 fn core_enables_std_in_no_dependency() {
     let tree = tree(&["--package", "skiff-core", "--edges", "normal,features"]);
     assert!(tree.contains("bytes"), "no tree of skiff-core: {tree}");
@@ -307,8 +318,10 @@ fn core_enables_std_in_no_dependency() {
 #[test]
 fn dependency_versions_are_declared_in_the_workspace_manifest() {
     let mut broken = Vec::new();
-    // `crates/skiff` is outside the workspace, so it cannot inherit.
-    for dir in crate_dirs().into_iter().filter(|dir| !dir.ends_with("skiff")) {
+    // `crates/skiff` is outside the workspace, so it cannot inherit. `tools/features` also names
+    // the dependencies of other projects.
+    let is_exempt = |dir: &PathBuf| dir.ends_with("skiff") || dir.ends_with("features");
+    for dir in crate_dirs().into_iter().filter(|dir| !is_exempt(dir)) {
         let manifest = dir.join("Cargo.toml");
         let text = fs::read_to_string(&manifest).unwrap();
         broken.extend(own_versions(&text).into_iter().map(|line| format!("{manifest:?}: {line}")));
