@@ -1,4 +1,5 @@
-//! `skiff serve --etcd` with the other commands. The tests write and read through curl.
+//! `skiff serve --etcd` with the other commands. The tests write and read through curl, or with
+//! TLS through [`tls_client`].
 
 mod access;
 mod command_line;
@@ -7,12 +8,13 @@ mod listeners;
 mod memory;
 mod migration;
 mod tls;
+mod tls_client;
 mod tls_policy;
 
 use std::{
     collections::BTreeMap,
     fs,
-    io::{Read, Write},
+    io::Write,
     net::TcpStream,
     path::{Path, PathBuf},
     process::Command,
@@ -233,6 +235,8 @@ fn a_data_directory_of_etcd_is_refused_unchanged() {
 #[cfg(unix)]
 #[test]
 fn clients_get_most_open_files_on_several_addresses() {
+    use std::io::Read;
+
     let site = Site::new();
     let mut server = serve_with_file_limit(&site, 2048, "--dev --etcd 127.0.0.1:0,127.0.0.1:0");
     let url = url_of(&mut server);

@@ -1,14 +1,11 @@
 //! TLS and roles on the etcd port.
 
-use std::{fs, process::Command};
+use std::fs;
 
 use serde_json::json;
 
-use super::{KEY, PUT, Site, call, curl, until};
-use crate::{
-    authority::Authority,
-    common::{Server, path},
-};
+use super::{KEY, PUT, Site, call, curl, tls_client::TlsClient, until};
+use crate::authority::Authority;
 
 const DENIED: i64 = 7;
 
@@ -35,14 +32,12 @@ impl Site {
         method: &str,
         body: &str,
     ) -> Option<i64> {
-        let option =
-            |flag: &str, file: String| [flag.to_owned(), path(&self.path(&file)).to_owned()];
-        let mut options = option("--cacert", "certs/a/ca.crt".into()).to_vec();
-        if let Some(dir) = holder {
-            options.extend(option("--cert", format!("{dir}/tls.crt")));
-            options.extend(option("--key", format!("{dir}/tls.key")));
-        }
-        Some(curl(url, method, body, &options)?["code"].as_i64().unwrap_or(0))
+        let response = if url.starts_with("https://") {
+            TlsClient::new(self, holder).call(url, method, body)
+        } else {
+            curl(url, method, body, &[])
+        };
+        Some(response?["code"].as_i64().unwrap_or(0))
     }
 
     /// Revokes the client `write`, and waits until the server refuses it.
@@ -122,15 +117,12 @@ fn revocation_ends_an_open_watch() {
     let site = Site::with_certificates();
     let (_server, url) = site.serve_etcd("--dev --tls certs/a");
     until(|| (site.code(&url, Some("certs/read"), "kv/range", KEY) == Some(0)).then_some(()));
-    let mut curl = Command::new("curl");
-    curl.current_dir(&site.dir)
-        .args(["--silent", "--no-buffer", "--noproxy", "*", "--cacert", "certs/a/ca.crt"])
-        .args(["--cert", "certs/write/tls.crt", "--key", "certs/write/tls.key"])
-        .args(["--data", &format!(r#"{{"create_request":{KEY}}}"#), &format!("{url}/v3/watch")]);
-    let mut watcher = Server::spawn(curl);
-    watcher.wait_for_line(r#""created":true"#);
+    let create = format!(r#"{{"create_request":{KEY}}}"#);
+    let writer = TlsClient::new(&site, Some("certs/write"));
+    let mut watch = writer.open(&url, "watch", &create).unwrap();
+    watch.wait_for(r#""created":true"#);
     site.ok("cert revoke certs write");
-    assert!(!watcher.ended().success());
+    assert!(watch.read_to_end().is_err());
     assert_eq!(site.code(&url, Some("certs/read"), "kv/range", KEY), Some(0));
 }
 
@@ -171,10 +163,8 @@ fn plaintext_ends_with_the_migration() {
     until(|| curl(&plain, "kv/range", KEY, &[]).is_none().then_some(()));
 
     let url = plain.replace("http", "https");
-    let file =
-        |flag, name| [String::from(flag), path(&site.path("certs/read").join(name)).to_owned()];
-    let options = [file("--cacert", "ca.crt"), file("--cert", "tls.crt"), file("--key", "tls.key")];
-    let members = || curl(&url, "cluster/member/list", "", options.as_flattened());
+    let reader = TlsClient::new(&site, Some("certs/read"));
+    let members = || reader.call(&url, "cluster/member/list", "");
     until(|| members().filter(|list| list["members"][0]["clientURLs"][0] == url));
 }
 

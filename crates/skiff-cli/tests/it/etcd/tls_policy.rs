@@ -3,15 +3,19 @@
 use std::fs;
 
 use rcgen::SanType;
+use rustls::{
+    crypto::ring::cipher_suite,
+    version::{TLS12, TLS13},
+};
 
-use super::{KEY, Site, curl};
+use super::{KEY, Site, curl, tls_client::TlsClient};
 use crate::{authority::Authority, common::path};
 
 const FILES: &str = "--cert-file certs/a/tls.crt --key-file certs/a/tls.key";
 
 impl Site {
     /// Whether curl gets a response with these options.
-    fn connects(&self, url: &str, options: &str) -> bool {
+    fn curl_connects(&self, url: &str, options: &str) -> bool {
         let ca = self.path("certs/a/ca.crt");
         let words = options.split(' ').chain(["--cacert", path(&ca)]);
         let options: Vec<String> = words.map(str::to_owned).collect();
@@ -28,7 +32,9 @@ fn only_the_chosen_versions_are_accepted() {
         (" --tls-max-version TLS1.2", [true, false]),
     ] {
         let (_server, url) = site.serve_etcd(&format!("--dev {FILES}{option}"));
-        let found = ["--tls-max 1.2", "--tlsv1.3"].map(|version| site.connects(&url, version));
+        let found = [&TLS12, &TLS13].map(|version| {
+            TlsClient::new(&site, None).with_version(version).call(&url, "kv/range", KEY).is_some()
+        });
         assert_eq!(found, expected, "{option}");
     }
 }
@@ -47,15 +53,19 @@ fn a_list_of_suites_restricts_only_tls_1_2() {
     fs::write(site.path("suites.toml"), file).unwrap();
     let (_server, url) = site.serve_etcd(&format!("--dev {FILES} --config suites.toml"));
     for (suite, is_accepted) in [
-        ("AES128-GCM-SHA256", true),
-        ("CHACHA20-POLY1305", true),
-        ("AES256-GCM-SHA384", false),
-        ("AES128-SHA", false),
+        (cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, true),
+        (cipher_suite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, true),
+        (cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, false),
+        (cipher_suite::TLS13_AES_128_GCM_SHA256, true),
     ] {
-        let options = format!("--tls-max 1.2 --ciphers ECDHE-ECDSA-{suite}");
-        assert_eq!(site.connects(&url, &options), is_accepted, "{suite}");
+        let response = TlsClient::new(&site, None).with_suite(suite).call(&url, "kv/range", KEY);
+        assert_eq!(response.is_some(), is_accepted, "{suite:?}");
     }
-    assert!(site.connects(&url, "--tlsv1.3 --tls13-ciphers TLS_AES_128_GCM_SHA256"));
+    // rustls cannot offer a CBC suite. On Linux, curl can, and takes OpenSSL's names.
+    if cfg!(target_os = "linux") {
+        assert!(site.curl_connects(&url, "--tls-max 1.2 --ciphers ECDHE-ECDSA-AES128-GCM-SHA256"));
+        assert!(!site.curl_connects(&url, "--tls-max 1.2 --ciphers ECDHE-ECDSA-AES128-SHA"));
+    }
 }
 
 #[test]
