@@ -1,6 +1,7 @@
-//! Exposes the Git commit as `SKIFF_COMMIT`, for `skiff --version` and for replaying simulations.
+//! Exposes the Git commit as `SKIFF_COMMIT`, for `skiff --version` and for replaying simulations,
+//! and the optimisation level as `SKIFF_OPT_LEVEL`.
 
-use std::{path::Path, process::Command};
+use std::{env, path::Path, process::Command};
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
@@ -13,6 +14,7 @@ fn main() {
     }
     let commit = rev_parse(["--short=12", "HEAD"]);
     println!("cargo:rustc-env=SKIFF_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
+    println!("cargo:rustc-env=SKIFF_OPT_LEVEL={}", env::var("OPT_LEVEL").unwrap_or_default());
 }
 
 fn rev_parse(args: [&str; 2]) -> Option<String> {

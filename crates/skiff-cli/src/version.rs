@@ -1,4 +1,4 @@
-//! Identifies this build, for `--version` and the metric `process_build_info`.
+//! Identifies this build, for `--version`, the metric `process_build_info` and measurements.
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -17,4 +17,11 @@ pub(crate) fn labels() -> [(&'static str, String); 6] {
 pub(crate) fn line() -> String {
     let [_, details @ ..] = labels().map(|(name, value)| name.replace('_', " ") + " " + &value);
     format!("{VERSION} ({})", details.join(", "))
+}
+
+/// The caveat of the commands that print a rate, unless this build is optimised.
+pub(crate) fn speed_caveat() -> Option<&'static str> {
+    let caveat = "note: this build is unoptimised, and several times slower than a release build\n\
+                  to measure speed, run: cargo run --release -- bench --durable";
+    (!skiff_console::IS_OPTIMISED).then_some(caveat)
 }

@@ -22,7 +22,7 @@ use tokio::runtime::Builder;
 
 pub(crate) use self::args::Bench;
 use self::row::Row;
-use crate::{error::Failure, output, signals::unless_interrupted};
+use crate::{error::Failure, output, signals::unless_interrupted, version};
 
 pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
     let runtime = match args.workers {
@@ -35,6 +35,9 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
     // `skeleton::Process` starts this executable again for each node of the floor.
     if let (Some(followers), Some(dir)) = (&args.skeleton, &args.dir) {
         return Ok(runtime.block_on(skeleton::serve(dir, followers))?);
+    }
+    if let Some(caveat) = version::speed_caveat() {
+        output::note(caveat);
     }
     let mut rows = Vec::new();
     let report = &mut |row| report(args, &mut rows, row);

@@ -35,6 +35,7 @@ use crate::{
     local_cluster::{Extra, LocalCluster},
     output,
     signals::unless_interrupted,
+    version,
 };
 
 pub(crate) async fn run(args: Demo) -> Result<(), Failure> {
@@ -45,6 +46,9 @@ pub(crate) async fn run(args: Demo) -> Result<(), Failure> {
     let plan = Plan::new(args.commands, args.kill, seed).map_err(Failure::usage)?;
     // On any exit the cluster is dropped, which kills the processes and removes their data.
     let report = unless_interrupted(run_plan(&args, plan)).await?;
+    if let Some(caveat) = version::speed_caveat() {
+        output::note(caveat);
+    }
     if args.json {
         output::json(&report)?
     } else {

@@ -14,7 +14,7 @@ fn the_readme_shows_the_example() {
 
 #[test]
 fn the_readme_names_its_two_commands() {
-    assert!(README.contains("\ncargo run --release -- demo\ncargo test --workspace\n"));
+    assert!(README.contains("\ncargo run -- demo\ncargo test --workspace\n"));
 }
 
 /// Runs an example to completion, and returns its stdout.
