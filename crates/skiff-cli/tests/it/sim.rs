@@ -33,6 +33,9 @@ fn simulation_campaign_ends_with_a_json_summary() {
         assert!(object[name].as_f64().unwrap() > 0.0, "{name}");
     }
     assert!(object["states_reached"]["leaders_elected"].as_u64().unwrap() > 0);
+    let unreached = object["states_unreached"].as_array().unwrap();
+    assert!(!unreached.is_empty(), "six seeds cannot reach the rare states");
+    assert!(!unreached.contains(&"leaders elected".into()), "{unreached:?}");
 }
 
 #[test]

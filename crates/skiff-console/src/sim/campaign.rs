@@ -33,6 +33,8 @@ struct Summary<'t> {
     commit: &'static str,
     failed: &'t [skiff_sim::Failed],
     states_reached: &'t Reached,
+    /// The labels of the states that no seed has reached.
+    states_unreached: Vec<&'static str>,
 }
 
 pub(super) fn run(args: &Sim) -> Result<(), Failure> {
@@ -144,6 +146,7 @@ fn summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize) -> Su
         commit: crate::COMMIT,
         failed: &totals.failed,
         states_reached: &totals.reached,
+        states_unreached: unreached(totals, coverage),
     }
 }
 
