@@ -1,5 +1,6 @@
 //! Updates the copy of the workspace that contains the mutants, and runs Cargo in it.
 
+mod directed;
 mod nodes;
 
 use std::{
@@ -14,16 +15,19 @@ const USAGE: &str = "\
 Usage: cargo run -p skiff-mutants -- COMMAND [ARGS]
 
 Commands:
-  run      Run the copy's simulator with ARGS, such as `sim --mutants`
-  test     Run the tests that need mutants; ARGS go to `cargo test`
-  journal  Check that the journal's tests detect each of its mutants
-  nodes    Search for the node simulator's mutants: [--part K/N] [--seeds N] [NAME...]
-  clippy   Lint the code that only the copy compiles; ARGS go to `cargo clippy`";
+  run       Run the copy's simulator with ARGS, such as `sim --mutants`
+  node-sim  Run the copy's node simulator with ARGS
+  test      Run the tests that need mutants; ARGS go to `cargo test`
+  journal   Check that the journal's tests detect each of its mutants
+  nodes     Search for the node simulator's mutants: [--part K/N] [--seeds N] [NAME...]
+  directed  Check that each mutant with a directed test makes that test fail
+  clippy    Lint the code that only the copy compiles; ARGS go to `cargo clippy`";
 
-const RUN: &str = "run --release --package skiff-console";
-/// Selecting skiff-console too gives the dependencies the same features as in [`RUN`], so that both
-/// commands use one build.
-const TEST: &str = "test --release --package skiff-console --package skiff-sim --no-fail-fast \
+// The optimised commands name no package. They all select the copy's default members, which
+// `mutants/setup.toml` sets, and so share one build.
+const RUN: &str = "run --release --bin skiff-sim";
+const NODE_SIM: &str = "run --release --bin skiff-node-sim";
+const TEST: &str = "test --release --no-fail-fast \
                     --test explore_mutants --test crash_points_mutants --test leases";
 const CLIPPY: &str =
     "clippy --release --package skiff-console --package skiff-sim --no-deps --all-targets";
@@ -43,10 +47,12 @@ fn run() -> Result<ExitCode> {
     let mut args = env::args_os().skip(1);
     let (action, separator) = match args.next() {
         Some(command) if command == "run" => (RUN, Some("--")),
+        Some(command) if command == "node-sim" => (NODE_SIM, Some("--")),
         Some(command) if command == "test" => (TEST, None),
         Some(command) if command == "clippy" => (CLIPPY, None),
         Some(command) if command == "journal" => return check_journal(),
         Some(command) if command == "nodes" => return nodes::search(),
+        Some(command) if command == "directed" => return directed::check(),
         _ => {
             eprintln!("{USAGE}");
             return Ok(ExitCode::from(2));

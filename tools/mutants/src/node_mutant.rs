@@ -8,8 +8,8 @@ use toml::de::DeValue;
 /// The environment variable that names the active mutant.
 pub const NODE_MUTANT_VARIABLE: &str = "SKIFF_NODE_MUTANT";
 
-const KEYS: [&str; 8] =
-    ["name", "effect", "caught_by", "topology", "engine", "trial", "first_seed", "uncaught"];
+const KEYS: [&str; 9] =
+    ["name", "effect", "caught_by", "topology", "engine", "trial", "first_seed", "uncaught", "test"];
 
 /// A `[[mutant]]` table.
 #[derive(Clone, Debug)]
@@ -32,6 +32,8 @@ pub struct NodeMutant {
     pub first_seed: u64,
     /// Why no seed catches it. Such a mutant is compiled, but not searched.
     pub uncaught: Option<String>,
+    /// The name of a directed test that fails while the mutant is active.
+    pub test: Option<String>,
 }
 
 impl NodeMutant {
@@ -64,6 +66,7 @@ impl NodeMutant {
             trial: optional_text("trial")?,
             first_seed,
             uncaught: optional_text("uncaught")?,
+            test: optional_text("test")?,
         })
     }
 }

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use skiff_mutants::{NODE_MUTANT_VARIABLE, NodeMutant, node_mutants, root};
 
-const BUILD: &str = "build --release --package skiff-node-sim";
+const BUILD: &str = "build --release --bin skiff-node-sim";
 const DEFAULT_SEEDS: u64 = 1_000;
 
 struct Options {
