@@ -18,6 +18,14 @@ fn simulate(arguments: &[&str]) -> Finished {
 
 #[test]
 fn a_few_seeds_pass_and_repeat() {
+    let Finished { code, output } = simulate(&["--seeds", "4", "--repeat-every", "2"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("4 seeds from 1, 0 failed, 2 run twice"), "{output}");
+}
+
+#[test]
+#[ignore = "long form: .ci/run runs it"]
+fn a_few_seeds_pass_and_repeat_long_form() {
     let Finished { code, output } = simulate(&["--seeds", "10", "--repeat-every", "2"]);
     assert_eq!(code, Some(0), "{output}");
     assert!(output.contains("10 seeds from 1, 0 failed, 5 run twice"), "{output}");

@@ -1,6 +1,7 @@
 //! Runs the shell commands in the manual, and checks the commands and flags that it mentions.
 
 use std::{
+    collections::HashSet,
     fs::{self, File},
     os::unix::process::CommandExt as _,
     path::Path,
@@ -205,7 +206,7 @@ fn code_in(text: &str) -> Vec<String> {
 /// Slow commands, and those that are only mentioned, are not run, but the program must accept them.
 #[test]
 fn every_command_that_a_page_names_is_known() {
-    let mut count = 0;
+    let mut checked = HashSet::new();
     for (page, text) in pages() {
         let in_blocks = blocks_of(&text).flat_map(str::lines).map(str::to_owned);
         let in_tables = code_in(&text);
@@ -225,14 +226,17 @@ fn every_command_that_a_page_names_is_known() {
             let words = ["$SKIFF_NODES", "ADDRESSES", "ADDRESS"]
                 .iter()
                 .fold(words.to_owned(), |words, name| words.replace(name, "127.0.0.1:7001"));
+            // Many pages name the same command, and each check starts a process.
+            if !checked.insert(words.clone()) {
+                continue;
+            }
             let words: Vec<&str> = words.split_whitespace().collect();
             if let Err(printed) = help_after(&words) {
                 panic!("{page}: `{command}`: {printed}");
             }
-            count += 1;
         }
     }
-    assert!(count > 60, "only {count} commands were found");
+    assert!(checked.len() > 60, "only {} commands were found", checked.len());
 }
 
 /// Every option in the guides exists, and `skiff serve` accepts the values given for it.
@@ -240,6 +244,7 @@ fn every_command_that_a_page_names_is_known() {
 fn every_option_that_a_guide_names_is_known() {
     let guides =
         ["docs/options.md", "docs/operating.md", "docs/configuration.md", "docs/snapshots.md"];
+    let helps = ["serve", "backup", "status"].map(|command| help_after(&[command]).unwrap());
     let mut count = 0;
     for (page, option) in guides
         .iter()
@@ -250,9 +255,8 @@ fn every_option_that_a_guide_names_is_known() {
         }
         let words: Vec<&str> = option.split_whitespace().collect();
         let known = match words.as_slice() {
-            [name] => ["serve", "backup", "status"].iter().any(|command| {
-                help_after(&[command]).unwrap().contains(&format!("{name} "))
-                    || help_after(&[command]).unwrap().contains(&format!("{name}\n"))
+            [name] => helps.iter().any(|help| {
+                help.contains(&format!("{name} ")) || help.contains(&format!("{name}\n"))
             }),
             _ => help_after(&[&["serve"], &words[..]].concat()).is_ok(),
         };

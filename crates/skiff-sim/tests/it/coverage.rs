@@ -5,6 +5,8 @@ use skiff_sim::{
     plan::{Damage, Fault, SECOND},
 };
 
+const EXTENSIONS: usize = 20;
+
 const fn campaign(mode: Mode, seconds: u64) -> Campaign {
     let mode = Some(mode);
     let nanos = seconds * SECOND;
@@ -73,17 +75,40 @@ fn pages_are_destroyed_and_the_last_batch_is_corrupted() {
     assert!((0..500).any(is_covered));
 }
 
-/// `SKIFF_FIRST` and `SKIFF_SEEDS` select other seeds.
 #[test]
 fn every_extension_is_reached() {
+    let base = Campaign { mode: None, nodes: None, ..campaign(Mode::Crash, 10) };
+    let mut is_reached = [false; EXTENSIONS];
+    for seed in 0..60 {
+        let counts = extension_counts(&Campaign { first: seed, count: Some(1), ..base });
+        for (is_reached, count) in is_reached.iter_mut().zip(counts) {
+            *is_reached |= count > 0;
+        }
+        if !is_reached.contains(&false) {
+            return;
+        }
+    }
+    panic!("60 seeds do not reach every extension: {is_reached:?}");
+}
+
+/// `SKIFF_FIRST` and `SKIFF_SEEDS` select other seeds.
+#[test]
+#[ignore = "long form: .ci/run runs it"]
+fn every_extension_is_reached_long_form() {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let first = number("SKIFF_FIRST", 0);
     let count = Some(number("SKIFF_SEEDS", 60));
     let all = Campaign { first, count, mode: None, nodes: None, nanos: 10 * SECOND, canary: false };
-    let (totals, coverage) = all.run_with_coverage(&Registers, 2, |_| true);
+    let counts = extension_counts(&all);
+    assert!(!counts.contains(&0), "{counts:?}");
+}
+
+/// Runs a campaign that must pass, and returns how often it has used each extension.
+fn extension_counts(campaign: &Campaign) -> [u64; EXTENSIONS] {
+    let (totals, coverage) = campaign.run_with_coverage(&Registers, 2, |_| true);
     println!("{coverage:#?}");
     assert!(totals.failed.is_empty(), "{:#?}", totals.failed);
-    let counts = [
+    [
         coverage.ordered_commands,
         coverage.ordered_pipelined,
         coverage.ordered_forwarded,
@@ -104,6 +129,5 @@ fn every_extension_is_reached() {
         coverage.demotions,
         coverage.leader_demotions,
         coverage.leaders_placed,
-    ];
-    assert!(!counts.contains(&0), "{coverage:?}");
+    ]
 }

@@ -14,14 +14,24 @@ fn run_one(script: &str, threads: usize) -> ScriptReport {
 
 #[test]
 fn a_power_cut_loses_nothing_in_any_script() {
-    let reports = FEW.run(2, |_| true);
+    cut_power_in_every_script(CrashPoints { every: 320, ..FEW });
+}
+
+#[test]
+#[ignore = "long form: .ci/run runs it"]
+fn a_power_cut_loses_nothing_in_any_script_long_form() {
+    cut_power_in_every_script(FEW);
+}
+
+fn cut_power_in_every_script(sample: CrashPoints) {
+    let reports = sample.run(2, |_| true);
     let names: Vec<&str> = reports.iter().map(|report| report.script).collect();
     assert_eq!(names, scripts());
     for report in &reports {
         assert_eq!(report.failures, [], "{}", report.script);
         assert!(report.positions > 0 && report.operations > 0, "{report:?}");
         let points = report.positions + report.operations;
-        let sampled = points.div_ceil(FEW.every as u64);
+        let sampled = points.div_ceil(sample.every as u64);
         assert_eq!((report.tried, report.stopped), (sampled, false), "{report:?}");
         assert!(report.choices >= report.cases && report.cases >= report.tried, "{report:?}");
     }

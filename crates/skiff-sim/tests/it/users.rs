@@ -117,6 +117,14 @@ fn a_timer_that_a_restore_changes_is_found() {
 
 #[test]
 fn a_timer_that_its_command_never_moves_is_found() {
+    let check = Check::new(Ticker::<NEVER_MOVES>::default, number).threads(1).nanos(1_000_000_000);
+    let found = check.run().unwrap_err();
+    assert!(found.to_string().contains("still set after firing"), "{found}");
+}
+
+#[test]
+#[ignore = "long form: .ci/run runs it"]
+fn a_timer_that_its_command_never_moves_is_found_long_form() {
     let found = Check::new(Ticker::<NEVER_MOVES>::default, number).run().unwrap_err();
     assert!(found.to_string().contains("still set after firing"), "{found}");
 }
