@@ -44,7 +44,7 @@ mutants *args:
 
 # run three processes with durable logs, and kill one periodically
 demo *args:
-    cargo run --release -- demo "$@"
+    cargo run -- demo "$@"
 
 # measure commands per second and compare with this machine's limits
 bench *args:
@@ -108,6 +108,6 @@ notices:
 nostd:
     .ci/no-std
 
-# run the CI gate and the slices that fit into 45 minutes (`--gate`, `--slice NAME`, `--all`)
+# run the CI gate and the slices that fit into 70 minutes (`--gate`, `--slice NAME`, `--all`)
 ci *args:
     .ci/run "$@"
