@@ -8,10 +8,12 @@ const path = require('node:path');
 const { test } = require('node:test');
 const ts = require('typescript');
 
+const Node = require('..');
+const { COMMANDS, IN_SNAPSHOT } = require('./support/fixture-parts');
 const { directory, machine, single } = require('./support/native');
 const { start } = require('./support/nodes');
 const addresses = require('./support/ports');
-const { LOCK_RELEASES, RELEASES, TYPED_RELEASES, fixture } = require('./support/releases');
+const { LOCK_RELEASES, PARTS_RELEASES, RELEASES, TYPED_RELEASES, fixture } = require('./support/releases');
 
 const IDS = ['a', 'b', 'c'];
 
@@ -77,6 +79,36 @@ for (const release of LOCK_RELEASES) {
       const lock = await node.tryLock('released', options);
       assert(written.every(([, , token]) => token < lock.token));
       await lock.release();
+    });
+  }
+}
+
+/** Starts a node, and returns the parts that it restores and the commands that it applies after them. */
+const loadParts = async (t, options) => {
+  const loaded = { parts: [], tail: [] };
+  const node = await single(t, {
+    ...options,
+    apply: (command) => loaded.tail.push(command),
+    snapshotParts: () => [...loaded.parts, ...loaded.tail],
+    async restoreParts(parts) {
+      for await (const part of parts) loaded.parts.push(part);
+    },
+  });
+  return node.read(() => loaded);
+};
+
+for (const release of PARTS_RELEASES) {
+  for (const [encoding, commands] of Object.entries(COMMANDS)) {
+    test(`a snapshot and a backup written by ${release} keep their parts, with ${encoding}`, async (t) => {
+      const cwd = directory();
+      execFileSync('tar', ['-xzf', fixture(release, 'node-parts.tar.gz')], { cwd });
+      const parts = commands.slice(0, IN_SNAPSHOT);
+      const tail = commands.slice(IN_SNAPSHOT);
+      assert.deepStrictEqual(await loadParts(t, { dataDir: path.join(cwd, encoding), encoding }), { parts, tail });
+
+      const restored = { dataDir: directory(), encoding };
+      await Node.restore(path.join(cwd, `${encoding}.backup`), restored);
+      assert.deepStrictEqual(await loadParts(t, restored), { parts, tail: [] });
     });
   }
 }

@@ -11,7 +11,9 @@ const RELEASES = fs.readFileSync(path.join(COMPAT, 'RELEASES'), 'utf8').trim().s
 const TYPED_RELEASES = RELEASES.slice(1);
 // The releases that have the fixture of the locks.
 const LOCK_RELEASES = RELEASES.slice(2);
+// The releases that have the fixture of snapshots in parts.
+const PARTS_RELEASES = RELEASES.slice(3);
 
 const fixture = (release, name) => path.join(COMPAT, 'fixtures', release, name);
 
-module.exports = { LOCK_RELEASES, RELEASES, TYPED_RELEASES, fixture };
+module.exports = { LOCK_RELEASES, PARTS_RELEASES, RELEASES, TYPED_RELEASES, fixture };

@@ -2,17 +2,23 @@
 
 mod certs;
 mod etcd;
+mod etcd_command;
 mod etcd_log;
 mod etcd_users;
 mod feed;
+mod feed_copied;
 mod host;
+mod host_supervised;
 mod interface;
 mod ledger;
+mod level_6;
 mod node_locks;
+mod node_parts;
 mod plan;
 mod scenario;
 mod sim_plan;
 mod sqlite;
+mod sqlite_migrated;
 mod stubs;
 mod timers;
 mod write;

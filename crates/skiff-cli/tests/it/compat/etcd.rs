@@ -29,8 +29,7 @@ fn an_etcd_directory_keeps_its_history_and_leases() {
     for release in later_releases() {
         let root = unpack(release, "etcd");
         let node = Etcd::start(&root.path().join("a"), &free_address(), &[]);
-        node.assert_history(4, 9);
-        node.assert_leases(&[("1", &["keyC", "keyE"]), ("2", &["keyD"])]);
+        node.assert_whole_history();
         node.ok("lease/revoke", json!({ "ID": 1 }));
         let left = node.ok("kv/range", json!({ "key": ZERO, "range_end": ZERO }));
         assert_eq!([&left["header"]["revision"], &left["count"]], ["10", "2"], "{left}");
@@ -55,25 +54,10 @@ fn write_fixture() {
     let root = output("etcd");
     let address = free_address();
     let mut node = Etcd::start(&root.join("a"), &address, &["--bootstrap", "--id", "a"]);
-    let commit = |revision| {
-        let changes = CHANGES.iter().filter(|change| change.0 == revision);
-        let operations = changes.map(|(_, key, value, lease)| match value {
-            Some(value) => json!({ "request_put": { "key": key, "value": value, "lease": lease } }),
-            None => json!({ "request_delete_range": { "key": key } }),
-        });
-        node.ok("kv/txn", json!({ "success": operations.collect::<Vec<_>>() }));
-    };
-    node.ok("lease/grant", json!({ "ID": 1, "TTL": TTL }));
-    node.ok("lease/grant", json!({ "ID": 3, "TTL": TTL }));
-    (2..=6).for_each(commit);
-    node.ok("kv/compaction", json!({ "revision": 3 }));
-    run(&["backup", path(&root.join("backup")), "--nodes", &address]);
-    run(&["snapshot", "take", "--nodes", &address]);
-
-    node.ok("lease/grant", json!({ "ID": 2, "TTL": TTL }));
-    (7..=8).for_each(commit);
-    node.ok("lease/revoke", json!({ "ID": 3 }));
-    node.ok("kv/compaction", json!({ "revision": 4 }));
+    node.write_history(|| {
+        run(&["backup", path(&root.join("backup")), "--nodes", &address]);
+        run(&["snapshot", "take", "--nodes", &address]);
+    });
     node.server.kill();
 }
 
@@ -89,7 +73,12 @@ impl Etcd {
     pub(super) fn spawn(dir: &Path, listen: &str, options: &[&str]) -> Self {
         let address = free_address();
         let args = ["--data-dir", path(dir), "--listen", listen, "--etcd", &address];
-        let mut server = Server::start(&[&args, options].concat());
+        let server = Server::start(&[&args, options].concat());
+        Self::attach(server, address)
+    }
+
+    /// Waits until the server has opened its etcd port at `address`.
+    pub(super) fn attach(mut server: Server, address: String) -> Self {
         server.hear("serving etcd clients");
         Self { server, address, token: None }
     }
@@ -97,12 +86,46 @@ impl Etcd {
     /// Starts a node without authentication, and waits until it serves.
     pub(super) fn start(dir: &Path, listen: &str, options: &[&str]) -> Self {
         let node = Self::spawn(dir, listen, options);
+        node.wait_until_serving();
+        node
+    }
+
+    pub(super) fn wait_until_serving(&self) {
         let end = Instant::now() + PATIENCE;
         // Each attempt waits for the node to catch up.
-        while node.call("kv/range", json!({ "key": ZERO })).get("header").is_none() {
+        while self.call("kv/range", json!({ "key": ZERO })).get("header").is_none() {
             assert!(Instant::now() < end, "the node does not serve");
         }
-        node
+    }
+
+    /// Commits all changes, leases and compactions, with a snapshot after revision 6.
+    pub(super) fn write_history(&self, take_snapshot: impl FnOnce()) {
+        let commit = |revision| {
+            let changes = CHANGES.iter().filter(|change| change.0 == revision);
+            let operations = changes.map(|(_, key, value, lease)| match value {
+                Some(value) => {
+                    json!({ "request_put": { "key": key, "value": value, "lease": lease } })
+                }
+                None => json!({ "request_delete_range": { "key": key } }),
+            });
+            self.ok("kv/txn", json!({ "success": operations.collect::<Vec<_>>() }));
+        };
+        self.ok("lease/grant", json!({ "ID": 1, "TTL": TTL }));
+        self.ok("lease/grant", json!({ "ID": 3, "TTL": TTL }));
+        (2..=6).for_each(commit);
+        self.ok("kv/compaction", json!({ "revision": 3 }));
+        take_snapshot();
+
+        self.ok("lease/grant", json!({ "ID": 2, "TTL": TTL }));
+        (7..=8).for_each(commit);
+        self.ok("lease/revoke", json!({ "ID": 3 }));
+        self.ok("kv/compaction", json!({ "revision": 4 }));
+    }
+
+    /// Asserts that the node has exactly what `write_history` has committed.
+    pub(super) fn assert_whole_history(&self) {
+        self.assert_history(4, 9);
+        self.assert_leases(&[("1", &["keyC", "keyE"]), ("2", &["keyD"])]);
     }
 
     /// Asserts that exactly the revisions from `compacted` to `last` can be read and watched.

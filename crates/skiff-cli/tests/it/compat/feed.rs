@@ -10,11 +10,11 @@ use super::{releases_since, scenario::in_session, unpack, write::output};
 use crate::common::{PATIENCE, free_address};
 
 /// The first command that the hold `outbox` keeps.
-const FIRST_HELD: u8 = 3;
+pub(super) const FIRST_HELD: u8 = 3;
 /// The command that was sent twice in a session.
-const RETRIED: u8 = 5;
-const IN_SNAPSHOT: u8 = 10;
-const COMMANDS: u8 = 15;
+pub(super) const RETRIED: u8 = 5;
+pub(super) const IN_SNAPSHOT: u8 = 10;
+pub(super) const COMMANDS: u8 = 15;
 
 #[tokio::test]
 async fn holds_and_emitted_items_are_kept() {
@@ -29,15 +29,7 @@ async fn holds_and_emitted_items_are_kept() {
             assert_eq!(node.feed_holds().await.unwrap(), holds);
             assert_eq!(node.command(count).await.unwrap(), count);
 
-            let mut feed = node.feed_from(holds["outbox"]).await.unwrap();
-            for number in FIRST_HELD..=count {
-                let mut item = feed.next().await.unwrap().unwrap();
-                while matches!(item, FeedItem::Progress) {
-                    item = feed.next().await.unwrap().unwrap();
-                }
-                assert!(matches!(item, FeedItem::Command { command, .. } if command == number));
-                assert_eq!(item.emitted::<String>().unwrap(), items(number));
-            }
+            assert_delivers(&node, holds["outbox"], count).await;
             node.snapshot().await.unwrap();
             node.stop().await.unwrap();
         }
@@ -73,7 +65,7 @@ async fn write_fixture() {
 
 /// Counts its commands.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Outbox(u8);
+pub(super) struct Outbox(u8);
 
 impl StateMachine for Outbox {
     type Command = u8;
@@ -103,8 +95,21 @@ async fn start(root: &Path, address: &str) -> Node<Outbox> {
     node
 }
 
+/// Asserts that the feed delivers each held command up to `last` once, with its items.
+pub(super) async fn assert_delivers(node: &Node<Outbox>, hold: Cursor, last: u8) {
+    let mut feed = node.feed_from(hold).await.unwrap();
+    for number in FIRST_HELD..=last {
+        let mut item = feed.next().await.unwrap().unwrap();
+        while matches!(item, FeedItem::Progress) {
+            item = feed.next().await.unwrap().unwrap();
+        }
+        assert!(matches!(item, FeedItem::Command { command, .. } if command == number));
+        assert_eq!(item.emitted::<String>().unwrap(), items(number));
+    }
+}
+
 /// Sends a command and its retry, which the feed must not deliver.
-async fn send_twice(address: &str, number: u8) {
+pub(super) async fn send_twice(address: &str, number: u8) {
     let addresses = [address.to_owned()];
     let begun = in_session(&addresses, SessionAsk::Begin { timeout_ms: 3_600_000 }).await;
     let session = u64::from_le_bytes(begun[..].try_into().unwrap());

@@ -95,7 +95,7 @@ async fn start_host(root: &Path) -> Host {
 }
 
 /// Creates a group with one member, and commits these postings.
-async fn create(host: &Host, group: u64, numbers: Range<u8>) -> Node<Ledger> {
+pub(super) async fn create(host: &Host, group: u64, numbers: Range<u8>) -> Node<Ledger> {
     let node = host.group(group).state_machine(Ledger::default()).command_timeout(PATIENCE);
     let node = node.bootstrap().start().await.unwrap();
     node.ready_within(PATIENCE).await.unwrap();
@@ -103,7 +103,7 @@ async fn create(host: &Host, group: u64, numbers: Range<u8>) -> Node<Ledger> {
     node
 }
 
-async fn post(node: &Node<Ledger>, numbers: Range<u8>) {
+pub(super) async fn post(node: &Node<Ledger>, numbers: Range<u8>) {
     for number in numbers {
         node.command(posting(number)).await.unwrap();
     }

@@ -1,0 +1,74 @@
+//! The directory of a node that was started as `skiff etcd`, at etcd's default path. It has the same
+//! history as the fixture `etcd`.
+
+use std::{fs, path::Path};
+
+use serde_json::{Value, json};
+
+use super::{etcd::Etcd, releases_since, run, unpack, write::output};
+use crate::common::{Server, command, free_address};
+
+const TOKEN: &str = "fixture-token";
+
+#[test]
+fn a_directory_of_skiff_etcd_keeps_its_identity_history_and_leases() {
+    for release in releases_since("928033d") {
+        let root = unpack(release, "etcd-command");
+        let written = fs::read(root.path().join("identity.json")).unwrap();
+        let written: Value = serde_json::from_slice(&written).unwrap();
+        let peer = free_address();
+        // Without the flags of the first start, the token must come from the directory.
+        for flags in [initial_flags(&peer), Vec::new()] {
+            let mut node = start(root.path(), &peer, &flags);
+            assert_eq!(identity(&node), written);
+            node.assert_whole_history();
+            run(&["status", "--nodes", &peer, "--cluster", TOKEN]);
+            node.server.kill();
+        }
+    }
+}
+
+#[test]
+#[ignore = "run by compat/write-fixtures"]
+fn write_fixture() {
+    let root = output("etcd-command");
+    fs::create_dir(&root).unwrap();
+    let peer = free_address();
+    let mut node = start(&root, &peer, &initial_flags(&peer));
+    node.write_history(|| run(&["snapshot", "take", "--nodes", &peer, "--cluster", TOKEN]));
+    fs::write(root.join("identity.json"), identity(&node).to_string()).unwrap();
+    node.server.kill();
+}
+
+fn initial_flags(peer: &str) -> Vec<String> {
+    vec![
+        format!("--initial-advertise-peer-urls=http://{peer}"),
+        format!("--initial-cluster=a=http://{peer}"),
+        format!("--initial-cluster-token={TOKEN}"),
+        "--initial-cluster-state=new".to_owned(),
+    ]
+}
+
+fn start(root: &Path, peer: &str, flags: &[String]) -> Etcd {
+    let address = free_address();
+    let mut etcd = command(&["etcd", "--name=a"]);
+    etcd.arg(format!("--listen-peer-urls=http://{peer}"));
+    etcd.arg(format!("--listen-client-urls=http://{address}"));
+    etcd.arg(format!("--advertise-client-urls=http://{address}"));
+    etcd.args(flags).current_dir(root);
+    let node = Etcd::attach(Server::spawn(etcd), address);
+    node.wait_until_serving();
+    node
+}
+
+/// The IDs by which etcd's clients know the cluster and its only member.
+fn identity(node: &Etcd) -> Value {
+    let list = node.ok("cluster/member/list", json!({}));
+    let members = list["members"].as_array().unwrap();
+    assert_eq!(members.len(), 1, "{list}");
+    assert_eq!(members[0]["name"], "a");
+    json!({
+        "cluster": list["header"]["cluster_id"].as_str().unwrap(),
+        "member": members[0]["ID"].as_str().unwrap(),
+    })
+}
