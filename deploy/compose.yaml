@@ -12,7 +12,7 @@ x-environment: &environment
   SKIFF_NODES: a:7001,b:7001,c:7001
 
 x-node: &node
-  image: skiff:0.1.2
+  image: skiff:0.1.3
   command: [serve]
   restart: unless-stopped
   read_only: true

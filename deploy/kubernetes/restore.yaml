@@ -30,7 +30,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: restore
-          image: skiff:0.1.2
+          image: skiff:0.1.3
           args:
             - restore
             - /backup/FILE
