@@ -8,8 +8,17 @@ use toml::de::DeValue;
 /// The environment variable that names the active mutant.
 pub const NODE_MUTANT_VARIABLE: &str = "SKIFF_NODE_MUTANT";
 
-const KEYS: [&str; 9] =
-    ["name", "effect", "caught_by", "topology", "engine", "trial", "first_seed", "uncaught", "test"];
+const KEYS: [&str; 9] = [
+    "name",
+    "effect",
+    "caught_by",
+    "topology",
+    "engine",
+    "trial",
+    "first_seed",
+    "uncaught",
+    "test",
+];
 
 /// A `[[mutant]]` table.
 #[derive(Clone, Debug)]
