@@ -55,17 +55,7 @@ fn with_random_faults(seed: u64) -> Plan {
 
 #[test]
 fn invitations_are_safe_under_random_faults() {
-    invite_under_random_faults(64);
-}
-
-#[test]
-#[ignore = "long form: .ci/run runs it"]
-fn invitations_are_safe_under_random_faults_long_form() {
-    invite_under_random_faults(320);
-}
-
-fn invite_under_random_faults(default_seeds: u64) {
-    let seeds = std::env::var("SKIFF_SEEDS").map_or(default_seeds, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("SKIFF_SEEDS").map_or(320, |seeds| seeds.parse().unwrap());
     let (_, reached) = run_seeds(seeds, with_random_faults);
     assert!(reached.admissions > 0 && reached.promotions > 0, "{reached:?}");
 }
