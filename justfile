@@ -48,7 +48,7 @@ demo *args:
 
 # measure commands per second and compare with this machine's limits
 bench *args:
-    cargo run --release -- bench "$@"
+    cargo run --release -p skiff-cli -- bench "$@"
 
 # build the API documentation and open it in a browser
 doc:

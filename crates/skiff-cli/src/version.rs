@@ -22,6 +22,6 @@ pub(crate) fn line() -> String {
 /// The caveat of the commands that print a rate, unless this build is optimised.
 pub(crate) fn speed_caveat() -> Option<&'static str> {
     let caveat = "note: this build is unoptimised, and several times slower than a release build\n\
-                  to measure speed, run: cargo run --release -- bench --durable";
+                  to measure speed, run: cargo run --release -p skiff-cli -- bench --durable";
     (!skiff_console::IS_OPTIMISED).then_some(caveat)
 }

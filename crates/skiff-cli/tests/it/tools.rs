@@ -8,7 +8,7 @@ fn demo_loses_no_write() {
     let text = output_text(&output);
     assert!(output.status.success() && text.contains("lost 0"), "{text}");
     assert!(text.contains("killed leader"), "{text}");
-    for caveat in ["unoptimised", "cargo run --release -- bench --durable"] {
+    for caveat in ["unoptimised", "cargo run --release -p skiff-cli -- bench --durable"] {
         assert_eq!(text.contains(caveat), !skiff_console::IS_OPTIMISED, "{text}");
     }
 }
