@@ -37,7 +37,7 @@ jobs:
     needs: select
     name: ${{ matrix.check }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 70
+    timeout-minutes: 130
     strategy:
       fail-fast: false
       matrix:
