@@ -45,9 +45,9 @@ pub use skiff_replica::{
     Admission, At, Batch, ChangeError, ChangeRejection, Checkpoint, CommandError, CommitStatus,
     Comparison, Consistency, DeferredAnswer, DeferredDigest, Emitted, Emitter, Encoded,
     EntryPosition, Event, FEATURE_LEVEL, Index, InstanceId, Leader, LogTime, MachineError,
-    MachineErrorKind, Malformed, MemberChange, NoSnapshot, Opened, Outcome, Queries, Raw,
-    ReadError, Refusal, ReplicaError, SessionId, SnapshotError, SnapshotWriter, Snapshots, State,
-    StateMachine, Stateless, TakenSnapshot, Term, TransferError, Waiting,
+    MachineErrorKind, Malformed, MemberChange, MigrationOutcome, NoSnapshot, Opened, Outcome,
+    Queries, Raw, ReadError, Refusal, ReplicaError, SessionId, SnapshotError, SnapshotWriter,
+    Snapshots, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError, Waiting,
 };
 #[doc(hidden)]
 pub use skiff_replica::{Environment, StartError as ReplicaStartError, Step, check_machine};

@@ -64,9 +64,9 @@ pub use log_io::space_policy::{
 pub use machine::Step;
 pub use machine::{
     Answer, Applier, ApplyError, At, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted,
-    Emitter, Encoded, ErasedApplier, Incoming, Opened, Queries, Raw, SnapshotWriter, Snapshots,
-    StartedQuery, StateMachine, Stateless, encode_command, read_piece, restore_snapshot,
-    write_snapshot,
+    Emitter, Encoded, ErasedApplier, Incoming, MigrationOutcome, Opened, Queries, Raw,
+    SnapshotWriter, Snapshots, StartedQuery, StateMachine, Stateless, encode_command, read_piece,
+    restore_snapshot, write_snapshot,
 };
 pub use notice::Notice;
 pub use policy::{Admission, Policy};

@@ -9,6 +9,7 @@ mod command;
 mod emit;
 mod encoded;
 mod erased;
+mod migration;
 mod snapshots;
 mod stateless;
 
@@ -23,6 +24,7 @@ pub use command::encode_command;
 pub use emit::{Emitted, Emitter};
 pub use encoded::{Encoded, Raw};
 pub use erased::ErasedApplier;
+pub use migration::MigrationOutcome;
 use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
 pub(crate) use snapshots::SERDE_CODEC;
@@ -87,6 +89,16 @@ pub trait StateMachine: Send + Sync + 'static {
     /// engine such as `skiff-sqlite`. A type that wraps an engine passes the engine's value on. Once
     /// all members support that, the cluster needs [feature level](crate::FEATURE_LEVEL) 6.
     const READS_ENVIRONMENT: bool = false;
+
+    /// Recognises the response of a command that was rejected, as `Some(Result::is_err)` does.
+    ///
+    /// The members then compare which commands they have rejected. Within seconds, they report a
+    /// command that only some of them accepted, whatever their versions and the size of the state.
+    /// The responses themselves are not compared, so they may differ between nodes.
+    ///
+    /// A type that wraps an engine passes the engine's value on. Once all members support the
+    /// comparison, the cluster needs [feature level](crate::FEATURE_LEVEL) 7.
+    const IS_REJECTION: Option<fn(&Self::Response) -> bool> = None;
 
     /// The data version, stored in snapshots and [checkpoints](Checkpoint). Newer data is rejected.
     const VERSION: u32 = 0;

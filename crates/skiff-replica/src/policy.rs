@@ -94,6 +94,11 @@ pub struct Policy {
     /// See [`StateMachine::READS_ENVIRONMENT`]. Internal.
     #[doc(hidden)]
     pub writes_environment: bool,
+    /// Whether the state machine has [`StateMachine::IS_REJECTION`]. Internal.
+    #[doc(hidden)]
+    pub compares_rejections: bool,
+    /// The node stops if its [rejections](StateMachine::IS_REJECTION) differ from a majority's.
+    pub stop_on_divergence: bool,
     classify: Option<fn(&Bytes) -> CommandClass>,
     is_extended: Option<fn(&Bytes) -> bool>,
 }
@@ -111,6 +116,7 @@ impl Policy {
     pub fn new<M: StateMachine>() -> Self {
         Self {
             writes_environment: M::READS_ENVIRONMENT,
+            compares_rejections: M::IS_REJECTION.is_some(),
             classify: Some(classify::<M>),
             is_extended: Some(M::Command::is_extended),
             ..Self::default()

@@ -35,8 +35,11 @@ pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
 /// | 4 | leases; priorities; demotion; commands that return their index |
 /// | 5 | feed holds; sharing the log time |
 /// | 6 | environment entries, for state machines that [read them](crate::StateMachine::READS_ENVIRONMENT); rare hellos in busy groups |
-pub const FEATURE_LEVEL: u32 = 6;
+/// | 7 | the comparison of [rejections](crate::StateMachine::IS_REJECTION); digests by time; the second rules of `skiff-sqlite` |
+pub const FEATURE_LEVEL: u32 = 7;
 
+/// From this feature level on, the log and the session table may have a record of rejections.
+pub(crate) const REJECTIONS: u32 = 7;
 /// From this feature level on, the log may contain environment entries.
 pub(crate) const ENVIRONMENT: u32 = 6;
 /// From this feature level on, a group's replica expects no periodic hellos from other members.

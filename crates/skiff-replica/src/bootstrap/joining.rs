@@ -23,7 +23,7 @@ use crate::{
     local::Local,
     log_io::store_failed,
     machine::Checkpoint,
-    settings::ENVIRONMENT,
+    settings::{ENVIRONMENT, REJECTIONS},
     types::GENESIS,
 };
 
@@ -65,16 +65,28 @@ pub(crate) struct Started {
     pub(crate) is_new: bool,
 }
 
+/// The feature level of a new cluster. A later raise would let the first commands precede the first
+/// environment entry, and the record of rejections.
+fn initial_level(founders: &[(NodeId, Node)], local: &Local) -> u32 {
+    let is_supported = |level| founders.iter().all(|(_, node)| node.feature_level() >= level);
+    let policy = &local.policy;
+    if (policy.compares_rejections || policy.writes_environment) && is_supported(REJECTIONS) {
+        REJECTIONS
+    } else if policy.writes_environment && is_supported(ENVIRONMENT) {
+        ENVIRONMENT
+    } else {
+        0
+    }
+}
+
 impl Joining {
     /// Creates a cluster with these voters.
     pub(crate) fn create(members: Vec<(NodeId, Node)>, local: &mut Local) -> Box<Self> {
-        // A later raise would let the first commands precede the first environment entry.
-        let uses_environment = local.policy.writes_environment
-            && members.iter().all(|(_, node)| node.feature_level() >= ENVIRONMENT);
+        let level = initial_level(&members, local);
         let membership = Membership {
             voters: members.iter().map(|(id, _)| *id).collect(),
             nodes: members.into_iter().collect(),
-            level: if uses_environment { ENVIRONMENT } else { 0 },
+            level,
             ..Membership::default()
         };
         let genesis = Genesis {

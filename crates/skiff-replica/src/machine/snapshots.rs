@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Batch, Checkpoint, Opened, StateMachine, codec};
+use super::{Batch, Checkpoint, MigrationOutcome, Opened, StateMachine, codec};
 use crate::types::MachineError;
 
 /// The [`Snapshots::CODEC`] of a serde state.
@@ -120,6 +120,14 @@ pub trait Snapshots: StateMachine {
     /// read the open files, and stores no stub until the check succeeds again.
     fn check_files(&self) -> Result<(), MachineError> {
         Ok(())
+    }
+
+    /// The latest migration, for an engine that migrates its data at an index of the log. Members
+    /// compare it like their [rejections](StateMachine::IS_REJECTION). Derive it from the replicated
+    /// state, cheaply: it is called after each batch and each restore. Return `None` while a
+    /// migration is due but has not run.
+    fn last_migration(&self) -> Option<MigrationOutcome> {
+        None
     }
 
     /// Receives the function that stops the node, once, after the state machine is opened. An

@@ -377,6 +377,15 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
+    /// Whether the node stops if it has [rejected](crate::StateMachine::IS_REJECTION) other commands
+    /// or migrations than a majority. With `false`, the node only reports the difference. A
+    /// different digest always stops it. Default: `true`, unless
+    /// [`compare_after`](Self::compare_after) is `None`.
+    pub const fn stop_on_divergence(mut self, stops: bool) -> Self {
+        self.options.stop_on_divergence = Some(stops);
+        self
+    }
+
     /// Makes a durable state machine [checkpoint](Snapshots::checkpoint) after this many entries.
     /// After a crash, later entries are reapplied from the log. In-memory state machines ignore
     /// this. Default: 65,536.
