@@ -296,6 +296,7 @@ impl Startup {
         let options = &self.options;
         let new = self.machine.machine_type.settings;
         let mut settings = new(core_config(options)?, random_u64()?, random_u128()?);
+        settings.machine.version = self.machine.machine_type.version;
         if self.is_init {
             settings.address =
                 options.advertise.clone().or_else(|| options.listen.clone()).unwrap_or_default();

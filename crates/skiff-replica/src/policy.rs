@@ -91,6 +91,10 @@ pub struct Policy {
     pub sleep: bool,
     /// The group's number on its host. It has no effect on the protocol.
     pub group: Option<u64>,
+    /// The bits of a state machine version that are flags, which a higher version does not imply.
+    /// A command waits until every member has the flags of its required version. Internal.
+    #[doc(hidden)]
+    pub version_flags: u32,
     /// See [`StateMachine::READS_ENVIRONMENT`]. Internal.
     #[doc(hidden)]
     pub writes_environment: bool,

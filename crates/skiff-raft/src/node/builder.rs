@@ -86,6 +86,19 @@ impl<M: Snapshots> Builder<M> {
         self.with_machine(MachineSource::opened_by(open))
     }
 
+    /// Gives the version of the state machine, once that is set, for a language binding that learns
+    /// it at run time. The type's `VERSION` is then only an upper bound. `flags` are the bits of a
+    /// version that a higher version does not imply. Internal.
+    ///
+    /// The state machine must keep no checkpoints, return `version` from `snapshot_version`, and
+    /// submit no command that requires more.
+    #[doc(hidden)]
+    pub const fn machine_version(mut self, version: u32, flags: u32) -> Self {
+        self.machine.machine_type.version = version;
+        self.machine.machine_type.version_flags = flags;
+        self
+    }
+
     pub(crate) const fn options_mut(&mut self) -> &mut Options {
         &mut self.options
     }
@@ -300,6 +313,7 @@ impl<M: Snapshots> Idle<M> {
         let Builder { options, machine, transport, persistence, hooks, group, .. } = builder;
         let mut policy = Policy::new::<M>();
         policy.local_commands_checked = M::Command::ENCODE_CHECKS;
+        policy.version_flags = machine.machine_type.version_flags;
         Startup {
             options,
             machine,

@@ -44,12 +44,14 @@ pub(crate) fn check_run(
 ) -> Option<usize> {
     let oldest = oldest_state_machine(raft.membership(), peers, local);
     let has_extended = raft.membership().level >= EXTENDED_ENCODING;
+    let has_flags = local.policy.version_flags != 0;
     let mut size = 0;
     for LocalCommand { command, deadline, .. } in commands {
         let is_valid = *deadline > local.now
             && command.len() <= local.settings.core.command_bytes
             && (local.policy.local_commands_checked || (local.settings.check)(command).is_ok())
             && (has_extended || !local.policy.is_extended(command))
+            && (!has_flags || lacks_flags(command, raft.membership(), peers, local).is_none())
             && oldest.is_none_or(|(oldest, _)| {
                 local.policy.classify(command).required_version <= oldest
             });
@@ -78,6 +80,7 @@ pub(crate) fn check_versions(
     let reason = proposal
         .command()
         .and_then(|command| old_state_machine(command, members, peers, local))
+        .or_else(|| lacks_flags(proposal.command()?, members, peers, local))
         .or_else(|| old_release(proposal, members, peers, local))?;
     Some(Refused::UpgradeRequired { reason })
 }
@@ -102,12 +105,35 @@ fn old_state_machine(
 ) -> Option<String> {
     let (oldest, Node { name, .. }) = oldest_state_machine(members, peers, local)?;
     let required = local.policy.classify(command).required_version;
-    (oldest < required).then(|| {
-        format!(
-            "the command requires state machine version {required}, but member `{name}` is only \
-             known to have version {oldest}: upgrade and start that member, or remove it"
-        )
+    (oldest < required).then(|| upgrade_reason(required, name, oldest))
+}
+
+/// Names a member that lacks a [flag](crate::Policy::version_flags) which the command requires.
+fn lacks_flags(
+    command: &Bytes,
+    members: &Membership,
+    peers: &Peers,
+    local: &Local,
+) -> Option<String> {
+    if local.policy.version_flags == 0 {
+        return None;
+    }
+    let required = local.policy.classify(command).required_version;
+    let flags = required & local.policy.version_flags;
+    if flags == 0 {
+        return None;
+    }
+    members.nodes.iter().find_map(|(id, node)| {
+        let version = peers.machine_version(*id, node, local);
+        (version & flags != flags).then(|| upgrade_reason(required, &node.name, version))
     })
+}
+
+fn upgrade_reason(required: u32, name: &str, version: u32) -> String {
+    format!(
+        "the command requires state machine version {required}, but member `{name}` is only \
+         known to have version {version}: upgrade and start that member, or remove it"
+    )
 }
 
 fn old_release(

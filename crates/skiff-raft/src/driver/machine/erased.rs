@@ -43,6 +43,10 @@ pub(crate) struct MachineType {
     pub(crate) is_durable: bool,
     pub(crate) emits: bool,
     pub(crate) client_commands: bool,
+    /// The type's `VERSION`, unless the builder was given a lower one.
+    pub(crate) version: u32,
+    /// See `Policy::version_flags`.
+    pub(crate) version_flags: u32,
     /// [`Settings::new`] for this type.
     pub(crate) settings: fn(Config, u64, u128) -> Settings,
 }
@@ -54,6 +58,8 @@ impl MachineType {
             is_durable: M::KEEPS_MARKS,
             emits: M::EMITS,
             client_commands: M::CLIENT_COMMANDS,
+            version: M::VERSION,
+            version_flags: 0,
             settings: Settings::new::<M>,
         }
     }
