@@ -2,6 +2,7 @@
 
 mod feed;
 mod request;
+mod results;
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, LogTime, Membership, Message, NodeId, Position, Round, Term};
@@ -10,6 +11,7 @@ pub use self::feed::{FeedChunk, FeedFetch, FeedProfile};
 pub use self::request::{
     Answer, Ask, Consistency, MemberChange, Outcome, Refusal, Request, SessionAsk,
 };
+pub use self::results::{HashRange, Results};
 
 /// The maximum content size, in bytes, of a request or answer that is not bulk data.
 const BULK_THRESHOLD: usize = 16 << 10;
@@ -165,6 +167,9 @@ pub enum Body {
     /// A host's reply to a client's hello. An older release reads it as `Hello`. Internal.
     #[doc(hidden)]
     HostHello(Box<Hello>, Box<HostInfo>),
+    /// Which commands and migrations the sender's state machine has rejected. Internal.
+    #[doc(hidden)]
+    Results(Box<Results>),
 }
 
 /// What a host adds to its hello. Internal; not a stable API.
@@ -209,6 +214,9 @@ pub struct Profile {
     /// `None` if the sender neither copies nor serves a held feed. Internal.
     #[doc(hidden)]
     pub feed: Option<FeedProfile>,
+    /// The sender has loaded its state, and asks for a digest entry after this one. Internal.
+    #[doc(hidden)]
+    pub compare_after: Option<Position>,
 }
 
 /// How well a node could serve as the leader, from worst to best.

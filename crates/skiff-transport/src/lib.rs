@@ -22,7 +22,7 @@ pub use envelope::{
     Profile, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 #[doc(hidden)]
-pub use envelope::{FeedChunk, FeedFetch, FeedProfile, HostInfo};
+pub use envelope::{FeedChunk, FeedFetch, FeedProfile, HashRange, HostInfo, Results};
 pub use memory::{MemoryNetwork, MemoryTransport};
 pub use status::{CertificateStatus, ConnectionError, LinkStatus, TlsStatus};
 pub use transport::{

@@ -38,6 +38,7 @@ pub(super) mod body {
     pub(in crate::wire) const CHANNEL: u32 = 66;
     pub(in crate::wire) const FEED_FETCH: u32 = 67;
     pub(in crate::wire) const FEED_CHUNK: u32 = 68;
+    pub(in crate::wire) const RESULTS: u32 = 69;
 }
 
 pub(super) const fn id(id: u128) -> pb::Id {

@@ -41,14 +41,17 @@ use super::{
 };
 use crate::envelope::{
     Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, FeedChunk, FeedFetch,
-    FeedProfile, Fetch, Fetched, Fitness, Found, Genesis, Got, Hello, HostInfo, Joins, Listed,
-    MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress, Refusal, Request, SessionAsk,
-    SnapshotPiece, Standing,
+    FeedProfile, Fetch, Fetched, Fitness, Found, Genesis, Got, HashRange, Hello, HostInfo, Joins,
+    Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress, Refusal, Request,
+    Results, SessionAsk, SnapshotPiece, Standing,
 };
 
 /// The field number of `Offer.terms`, and the most items in it.
 const OFFER_TERMS: u32 = 5;
 const MAX_TERMS: usize = 1 << 20;
+/// The limits of a `Results` message, whose receiver compares each range with each of its own.
+const MAX_RESULTS: usize = 8 << 10;
+const MAX_RANGES: usize = 128;
 
 /// Decodes all of `bytes` as one envelope. Entry payloads and large commands are not copied, so
 /// they keep the buffer alive.
@@ -197,8 +200,10 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 fitness,
                 last_resort,
                 feed,
+                compare_after: it.compare_after.map(|at| core_position(Some(at))),
             }));
         }
+        body::RESULTS => return results(part).map(|it| Body::Results(Box::new(it))),
         body::FETCHED => return fetched(part).map(|it| Body::Fetched(Box::new(it))),
         body::PRE_VOTE => {
             let it = pb::PreVote::decode(part)?;
@@ -303,6 +308,27 @@ fn hello(part: Bytes) -> Result<Body, WireError> {
         return Ok(Body::Hello(hello));
     };
     Ok(Body::HostHello(hello, Box::new(HostInfo { neighbours, accepts_replicas })))
+}
+
+fn results(part: Bytes) -> Result<Results, WireError> {
+    if part.len() > MAX_RESULTS {
+        return Err(WireError::TooLarge { what: "results size in bytes", limit: MAX_RESULTS });
+    }
+    let it = pb::Results::decode(part)?;
+    if it.rejections.len() > MAX_RANGES {
+        return Err(WireError::TooLarge { what: "number of hash ranges", limit: MAX_RANGES });
+    }
+    let range = |it: pb::HashRange| HashRange {
+        first: Index(it.first),
+        last: Index(it.last),
+        hash: it.hash,
+    };
+    Ok(Results {
+        applied: Index(it.applied),
+        since: Index(it.since),
+        rejections: it.rejections.into_iter().map(range).collect(),
+        migration: it.migration.map(|it| Digest { index: Index(it.index), value: it.value }),
+    })
 }
 
 /// Decodes the requested role. An unknown role from a newer version is treated as a learner.

@@ -32,8 +32,8 @@ use super::{
 };
 use crate::envelope::{
     Admission, Answer, Ask, Body, Channel, Consistency, Envelope, Fetch, Fetched, Fitness, Found,
-    Genesis, Got, Hello, Joins, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress,
-    Refusal, Request, SessionAsk, SnapshotPiece, Standing,
+    Genesis, Got, HashRange, Hello, Joins, MemberChange, Moved, Newcomer, Offer, Outcome, Profile,
+    Progress, Refusal, Request, Results, SessionAsk, SnapshotPiece, Standing,
 };
 
 /// Encodes `envelope` and appends it to `out`.
@@ -107,6 +107,7 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
             let it = pb::FeedChunk { first: it.first.0, last: it.last.0, content };
             message::encode(body::FEED_CHUNK, &it, out);
         }
+        Body::Results(it) => message::encode(body::RESULTS, &results(it), out),
         Body::Profile(it) => message::encode(body::PROFILE, &profile(it), out),
         Body::Fetched(it) => entries::encode(body::FETCHED, &fetched(it), out),
         Body::Offer(it) => message::encode(body::OFFER, &offer(it), out),
@@ -358,7 +359,7 @@ fn fetched(fetched: &Fetched) -> Append {
 }
 
 fn profile(it: &Profile) -> pb::Profile {
-    let Profile { lease_promise, priority, fitness, last_resort, feed } = *it;
+    let Profile { lease_promise, priority, fitness, last_resort, feed, compare_after } = *it;
     let fitness = match fitness {
         Fitness::Unknown => 0,
         Fitness::Fit => 1,
@@ -368,7 +369,27 @@ fn profile(it: &Profile) -> pb::Profile {
     };
     let feed_first = feed.map_or(0, |feed| feed.first.0);
     let feed_complete_at = feed.map_or(0, |feed| feed.complete_at.0);
-    pb::Profile { lease_promise, priority, fitness, last_resort, feed_first, feed_complete_at }
+    let compare_after = compare_after.map(position);
+    pb::Profile {
+        lease_promise,
+        priority,
+        fitness,
+        last_resort,
+        feed_first,
+        feed_complete_at,
+        compare_after,
+    }
+}
+
+fn results(it: &Results) -> pb::Results {
+    let range =
+        |it: &HashRange| pb::HashRange { first: it.first.0, last: it.last.0, hash: it.hash };
+    pb::Results {
+        applied: it.applied.0,
+        since: it.since.0,
+        rejections: it.rejections.iter().map(range).collect(),
+        migration: it.migration.map(|it| pb::Digest { index: it.index.0, value: it.value }),
+    }
 }
 
 fn offer(it: &Offer) -> pb::Offer {

@@ -32,7 +32,7 @@ pub struct Envelope {
     /// Fields numbered 16 and above are bodies. Exactly one must be present.
     #[prost(
         oneof = "envelope::Body",
-        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 64, 65, 66, 67, 68"
+        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 64, 65, 66, 67, 68, 69"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -106,6 +106,8 @@ pub mod envelope {
         FeedFetch(super::FeedFetch),
         #[prost(message, tag = "68")]
         FeedChunk(super::FeedChunk),
+        #[prost(message, tag = "69")]
+        Results(super::Results),
     }
 }
 /// The sender's identity and state. A node is "fresh" until it belongs to a cluster.
@@ -293,6 +295,9 @@ pub struct Profile {
     /// The sender's applied index, or zero while it expects to copy more of a held feed.
     #[prost(uint64, tag = "6")]
     pub feed_complete_at: u64,
+    /// The sender has loaded its state, and asks for a digest entry after this one.
+    #[prost(message, optional, tag = "7")]
+    pub compare_after: ::core::option::Option<Position>,
 }
 /// The log time that the sender has counted up to since its last entry. From feature level 5 on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -685,4 +690,27 @@ pub struct FeedChunk {
     /// The commands in the range, as in a stored chunk.
     #[prost(bytes = "bytes", tag = "3")]
     pub content: ::prost::bytes::Bytes,
+}
+/// Which commands and migrations the sender's state machine has rejected. From feature level 7 on.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Results {
+    #[prost(uint64, tag = "1")]
+    pub applied: u64,
+    /// The entry after which the sender has hashed its rejections; zero if it has no such record.
+    #[prost(uint64, tag = "2")]
+    pub since: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub rejections: ::prost::alloc::vec::Vec<HashRange>,
+    #[prost(message, optional, tag = "4")]
+    pub migration: ::core::option::Option<Digest>,
+}
+/// The value of a running hash after each of the entries from `first` to `last`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HashRange {
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
+    #[prost(fixed64, tag = "3")]
+    pub hash: u64,
 }

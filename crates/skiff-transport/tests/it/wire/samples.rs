@@ -8,9 +8,9 @@ use skiff_core::{
 };
 use skiff_transport::{
     Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, FeedChunk, FeedFetch,
-    FeedProfile, Fetch, Fetched, Found, Genesis, Got, Hello, HostInfo, Joins, Listed, MemberChange,
-    Moved, Newcomer, Offer, Outcome, Progress, Refusal, Request, SessionAsk, SnapshotPiece,
-    Standing,
+    FeedProfile, Fetch, Fetched, Found, Genesis, Got, HashRange, Hello, HostInfo, Joins, Listed,
+    MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal, Request, Results, SessionAsk,
+    SnapshotPiece, Standing,
 };
 
 pub(super) fn any_envelope() -> BoxedStrategy<Envelope> {
@@ -68,6 +68,7 @@ fn any_body() -> BoxedStrategy<Body> {
         1 => (position(), number()).prop_map(|(last, time)| Body::Clock { last, time: LogTime(time) }),
         1 => any_fetched().prop_map(|it| Body::Fetched(Box::new(it))),
         1 => any_profile(),
+        1 => any_results(),
         1 => (number(), number(), position())
             .prop_map(|(term, round, last)| Body::Sleep { term: Term(term), round: Round(round), last }),
         1 => Just(Body::Wake),
@@ -395,14 +396,30 @@ fn any_refusal() -> BoxedStrategy<Refusal> {
         .boxed()
 }
 
+fn any_results() -> impl Strategy<Value = Body> {
+    let index = || number().prop_map(Index);
+    let range = (index(), index(), number()).prop_map(|(first, last, hash)| HashRange {
+        first,
+        last,
+        hash,
+    });
+    let digest = (index(), number()).prop_map(|(index, value)| Digest { index, value });
+    let parts = (index(), index(), proptest::collection::vec(range, 0..4), option::of(digest));
+    parts.prop_map(|(applied, since, rejections, migration)| {
+        Body::Results(Box::new(Results { applied, since, rejections, migration }))
+    })
+}
+
 fn any_profile() -> impl Strategy<Value = Body> {
     use skiff_transport::Fitness::{Fit, Impaired, Stopping, Unable, Unknown};
     let fitness = proptest::sample::select(vec![Stopping, Unable, Impaired, Unknown, Fit]);
     let feed = (1..=u64::MAX, number())
         .prop_map(|(first, at)| FeedProfile { first: Index(first), complete_at: Index(at) });
-    (any::<(u64, u32, bool)>(), fitness, option::of(feed)).prop_map(|(fields, fitness, feed)| {
+    let parts = (any::<(u64, u32, bool)>(), fitness, option::of(feed), option::of(position()));
+    parts.prop_map(|(fields, fitness, feed, compare_after)| {
         let mut it = skiff_transport::Profile::default();
         it.feed = feed;
+        it.compare_after = compare_after;
         ((it.lease_promise, it.priority, it.last_resort), it.fitness) = (fields, fitness);
         Body::Profile(it)
     })
