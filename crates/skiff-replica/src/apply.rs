@@ -8,11 +8,14 @@ mod backlog;
 mod checkpoints;
 mod clock;
 mod compare;
+mod digest_schedule;
 mod digests;
 mod environment;
 mod freshness;
+mod results;
 mod retention;
 mod stall;
+mod tally;
 mod timer;
 
 use std::mem;
@@ -21,11 +24,12 @@ use skiff_core::{self as core, Entry, Index, Instant, LogTime, Position, Raft};
 
 pub use self::retention::{CopiedChunk, FeedResult, FeedTask, OtherHolds};
 use self::{
-    backlog::Backlog, checkpoints::Checkpoints, clock::Clock, digests::Digests,
-    freshness::Freshness, stall::Unapplied,
+    backlog::Backlog, checkpoints::Checkpoints, clock::Clock, digest_schedule::DigestSchedule,
+    digests::Digests, freshness::Freshness, stall::Unapplied,
 };
 pub(crate) use self::{
-    environment::EnvironmentWriter, freshness::REFRESH, retention::Retention, timer::Timer,
+    environment::EnvironmentWriter, freshness::REFRESH, results::ResultComparison,
+    retention::Retention, tally::Difference, timer::Timer,
 };
 use crate::{context::Context, error::ReplicaError, local::Local};
 
@@ -42,6 +46,7 @@ pub(crate) struct Member {
     clock: Clock,
     checkpoints: Checkpoints,
     digests: Digests,
+    schedule: DigestSchedule,
     freshness: Freshness,
     /// The state machine's reason for failing at an entry.
     machine_error: Option<String>,
@@ -67,6 +72,7 @@ impl Member {
             raft.enable_leases(drift_ppm);
         }
         let applied = raft.status().applied;
+        let schedule = DigestSchedule::new(raft.last());
         Self {
             raft,
             applied,
@@ -76,6 +82,7 @@ impl Member {
             clock: Clock::new(start.time, local.now),
             checkpoints: Checkpoints::new(start.checkpoint, start.stored),
             digests: Digests::default(),
+            schedule,
             freshness: Freshness::default(),
             machine_error: None,
         }
@@ -101,11 +108,13 @@ impl Member {
         self.clock.set_state_time(last.time);
         let before = mem::replace(&mut self.submitted, last.index);
         self.time_machine(cx.local.now);
+        self.schedule.submitted(entries);
         self.digest_if_due(before, last, cx);
     }
 
     pub(crate) fn entries_applied(&mut self, index: Index, local: &mut Local) {
         self.applied = self.applied.max(index);
+        self.schedule.applied(index, local.now);
         self.machine_progressed(local);
         self.raft.step(local.now, core::Input::Applied { index });
     }
@@ -130,6 +139,7 @@ impl Member {
         self.submitted = self.submitted.max(position.index);
         self.machine_progressed(local);
         self.digests.forget_own();
+        self.schedule.snapshot_installed(position);
         self.checkpoints.restored(position.index);
         self.raft.step(local.now, core::Input::SnapshotRestored { position });
     }

@@ -41,7 +41,7 @@ pub use apply::{CopiedChunk, FeedResult, FeedTask, OtherHolds};
 #[doc(hidden)]
 pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};
-pub use comparison::Comparison;
+pub use comparison::{Comparison, ComparisonSubject};
 pub use compat::{Fate, KeepsNothing, Mark, Piece, Proposal, Taken, Why};
 #[doc(hidden)]
 pub use data_fault::{DataFault, FinalState, RescueStatus};
@@ -60,19 +60,19 @@ pub use local::LEAVING_TIMEOUTS;
 pub use log_io::space_policy::{
     free_outside_log, is_below_snapshot_floor, min_free_after_snapshot,
 };
-#[doc(hidden)]
-pub use machine::Step;
 pub use machine::{
     Answer, Applier, ApplyError, At, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted,
     Emitter, Encoded, ErasedApplier, Incoming, MigrationOutcome, Opened, Queries, Raw,
     SnapshotWriter, Snapshots, StartedQuery, StateMachine, Stateless, encode_command, read_piece,
     restore_snapshot, write_snapshot,
 };
+#[doc(hidden)]
+pub use machine::{MachineResults, ResultsKey, Step};
 pub use notice::Notice;
 pub use policy::{Admission, Policy};
 pub use replica::Replica;
 #[doc(hidden)]
-pub use sessions::Environment;
+pub use sessions::{Environment, RESTART_REJECTIONS};
 pub use sessions::{FeedHold, HoldChange, Limits, SessionEntry, SessionId, Sessions};
 pub use settings::{
     CommandCheck, FEATURE_LEVEL, MachineFormat, MarkSettings, Settings, SnapshotSettings, Start,

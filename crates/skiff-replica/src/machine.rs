@@ -9,7 +9,7 @@ mod command;
 mod emit;
 mod encoded;
 mod erased;
-mod migration;
+mod results;
 mod snapshots;
 mod stateless;
 
@@ -24,7 +24,7 @@ pub use command::encode_command;
 pub use emit::{Emitted, Emitter};
 pub use encoded::{Encoded, Raw};
 pub use erased::ErasedApplier;
-pub use migration::MigrationOutcome;
+pub use results::{MachineResults, MigrationOutcome, ResultsKey};
 use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
 pub(crate) use snapshots::SERDE_CODEC;

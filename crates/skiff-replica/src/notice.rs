@@ -7,6 +7,7 @@ use skiff_storage::StoreReserve;
 use crate::{
     apply::{FeedResult, OtherHolds},
     data_fault::DataFault,
+    machine::MachineResults,
     sessions::FeedHold,
     types::MachineError,
 };
@@ -96,4 +97,11 @@ pub enum Notice {
     /// once, at the start.
     #[doc(hidden)]
     FormerMembers(Box<Membership>),
+    /// Internal. The state machine's results, on the same occasions as the timer, and after every
+    /// restore.
+    #[doc(hidden)]
+    Results(Box<MachineResults>),
+    /// Internal. The number of groups on the host, which share the time for digests.
+    #[doc(hidden)]
+    HostedGroups(u64),
 }

@@ -366,6 +366,7 @@ impl Peers {
                 | Body::Wake
                 | Body::FeedFetch(_)
                 | Body::FeedChunk(_)
+                | Body::Results(_)
                 | Body::Profile(_),
                 None,
             ) => None,

@@ -18,6 +18,7 @@
 //! leader's commit index.
 
 mod data_faults;
+mod divergence;
 mod feed;
 mod hellos;
 mod inputs;
@@ -38,7 +39,7 @@ use skiff_storage::{Identity, Standing};
 
 use self::phase::{Exit, Phase};
 use crate::{
-    apply::{EnvironmentWriter, Retention, Timer},
+    apply::{EnvironmentWriter, ResultComparison, Retention, Timer},
     bootstrap::{Bootstrap, restart},
     context::Context,
     data_fault::FinalState,
@@ -88,6 +89,7 @@ pub struct Replica {
     application: Application,
     timer: Timer,
     environment: EnvironmentWriter,
+    results: ResultComparison,
     /// Keeps the part of the log that consumers of the change feed still need.
     retention: Retention,
     pub(crate) snapshots: Snapshots,
@@ -168,6 +170,7 @@ impl Replica {
             application: Application::default(),
             timer: Timer::default(),
             environment: EnvironmentWriter::default(),
+            results: ResultComparison::default(),
             retention: Retention::default(),
             snapshots: Snapshots::default(),
             repair_server: RepairServer::default(),
@@ -359,6 +362,7 @@ impl Replica {
     pub fn awaits_apply(&self) -> bool {
         let Phase::Member(member) = &self.phase else { return true };
         member.raft.awaits_apply()
+            || member.digest_awaits_apply()
             || member.stalled_for(self.cx.local.now).is_some()
             || (self.timer.is_set() && member.raft.is_leader())
             || self.is_replaying()

@@ -14,19 +14,21 @@ mod codec;
 mod environment;
 mod holds;
 mod proposal;
+mod rejections;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, LogTime};
 
-pub(crate) use self::proposal::Proposal;
 pub use self::{
     environment::Environment,
     holds::{FeedHold, HoldChange},
     proposal::{Limits, SessionEntry},
+    rejections::RESTART_REJECTIONS,
 };
 use self::{holds::Holds, proposal::IDLE_TIMEOUT_MAX};
+pub(crate) use self::{proposal::Proposal, rejections::Rejections};
 use crate::error::Refused;
 
 /// A session ID, unique within a cluster instance: the index of the entry that opened the session,
@@ -68,6 +70,8 @@ pub struct Sessions {
     bytes: u64,
     limits: Limits,
     holds: Holds,
+    /// `None` until a record starts, and for a state machine that recognises no rejections.
+    rejections: Option<Rejections>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,6 +128,21 @@ impl Sessions {
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(crate) const fn rejections(&self) -> Option<&Rejections> {
+        self.rejections.as_ref()
+    }
+
+    pub(crate) fn set_rejections(&mut self, record: Option<Rejections>) {
+        self.rejections = record;
+    }
+
+    /// The state machine has rejected this entry's command.
+    pub(crate) fn add_rejection(&mut self, entry: &Entry) {
+        if let Some(record) = &mut self.rejections {
+            record.add(entry.index, entry.time);
+        }
     }
 
     /// The feed holds, in order of name.

@@ -19,6 +19,7 @@ use skiff_storage::{
 use crate::{
     error::StartError,
     machine::{Encoded, Opened, Snapshots},
+    sessions::Rejections,
     types::{GENESIS_BYTES, catch},
 };
 
@@ -39,7 +40,9 @@ pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
 pub const FEATURE_LEVEL: u32 = 7;
 
 /// From this feature level on, the log and the session table may have a record of rejections.
-pub(crate) const REJECTIONS: u32 = 7;
+pub(crate) const REJECTIONS: u32 = Rejections::FEATURE_LEVEL;
+/// From this feature level on, a node skips outdated digest entries, so they may be frequent.
+pub(crate) const TIMED_DIGESTS: u32 = 7;
 /// From this feature level on, the log may contain environment entries.
 pub(crate) const ENVIRONMENT: u32 = 6;
 /// From this feature level on, a group's replica expects no periodic hellos from other members.
@@ -110,7 +113,8 @@ pub struct Settings {
     pub snapshots: SnapshotSettings,
     /// When a persistent state machine is checkpointed.
     pub marks: MarkSettings,
-    /// The number of entries between comparisons of the members' states; `None`: only on request.
+    /// The most entries between comparisons of the members' digests, which time also makes due.
+    /// `None`: only on request.
     pub compare_every: Option<u64>,
 }
 

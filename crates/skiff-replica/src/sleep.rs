@@ -192,6 +192,7 @@ pub(crate) const fn is_work(body: &Body) -> bool {
         Body::Raft { message: Message::Append(_) | Message::AppendReply(_), .. }
             | Body::Sleep { .. }
             | Body::Clock { .. }
+            | Body::Results(_)
             | Body::Profile(_)
     )
 }

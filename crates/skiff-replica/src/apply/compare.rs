@@ -3,16 +3,20 @@
 use skiff_core::{Entry, Index, Node, NodeId, Payload, Position, Token};
 use skiff_transport::Digest;
 
-use super::{Member, digests::Me};
+use super::{
+    Member,
+    digests::{Me, Support},
+    tally::Difference,
+};
 use crate::{
     context::Context,
-    error::{Refused, ReplicaError},
+    error::Refused,
     event::Event,
     job::Job,
     machine::Encoded,
     peers::Peer,
     requests::{Stage, validation::raise_feature_level},
-    settings::DIGESTS,
+    settings::{DIGESTS, TIMED_DIGESTS},
 };
 
 const NO_DIGEST: &str = "comparing state machines that provide no digest";
@@ -26,15 +30,71 @@ impl Member {
         self.digests.is_due |= interval(before) < interval(last.index);
         if last.payload == Payload::Digest {
             self.digests.is_due = false;
-            self.digests.appended = None;
+            let is_own = self.digests.appended.take().is_some();
+            let is_useful = is_own || !self.is_outdated(last.position(), cx);
             let members = self.raft.memberships_from(last.index).next().cloned();
             // A durable state machine that has stored later entries is past this one.
-            if let Some(members) = members.filter(|_| last.index >= self.stored()) {
+            if let Some(members) = members.filter(|_| is_useful && last.index >= self.stored()) {
                 self.digests.begin(last.index, members, cx.local.now);
+                self.schedule.digest_requested(last.index, cx.local.now);
                 cx.local.push(Job::Digest { index: last.index });
             }
         }
         self.append_due_digest(cx);
+    }
+
+    /// Whether a later comparison replaces the one at this entry. A long log has thousands of digest
+    /// entries, which would slow a replay down although no peer remembers its digests for them.
+    fn is_outdated(&self, entry: Position, cx: &Context) -> bool {
+        if self.digests.has_received(|index| index == entry.index) {
+            return false;
+        }
+        let is_replayed = self.schedule.loaded().is_some_and(|at| at.is_as_up_to_date_as(entry));
+        (is_replayed && cx.local.settings.compare_every.is_some())
+            || self.digests.has_received(|index| index > entry.index)
+    }
+
+    /// The entry after which this node asks for a comparison, because it has loaded its state.
+    pub(crate) const fn compare_after(&self) -> Option<Position> {
+        self.schedule.loaded()
+    }
+
+    pub(crate) fn set_hosted_groups(&mut self, groups: u64) {
+        self.schedule.set_groups(groups);
+    }
+
+    /// Whether a digest waits for entries that the state machine has not reported as applied.
+    pub(crate) fn digest_awaits_apply(&self) -> bool {
+        self.schedule.awaits_apply(self.applied)
+    }
+
+    /// On the leader, makes a digest entry due if the schedule asks for one.
+    pub(crate) fn schedule_digest(&mut self, cx: &mut Context) {
+        let is_enabled =
+            cx.local.settings.compare_every.is_some() && self.digests.support != Support::Absent;
+        if !is_enabled || !self.raft.is_caught_up_leader() || cx.space().refuses(0).is_some() {
+            return;
+        }
+        let members = &self.raft.membership().nodes;
+        // An older release would compute the digest of every entry that it replays.
+        let is_old = |(id, node): (&NodeId, &Node)| {
+            cx.peers.feature_level(*id, node, &cx.local) < TIMED_DIGESTS
+        };
+        if members.len() < 2 || members.iter().any(is_old) {
+            return;
+        }
+        let links = members.keys().filter_map(|id| cx.links().path(*id));
+        let peers_loaded = links.filter_map(|link| cx.links().profile(link).compare_after);
+        if !self.schedule.is_due(peers_loaded, &cx.local) {
+            return;
+        }
+        if self.digests.support == Support::Present || self.digests.has_received(|_| true) {
+            self.digests.is_due = true;
+        } else if self.digests.support == Support::Unknown {
+            // A state machine without a digest should get no entry, and keep its feature level.
+            self.digests.support = Support::Probing;
+            cx.local.push(Job::Digest { index: self.submitted });
+        }
     }
 
     /// On the leader, appends a digest entry that is due. It is skipped if a member is too old.
@@ -47,7 +107,7 @@ impl Member {
     /// The index of this leader's pending digest entry, appended now if necessary. `None` if that
     /// is not possible yet; an error if it is not possible at all.
     fn append_digest(&mut self, cx: &Context) -> Result<Option<Index>, String> {
-        if self.digests.is_unsupported {
+        if self.digests.support == Support::Absent {
             return Err(NO_DIGEST.to_owned());
         }
         let is_in_log = |at: &Position| self.raft.term_at(at.index) == Some(at.term);
@@ -101,7 +161,8 @@ impl Member {
         result: Result<Option<u64>, String>,
         cx: &mut Context,
     ) -> bool {
-        self.digests.is_unsupported |= result == Ok(None);
+        self.digests.support = if result == Ok(None) { Support::Absent } else { Support::Present };
+        self.schedule.digest_finished(index, cx.local.now);
         self.digests.finish(index, result.as_ref().ok().copied().flatten());
         let what = match result {
             Ok(Some(_)) => return true,
@@ -135,8 +196,8 @@ impl Member {
     }
 
     /// Reports divergence and answers finished comparisons. If this node has diverged from the
-    /// majority, closes its state machine and returns the error to stop with.
-    pub(crate) fn check_digests(&mut self, cx: &mut Context) -> Result<(), ReplicaError> {
+    /// majority, returns the range in which that happened.
+    pub(crate) fn check_digests(&mut self, cx: &mut Context) -> Option<Difference> {
         let me = Me { node: cx.local.id(), version: cx.local.settings.machine.version };
         let now = cx.local.now;
         let diverged = self.digests.check(me, now);
@@ -152,16 +213,16 @@ impl Member {
             // because it is about to stop.
             let is_complete = silent.iter().all(|id| cx.links().path(*id).is_none());
             if is_complete || until <= now || diverged.is_some() {
+                if found.is_equal() && silent.is_empty() {
+                    self.digests.confirmed = index;
+                }
                 match found.encode() {
                     Ok(response) => cx.respond(token, response),
                     Err(error) => cx.refuse(token, Refused::Unsupported { what: error.reason }),
                 }
             }
         }
-        let Some(index) = diverged else { return Ok(()) };
         let agreed = self.digests.agreed().map(|agreed| agreed.index);
-        let error = ReplicaError::Differs { agreed, index };
-        cx.local.push(Job::CloseMachine { index, reason: error.to_string() });
-        Err(error)
+        diverged.map(|index| Difference { agreed, index })
     }
 }

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use skiff_core::{Index, Instant, Membership, NodeId, Position};
 use skiff_transport::Digest;
 
-use crate::{comparison::Comparison, view::member_named};
+use super::tally::{Tally, Verdict};
+use crate::comparison::Comparison;
 
 /// The number of recent digests kept per node, for a node that applies them late.
 const KEPT: usize = 8;
@@ -19,8 +20,9 @@ pub(super) struct Digests {
     pub(super) is_due: bool,
     /// A digest entry that this node has appended but not yet submitted.
     pub(super) appended: Option<Position>,
-    /// The state machine provides no digest.
-    pub(super) is_unsupported: bool,
+    pub(super) support: Support,
+    /// The index of the last requested comparison that found all members equal.
+    pub(super) confirmed: Index,
     /// This node's digests, by ascending index.
     own: VecDeque<Own>,
     /// The other nodes' digests, newest last.
@@ -60,14 +62,15 @@ pub(super) struct Agreement {
     pub(super) found_at: Instant,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// This node agrees with a majority.
-    Agrees,
-    /// A majority agrees on another value.
-    Diverged,
-    /// No value is known to have a majority.
-    Undecided,
+/// Whether the state machine provides a digest, which only a call can show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Support {
+    #[default]
+    Unknown,
+    /// A call is in flight.
+    Probing,
+    Present,
+    Absent,
 }
 
 impl Digests {
@@ -108,6 +111,11 @@ impl Digests {
         true
     }
 
+    /// Whether any peer has sent a digest for which `is_wanted` accepts the index.
+    pub(super) fn has_received(&self, is_wanted: impl Fn(Index) -> bool) -> bool {
+        self.received.values().flatten().any(|one| is_wanted(one.digest.index))
+    }
+
     pub(super) fn newest(&self) -> Option<Digest> {
         let known = |own: &Own| own.value.map(|value| Digest { index: own.index, value });
         self.own.iter().rev().find_map(known)
@@ -136,19 +144,11 @@ impl Digests {
 
     fn verdict(&self, own: &Own, me: Me) -> Verdict {
         let Some(value) = own.value else { return Verdict::Undecided };
-        if self.has_majority(own, me, value) {
-            return Verdict::Agrees;
-        }
-        let voters = own.members.members().filter(|id| own.members.is_voter(*id));
-        let mut others =
-            voters.filter_map(|id| self.value_of(own, me, id)).filter(|other| *other != value);
-        let has_majority = |other| self.has_majority(own, me, other);
-        if others.any(has_majority) { Verdict::Diverged } else { Verdict::Undecided }
+        self.tally(own, me).verdict(value)
     }
 
-    /// Whether a majority of the voters has this digest.
-    fn has_majority(&self, own: &Own, me: Me, value: u64) -> bool {
-        own.members.has_quorum(|id| self.value_of(own, me, id) == Some(value))
+    fn tally<'o>(&self, own: &'o Own, me: Me) -> Tally<'o> {
+        Tally::new(&own.members, |id| self.value_of(own, me, id))
     }
 
     /// A node's digest at this entry. Another state machine version may hash the same state
@@ -172,32 +172,14 @@ impl Digests {
     /// Sorts the members by their digest at `own`'s entry: equal to a majority, different, or
     /// silent. Also returns the IDs of the silent members.
     fn comparison(&self, own: &Own, me: Me) -> (Comparison, Vec<NodeId>) {
-        let mut all = Comparison::new(own.index);
-        let mut silent = Vec::new();
-        // During a replacement two members share a name. Only the new one sends digests.
-        let is_current = |id, name: &str| member_named(&own.members, name) == Some(id);
-        let mut values = own.members.nodes.keys().filter_map(|id| self.value_of(own, me, *id));
-        let first = values.next();
-        let is_split = values.any(|value| Some(value) != first);
-        for (id, node) in own.members.nodes.iter().filter(|(id, node)| is_current(**id, &node.name))
-        {
-            let value = self.value_of(own, me, *id);
-            let names = match value {
-                Some(value) if self.has_majority(own, me, value) => &mut all.equal,
-                Some(_) if is_split => &mut all.different,
-                // The digests agree, but are too few for a majority.
-                Some(_) => continue,
-                None => {
-                    silent.push(*id);
-                    &mut all.silent
-                }
-            };
-            names.push(node.name.clone());
+        let tally = self.tally(own, me);
+        let mut all = tally.comparison(own.index);
+        if tally.is_split() {
+            let mut earlier = self.own.iter().rev().filter(|it| it.index < own.index);
+            let agreed = earlier.find(|it| self.tally(it, me).shows_agreement_before(&tally));
+            all.agreed = agreed.map(|it| it.index.0);
         }
-        for names in [&mut all.equal, &mut all.different, &mut all.silent] {
-            names.sort();
-        }
-        (all, silent)
+        (all, tally.silent())
     }
 
     /// Returns a comparison with more diverged members than were reported before. Without a

@@ -206,10 +206,10 @@ pub enum ReplicaError {
     /// The state machine diverged from a majority of the voters.
     #[doc(alias = "diverged")]
     #[error(
-        "the state machine diverged from a majority of the voters at index {index}; {}; the change did not come from the log. Start the node with `--rejoin`, which quarantines its data directory and fetches the state from the other members",
+        "the state machine diverged from a majority of the voters at index {index}; {}. Its data is kept, and may have acknowledged writes that the others lack. Find the cause, such as a program that differs between the members. Then start the node with `--rejoin`, which quarantines its data directory and fetches the state from the other members",
         match agreed {
             Some(agreed) => format!("the states last matched at index {agreed}"),
-            None => "this was the first comparison since the node started".to_owned(),
+            None => "no earlier match is known".to_owned(),
         }
     )]
     Differs {

@@ -12,7 +12,11 @@
 //! are the values that a command emits for the change feed, the stream of applied commands that
 //! consumers follow.
 
-use std::{collections::BTreeMap, io::Read, mem};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Read,
+    mem,
+};
 
 use bytes::Bytes;
 use skiff_core::{Apply, Entry, Index, LogTime, Payload, Run, Token};
@@ -20,13 +24,13 @@ use skiff_storage::{InstanceId, SnapshotMeta};
 use thiserror::Error;
 
 use super::{
-    Answer, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted, Encoded, Opened, Progress,
-    Queries, SnapshotWriter, Snapshots, Stored, chunks::prefix, encode_command,
-    snapshots::CHECKPOINT_IGNORED,
+    Answer, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted, Encoded, MachineResults,
+    Opened, Progress, Queries, ResultsKey, SnapshotWriter, Snapshots, Stored, chunks::prefix,
+    encode_command, snapshots::CHECKPOINT_IGNORED,
 };
 use crate::{
     error::{CommandError, Outcome, Refused},
-    sessions::{Environment, HoldChange, SessionEntry, Sessions},
+    sessions::{Environment, HoldChange, RESTART_REJECTIONS, Rejections, SessionEntry, Sessions},
     types::{GENESIS, GENESIS_BYTES, MachineError, Malformed, catch},
 };
 
@@ -47,6 +51,10 @@ pub struct Applier<M> {
     stored: BTreeMap<Index, Bytes>,
     /// The items of the commands that are persisted but not replayed yet.
     stored_items: BTreeMap<Index, Emitted>,
+    /// Those of them that were rejected.
+    stored_rejections: BTreeSet<Index>,
+    /// The last persisted entry whose batch was stored without its rejections.
+    unrecorded: Index,
     /// The results of session entries, until the driver takes them.
     answers: Vec<Answer>,
     /// The session entries of the last batch that executed no command.
@@ -80,6 +88,8 @@ impl<M: Snapshots> Applier<M> {
             sessions_at: Index::ZERO,
             stored: BTreeMap::new(),
             stored_items: BTreeMap::new(),
+            stored_rejections: BTreeSet::new(),
+            unrecorded: Index::ZERO,
             answers: Vec::new(),
             unexecuted: Vec::new(),
             emitted: Vec::new(),
@@ -101,13 +111,43 @@ impl<M: Snapshots> Applier<M> {
         self.sessions_at = mark.position.index;
         self.applied = mark.position.index;
         self.sessions = Sessions::decode(&mark.sessions)?;
+        Self::drop_unmaintained_record(&mut self.sessions);
         for one in stored {
             let one = Stored::decode(one)?;
             self.applied = self.applied.max(one.last);
             self.stored.extend(one.answers);
             self.stored_items.extend(one.emitted);
+            match one.rejected.filter(|_| M::IS_REJECTION.is_some()) {
+                Some(rejected) => self.stored_rejections.extend(rejected),
+                None => self.unrecorded = self.unrecorded.max(one.last),
+            }
         }
         Ok(())
+    }
+
+    /// Another version of the program may have recognised rejections. If this one does not, the
+    /// record would miss some, and later look like divergence.
+    fn drop_unmaintained_record(sessions: &mut Sessions) {
+        if M::IS_REJECTION.is_none() {
+            sessions.set_rejections(None);
+        }
+    }
+
+    /// The results that members compare, unless they are still those that the driver has `reported`.
+    /// Shared with `skiff` and `skiff-sim`; not a stable API.
+    #[doc(hidden)]
+    pub fn changed_results(&self, reported: &mut Option<ResultsKey>) -> Option<MachineResults> {
+        if M::IS_REJECTION.is_none() || self.failed.is_some() {
+            return None;
+        }
+        let record = self.sessions.rejections();
+        let migration = catch(|| Ok(self.machine.last_migration())).unwrap_or_default();
+        let key = ResultsKey { hash: record.map(Rejections::hash), migration };
+        if reported.as_ref() == Some(&key) {
+            return None;
+        }
+        let migration = reported.insert(key).migration.clone();
+        Some(MachineResults { applied: self.sessions_at, record: record.cloned(), migration })
     }
 
     /// Makes all applied entries durable in the state machine, with `mark` and the sessions.
@@ -326,7 +366,7 @@ impl<M: Snapshots> Applier<M> {
         // A panic in the state machine becomes an error.
         let done = catch(|| machine.apply_batch(batch));
         let emitted = mem::take(progress.seal_items());
-        let Progress { current, pending, answers, failed, .. } = progress;
+        let Progress { current, pending, answers, failed, rejected, .. } = progress;
         // The batch's own error comes first, because the state machine may have ignored it.
         if let Some(failure) = failed {
             return Err(ApplyError { index: failure.index, reason: failure.error.reason });
@@ -348,6 +388,12 @@ impl<M: Snapshots> Applier<M> {
         }
         self.unexecuted.extend(answers.iter().filter(|one| !one.executed).map(|one| one.index));
         self.emitted.extend(emitted);
+        let mut remaining = entries.iter();
+        for index in rejected {
+            if let Some(entry) = remaining.find(|entry| entry.index == index) {
+                self.sessions.add_rejection(entry);
+            }
+        }
         self.answers.extend(answers);
         self.applied = last.index;
         self.sessions_at = last.index;
@@ -359,6 +405,13 @@ impl<M: Snapshots> Applier<M> {
         for entry in stored.iter().filter(|entry| entry.index > self.sessions_at) {
             let index = entry.index;
             self.emitted.extend(self.stored_items.remove_entry(&index));
+            let is_recorded = index > self.unrecorded;
+            if self.stored_rejections.remove(&index) {
+                self.sessions.add_rejection(entry);
+            }
+            if !is_recorded {
+                self.sessions.set_rejections(None);
+            }
             if let Payload::Session(bytes) = &entry.payload {
                 if let Some(change) = HoldChange::decode(bytes) {
                     // A refusal repeats the original result, and no request waits for it any more.
@@ -367,6 +420,12 @@ impl<M: Snapshots> Applier<M> {
                     continue;
                 }
                 if Environment::decode(bytes).is_some() {
+                    self.unexecuted.push(index);
+                    continue;
+                }
+                if bytes == RESTART_REJECTIONS {
+                    let record = is_recorded.then(|| Rejections::starting_after(index));
+                    self.sessions.set_rejections(record);
                     self.unexecuted.push(index);
                     continue;
                 }
@@ -481,7 +540,10 @@ impl<M: Snapshots> Applier<M> {
             // The initial snapshot has no session header.
             if applied > GENESIS.index {
                 sessions = Sessions::read_head(&mut from)?;
+            } else if mark.membership.level >= Rejections::FEATURE_LEVEL {
+                sessions.set_rejections(Some(Rejections::starting_after(applied)));
             }
+            Self::drop_unmaintained_record(&mut sessions);
             // The state machine reads the writer's version, but stores the data as its own version.
             let version = mark.version;
             let mark = mark.with_sessions(sessions.encode()).with_version(M::VERSION);
@@ -497,6 +559,7 @@ impl<M: Snapshots> Applier<M> {
                 self.sessions_at = applied;
                 self.stored.clear();
                 self.stored_items.clear();
+                self.stored_rejections.clear();
                 self.answers.clear();
             }
             Err(error) => {

@@ -6,14 +6,14 @@
 //! response if it is cached. Sessions expire by *log time*, the clock that leaders record in
 //! entries, so all nodes decide alike.
 //!
-//! Two other kinds of entry share that payload. One changes a *feed hold*, a named position after
+//! Three other kinds of entry share that payload. One changes a *feed hold*, a named position after
 //! which all nodes keep their log, within a size limit, for a consumer of the change feed. An
 //! *environment entry* carries the leader's wall clock and the members' lowest state machine
-//! version.
+//! version. The third restarts the record of rejected commands.
 
 mod steps;
 
-use std::{collections::BTreeMap, fmt, mem, slice};
+use std::{collections::BTreeMap, fmt, mem, ops::RangeBounds, slice};
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, Payload, Position, Token};
@@ -23,7 +23,10 @@ pub use self::steps::Step;
 use super::{At, Emitted, Emitter, Encoded, StateMachine, Stored, emit::ItemWriter};
 use crate::{
     error::{Outcome, Refused},
-    sessions::{Environment, HoldChange, SessionEntry, SessionId, Sessions, Verdict},
+    sessions::{
+        Environment, HoldChange, RESTART_REJECTIONS, Rejections, SessionEntry, SessionId, Sessions,
+        Verdict,
+    },
     types::MachineError,
 };
 
@@ -38,6 +41,8 @@ pub struct Batch<'a, M: StateMachine> {
     sessions: &'a mut Sessions,
     progress: &'a mut Progress,
     responses: &'a mut Vec<(Token, M::Response)>,
+    /// That of the outermost state machine, which may [lend](Self::lend) the batch to another.
+    is_rejection: Option<fn(&M::Response) -> bool>,
 }
 
 /// The result of a session entry.
@@ -79,6 +84,8 @@ pub(crate) struct Progress {
     pub(crate) answers: Vec<Answer>,
     /// The responses to the session commands that were executed.
     pub(crate) executed: Vec<(Index, Bytes)>,
+    /// The commands that were rejected.
+    pub(crate) rejected: Vec<Index>,
     /// The entry that could not be taken. It fails the batch even if the engine ignores the error.
     pub(crate) failed: Option<Failure>,
     /// The commands taken so far, if the state machine emits items.
@@ -136,7 +143,16 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         responses: &'a mut Vec<(Token, M::Response)>,
     ) -> Self {
         let last = entries.last().map(Entry::position).unwrap_or_default();
-        Self { instance, entries: entries.iter(), last, waiting, sessions, progress, responses }
+        Self {
+            instance,
+            entries: entries.iter(),
+            last,
+            waiting,
+            sessions,
+            progress,
+            responses,
+            is_rejection: M::IS_REJECTION,
+        }
     }
 
     /// Hands the remaining commands to a wrapped state machine.
@@ -153,6 +169,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             sessions: self.sessions,
             progress: self.progress,
             responses: self.responses,
+            is_rejection: self.is_rejection,
         }
     }
 
@@ -175,7 +192,23 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         }
         let answers = self.progress.executed.clone();
         let emitted = self.progress.seal_items().clone();
-        Ok(Stored { version: M::VERSION, last: self.last.index, answers, emitted }.encode())
+        let rejected = self.rejected_within(&..);
+        Ok(Stored { version: M::VERSION, last: self.last.index, answers, emitted, rejected }
+            .encode())
+    }
+
+    /// `None` without a record of rejections, so that older releases can read the batch's record.
+    fn rejected_within(&self, range: &impl RangeBounds<Index>) -> Option<Vec<Index>> {
+        self.sessions.rejections()?;
+        let all = self.progress.rejected.iter().copied();
+        Some(all.filter(|index| range.contains(index)).collect())
+    }
+
+    #[inline]
+    fn note_rejection(&mut self, response: &M::Response) {
+        if self.is_rejection.is_some_and(|is_rejection| is_rejection(response)) {
+            self.progress.rejected.push(self.progress.current);
+        }
     }
 
     /// Takes the next command and its context; `None` at the end of the batch.
@@ -287,6 +320,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             let command = M::Command::decode(bytes).map_err(|error| self.fail(error.into()))?;
             let at = At::new(self.instance, entry.position(), entry.time);
             let response = machine.apply_and_emit(command, at, &mut Emitter::default());
+            self.note_rejection(&response);
             if let Some(token) = self.take_token() {
                 self.responses.push((token, response));
             }
@@ -308,6 +342,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
 
     /// Responds to the command taken last. Every command needs a response.
     pub fn respond(&mut self, response: M::Response) {
+        self.note_rejection(&response);
         // Every node encodes and caches a session's response, even without a waiting request,
         // because the client may retry at any node.
         if let Some(PendingCommand { session, number }) = self.progress.pending.take() {
@@ -361,6 +396,11 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         }
         // This entry changes no session. `next_step` passes it to a state machine that needs it.
         if Environment::decode(bytes).is_some() {
+            return Ok(self.answer_unexecuted(Ok(Bytes::new())));
+        }
+        if bytes == RESTART_REJECTIONS {
+            let record = self.is_rejection.map(|_| Rejections::starting_after(entry.index));
+            self.sessions.set_rejections(record);
             return Ok(self.answer_unexecuted(Ok(Bytes::new())));
         }
         let time = entry.time;

@@ -122,6 +122,8 @@ pub(crate) struct Stored {
     pub(crate) answers: Vec<(Index, Bytes)>,
     /// The items of its commands.
     pub(crate) emitted: Vec<(Index, Emitted)>,
+    /// Its rejected commands; `None` if the node kept no record of rejections.
+    pub(crate) rejected: Option<Vec<Index>>,
 }
 
 /// The name of a [`Stored`] in error messages.
@@ -131,10 +133,19 @@ impl Stored {
     const FORMAT: u8 = 1;
     /// Has the number of commands with items, and those items, before the responses.
     const FORMAT_WITH_ITEMS: u8 = 2;
+    /// Has the number of rejected commands, their indexes, and then a record of another format.
+    const FORMAT_WITH_REJECTIONS: u8 = 3;
 
     pub(crate) fn encode(&self) -> Bytes {
         let has_items = !self.emitted.is_empty();
         let mut out = Vec::new();
+        if let Some(rejected) = &self.rejected {
+            out.put_u8(Self::FORMAT_WITH_REJECTIONS);
+            out.put_u64_le(rejected.len() as u64);
+            for index in rejected {
+                out.put_u64_le(index.0);
+            }
+        }
         out.put_u8(if has_items { Self::FORMAT_WITH_ITEMS } else { Self::FORMAT });
         out.put_u32_le(self.version);
         out.put_u64_le(self.last.0);
@@ -153,6 +164,13 @@ impl Stored {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = bytes;
         let short = |_| Malformed::new(format!("{RECORD} is truncated"));
+        let mut rejected = None;
+        if let Some(rest) = from.strip_prefix(&[Self::FORMAT_WITH_REJECTIONS]) {
+            from = rest;
+            let count = from.try_get_u64_le().map_err(short)?;
+            let indexes = (0..count).map(|_| from.try_get_u64_le().map(Index));
+            rejected = Some(indexes.collect::<Result<_, _>>().map_err(short)?);
+        }
         let format = from.try_get_u8().map_err(short)?;
         let has_items = format != Self::FORMAT;
         if has_items {
@@ -179,7 +197,7 @@ impl Stored {
             }
             from = rest;
         }
-        Ok(Self { version, last, answers, emitted })
+        Ok(Self { version, last, answers, emitted, rejected })
     }
 }
 

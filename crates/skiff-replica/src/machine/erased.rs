@@ -7,7 +7,8 @@ use skiff_core::{Index, LogTime, NodeId, Position};
 use skiff_storage::{SnapshotMeta, SnapshotSource, SnapshotStore};
 
 use super::{
-    Answer, Applier, Checkpoint, Emitted, SnapshotWriter, Snapshots, chunks::restore_opened,
+    Answer, Applier, Checkpoint, Emitted, MachineResults, ResultsKey, SnapshotWriter, Snapshots,
+    chunks::restore_opened,
 };
 use crate::{sessions::Sessions, types::MachineError};
 
@@ -63,6 +64,7 @@ erased_applier! {
     fn emitted(self: &Self) -> &[(Index, Emitted)];
     fn take_answers(self: &mut Self) -> Vec<Answer>;
     fn timer(self: &Self) -> Result<Option<(LogTime, Bytes)>, MachineError>;
+    fn changed_results(self: &Self, reported: &mut Option<ResultsKey>) -> Option<MachineResults>;
     fn quota_usage(self: &Self) -> u64;
     fn capture_prefix(
         self: &Self,

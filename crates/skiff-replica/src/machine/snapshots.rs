@@ -123,9 +123,9 @@ pub trait Snapshots: StateMachine {
     }
 
     /// The latest migration, for an engine that migrates its data at an index of the log. Members
-    /// compare it like their [rejections](StateMachine::IS_REJECTION). Derive it from the replicated
-    /// state, cheaply: it is called after each batch and each restore. Return `None` while a
-    /// migration is due but has not run.
+    /// compare it with their rejections, so it needs [`StateMachine::IS_REJECTION`]. Derive it from
+    /// the replicated state, cheaply: it is called after each batch and each restore. Return `None`
+    /// while a migration is due but has not run.
     fn last_migration(&self) -> Option<MigrationOutcome> {
         None
     }

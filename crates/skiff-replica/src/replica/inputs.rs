@@ -183,6 +183,7 @@ impl Replica {
                 if let Some(member) = phase.member() {
                     member.entries_applied(index, &mut cx.local);
                 }
+                self.results.applied(index);
                 cx.requests.applied(index);
             }
             (phase, Input::MachineFailed { index, reason }) => {

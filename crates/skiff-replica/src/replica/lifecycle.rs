@@ -24,7 +24,7 @@ use super::{
     phase::{Exit, Phase},
 };
 use crate::{
-    apply::Member,
+    apply::{Difference, Member},
     bootstrap::{
         Joining, Started,
         restart::{self, Resumed},
@@ -296,17 +296,19 @@ impl Replica {
         self.cx.local.emit(Event::State(State::Idle));
     }
 
-    /// Evaluates the digests, and exits if this node's state machine has diverged.
-    pub(super) fn check_digests(&mut self) {
-        if let Some(Err(error)) =
-            self.phase.member().map(|member| member.check_digests(&mut self.cx))
-        {
-            self.exit(Exit::Diverged(error));
-            // The node stops after a whole interval, so that its peers receive its digest.
-            self.cx.peers.restart_hello_interval(&self.cx.local);
-            self.refuse_all();
-            self.cx.local.persist_standing(Standing::Differs);
+    /// This node's state machine has diverged from a majority's, so it must serve no more reads.
+    pub(super) fn exit_diverged(&mut self, Difference { agreed, index }: Difference) {
+        // Only the peers can report the divergence once this node has stopped.
+        if let Some(member) = self.phase.member() {
+            self.results.send(member.raft.membership(), &mut self.cx);
         }
+        let error = ReplicaError::Differs { agreed, index };
+        self.cx.local.push(Job::CloseMachine { index, reason: error.to_string() });
+        self.exit(Exit::Diverged(error));
+        // The node stops after a whole interval, so that its peers receive its digest.
+        self.cx.peers.restart_hello_interval(&self.cx.local);
+        self.refuse_all();
+        self.cx.local.persist_standing(Standing::Differs);
     }
 
     /// The store has recorded why the node exits, or has failed to.

@@ -241,6 +241,7 @@ impl Replica {
                     self.continue_repair(next)?;
                 }
             }
+            Body::Results(results) if is_ours => self.results_received(from, *results),
             Body::FeedFetch(fetch) if is_ours => self.feed_requested(from, fetch),
             Body::FeedChunk(chunk) if is_ours => self.feed_received(from, *chunk),
             // A snapshot transfer is an `Offer`, then chunks, which the receiver acknowledges with
@@ -594,9 +595,10 @@ impl Replica {
         if let Some(member) = self.phase.member() {
             self.peer_list.check(&member.raft, &mut self.cx);
             self.progress.observe(&member.raft, &self.cx.local);
+            member.schedule_digest(&mut self.cx);
             member.append_due_digest(&self.cx);
             self.transfers.place(&mut member.raft, &self.cx);
         }
-        self.check_digests();
+        self.compare_periodically();
     }
 }

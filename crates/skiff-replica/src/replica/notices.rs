@@ -32,6 +32,15 @@ impl Replica {
             // A leader compares this size of the state with its quota when it admits a command.
             Notice::QuotaUsage(bytes) => self.quota_usage = bytes,
             Notice::Emitted { index, bytes } => self.count_emitted(index, bytes),
+            Notice::Results(results) if self.cx.local.policy.compares_rejections => {
+                self.results.set_own(results);
+            }
+            Notice::Results(_) => {}
+            Notice::HostedGroups(groups) => {
+                if let Some(member) = self.phase.member() {
+                    member.set_hosted_groups(groups);
+                }
+            }
             Notice::PreventSleep(is_prevented) => self.sleep.set_prevented(is_prevented),
             // The store's files were deleted or replaced while open, or are back.
             Notice::Detached(reason) => self.files_detached(reason),

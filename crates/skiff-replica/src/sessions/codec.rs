@@ -6,22 +6,28 @@ use bytes::{Buf, BufMut, Bytes};
 use skiff_core::LogTime;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{CachedResponse, Holds, Limits, Session, SessionId, Sessions};
+use super::{CachedResponse, Holds, Limits, Rejections, Session, SessionId, Sessions};
 use crate::types::Malformed;
 
 /// The version of the encoding.
 const VERSION: u8 = 1;
 /// The version with feed holds after the sessions. It is used only while there are any.
 const WITH_HOLDS: u8 = 2;
+/// The version that has the record of rejections, and then a table of one of the other versions.
+const WITH_REJECTIONS: u8 = 3;
 const LOST: u8 = 0;
 const RESPONSE: u8 = 1;
 
 impl Sessions {
     /// Encodes the version, the limits, the count, each session in ID order and any feed holds, all
-    /// little-endian.
+    /// little-endian. A record of rejections comes first.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
+        if let Some(record) = &self.rejections {
+            out.put_u8(WITH_REJECTIONS);
+            record.put(&mut out);
+        }
         out.put_u8(if self.feed_holds().is_empty() { VERSION } else { WITH_HOLDS });
         out.put_u64_le(self.limits.sessions);
         out.put_u64_le(self.limits.bytes);
@@ -53,15 +59,21 @@ impl Sessions {
             return Ok(Self::default());
         }
         let mut from = bytes;
-        let version = from.try_get_u8().unwrap_or_default();
+        let malformed = || Malformed::new("the session table is truncated, too long or unsorted");
+        let mut rejections = None;
+        if let Some(rest) = from.strip_prefix(&[WITH_REJECTIONS]) {
+            from = rest;
+            rejections = Some(Rejections::take(&mut from).ok_or_else(malformed)?);
+        }
+        let version = from.try_get_u8().map_err(|_| malformed())?;
         if !matches!(version, VERSION | WITH_HOLDS) {
             return Err(Malformed::new(format!(
                 "the session table has version {version}, but this release supports up to \
-                 {WITH_HOLDS}"
+                 {WITH_REJECTIONS}"
             )));
         }
         let all = Self::take(&mut from, version).filter(|_| from.is_empty());
-        all.ok_or_else(|| Malformed::new("the session table is truncated, too long or unsorted"))
+        Ok(Self { rejections, ..all.ok_or_else(malformed)? })
     }
 
     /// The header of every snapshot except the initial one: an 8-byte length and the encoded table.

@@ -65,8 +65,9 @@ impl<M: StateMachine> Batch<'_, M> {
         let start = executed.partition_point(|(index, _)| *index < range.start);
         let end = executed.partition_point(|(index, _)| *index < range.end);
         let answers = executed[start..end].to_vec();
+        let rejected = self.rejected_within(&range);
         let items = self.progress.emitting.range(range);
         let emitted = items.map(|(index, items)| (*index, items.to_emitted())).collect();
-        Stored { version: M::VERSION, last, answers, emitted }.encode()
+        Stored { version: M::VERSION, last, answers, emitted, rejected }.encode()
     }
 }

@@ -46,6 +46,7 @@ impl Node {
             }
             Restriction::CrowdedHost => {
                 self.notify(cx, Notice::OtherHolds(OtherHolds { groups: 1_000, bytes: u64::MAX }));
+                self.notify(cx, Notice::HostedGroups(1_000));
                 // The other groups may also have drained the journal's reserve.
                 let is_draining = last.0.is_multiple_of(2);
                 self.history.was_reported_full |= is_draining;
@@ -86,6 +87,7 @@ impl Node {
             Restriction::SlowMeasurement => return self.finish_measurement(cx),
             Restriction::CrowdedHost => {
                 self.notify(cx, Notice::StoreReserve(StoreReserve::default()));
+                self.notify(cx, Notice::HostedGroups(1));
                 Notice::OtherHolds(OtherHolds::default())
             }
         };

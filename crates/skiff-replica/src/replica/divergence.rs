@@ -1,0 +1,58 @@
+//! Dispatches the comparisons of the members' digests and results.
+
+use skiff_core::NodeId;
+use skiff_transport::Results;
+
+use super::Replica;
+use crate::{comparison::Comparison, machine::MigrationOutcome};
+
+impl Replica {
+    /// The members whose rejections or migrations differ. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn differing_results(&self) -> Option<&Comparison> {
+        self.results.report()
+    }
+
+    /// The state machine's latest migration. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_migration(&self) -> Option<&MigrationOutcome> {
+        self.results.last_migration()
+    }
+
+    /// Runs in each hello interval, and before the replica falls asleep.
+    pub(super) fn compare_periodically(&mut self) {
+        self.check_digests();
+        self.check_results();
+        let Some(member) = self.phase.member() else { return };
+        self.results.send(member.raft.membership(), &mut self.cx);
+        if !self.environment.is_blocked() {
+            self.results.restart_if_due(member, &self.cx);
+        }
+    }
+
+    /// Evaluates the digests, and exits if this node's state machine has diverged.
+    pub(super) fn check_digests(&mut self) {
+        if let Some(member) = self.phase.member()
+            && let Some(difference) = member.check_digests(&mut self.cx)
+        {
+            self.exit_diverged(difference);
+        }
+    }
+
+    pub(super) fn results_received(&mut self, peer: NodeId, results: Results) {
+        if self.raft().is_some_and(|raft| raft.membership().contains(peer)) {
+            self.results.receive(peer, results);
+            self.check_results();
+        }
+    }
+
+    fn check_results(&mut self) {
+        if let Some(member) = self.phase.member()
+            && let Some(difference) = self.results.check(member.raft.membership(), &mut self.cx)
+        {
+            self.exit_diverged(difference);
+        }
+    }
+}
