@@ -79,6 +79,7 @@ groups:
           skiff_condition{
             impact="warning",
             code!~"data-unsaved|leader-task-stuck|replica-missing",
+            code!~"replica-diverged|migration-failed",
             code!~"certificate-expiring|ca-expiring|tls-reload-failed"
           } == 1
         for: 5m
@@ -156,6 +157,12 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }} found that the members' states differ"
+      - alert: SkiffMigrationFailed
+        expr: skiff_condition{code="migration-failed"} == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "A migration has failed on {{ $labels.node }}, which keeps its old schema"
       - alert: SkiffDiskLow
         expr: skiff_disk_free_bytes / skiff_disk_total_bytes < 0.25
         for: 10m

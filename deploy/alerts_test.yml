@@ -197,6 +197,22 @@ tests:
             exp_annotations:
               summary: a found that the members' states differ
 
+  - name: a migration fails
+    interval: 1m
+    input_series:
+      - series: 'skiff_condition{job="skiff",node="a",code="migration-failed",impact="warning"}'
+        values: 0 0 1x10
+    alert_rule_test:
+      - { eval_time: 1m, alertname: SkiffMigrationFailed, exp_alerts: [] }
+      - { eval_time: 10m, alertname: SkiffLimitApproaching, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: SkiffMigrationFailed
+        exp_alerts:
+          - exp_labels:
+              { job: skiff, node: a, code: migration-failed, impact: warning, severity: warning }
+            exp_annotations:
+              summary: A migration has failed on a, which keeps its old schema
+
   - name: a volume fills
     interval: 1m
     input_series:

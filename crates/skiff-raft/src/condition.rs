@@ -19,7 +19,7 @@ use std::{
 
 use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
-use skiff_replica::{RescueStatus, transport::CertificateStatus};
+use skiff_replica::{Comparison, MigrationOutcome, RescueStatus, transport::CertificateStatus};
 
 use crate::{
     FeedHoldStatus, Status,
@@ -132,6 +132,13 @@ impl Problem<'_> {
                 let remedy = "find out which instance the clients should use, and stop the other";
                 Condition::new("two-instances", Warning, conflict, remedy)
             }
+            // Only a warning, because this node serves. A node that must not serve has stopped.
+            Self::Diverged(found) => Condition::new(
+                "replica-diverged",
+                Warning,
+                found.to_string(),
+                divergence_remedy(found),
+            ),
             Self::ReplicaMissing { name, is_own } => of_missing_replica(name, is_own),
             Self::QuotaLow { used, limit } => {
                 let problem =
@@ -226,6 +233,24 @@ pub(crate) fn of_rescue(status: RescueStatus<'_>) -> Vec<Condition> {
     let problem = format!("{cause}; the state is saved in a full snapshot");
     let remedy = "restart the node, which rebuilds the file from that snapshot and the log";
     vec![Condition::new("engine-files-displaced", Impact::Warning, problem, remedy)]
+}
+
+/// Only a warning, because the old schema keeps serving.
+pub(crate) fn of_migration(migration: &MigrationOutcome) -> Option<Condition> {
+    let problem = format!("{}, at index {}", migration.failure.as_ref()?, migration.index);
+    let remedy = "correct the data in a command that retries the migration, or release a version \
+                  with a step that bypasses it";
+    Some(Condition::new("migration-failed", Impact::Warning, problem, remedy))
+}
+
+pub(crate) const fn divergence_remedy(found: &Comparison) -> &'static str {
+    if found.equal.is_empty() {
+        "stop writing, start any stopped members, and find the cause, such as a program that \
+         differs between the members"
+    } else {
+        "find the cause, such as a program that differs between the members. Keep the diverged \
+         data, which may have acknowledged writes, and then rejoin or replace those members"
+    }
 }
 
 fn of_unready(cause: UnreadyCause, reason: &str) -> Condition {

@@ -43,14 +43,16 @@ pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
     Admission, At, Batch, ChangeError, ChangeRejection, Checkpoint, CommandError, CommitStatus,
-    Comparison, Consistency, DeferredAnswer, DeferredDigest, Emitted, Emitter, Encoded,
-    EntryPosition, Event, FEATURE_LEVEL, Index, InstanceId, Leader, LogTime, MachineError,
+    Comparison, ComparisonSubject, Consistency, DeferredAnswer, DeferredDigest, Emitted, Emitter,
+    Encoded, EntryPosition, Event, FEATURE_LEVEL, Index, InstanceId, Leader, LogTime, MachineError,
     MachineErrorKind, Malformed, MemberChange, MigrationOutcome, NoSnapshot, Opened, Outcome,
     Queries, Raw, ReadError, Refusal, ReplicaError, SessionId, SnapshotError, SnapshotWriter,
     Snapshots, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError, Waiting,
 };
 #[doc(hidden)]
-pub use skiff_replica::{Environment, StartError as ReplicaStartError, Step, check_machine};
+pub use skiff_replica::{
+    Environment, RESTART_REJECTIONS, StartError as ReplicaStartError, Step, check_machine,
+};
 // The compiler ignores `deprecated` on a re-export, so the former names are only left out of the
 // documentation. The glossary gives their successors.
 #[doc(hidden)]
@@ -93,6 +95,7 @@ mod guides {
         LargeState: "large-state.md",
         Leadership: "leadership.md",
         Monitoring: "monitoring.md",
+        NewVersions: "new-versions.md",
         Options: "options.md",
         Providers: "providers.md",
         Reads: "reads.md",

@@ -12,7 +12,7 @@
 
 use skiff_replica::transport::{CertificateStatus, TlsStatus};
 
-use crate::{FeedHoldStatus, LogWrite, NodeStanding, Status};
+use crate::{Comparison, FeedHoldStatus, LogWrite, NodeStanding, Status};
 
 /// A disk is full below this size, even while the log has preallocated space.
 const FULL_BYTES: u64 = 1 << 20;
@@ -39,6 +39,8 @@ pub enum Problem<'a> {
     WritesRefused { reason: &'a str },
     /// Another instance has used a member's name or address, but this node stays ready.
     OtherInstance { conflict: &'a str },
+    /// The states of some members have diverged.
+    Diverged(&'a Comparison),
     /// A group on a host lacks the replica with this name.
     ReplicaMissing { name: &'a str, is_own: bool },
     /// The node's own disk is too full for writes.
@@ -116,6 +118,7 @@ impl<'a> Problem<'a> {
         if let Some(conflict) = status.conflicts.first().filter(|_| status.unready.is_none()) {
             problems.push(Self::OtherInstance { conflict });
         }
+        problems.extend(status.divergence.as_ref().map(Self::Diverged));
         problems.extend(missing_replicas(status));
         problems.extend(disk_space(status));
         problems.extend(disk_speed(status));

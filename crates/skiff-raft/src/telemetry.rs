@@ -12,7 +12,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use skiff_replica::{Event, Replica, Standing, State};
+use skiff_replica::{ComparisonSubject, Event, Instant, Replica, Standing, State};
 use tokio::sync::watch;
 
 use self::divergence::Divergence;
@@ -69,17 +69,23 @@ impl Telemetry {
     }
 
     /// Records what an event adds to the status.
-    pub(crate) fn observe(&mut self, replica: &Replica, event: &Event) {
-        if let Event::ReplicasDiffer(comparison) = event {
-            self.divergence = Some(Divergence::new(comparison.clone(), &Status::of(replica)));
+    pub(crate) fn observe(&mut self, replica: &Replica, event: &Event, now: Instant) {
+        // The replica keeps its findings on the other subjects.
+        if let Event::ReplicasDiffer(comparison) = event
+            && comparison.subject == ComparisonSubject::State
+        {
+            self.divergence = Some(Divergence::new(comparison.clone(), &Status::of(replica), now));
         }
     }
 
     /// The replica's current status, with what earlier events have added.
-    pub(crate) fn describe(&mut self, replica: &Replica) -> Status {
+    pub(crate) fn describe(&mut self, replica: &Replica, now: Instant) -> Status {
         let status = Status::of(replica);
-        self.divergence = self.divergence.take().and_then(|found| found.unresolved(&status));
-        Status { divergence: self.divergence.as_ref().map(Divergence::comparison), ..status }
+        self.divergence = self.divergence.take().and_then(|found| found.unresolved(&status, now));
+        // Results come first, because they give the narrower range.
+        let of_results = replica.differing_results().cloned();
+        let of_digests = self.divergence.as_ref().map(Divergence::comparison);
+        Status { divergence: of_results.or(of_digests), ..status }
     }
 
     /// Replaces the conditions from one source, and logs those with a new code.
@@ -91,10 +97,11 @@ impl Telemetry {
         *known = conditions;
     }
 
-    /// Updates the conditions that follow from corrupt data.
-    pub(crate) fn report_rescue(&mut self, replica: &Replica) {
-        const SOURCE: &str = "skiff::rescue";
-        let conditions = condition::of_rescue(replica.rescue_status());
+    /// Updates the conditions that follow from corrupt data or a failed migration.
+    pub(crate) fn report_replica(&mut self, replica: &Replica) {
+        const SOURCE: &str = "skiff::replica";
+        let mut conditions = condition::of_rescue(replica.rescue_status());
+        conditions.extend(replica.last_migration().and_then(condition::of_migration));
         // Most nodes never need the entry, and a host has thousands.
         if !conditions.is_empty() || self.reported.contains_key(SOURCE) {
             self.report(SOURCE, conditions);

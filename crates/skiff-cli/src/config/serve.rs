@@ -210,9 +210,10 @@ pub(crate) struct Serve {
     #[arg(long, default_value = "96MiB", value_parser = size::parse, value_name = "SIZE")]
     #[arg(help_heading = STORAGE, hide_short_help = true)]
     pub(crate) max_client_queue: u64,
-    /// Entries between comparisons of all nodes' state.
+    /// Most entries between comparisons of all nodes' state.
     ///
-    /// With `never`, the nodes compare only on `skiff compare`. The leader's setting applies.
+    /// The nodes also compare a few seconds after a write or a restart, as far as 1% of a core
+    /// allows. With `never`, they compare only on `skiff compare`. The leader's setting applies.
     #[arg(long, default_value = "1048576", value_parser = size::parse_compare_after, value_name = "ENTRIES")]
     #[arg(help_heading = FAULTS, hide_short_help = true)]
     pub(crate) compare_after: Amount,

@@ -51,6 +51,7 @@ fn rules() -> Vec<(&'static str, Rule)> {
         ("feed-hold-lost", Generic),
         ("leader-task-stuck", Specific(SameNodes("skiff status"))),
         ("memory-low", Specific("systemctl set-property skiff MemoryMax=SIZE".into())),
+        ("migration-failed", Specific(SameNodes("skiff status"))),
         ("quota-low", Specific(KeyValue("skiff delete KEY"))),
         ("quota-reached", Specific(KeyValue("skiff delete KEY"))),
         // These depend on the node's clock. The check of certificates uses this program's clock,

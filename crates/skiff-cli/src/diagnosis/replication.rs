@@ -28,13 +28,20 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         {
             continue;
         }
-        let index = found.map(|found| format!(" at index {}", found.index)).unwrap_or_default();
-        let problem = format!("the state of `{name}` has diverged from the majority{index}");
+        let problem = match found.cloned() {
+            Some(mut found) => {
+                found.different.retain(|other| other == name);
+                found.to_string()
+            }
+            None => format!("the state of `{name}` has diverged from the majority"),
+        };
         let rejoin = cluster.survey.setting(Setting::Rejoin);
         let remedy = format!(
-            "find the cause, such as a nondeterministic command or faulty memory. Then start the \
-             node with its usual options and {rejoin}, which quarantines its data and fetches the \
-             state from the others"
+            "find the cause, such as a program that differs between the members, a \
+             nondeterministic command or faulty memory. The node may have acknowledged writes that \
+             the others lack. If it still runs, remove it from the cluster. Then start it with its \
+             usual options and {rejoin}, which quarantines its data and fetches the state from the \
+             others"
         );
         findings.push(
             Finding::critical(
@@ -46,11 +53,9 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         );
     }
     if let Some(found) = comparisons().find(|_| decided().next().is_none()) {
-        let members = names(&found.different);
-        let index = found.index;
         findings.push(Finding::critical(
             "replica-diverged",
-            format!("the states of {members} differ at index {index}, and no majority agrees"),
+            found.to_string(),
             cluster.survey.remedy(
                 "stop writing, and find the cause. Then back up the member with the correct state, \
                  and restore the cluster from that file",

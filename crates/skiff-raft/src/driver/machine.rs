@@ -274,6 +274,7 @@ impl MachineLane {
                     // the opened state before its first job.
                     timer: Ok(None),
                     holds: None,
+                    reported_results: None,
                     is_checkpoint_postponed: false,
                     runs_timers,
                     emits,

@@ -238,6 +238,14 @@ impl Mailbox {
         self.put(Message::Notice(notice));
     }
 
+    /// Like [`notify`](Self::notify), but does not wake the driver.
+    pub(crate) fn notify_later(&self, notice: Notice) {
+        let mut queues = self.queues();
+        if !queues.is_closed {
+            queues.messages.push_back(Message::Notice(notice));
+        }
+    }
+
     /// Sends a request, unless the driver has ended or a command finds the queue full.
     pub(crate) fn request(&self, request: Request) -> Result<(), CommandError> {
         let mut queues = self.reserve(request.weight())?;

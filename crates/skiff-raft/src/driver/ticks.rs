@@ -101,6 +101,7 @@ impl Driver {
                 let bytes = share.memory(last, is_dormant);
                 self.replica.notify(self.now, Notice::MemoryLimit(bytes));
                 self.mailbox.set_limit(bytes);
+                self.replica.notify(self.now, Notice::HostedGroups(share.groups()));
                 self.routine.ticked(self.machine.applied_log().index(), share.writers());
                 self.is_observed = self.telemetry.is_group_observed();
             }
@@ -157,7 +158,7 @@ impl Driver {
 
     /// Records an event, and delivers it to the log and to the subscribers.
     pub(super) fn emit(&mut self, event: Event) {
-        self.telemetry.observe(&self.replica, &event);
+        self.telemetry.observe(&self.replica, &event, self.now);
         // Publish the status first: a subscriber on another thread may read it at once. A
         // restarting host has many routine events, whose effects can wait for the next tick.
         let is_routine =
@@ -173,7 +174,7 @@ impl Driver {
     /// Builds the node's status. `with_process` adds the memory use and the TLS status. Those
     /// concern the whole process and are costly, so a group adds them only on request.
     pub(super) fn status(&mut self, with_process: bool) -> Status {
-        self.telemetry.report_rescue(&self.replica);
+        self.telemetry.report_replica(&self.replica);
         let mut connection_errors = self.network.transport().connection_errors();
         connection_errors.retain(|error| !self.replica.only_probes(&error.address));
         let status = Status {
@@ -189,7 +190,7 @@ impl Driver {
             asleep: self.replica.is_asleep(),
             tls: with_process.then(|| self.network.transport().tls_status()).flatten(),
             connection_errors,
-            ..self.telemetry.describe(&self.replica)
+            ..self.telemetry.describe(&self.replica, self.now)
         };
         Status { conditions: self.telemetry.conditions(&status), ..status }
     }

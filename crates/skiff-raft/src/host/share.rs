@@ -64,6 +64,8 @@ pub(crate) struct Budgets {
     deferred: Mutex<()>,
     /// The bytes that are divided among the writers.
     memory: usize,
+    /// The groups that run.
+    groups: AtomicU64,
     /// The groups whose logs are growing.
     writers: AtomicUsize,
     /// The groups that would free space by dropping their feed holds, and that space.
@@ -89,6 +91,7 @@ impl Budgets {
             has_paced: AtomicBool::new(false),
             deferred: Mutex::new(()),
             memory,
+            groups: AtomicU64::new(0),
             writers: AtomicUsize::new(0),
             holders: AtomicU64::new(0),
             held_bytes: AtomicU64::new(0),
@@ -147,6 +150,7 @@ pub(crate) struct Share {
 
 impl Share {
     pub(crate) fn new(budgets: Arc<Budgets>, memory: usize) -> Self {
+        budgets.groups.fetch_add(1, Relaxed);
         Self {
             budgets,
             memory,
@@ -187,6 +191,11 @@ impl Share {
         // An idle group gets the part that it would have if it began to write.
         let writers = self.writers() + usize::from(!self.is_writing);
         (self.budgets.memory / writers).max(MEMORY_MIN).min(self.memory)
+    }
+
+    /// The number of groups that run on the host.
+    pub(crate) fn groups(&self) -> u64 {
+        self.budgets.groups.load(Relaxed)
     }
 
     /// The number of the host's groups whose logs are growing.
@@ -231,6 +240,7 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
+        self.budgets.groups.fetch_sub(1, Relaxed);
         self.set_writing(false);
         self.set_held_bytes(0);
         self.set_peers(&[]);

@@ -1,22 +1,23 @@
 //! Remembers a comparison that found diverged members. They stop, so only the others can report it.
 
-use skiff_replica::Comparison;
+use skiff_replica::{Comparison, Instant};
 
 use crate::status::{MemberStatus, Status};
 
 /// A member that has diverged from a majority stops within this time, and is connected until then.
-const STOP_MS: u64 = 10_000;
+const STOP_NANOS: u64 = 10_000_000_000;
 
 pub(super) struct Divergence {
     comparison: Comparison,
     /// The diverged members. One that rejoins keeps its name, but not its node ID.
     members: Vec<MemberStatus>,
+    found_at: Instant,
 }
 
 impl Divergence {
-    pub(super) fn new(comparison: Comparison, status: &Status) -> Self {
+    pub(super) fn new(comparison: Comparison, status: &Status, now: Instant) -> Self {
         let members = status.members.iter().filter(|one| comparison.different.contains(&one.name));
-        Self { members: members.cloned().collect(), comparison }
+        Self { members: members.cloned().collect(), comparison, found_at: now }
     }
 
     pub(super) fn comparison(&self) -> Comparison {
@@ -25,9 +26,9 @@ impl Divergence {
 
     /// Drops the members that were removed or replaced, or still run after a later comparison.
     /// Returns `None` if no member is left.
-    pub(super) fn unresolved(mut self, status: &Status) -> Option<Self> {
+    pub(super) fn unresolved(mut self, status: &Status, now: Instant) -> Option<Self> {
         let is_superseded = status.equal > Some(self.comparison.index.0)
-            && (self.comparison.equal.is_empty() || status.equal_ms > Some(STOP_MS));
+            && (self.comparison.equal.is_empty() || now.since(self.found_at) > STOP_NANOS);
         let runs = |name: &String| {
             *name == status.id
                 || status.peers.iter().any(|peer| peer.connected && peer.id.as_ref() == Some(name))

@@ -3,8 +3,10 @@
 //! The caller enters `node_span` first, so a line need not name its node. A *group* is one of up to
 //! thousands of nodes that share a process, their *host*, and so logs less.
 
-use skiff_replica::{Event, Refusal, Replica};
+use skiff_replica::{ComparisonSubject, Event, Refusal, Replica};
 use tracing::{Span, debug, error, info, warn};
+
+use crate::condition::divergence_remedy;
 
 /// The documented log target of events.
 const TARGET: &str = "skiff::story";
@@ -194,6 +196,9 @@ pub(crate) fn log(event: &Event) {
         }
         Event::TransferAborted { to, why } => {
             warn!(target: TARGET, %to, %why, "leadership transfer failed");
+        }
+        Event::ReplicasDiffer(found) if found.subject != ComparisonSubject::State => {
+            error!(target: TARGET, "{found}; {}", divergence_remedy(found));
         }
         // The members have compared hashes of their states. `equal` names the majority that agrees.
         // Without one, the correct state is unknown, so no node stops.

@@ -31,6 +31,7 @@ pub(super) fn content(payload: &Payload) -> String {
             Err(_) if skiff::Environment::decode(bytes).is_some() => {
                 "wall clock and members' version".to_owned()
             }
+            Err(_) if bytes == skiff::RESTART_REJECTIONS => "start comparing rejections".to_owned(),
             Err(_) => match skiff::HoldChange::decode(bytes) {
                 Some(change) => format!("change feed hold {:?}", change.name()),
                 None => format!("undecodable session entry, {} bytes", bytes.len()),

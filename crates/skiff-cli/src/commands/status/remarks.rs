@@ -23,9 +23,7 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
         remarks.push(format!("a majority had equal state at index {index}, checked {ago} ago"));
     }
     if let Some(found) = survey.statuses().find_map(|status| status.divergence.as_ref()) {
-        let members = names(&found.different);
-        let index = found.index;
-        remarks.push(format!("the state of {members} diverged at index {index}"));
+        remarks.push(found.to_string());
     }
     for (condition, nodes) in reported(survey) {
         remarks.push(format!("{condition} (on {})", names(nodes)));

@@ -33,8 +33,8 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
-    Checkpoint, FeedHold, Index, Input, MachineError, Outcome, Position, Refused, StartedQuery,
-    Token,
+    Checkpoint, FeedHold, Index, Input, MachineError, Outcome, Position, Refused, ResultsKey,
+    StartedQuery, Token,
     core::NodeId,
     storage::{FeedStore, LogReader, SnapshotMeta, SnapshotStore},
 };
@@ -130,6 +130,8 @@ pub(crate) struct MachineTask {
     pub(super) unreported_items: u64,
     /// The feed holds that the driver has been given.
     pub(super) holds: Option<Vec<FeedHold>>,
+    /// The rejections and the migration that the driver has been given.
+    pub(super) reported_results: Option<ResultsKey>,
     /// Whether the last checkpoint was left out.
     pub(super) is_checkpoint_postponed: bool,
     pub(super) queries: DeferredQueries,

@@ -369,9 +369,11 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// Compares the members' [digests](crate::StateMachine::digest) after this many entries. A node
-    /// that has diverged from the majority stops. `None` compares only [on request](crate::Node::compare).
-    /// The leader's value applies. Default: 1,048,576.
+    /// Compares the members' [digests](crate::StateMachine::digest) after at most this many entries.
+    /// They are also compared a few seconds after a command, a restart or a snapshot's installation,
+    /// as far as 1% of a core allows. A node that has diverged from the majority stops. `None`
+    /// compares digests only [on request](crate::Node::compare). The leader's value applies.
+    /// Default: 1,048,576.
     pub const fn compare_after(mut self, entries: Option<u64>) -> Self {
         self.options.compare_after_entries = entries;
         self

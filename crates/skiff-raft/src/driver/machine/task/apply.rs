@@ -21,7 +21,7 @@ use std::{
 
 use skiff_replica::{
     ApplyError, Emitted, Environment, Event, FeedHold, Index, Input, MachineErrorKind, Notice,
-    Outcome, Refused, SessionEntry, Sessions, core::Payload, is_remote,
+    Outcome, RESTART_REJECTIONS, Refused, SessionEntry, Sessions, core::Payload, is_remote,
 };
 
 use super::MachineTask;
@@ -85,6 +85,7 @@ impl MachineTask {
                 machine.emitted(),
             );
             self.report_emitted(machine.emitted());
+            self.report_results(&*machine);
         }
         // Holds and timer are reported after a failure too. A failed state machine has no timer, so
         // that withdraws the old one. The holds no longer matter, because the node stops.
@@ -220,6 +221,14 @@ impl MachineTask {
         }
     }
 
+    /// Sends the rejections and the latest migration to the driver if they have changed. They must
+    /// arrive before the applied index, or the replica would take a rejected command for accepted.
+    fn report_results(&mut self, machine: &dyn Machine) {
+        if let Some(results) = machine.changed_results(&mut self.reported_results) {
+            self.mailbox.notify_later(Notice::Results(Box::new(results)));
+        }
+    }
+
     /// Publishes a state that was opened or restored. The state machine is locked for writing.
     pub(super) fn state_replaced(&mut self, machine: &dyn Machine) {
         self.applied.record_usage(machine.quota_usage());
@@ -227,6 +236,9 @@ impl MachineTask {
         self.applied.history.record_state(machine.sessions_at());
         self.applied.notify();
         self.report_timer(self.timer_of(machine));
+        // The same results may now belong to another index.
+        self.reported_results = None;
+        self.report_results(machine);
         self.report_holds(machine.sessions().feed_holds());
     }
 
@@ -243,9 +255,10 @@ impl MachineTask {
         }
         let is_command = |payload: &Payload| match payload {
             Payload::Command(_) => true,
-            // An environment entry, which carries the leader's wall clock, shares this payload type
-            // but is internal.
-            Payload::Session(bytes) => Environment::decode(bytes).is_none(),
+            // Two internal kinds of entry share this payload type.
+            Payload::Session(bytes) => {
+                Environment::decode(bytes).is_none() && bytes != RESTART_REJECTIONS
+            }
             _ => false,
         };
         for entry in apply.entries.iter().filter(|entry| is_command(&entry.payload)) {
