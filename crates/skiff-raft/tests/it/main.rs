@@ -13,6 +13,7 @@ mod backups;
 mod callers;
 mod cancelling;
 mod checkpoints;
+mod deployment;
 mod divergence;
 mod durable;
 mod encoding;
