@@ -131,6 +131,7 @@ impl<M: Snapshots> StateMachine for SimMachine<M> {
     type Response = M::Response;
     const EMITS: bool = M::EMITS;
     const VERSION: u32 = M::VERSION;
+    const IS_REJECTION: Option<fn(&M::Response) -> bool> = M::IS_REJECTION;
 
     fn timer(&self) -> Option<(LogTime, M::Command)> {
         self.machine.timer()

@@ -137,6 +137,8 @@ impl StateMachine for Cells {
     type Command = Raw;
     type Response = Raw;
     const EMITS: bool = true;
+    /// A response ends with `At::random`, so a quarter of the commands count as rejected.
+    const IS_REJECTION: Option<fn(&Raw) -> bool> = Some(|response| response.0.last() < Some(&64));
 
     /// The response includes the fields of `at`, which must be the same on every node.
     fn apply(&mut self, command: Raw, at: At) -> Raw {

@@ -7,7 +7,9 @@ use std::{fmt, sync::Arc, thread, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
-use skiff::{At, DeferredAnswer, Emitter, LogTime, Node, Queries, Snapshots, StateMachine};
+use skiff::{
+    At, ComparisonSubject, DeferredAnswer, Emitter, LogTime, Node, Queries, Snapshots, StateMachine,
+};
 use skiff_kv::{Answer, Command, Kv, Query, Response};
 use skiff_redb::RedbKv;
 
@@ -24,6 +26,8 @@ pub(crate) type Key = usize;
 pub(crate) const SLOW_KEY: &str = "slow";
 /// A put to this key sets the timer, which deletes the key after a millisecond for each byte.
 pub(crate) const TIMER_KEY: &str = "timer";
+/// A put to this key is the command that only a diverging state machine rejects.
+pub(crate) const DISPUTED_KEY: &str = "disputed";
 /// Holds the log time at which the timer is due.
 const DUE_KEY: &str = "due";
 pub(crate) const REDB_FILE: &str = "machine-kv.redb";
@@ -138,6 +142,10 @@ impl Ledger {
         Self { pairs: Kv::new(), observer: Some(Observer { instance, server }) }
     }
 
+    fn diverges(&self, subject: ComparisonSubject) -> bool {
+        self.observer.as_ref().is_some_and(|it| it.instance.diverges(it.server, subject))
+    }
+
     fn due(&self) -> Option<LogTime> {
         self.pairs.get(DUE_KEY).map(|due| LogTime(due.clone().get_u64()))
     }
@@ -170,17 +178,23 @@ impl StateMachine for Ledger {
     type Response = Response;
 
     const EMITS: bool = true;
+    const IS_REJECTION: Option<fn(&Response) -> bool> =
+        Some(|response| matches!(response, Response::Differs { .. }));
     const VERIFY_SNAPSHOTS: bool = Kv::VERIFY_SNAPSHOTS;
     const VERIFY_RESPONSES: bool = Kv::VERIFY_RESPONSES;
 
     fn apply_and_emit(&mut self, command: Command, at: At, feed: &mut Emitter<Self>) -> Response {
         self.apply_special_key(&command, at);
         let value = Value::of_command(&command);
+        let is_disputed = matches!(&command, Command::Put { key, .. } if key == DISPUTED_KEY);
         let response = self.pairs.apply(command, at);
         feed.emit(&at.random);
         if let Some(Observer { instance, .. }) = &self.observer {
             let applied = Applied { value, term: Some(at.term.0), digest: self.pairs.digest() };
             lock(&instance.log).record(at.index.0, applied);
+        }
+        if is_disputed && self.diverges(ComparisonSubject::Rejections) {
+            return Response::Differs { found: None };
         }
         response
     }
@@ -200,8 +214,7 @@ impl StateMachine for Ledger {
     }
 
     fn digest(&self) -> Option<u64> {
-        let diverges = |it: &Observer| *lock(&it.instance.diverging) == Some(it.server);
-        let error = u64::from(self.observer.as_ref().is_some_and(diverges));
+        let error = u64::from(self.diverges(ComparisonSubject::State));
         self.pairs.digest().map(|digest| digest ^ error)
     }
 

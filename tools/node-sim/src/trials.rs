@@ -18,6 +18,7 @@ mod busy;
 mod demand;
 mod descriptors;
 mod directory;
+mod divergence;
 mod files;
 mod full;
 mod history;
@@ -93,6 +94,10 @@ pub(crate) enum Trial {
     SplitWrite,
     /// Some of many busy groups on a host lose their directories
     BusyGroups,
+    /// One member rejects a command that the others accept
+    LoneRejection,
+    /// One member has another digest, and no comparison is requested
+    LoneDigest,
 }
 
 impl Trial {
@@ -104,6 +109,7 @@ impl Trial {
             Self::OtherDirectory | Self::LostFiles | Self::HungDisk | Self::LaggingLeader => 2,
             Self::StalledBackup | Self::CorruptEntry | Self::DelayedFollower | Self::ManyHolds => 3,
             Self::FullVolume | Self::UnsavedHistory | Self::SpaceReturns | Self::SegmentEnd => 4,
+            Self::LoneRejection | Self::LoneDigest => 3,
             Self::BusyGroups => 6,
             Self::ReplaceSoleVoter | Self::CorruptSource | Self::SegmentDue | Self::SplitWrite => 8,
             Self::ExceededHold | Self::DemandBehindBackups => 12,
@@ -163,6 +169,7 @@ impl Trial {
                 let has_space = has_large_volume && settings.host_log_bytes.is_none();
                 is_host && is_memory && has_space && !settings.group_metrics
             }
+            Self::LoneRejection | Self::LoneDigest => is_memory && plan.voters >= 3,
             Self::SpaceReturns => is_host && is_memory && plan.voters == 3,
             Self::SegmentEnd => settings.segment_bytes == Some(start::SMALL_SEGMENT_BYTES as u64),
             Self::SplitWrite => settings.segment_bytes == Some(split_write::SEGMENT_BYTES),
@@ -236,6 +243,8 @@ pub(crate) async fn run(world: &'static World) {
         Trial::SegmentEnd => Box::pin(start::at_end_of_segment(site)).await,
         Trial::SegmentDue => Box::pin(start::without_next_segment(site)).await,
         Trial::BusyGroups => Box::pin(busy::routine_checks(site)).await,
+        Trial::LoneRejection => Box::pin(divergence::of_rejections(site)).await,
+        Trial::LoneDigest => Box::pin(divergence::of_digests(site)).await,
         Trial::SplitWrite => Box::pin(split_write::without_segment(site)).await,
     }
 }

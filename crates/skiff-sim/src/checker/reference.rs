@@ -1,6 +1,8 @@
 //! A reference state machine that applies every entry applied on any node, once and in order. Each
 //! snapshot and backup must match its state at the same index.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use skiff_replica::{
     Apply, Checkpoint, Index, InstanceId, Position, Term,
@@ -17,6 +19,8 @@ pub(crate) struct Reference {
     /// Everything that was applied anywhere after the genesis, in order.
     entries: Vec<Entry>,
     instance: InstanceId,
+    /// The feature level in each instance's genesis, which decides whether rejections are recorded.
+    initial_levels: BTreeMap<InstanceId, u32>,
     /// The state machine, advanced on demand.
     applier: Option<Box<dyn AnyApplier>>,
 }
@@ -29,6 +33,18 @@ impl Reference {
     /// The entry that was applied at `index`.
     pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
         self.entries.get(usize::try_from(index.0.checked_sub(GENESIS.index.next().0)?).ok()?)
+    }
+
+    /// Records the membership of a state that a node stores or loads, if that state is a genesis.
+    pub(crate) fn record_genesis(
+        &mut self,
+        instance: InstanceId,
+        at: Position,
+        members: &Membership,
+    ) {
+        if at == GENESIS {
+            self.initial_levels.insert(instance, members.level);
+        }
     }
 
     /// Records entries that a node has applied.
@@ -53,10 +69,11 @@ impl Reference {
         if index > self.last() || index <= GENESIS.index || (index < applied && !may_replay) {
             return Ok(None);
         }
+        let level = self.initial_levels.get(&self.instance).copied().unwrap_or(0);
         // A state machine cannot go backwards, so an earlier state is replayed from the genesis.
         let mut applier = match self.applier.take().filter(|_| applied <= index) {
             Some(applier) => applier,
-            None => begin(workload, self.instance)?,
+            None => begin(workload, self.instance, level)?,
         };
         let offset =
             |index: Index| usize::try_from(index.0 - GENESIS.index.0).unwrap_or(usize::MAX);
@@ -73,11 +90,16 @@ impl Reference {
 }
 
 /// Creates a state machine in its initial state, after the genesis entry.
-fn begin(workload: &dyn AnyWorkload, instance: InstanceId) -> Result<Box<dyn AnyApplier>, String> {
+fn begin(
+    workload: &dyn AnyWorkload,
+    instance: InstanceId,
+    level: u32,
+) -> Result<Box<dyn AnyApplier>, String> {
     let text = |error: skiff_replica::MachineError| error.to_string();
     let mut applier = workload.open(None).map_err(text)?;
     let first = applier.capture().map_err(text)?;
-    let checkpoint = Checkpoint::new(instance, NodeId::default(), GENESIS, Membership::default());
+    let members = Membership { level, ..Membership::default() };
+    let checkpoint = Checkpoint::new(instance, NodeId::default(), GENESIS, members);
     applier.restore(&first, checkpoint).map_err(text)?;
     Ok(applier)
 }

@@ -38,4 +38,9 @@ pub enum Feature {
     /// While faults last, the driver delays whatever the replica allows it to: the report of an
     /// applied batch, and the deadline of a node that only lacks a leader or only awaits waking.
     DelayedInputs,
+    /// The nodes compare their [rejections](skiff_replica::StateMachine::IS_REJECTION), which must
+    /// never differ.
+    Rejections,
+    /// Like `Rejections`, but a node takes part only from its first restart on, as after an upgrade.
+    LateRejections,
 }

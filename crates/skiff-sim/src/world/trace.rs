@@ -63,6 +63,7 @@ pub(super) fn body(body: &Body) -> String {
         Body::Clock { last, time } => format!("Clock {} after {last}", time.0),
         Body::Profile(profile) => format!("{profile:?}"),
         Body::FeedChunk(chunk) => format!("FeedChunk {} to {}", chunk.first, chunk.last),
+        Body::Results(it) => format!("Results since {}: {:?}", it.since, it.rejections.last()),
         Body::Sleep { .. } | Body::Wake | Body::FeedFetch(_) => format!("{body:?}"),
         _ => "other message".to_owned(),
     }

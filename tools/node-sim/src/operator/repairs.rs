@@ -10,7 +10,7 @@ use std::{
 
 use fastrand::Rng;
 use futures_util::future::join_all;
-use skiff::NodeStanding;
+use skiff::{ComparisonSubject, NodeStanding};
 use skiff_sim_kernel::now;
 use tokio::time::sleep;
 
@@ -101,7 +101,7 @@ impl Operator {
         }
         let victim = self.victim();
         let instance = group.instance();
-        *lock(&instance.diverging) = Some(victim.index);
+        instance.plant_divergence(victim.index, ComparisonSubject::State);
         let compare = move |program: Arc<ClientProgram>| async move {
             drop(program.of(group.id).compare().await);
         };

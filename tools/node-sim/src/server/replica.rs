@@ -275,6 +275,9 @@ async fn follow_status<M: Snapshots>(
         if status.role() == Role::Leader {
             group.set_leader(server);
         }
+        if let Some(found) = &status.divergence {
+            instance.record_divergence(server, found);
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use skiff::{CommandError, Cursor};
+use skiff::{CommandError, Comparison, ComparisonSubject, Cursor};
 use skiff_kv::Response;
 
 use super::lock;
@@ -27,10 +27,37 @@ pub(crate) struct Instance {
     pub(crate) outbox: Mutex<Outbox>,
     /// The servers whose replica has been ready.
     pub(crate) has_joined: Mutex<BTreeSet<usize>>,
-    /// The server whose state machine reports a wrong digest.
-    pub(crate) diverging: Mutex<Option<usize>>,
+    /// The server whose state machine diverges, until its replica has stopped for that.
+    pub(crate) diverging: Mutex<Option<Divergence>>,
+    /// What each server has last reported as diverged; `None` until a divergence is planted.
+    pub(crate) divergence_reports: Mutex<Option<BTreeMap<usize, Comparison>>>,
     /// The servers that run the leader task now.
     pub(crate) leader_tasks: Mutex<BTreeSet<usize>>,
+}
+
+/// A planted divergence. It changes no key, so that all other checks still hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Divergence {
+    pub(crate) server: usize,
+    pub(crate) subject: ComparisonSubject,
+}
+
+impl Instance {
+    pub(crate) fn plant_divergence(&self, server: usize, subject: ComparisonSubject) {
+        *lock(&self.divergence_reports) = Some(BTreeMap::new());
+        *lock(&self.diverging) = Some(Divergence { server, subject });
+    }
+
+    pub(crate) fn diverges(&self, server: usize, subject: ComparisonSubject) -> bool {
+        *lock(&self.diverging) == Some(Divergence { server, subject })
+    }
+
+    /// A server's status shows a divergence.
+    pub(crate) fn record_divergence(&self, server: usize, found: &Comparison) {
+        let mut reports = lock(&self.divergence_reports);
+        let Some(reports) = reports.as_mut() else { fail!(EqualStates, "a false alarm: {found}") };
+        reports.insert(server, found.clone());
+    }
 }
 
 /// The state of the consumer of an instance's feed.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skiff_replica::{
-    Answer, Environment, HoldChange, Index, LogTime, Position, SessionEntry,
+    Answer, Environment, HoldChange, Index, LogTime, Position, RESTART_REJECTIONS, SessionEntry,
     core::{Entry, Membership, Payload, Raft},
 };
 
@@ -82,7 +82,7 @@ impl Checkers {
             self.holds.applied(entry.index, &change);
             return Ok(());
         }
-        if Environment::decode(bytes).is_some() {
+        if Environment::decode(bytes).is_some() || bytes == RESTART_REJECTIONS {
             return Ok(());
         }
         let verdict = match SessionEntry::decode(bytes) {

@@ -48,6 +48,11 @@ impl SimPlan {
         if one_in(&mut stream(self.seed, 48), 8) {
             self.features.insert(Feature::Environment);
         }
+        match stream(self.seed, 51).u8(..8) {
+            0 | 1 => _ = self.features.insert(Feature::Rejections),
+            2 | 3 => _ = self.features.insert(Feature::LateRejections),
+            _ => {}
+        }
         if self.knobs.marks.is_some() && one_in(&mut stream(self.seed, 49), 8) {
             self.features.insert(Feature::PostponedCheckpoints);
         }

@@ -1,7 +1,7 @@
 //! Restores a backup as a new single-node cluster, which must hold its state and serve a command.
 
 use skiff_replica::{
-    Call, Index, Input, InstanceId, Instant, Job, Sessions, Token,
+    Call, Index, Input, InstanceId, Instant, Job, Token,
     core::{NodeId, Raft},
     storage::{Opening, SnapshotSource},
 };
@@ -49,8 +49,10 @@ pub(super) fn check(
         let applied = node.machine().applier().applied();
         let is_ready = node.replica().raft().is_some_and(Raft::is_leader) && applied >= index;
         if let Some(call) = command.take_if(|_| is_ready).map(Call::Command) {
-            // The genesis snapshot has no session table.
-            let sessions = (index == Index(1)).then(|| Sessions::default().head());
+            // The genesis snapshot has no session table. The node's may have a record of rejections.
+            let table = node.machine().applier().sessions();
+            let is_unused = table.is_empty() && table.feed_holds().is_empty();
+            let sessions = (index == Index(1) && is_unused).then(|| table.head());
             let expected = [&sessions.unwrap_or_default()[..], content].concat();
             let state = node.machine().snapshot(applied)?;
             must(is_same_content(&state, &expected), || {

@@ -1,6 +1,6 @@
 //! Checks and counts the events that replicas emit.
 
-use skiff_replica::{Event, Standing, core::Raft};
+use skiff_replica::{ComparisonSubject, Event, Standing, core::Raft};
 
 use crate::{
     failure::must,
@@ -51,6 +51,10 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
             let agrees =
                 replica.health().stalled.is_some() == is_stalled || replica.raft().is_none();
             cx.require("stalls", agrees, || format!("the health contradicts {event:?}"))
+        }
+        // No fault changes a response.
+        Event::ReplicasDiffer(found) if found.subject != ComparisonSubject::State => {
+            cx.checkers.strict("state_machine_safety", Err(format!("n{node} reports that {found}")))
         }
         // Only an injected disk fault, such as a full disk, excuses a timer that cannot fire.
         Event::TimerFailed { reason, .. } => {

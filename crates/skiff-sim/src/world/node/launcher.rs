@@ -75,6 +75,8 @@ impl Launcher<'_> {
             settings.marks.kept && (is_drawn || self.plan.has(Feature::SnapshotsOnDemand));
         policy.stream_genesis = policy.snapshots_on_demand;
         policy.writes_environment |= self.plan.has(Feature::Environment);
+        policy.compares_rejections = self.plan.has(Feature::Rejections)
+            || (self.plan.has(Feature::LateRejections) && self.starts > 1);
         let start = start.or_lost(OnLostData::Mend);
         Replica::with_policy(self.now, settings, policy, start).map_err(|error| error.to_string())
     }

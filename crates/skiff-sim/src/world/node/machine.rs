@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use skiff_replica::{
     Apply, Index, Input, Instant, Job, LogTime, MachineError, NotKept, Notice, Position, Refused,
-    Replica, Token,
+    Replica, ResultsKey, Token,
     core::{Entry, NodeId, Payload},
     is_remote,
     storage::{SnapshotMeta, SnapshotStore},
@@ -35,6 +35,8 @@ pub(crate) struct Machine {
     jobs: VecDeque<Job>,
     /// The timer that the replica was last given.
     timer: Timer,
+    /// The results that the replica was last given.
+    results: Option<ResultsKey>,
     /// The entry at which the state had diverged, if a snapshot replaced it after the core stopped.
     diverged_at_exit: Option<Index>,
     /// Whether the last checkpoint was left out.
@@ -59,6 +61,7 @@ impl Machine {
             applier,
             jobs: VecDeque::new(),
             timer: None,
+            results: None,
             diverged_at_exit: None,
             is_checkpoint_postponed: false,
             unreported: None,
@@ -153,11 +156,13 @@ impl Machine {
             Job::Capture => Input::Captured { result: self.applier.capture().map_err(text) },
             Job::Restore { content, mark } => {
                 cx.checkers.restored(self.node, mark.position.index);
+                cx.reference.record_genesis(mark.instance, mark.position, &mark.membership);
                 Input::Restored { result: self.applier.restore(&content, *mark).map_err(text) }
             }
             Job::RestoreSnapshot { position, node } => self.restore(cx, host, position, node)?,
             Job::TakeSnapshot { meta } => {
                 let content = cx.check("snapshots", self.content(&meta))?;
+                cx.reference.record_genesis(meta.instance, meta.position, &meta.membership);
                 // Index 1 is the genesis, for which the checkers have seen no entry. A stub has no
                 // content to compare.
                 if meta.position.index.0 > 1 {
@@ -192,6 +197,7 @@ impl Machine {
             job => unreachable!("not a state machine job: {job:?}"),
         };
         if let Input::Restored { result } = &input {
+            self.results = None;
             self.report_timer(cx, host.replica, host.now, result.is_ok())?;
             if result.is_ok() {
                 self.record_progress(cx, host.now);
@@ -250,8 +256,9 @@ impl Machine {
         }
     }
 
-    /// Gives the replica the timer and the holds, as the real driver does after the state machine was
-    /// opened, applied a batch or was restored. `is_valid` is `false` after a failed restore.
+    /// Gives the replica the timer, the holds and the results, as the real driver does after the
+    /// state machine was opened, applied a batch or was restored. `is_valid` is `false` after a
+    /// failed restore.
     pub(super) fn report_timer(
         &mut self,
         cx: &mut Context<'_>,
@@ -266,6 +273,9 @@ impl Machine {
             cx.checkers.strict("timers", verdict)?;
         }
         replica.notify(now, Notice::FeedHolds(self.applier.sessions().feed_holds().to_vec()));
+        if let Some(results) = self.applier.changed_results(&mut self.results) {
+            replica.notify(now, Notice::Results(Box::new(results)));
+        }
         if timer != self.timer {
             self.timer.clone_from(&timer);
             replica.notify(now, Notice::Timer(Ok(timer)));
