@@ -112,6 +112,22 @@ declare namespace Node {
      * values. Default: `json`.
      */
     encoding?: 'json' | 'v8' | null | undefined;
+    /**
+     * The version of your state machine, from 0 to 33,554,431. Raise it when you add a command, or
+     * change the state's shape or `digest`. A node refuses data of a later version. Not available
+     * with custom providers. Default: 0.
+     */
+    version?: number | null | undefined;
+    /**
+     * The lowest `version` that applies a command correctly. The command fails with `EUPGRADE` until
+     * every member has that version. Needs `version`. Give each `Client` the same function.
+     */
+    requiredVersion?: ((command: NoInferred<Command>) => number) | null | undefined;
+    /**
+     * Stops the node if `apply` has thrown for other commands than on a majority. By default, the
+     * members only report that, in the event `diverged`. Needs `listen` or `dataDir`.
+     */
+    stopOnDivergence?: boolean | null | undefined;
     /** Returns a checksum or other value that represents the state. Default: the result of `snapshot`, unless `restoreParts` is set. */
     digest?: (() => unknown) | null | undefined;
     /**
@@ -119,8 +135,11 @@ declare namespace Node {
      * exceeds the longest string, about 512 MiB. For a larger state, use `snapshotParts`.
      */
     snapshot?: (() => any) | null | undefined;
-    /** Replaces the state with one that `snapshot` returned. */
-    restore?: ((state: any) => any) | null | undefined;
+    /**
+     * Replaces the state with one that `snapshot` returned. With the option `version`, the second
+     * argument is the version that wrote the state.
+     */
+    restore?: ((state: any, ...version: any[]) => any) | null | undefined;
     /**
      * Returns the state as parts, each of which is encoded on its own. Commands wait until the last
      * part is read. If it returns a function, commands wait only for the first part, so take a view
@@ -129,8 +148,11 @@ declare namespace Node {
      * `snapshot`. Needs `listen` or `dataDir`, and `restoreParts` on every member.
      */
     snapshotParts?: (() => PartSource | Promise<PartSource>) | null | undefined;
-    /** Replaces the state with the parts that `snapshotParts` gave. It must read all of them. */
-    restoreParts?: ((parts: AsyncIterableIterator<any>) => unknown) | null | undefined;
+    /**
+     * Replaces the state with the parts that `snapshotParts` gave. It must read all of them. It gets
+     * the writer's version as `restore` does.
+     */
+    restoreParts?: ((parts: AsyncIterableIterator<any>, ...version: any[]) => unknown) | null | undefined;
     /**
      * The number of entries between snapshots, which allow log compaction. Default: 1,000,000. A
      * snapshot is also taken after 64 MiB of entries, or later for a large state or large entries.
@@ -278,6 +300,8 @@ declare namespace Node {
     role: 'voter' | 'learner' | 'joining' | 'leaving';
     /** 0 for the `json` encoding, 1 for `v8`. */
     machine_version: number;
+    /** The option `version`, as the member last reported it. */
+    version: number;
   }
 
   /** `matched` and the lag (`trails_by`) are known only to the leader. */
@@ -651,6 +675,10 @@ declare namespace Node {
     tls?: string | URL | TlsCredentials | false | null | undefined;
     /** The encoding of commands and queries. Default: `json`. */
     encoding?: 'json' | 'v8' | null | undefined;
+    /** The members' function of this name. Without it, no command of this client waits for an upgrade. */
+    requiredVersion?: ((command: any) => number) | null | undefined;
+    /** If set, a command that requires a later version fails with `EUPGRADE`. */
+    version?: number | null | undefined;
     /** Retries commands until their timeout, in sessions that apply each at most once. */
     exactlyOnce?: boolean | null | undefined;
     /** The timeout for commands and queries, in milliseconds. Default: 3000. */
@@ -700,10 +728,14 @@ declare namespace Node {
   /** The IDs of the members, grouped by their state at `index`. */
   interface Comparison {
     index: number;
+    /** What was compared: the states, or which commands `apply` has rejected. Only Rust engines have migrations. */
+    subject?: 'state' | 'rejections' | 'migration';
+    /** The last index at which the members are known to have agreed. The first difference is after it. */
+    agreed?: number | null;
     /** Members that agree with a majority. */
     equal: string[];
     different: string[];
-    /** Members that did not respond in time, or that use another encoding. */
+    /** Members that did not respond in time, or that have another version or encoding. */
     silent: string[];
   }
 
@@ -823,6 +855,8 @@ declare namespace Node {
     'snapshot aborted': [{ index: number; reason: string }];
     /** The entries up to `index` were removed from the log. */
     'log compacted': [{ index: number }];
+    /** Members have diverged. The error has the code `EDIVERGED`, and its message gives the remedy. */
+    diverged: [error: Failure & { comparison: Comparison }];
     /** A log write has been pending for longer than an election timeout. */
     'slow disk': [{}];
     /** The entries up to `pending` have waited for `apply` for longer than an election timeout. */

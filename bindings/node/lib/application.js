@@ -7,7 +7,6 @@ const adminMethods = require('./admin');
 const check = require('./arguments');
 const { showCallers } = require('./callers');
 const cursors = require('./cursor');
-const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { changes, feed } = require('./feed');
 const { whileLeader } = require('./leadership');
@@ -68,7 +67,7 @@ const { promised, wait } = require('./wait');
 /**
  * @typedef {object} Self
  * @property {import('./submit').Engine & { backend: Backend, removal?: Error, locks?: Locks }} engine
- * @property {{ commandTimeout: number, encoding?: unknown }} options
+ * @property {{ commandTimeout: number }} options
  */
 
 /** @param {Self} node */
@@ -102,7 +101,7 @@ const methods = {
     let limits, text;
     try {
       limits = check.limits(options);
-      text = encodeCommand(command, encodingOf(this.options));
+      text = this.engine.backend.machine.encoder.encode(command);
     } catch (error) {
       throw judged(error, 'not applied');
     }
@@ -165,7 +164,8 @@ const methods = {
   },
 
   async session() {
-    return new Session(await this.engine.backend.openSession(), encodingOf(this.options));
+    const { backend } = this.engine;
+    return new Session(await backend.openSession(), backend.machine.encoder);
   },
 
   async lock(name, options) {

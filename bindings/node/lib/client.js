@@ -4,8 +4,8 @@ const addon = require('./addon');
 const adminMethods = require('./admin');
 const check = require('./arguments');
 const { showCallers } = require('./callers');
-const { encode, encodeCommand, encodingOf } = require('./encoding');
-const { explainFields } = require('./explain');
+const { encode, encodingOf } = require('./encoding');
+const { explainStatus } = require('./explain');
 const { failure, judged } = require('./failure');
 const Locks = require('./lock');
 const { clientHost } = require('./lock-hosts');
@@ -13,9 +13,10 @@ const toPath = require('./paths');
 const toError = require('./refusal');
 const { decodeResponse, indexed, uncarried } = require('./results');
 const { Tls, hasTls } = require('./tls');
+const { CommandEncoder, VERSION_RANGE, isVersion } = require('./versions');
 const { Lifetime, asyncDispose, wait } = require('./wait');
 
-const OPTIONS = ['peers', 'cluster', 'tls', 'encoding', 'exactlyOnce', 'commandTimeout', 'changeTimeout'];
+const OPTIONS = ['peers', 'cluster', 'tls', 'encoding', 'version', 'requiredVersion', 'exactlyOnce', 'commandTimeout', 'changeTimeout'];
 const DEFAULTS = { commandTimeout: 3000, changeTimeout: 30_000 };
 /** The milliseconds that `close` spends on ending sessions. */
 const CLOSE_TIMEOUT = 1000;
@@ -25,12 +26,14 @@ const readOptions = (given) => {
   try {
     /** @type {Record<string, any>} */
     const options = { ...DEFAULTS, ...check.options(given, OPTIONS) };
-    const { peers, cluster = 'skiff', encoding = 'json', exactlyOnce = false } = options;
+    const { peers, cluster = 'skiff', encoding = 'json', exactlyOnce = false, version = 0, requiredVersion } = options;
     if (!Array.isArray(peers) || peers.length === 0) throw check.invalid('options.peers', 'a list of addresses', peers);
     options.peers = Array.from(peers, (peer) => check.address('each of options.peers', peer));
     check.text('options.cluster', cluster);
     if (encoding !== encodingOf(options)) throw check.invalid('options.encoding', "'json' or 'v8'", encoding);
     if (typeof exactlyOnce !== 'boolean') throw check.invalid('options.exactlyOnce', 'true or false', exactlyOnce);
+    if (!isVersion(version)) throw check.invalid('options.version', VERSION_RANGE, version);
+    if (requiredVersion !== undefined) check.callable('options.requiredVersion', requiredVersion);
     for (const name of Object.keys(DEFAULTS)) check.integer(`options.${name}`, options[name], 1);
     return options;
   } catch (error) {
@@ -53,6 +56,7 @@ const unwrap = (stored, outcome) => {
 class Client {
   #core;
   #options;
+  #encoder;
   /** @type {Map<number, (error?: unknown, result?: any) => void>} */
   #requests = new Map();
   #tokens = 0;
@@ -76,6 +80,7 @@ class Client {
     const tls = hasTls(options) ? new Tls(options, { isClient: true }) : undefined;
     const { peers, cluster = 'skiff', exactlyOnce = false } = options;
     this.#options = options;
+    this.#encoder = new CommandEncoder(options, options, true);
     const host = clientHost((request, timeout) => wait(this.#send(request, timeout)), this.#lifetime, options.commandTimeout);
     this.#locks = new Locks(host);
     try {
@@ -135,7 +140,7 @@ class Client {
   /** @param {unknown} address */
   async status(address) {
     const status = await this.#call({ do: 'status', address: check.address('address', address) });
-    return explainFields(status);
+    return explainStatus(status);
   }
 
   /** @param {unknown} address */
@@ -170,7 +175,7 @@ class Client {
    */
   #command(command, options) {
     try {
-      const request = { do: 'command', command: encodeCommand(command, encodingOf(this.#options)) };
+      const request = { do: 'command', command: this.#encoder.encode(command) };
       return this.#call(request, { ...check.limits(options), outcome: 'unknown' });
     } catch (error) {
       throw judged(error, 'not applied');

@@ -7,6 +7,8 @@
 // on the result. `test/remedies.test.js` checks the flags and commands against the library's source.
 // A command without an equivalent in this package, such as `skiff cert`, stays.
 
+const { splitVersion } = require('./versions');
+
 /** @type {[phrase: string | RegExp, replacement: string][]} Applied in order, so specific phrases come first. */
 const PHRASES = [
   // Options.
@@ -41,15 +43,26 @@ const PHRASES = [
   ['open it with `Host`, or name a group with --group', 'this package cannot open it, so use another dataDir'],
 ];
 
+/** Matches the messages that compare a required state machine version with that of a node. */
+const VERSIONS = /(the command requires|the state has) (?:state machine )?version (\d+), (but .*?) version (\d+)(: upgrade [^;]*)/g;
+
+/**
+ * Replaces the library's numbers, which also hold the encoding, with the program's.
+ * @param {string[]} match The match of `VERSIONS`, and its groups.
+ */
+const restateVersions = (...match) => {
+  const [, subject, requiredNumber, node, ownNumber, remedy] = match;
+  const required = splitVersion(Number(requiredNumber));
+  const own = splitVersion(Number(ownNumber));
+  if (required.version > own.version) return `${subject} version ${required.version} of the program, ${node} version ${own.version}${remedy}`;
+  return `${subject} the v8 encoding, ${node} version ${own.version} with JSON: restart that node with the option encoding: 'v8'`;
+};
+
 /** @param {string} message */
 const explain = (message) => {
   let text = message;
   for (const [phrase, replacement] of PHRASES) text = text.replaceAll(phrase, replacement);
-  // The library knows the `v8` encoding only as version 1 of the state machine.
-  if (/\bversion 1\b/.test(text) && text.includes('machine')) {
-    return `${text} (version 1 is the v8 encoding: restart that node with the option encoding: 'v8')`;
-  }
-  return text;
+  return text.replaceAll(VERSIONS, restateVersions);
 };
 
 /** The fields that hold a message or a list of messages. Others hold names and paths, which must not change. */
@@ -68,4 +81,16 @@ const explainFields = (value, field = '') => {
   return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, explainFields(item, name)]));
 };
 
-module.exports = { explain, explainFields };
+/**
+ * Restates the messages of a status, and separates each member's version from its encoding.
+ * @param {{ members: { machine_version?: number }[] }} status
+ */
+const explainStatus = (status) => {
+  const members = status.members.map((member) => {
+    const { version, hasV8 } = splitVersion(member.machine_version ?? 0);
+    return { ...member, machine_version: Number(hasV8), version };
+  });
+  return explainFields({ ...status, members });
+};
+
+module.exports = { explain, explainFields, explainStatus };

@@ -5,8 +5,13 @@
 
 const { inspect } = require('node:util');
 
+const { VERSION_RANGE, isVersion } = require('./versions');
+
 /**
  * @typedef {object} Features
+ * @property {number} [version]
+ * @property {(command: any) => unknown} [requiredVersion]
+ * @property {boolean} [stopOnDivergence]
  * @property {() => any} [timer]
  * @property {(query: any) => unknown} [query]
  * @property {() => unknown} [snapshotParts]
@@ -42,6 +47,9 @@ const DURATION = ['a number of milliseconds from 1 to 86400000', (value) => isBe
 
 /** @type {Record<keyof Features, Kind>} */
 const KINDS = {
+  version: [VERSION_RANGE, isVersion],
+  requiredVersion: FUNCTION,
+  stopOnDivergence: BOOLEAN,
   timer: FUNCTION,
   query: FUNCTION,
   snapshotParts: FUNCTION,
@@ -62,7 +70,7 @@ const KINDS = {
 };
 
 /** The features that also work on an in-memory node without peers. */
-const STANDALONE = ['timer', 'timers', 'emits', 'locks', 'leaseReads'];
+const STANDALONE = ['timer', 'timers', 'emits', 'locks', 'leaseReads', 'version', 'requiredVersion'];
 
 const OTHERS = ['encoding', 'digest', 'tls', 'rejoin', 'admission', 'noopCommand'];
 
@@ -96,6 +104,26 @@ const nearest = (name, known) => {
 const contradiction = (message) => Object.assign(new TypeError(message), { code: 'EOPTIONS' });
 
 /**
+ * A program that sets `requiredVersion` relies on it, so a mistake is an error and not a warning.
+ * @param {{ version?: unknown, requiredVersion?: unknown }} options
+ * @param {boolean} hasProviders
+ */
+const checkVersions = ({ version, requiredVersion }, hasProviders) => {
+  if (requiredVersion === null || requiredVersion === undefined) return;
+  if (typeof requiredVersion !== 'function') {
+    // With neither of the right type, they are options of the program's own.
+    if (!isVersion(version)) return;
+    throw contradiction(`options.requiredVersion must be a function of the command, not ${inspect(requiredVersion, { depth: 0 })}`);
+  }
+  if (hasProviders) {
+    throw contradiction('options.requiredVersion cannot work with custom providers, which carry no versions: use listen and dataDir instead');
+  }
+  if (!isVersion(version)) {
+    throw contradiction(`options.requiredVersion needs options.version to be ${VERSION_RANGE}, not ${inspect(version, { depth: 0 })}`);
+  }
+};
+
+/**
  * Returns the features that take effect, and a warning for each option that does not.
  * @param {Record<string, any>} options
  * @param {string[]} released The names of the options that are checked strictly.
@@ -103,6 +131,7 @@ const contradiction = (message) => Object.assign(new TypeError(message), { code:
 const featureOptions = (options, released) => {
   const isNative = Boolean(options.listen || options.dataDir);
   const hasProviders = Boolean(options.transport || options.persistence);
+  checkVersions(options, hasProviders);
   const known = [...released, ...OTHERS, ...Object.keys(KINDS)];
   /** @type {Record<string, any>} */
   const features = {};
@@ -142,6 +171,9 @@ const featureOptions = (options, released) => {
  */
 const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   applies: Boolean(apply || features.locks),
+  hasApply: Boolean(apply),
+  version: features.version ?? 0,
+  stopOnDivergence: Boolean(features.stopOnDivergence),
   keeps: Boolean(snapshot || features.snapshotParts || (features.locks && !apply)),
   writesParts: Boolean(features.snapshotParts),
   forwardCommands: Boolean(forwardCommands || features.locks),

@@ -6,7 +6,7 @@ const { isApplyFailure } = require('./apply-failure');
 const digest = require('./digest');
 const { decode, encode, encodingOf, hasLockMarker } = require('./encoding');
 const { failure } = require('./failure');
-const { encodeAnswer, encodeRefusal, encodeResult } = require('./results');
+const { encodeAnswer, encodeRefusal, encodeRejection, encodeResult } = require('./results');
 const Snapshots = require('./snapshots');
 const StateLock = require('./state-lock');
 const spent = require('./turn');
@@ -34,6 +34,7 @@ const spent = require('./turn');
  * @property {number[]} indices
  * @property {number[]} terms
  * @property {number[]} times
+ * @property {number[]} versions The versions that the senders have required.
  * @property {() => { commands: unknown[] }} reparse
  */
 
@@ -46,6 +47,7 @@ class NativeMachine {
   #host;
   #snapshots;
   #closed = false;
+  #hasWarnedOfSender = false;
   /** @type {Map<number, import('./part-writer')>} The snapshots in parts that are being written, by ticket. */
   #writers = new Map();
   /** The number of calls of `abandonParts`. */
@@ -85,12 +87,12 @@ class NativeMachine {
     return machine.wrapSnapshot(await this.#snapshots.take());
   }
 
-  /** @param {{ state: unknown, index: number }} job */
-  async restore({ state, index }) {
+  /** @param {{ state: unknown, version: number, index: number }} job */
+  async restore({ state, version, index }) {
     await this.lock.beginWrite();
     // After a failure the lock stays taken: the state may be half restored.
     const own = this.#host.machine.unwrapSnapshot(state);
-    if (own !== undefined) await this.#snapshots.restore(own);
+    if (own !== undefined) await this.#snapshots.restore(own, version);
     this.#host.restored(index);
     this.lock.endWrite();
     return 'null';
@@ -133,12 +135,12 @@ class NativeMachine {
     for (const ticket of this.#writers.keys()) this.closeParts({ ticket });
   }
 
-  /** @param {{ head: unknown }} job */
-  async beginRestore({ head }) {
+  /** @param {{ head: unknown, version: number }} job */
+  async beginRestore({ head, version }) {
     // As in `restore`, the lock stays taken after a failure.
     await this.lock.beginWrite();
     this.#host.machine.unwrapSnapshot(head);
-    this.#reader = this.#snapshots.restoreParts();
+    this.#reader = this.#snapshots.restoreParts(version);
     return 'null';
   }
 
@@ -226,11 +228,26 @@ class NativeMachine {
     if (this.#closed) throw failure('the node was stopped', 'ESTOPPED');
     try {
       const context = { term: batch.terms[at], time: batch.times[at] };
-      const result = this.#host.machine.apply(decode(batch.commands[at]), index, context);
+      const command = decode(batch.commands[at]);
+      this.#checkSender(command, batch.versions[at], index);
+      const result = this.#host.machine.apply(command, index, context);
       return typeof result?.then === 'function' ? this.#awaited(result, batch, at, delay) : this.#returned(result, index);
     } catch (error) {
       return this.#threw(error, batch, at, delay);
     }
+  }
+
+  /**
+   * Reveals a sender without `requiredVersion` at its first new command, also outside a deployment.
+   * @param {unknown} command
+   * @param {number} declared
+   * @param {number} index
+   */
+  #checkSender(command, declared, index) {
+    if (this.#hasWarnedOfSender || hasLockMarker(command) || !this.#host.machine.encoder.isUndeclared(command, declared)) return;
+    this.#hasWarnedOfSender = true;
+    const problem = `the command at index ${index} was sent for version ${declared} of the program, but requires a later one`;
+    this.#host.warn(`${problem}: give every Client and node that sends it the same options.requiredVersion`, 'EUPGRADE');
   }
 
   /**
@@ -252,7 +269,13 @@ class NativeMachine {
    * @param {number} index
    */
   #returned(value, index) {
-    return encodeResult(value, encodingOf(this.#options), index, this.#host.keep);
+    try {
+      return encodeResult(value, encodingOf(this.#options), index, this.#host.keep);
+    } catch (error) {
+      // Not a rejection: `apply` has accepted the command, and results may differ between nodes.
+      if (error instanceof Error) this.#host.keep(index, { error });
+      return encodeRefusal(error, index);
+    }
   }
 
   /**
@@ -267,7 +290,7 @@ class NativeMachine {
     if (!isApplyFailure(error)) {
       // Any other value reaches the caller as an Error that describes it.
       if (error instanceof Error) this.#host.keep(index, { error });
-      return encodeRefusal(error, index);
+      return encodeRejection(error, index);
     }
     error.index = index;
     if (!this.#host.failed(error)) throw error;

@@ -1,8 +1,9 @@
 'use strict';
 
 const { Native: Core } = require('./addon');
+const reportDivergence = require('./divergence');
 const { LOCK_MARKER } = require('./encoding');
-const { explain, explainFields } = require('./explain');
+const { explain, explainFields, explainStatus } = require('./explain');
 const { failure, notLeader } = require('./failure');
 const { addonOptions } = require('./feature-options');
 const initialId = require('./initial-id');
@@ -128,7 +129,7 @@ class Native {
   }
 
   status(done) {
-    const answered = (error, status) => done(error, status && explainFields({ ...status, waiting_for: this.peers.withCause(status.waiting_for) }));
+    const answered = (error, status) => done(error, status && explainStatus({ ...status, waiting_for: this.peers.withCause(status.waiting_for) }));
     this.call({ do: 'status' }, answered);
   }
 
@@ -330,9 +331,7 @@ class Native {
   }
 
   diverged({ comparison }) {
-    const problem = `the state of ${comparison.different.join(', ')} diverged by index ${comparison.index}`;
-    const remedy = 'make apply deterministic, and throw ApplyFailure for local failures';
-    if (!this.stopped) this.node.report(failure(`${problem}: ${remedy}`, 'EDIVERGED', { comparison }));
+    if (!this.stopped) reportDivergence(this.node, comparison);
   }
 
   alert({ code, message }) {

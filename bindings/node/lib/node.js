@@ -8,7 +8,7 @@ const installApplicationApi = require('./application');
 const checkArgument = require('./arguments');
 const { showCallers } = require('./callers');
 const bindContext = require('./context');
-const { encodeCommand, encodingOf } = require('./encoding');
+const { encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { featureOptions } = require('./feature-options');
 const { stopAfterRuns } = require('./leadership');
@@ -112,7 +112,7 @@ function propose(value, options, done) {
     done(givenUp(signal, 'unknown'));
   };
   try {
-    text = encodeCommand(value, encodingOf(this.options));
+    text = this.engine.backend.machine.encoder.encode(value);
     limit = check('timeout', MILLISECONDS, timeout ?? this.options.commandTimeout);
     if (signal) checkArgument.signal(signal);
     if (signal?.aborted) throw givenUp(signal);

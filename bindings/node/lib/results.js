@@ -104,6 +104,14 @@ const encodeRefusal = (thrown, index) => {
 };
 
 /**
+ * The response to a command for which `apply` threw. The addon recognises its start, and the members
+ * compare which commands have such a response.
+ * @param {unknown} thrown
+ * @param {number} index
+ */
+const encodeRejection = (thrown, index) => `{"rejected":true,${encodeRefusal(thrown, index).slice(1)}`;
+
+/**
  * @param {any} stored Parsed JSON.
  * @param {string} [outcome] Set for the response to a command.
  * @returns {Response}
@@ -236,4 +244,4 @@ class Responses {
   }
 }
 
-module.exports = { Responses, decodeResponse, encodeAnswer, encodeRefusal, encodeResult, indexed, uncarried };
+module.exports = { Responses, decodeResponse, encodeAnswer, encodeRefusal, encodeRejection, encodeResult, indexed, uncarried };

@@ -2,12 +2,11 @@
 
 const check = require('./arguments');
 const { showCallers } = require('./callers');
-const { encodeCommand } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { asyncDispose, promised, wait } = require('./wait');
 
 /** @import { SessionChannel } from './application' */
-/** @import { Encoding } from './fidelity' */
+/** @import { CommandEncoder } from './versions' */
 
 /** @param {string} outcome */
 const ended = (outcome) => failure('the session has ended: open a new one', 'ESESSIONEXPIRED', { outcome });
@@ -22,7 +21,7 @@ const stillUnknown = (error) =>
 /** Runs commands one at a time, each at most once however often it is retried. */
 class Session {
   #channel;
-  #encoding;
+  #encoder;
   /** @type {{ text: string, attempt: Promise<unknown> } | undefined} */
   #latest;
   /** @type {Promise<unknown>} Settles after every step that was queued. */
@@ -32,11 +31,11 @@ class Session {
 
   /**
    * @param {SessionChannel} channel
-   * @param {Encoding} encoding
+   * @param {CommandEncoder} encoder
    */
-  constructor(channel, encoding) {
+  constructor(channel, encoder) {
     this.#channel = channel;
-    this.#encoding = encoding;
+    this.#encoder = encoder;
   }
 
   /**
@@ -49,7 +48,7 @@ class Session {
     let limits, text;
     try {
       limits = check.limits(options);
-      text = encodeCommand(command, this.#encoding);
+      text = this.#encoder.encode(command);
     } catch (error) {
       throw judged(error, 'not applied');
     }

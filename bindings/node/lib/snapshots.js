@@ -6,14 +6,16 @@ const { decode, encode, encodingOf, unencodable, unsupported } = require('./enco
 const { failure } = require('./failure');
 const PartReader = require('./part-reader');
 const PartWriter = require('./part-writer');
+const { isVersion } = require('./versions');
 
 /** @import { Encoding } from './fidelity' */
 
 /**
  * @typedef {object} SnapshotOptions
  * @property {Encoding} [encoding]
+ * @property {unknown} [version]
  * @property {() => any} [snapshot]
- * @property {(state: any) => unknown} [restore]
+ * @property {(state: any, ...version: number[]) => unknown} [restore]
  * @property {unknown} [snapshotParts]
  * @property {unknown} [restoreParts]
  */
@@ -60,13 +62,16 @@ class Snapshots {
     return text;
   }
 
-  /** @param {unknown} stored Parsed JSON. */
-  async restore(stored) {
+  /**
+   * @param {unknown} stored Parsed JSON.
+   * @param {number} version The writer's version.
+   */
+  async restore(stored, version) {
     if (!this.#options.restore && typeof this.#options.restoreParts === 'function') {
       throw failure('options.restore is missing, but this snapshot was written by options.snapshot: keep restore beside restoreParts', 'EOPTIONS');
     }
     this.initial = false;
-    await this.#options.restore?.(decode(stored));
+    await this.#options.restore?.(decode(stored), ...this.#versionArgument(version));
   }
 
   async takeParts() {
@@ -74,13 +79,22 @@ class Snapshots {
     return new PartWriter(source, (part) => this.#encode('part', part));
   }
 
-  restoreParts() {
+  /** @param {number} version The writer's version. */
+  restoreParts(version) {
     const { restoreParts } = this.#options;
     if (typeof restoreParts !== 'function') {
       throw failure('options.restoreParts is missing, but this snapshot is in parts: set it on every member', 'EOPTIONS');
     }
     this.initial = false;
-    return new PartReader(restoreParts.bind(this.#options));
+    return new PartReader((parts) => restoreParts.call(this.#options, parts, ...this.#versionArgument(version)));
+  }
+
+  /**
+   * A program without versions gets no second argument, which its function may use for something else.
+   * @param {number} version
+   */
+  #versionArgument(version) {
+    return isVersion(this.#options.version) ? [version] : [];
   }
 
   /**

@@ -3,10 +3,11 @@
 const { ApplyFailure } = require('./apply-failure');
 const ApplyWatch = require('./apply-watch');
 const { invalid } = require('./arguments');
-const { LOCK_MARKER, encodeCommand, encodeLockCommand, encodingOf, hasLockMarker } = require('./encoding');
+const { LOCK_MARKER, encodeLockCommand, hasLockMarker } = require('./encoding');
 const { failure } = require('./failure');
 const Items = require('./items');
 const LockTable = require('./lock-table');
+const { CommandEncoder } = require('./versions');
 
 /** @import { Features } from './feature-options' */
 /** @typedef {{ term: number, time: number }} Context */
@@ -31,14 +32,16 @@ class StateMachine {
   #timerFailed = false;
 
   /**
-   * @param {Options} options
+   * @param {Options & { listen?: unknown, dataDir?: unknown }} options
    * @param {Features} features
    * @param {import('./items').Reporter} node
    */
-  constructor(options, { timer, timers, locks, emits }, node) {
+  constructor(options, features, node) {
+    const { timer, timers, locks, emits } = features;
     this.#options = options;
     this.#timer = timers === false ? undefined : timer;
     this.#node = node;
+    this.encoder = new CommandEncoder(options, features, Boolean(options.listen || options.dataDir));
     this.items = new Items(options, emits, node);
     this.applyWatch = new ApplyWatch(options.commandTimeout, (message, code) => node.warn(message, code));
     this.locks = locks ? new LockTable() : undefined;
@@ -122,7 +125,7 @@ class StateMachine {
       }
       const time = timer && Math.min(Math.max(Math.ceil(timer.time), 0), Number.MAX_SAFE_INTEGER);
       if (time > IMPLAUSIBLE_TIME) this.#node.warn(DISTANT_TIMER, 'ETIMER');
-      const text = timer && encodeCommand(timer.command, encodingOf(this.#options));
+      const text = timer && this.encoder.encode(timer.command);
       this.#timerFailed = false;
       return timer && [time, text];
     } catch (cause) {

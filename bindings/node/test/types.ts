@@ -41,6 +41,14 @@ const main = async (): Promise<void> => {
   console.log((await durable.compare()).different.length, (await durable.backup('backup')).size, durable.peers[0].name);
   // @ts-expect-error: an unknown encoding
   Node({ encoding: 'xml' });
+  const requiredVersion = ({ amount }: Deposit): number => (amount < 0 ? 2 : 0);
+  Node({ ...options, version: 2, requiredVersion, stopOnDivergence: true, restore: (state, version) => version < 2 && state });
+  new Node.Client({ peers: ['b'], requiredVersion });
+  console.log((await durable.status()).members[0].version + 1, (await durable.compare()).subject === 'rejections');
+  // @ts-expect-error: a version is a number
+  Node({ version: '1.2.0' });
+  // @ts-expect-error: the answer cannot wait
+  Node({ version: 1, requiredVersion: async () => 1 });
   const secure = Node({ listen: '127.0.0.1:0', tls: 'certs/a' });
   await secure.reloadTls();
   await secure.replaceTls({ ca: ['old', Buffer.from('new')], cert: '', key: Buffer.from(''), mode: 'dial' });

@@ -19,6 +19,7 @@ mod request;
 mod spool;
 mod tls;
 mod values;
+mod versions;
 mod watchdog;
 
 use std::{
@@ -44,11 +45,12 @@ use self::{
     link::{Link, Wake},
     machine::{Json, Machine},
     mirror::Mirror,
-    profile::{Emitting, JSON, Plain, Profile, V8},
+    profile::{Emitting, Plain, Profile},
     remedies::Exposure,
     request::{Request, Requests, Submitted, serve},
     tls::Credentials,
     values::{from_json, settle},
+    versions::V8_FLAG,
 };
 
 /// How many deferred queries a node awaits at once, each on a blocking thread.
@@ -108,8 +110,14 @@ pub struct NativeOptions {
     pub max_election_timeout: f64,
     /// The default timeout of requests, such as reads.
     pub command_timeout: f64,
-    /// Whether `options.apply` is set.
+    /// Whether JavaScript applies commands, for the program or for locks.
     pub applies: bool,
+    /// Whether `options.apply` is set.
+    pub has_apply: bool,
+    /// The program's version.
+    pub version: u32,
+    /// Whether the node stops if it has rejected other commands than a majority.
+    pub stop_on_divergence: bool,
     /// Whether the state machine can take and restore snapshots.
     pub keeps: bool,
     /// Whether `options.snapshotParts` is set.
@@ -172,11 +180,11 @@ impl Native {
     pub fn new(options: NativeOptions, wake: Wake, tls: Option<&Credentials>) -> Result<Self> {
         let link = Arc::new(Link::new(wake));
         let (requests, received) = mpsc::unbounded_channel();
-        let start = match (options.structured, options.emits) {
-            (false, false) => start::<Plain<JSON>>,
-            (false, true) => start::<Emitting<JSON>>,
-            (true, false) => start::<Plain<V8>>,
-            (true, true) => start::<Emitting<V8>>,
+        let start = match (options.has_apply, options.emits) {
+            (false, false) => start::<Plain<false>>,
+            (false, true) => start::<Emitting<false>>,
+            (true, false) => start::<Plain<true>>,
+            (true, true) => start::<Emitting<true>>,
         };
         start(options, tls.map(|credentials| credentials.tls.clone()), &link, received)?;
         Ok(Self { link, requests, unsent: RefCell::default() })
@@ -282,9 +290,12 @@ fn start<P: Profile>(
 
 fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Machine<P>> {
     let machine = Machine::new(Arc::clone(link), &options);
+    let version = machine.version.to_machine();
     let NativeOptions { keeps, fresh_id, .. } = options;
     let mut builder = Node::builder()
         .state_machine(machine)
+        .machine_version(version, V8_FLAG)
+        .stop_on_divergence(options.stop_on_divergence)
         // The runtime already belongs to Skiff, and the state machine has its own thread.
         .isolated(false)
         .id_generator(move || fresh_id.clone())
@@ -422,7 +433,8 @@ async fn run<P: Profile>(
         events::jobs(event, &node, &mirror).for_each(|job| link.put(job));
     }
     if let Err(error) = node.stopped().await {
-        link.put(failed("ESTOPPED", remedies::stop(&error), &error));
+        let message = link.incompatibility().unwrap_or_else(|| remedies::stop(&error));
+        link.put(failed("ESTOPPED", message, &error));
     }
     ending.abort();
     // A promise that never settles must not keep the state machine's threads.

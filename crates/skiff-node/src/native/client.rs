@@ -12,15 +12,15 @@ use tokio::task::JoinSet;
 use super::{
     link::{Link, Wake},
     machine::{Json, Machine},
-    profile::{Plain, V8},
+    profile::Plain,
     refusal::Refusal,
     remedies, runtime, span,
     tls::Credentials,
     values::{self, Position, ReadConsistency, done, from_json, settle, to_json},
 };
 
-/// The newest state machine version reads both encodings.
-type JsonClient = Client<Machine<Plain<V8>>>;
+/// The profile makes no difference to a client.
+type JsonClient = Client<Machine<Plain<true>>>;
 
 /// The options of a [`NativeClient`].
 #[napi(object)]

@@ -18,10 +18,11 @@ use tokio::{
 use super::{
     job::Job,
     link::Link,
-    machine::{Json, Machine, raw},
+    machine::{Json, Machine},
     profile::{self, Profile},
     refusal::Refusal,
     values::{done, milliseconds, settle, to_json},
+    versions::Command,
 };
 
 /// A feed answers each request with at most this many items, and stops adding items at this size.
@@ -231,7 +232,7 @@ async fn feed<P: Profile>(
                 let index = at.index.0;
                 let term = at.term.0;
                 let time = milliseconds(at.time);
-                match raw(&command.0) {
+                match Command::of(&command.0).parse() {
                     Ok(command) => {
                         items.push(Item::Command { command, index, term, time, cursor, emitted })
                     }

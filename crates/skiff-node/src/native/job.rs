@@ -70,6 +70,8 @@ pub(crate) enum Job {
         terms: Vec<u64>,
         /// The log times in milliseconds.
         times: Vec<u64>,
+        /// The versions that the senders have required.
+        versions: Vec<u32>,
     },
     /// All up to here was applied, where JavaScript has no part in it.
     Applied {
@@ -83,6 +85,8 @@ pub(crate) enum Job {
     /// Take this state, which includes the entries up to `index`.
     Restore {
         state: Box<RawValue>,
+        /// The version of the program that wrote the state.
+        version: u32,
         index: u64,
     },
     /// Start a snapshot in parts, and describe it.
@@ -100,6 +104,8 @@ pub(crate) enum Job {
     /// Start to restore a snapshot in parts.
     BeginRestore {
         head: Box<RawValue>,
+        /// The version of the program that wrote the parts.
+        version: u32,
     },
     /// Take these parts, and answer when they are consumed.
     RestoreParts {

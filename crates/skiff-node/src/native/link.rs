@@ -36,6 +36,8 @@ struct State {
     /// Whether JavaScript has looked for jobs since the last probe.
     has_turned: bool,
     cursor: Option<CursorSource>,
+    /// Why this program cannot read its cluster's data, with the remedy.
+    incompatibility: Option<String>,
 }
 
 /// An answer that JavaScript has yet to give.
@@ -62,6 +64,7 @@ impl Link {
             is_abandoned: false,
             has_turned: true,
             cursor: None,
+            incompatibility: None,
         }))
     }
 
@@ -137,6 +140,17 @@ impl Link {
             wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
         }
         has_turned
+    }
+
+    /// The error for data that needs another program. The node stops with exactly this message,
+    /// because the usual remedy for a failed state machine would drop a valid entry.
+    pub(crate) fn incompatible(&self, message: String) -> MachineError {
+        self.state().incompatibility = Some(message.clone());
+        MachineError::new(message)
+    }
+
+    pub(crate) fn incompatibility(&self) -> Option<String> {
+        self.state().incompatibility.clone()
     }
 
     pub(crate) fn set_cursor(&self, source: CursorSource) {

@@ -25,17 +25,19 @@ use super::{
     job::Job,
     link::Link,
     parts,
-    profile::{Item, JSON, Profile, V8},
+    profile::{Item, Profile},
     values::{log_time, milliseconds},
+    versions::{Command, Version},
 };
 
 /// The bytes of commands per job. Parsing them blocks the event loop.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The start of a value in the `v8` encoding; see `lib/encoding.js`.
-const V8_PREFIX: &[u8] = br#"{"$skiff.v8":"#;
+/// The start of the response to a command for which `options.apply` threw; see `lib/results.js`.
+const REJECTION_PREFIX: &[u8] = br#"{"rejected":true,"#;
 
-/// JSON text. Nothing of it stands for nothing, the `undefined` of JavaScript.
+/// JSON text. Nothing of it stands for nothing, the `undefined` of JavaScript. A command may start
+/// with a [header](super::versions).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Json(pub(crate) Bytes);
 
@@ -50,7 +52,7 @@ impl Encoded for Json {
 
     /// A remote client may send any bytes, but every reader of the log must be able to parse them.
     fn check(bytes: &Bytes) -> Result<(), Malformed> {
-        raw(bytes).map(drop).map_err(Malformed::new)
+        Command::of(bytes).parse().map(drop).map_err(Malformed::new)
     }
 }
 
@@ -61,6 +63,7 @@ pub(crate) fn raw(text: &Bytes) -> serde_json::Result<Box<RawValue>> {
 #[derive(Debug)]
 pub(crate) struct Machine<P: Profile> {
     link: Arc<Link>,
+    pub(crate) version: Version,
     /// Whether there is a function that applies commands.
     applies: bool,
     /// Whether there are functions that give and take the state.
@@ -88,6 +91,7 @@ impl<P: Profile> Machine<P> {
     pub(crate) fn new(link: Arc<Link>, options: &NativeOptions) -> Self {
         Self {
             link,
+            version: Version { program: options.version, has_v8: options.structured },
             applies: options.applies,
             keeps: options.keeps,
             writes_parts: options.writes_parts,
@@ -115,7 +119,12 @@ impl<P: Profile> Machine<P> {
         Ok(())
     }
 
-    fn restore_whole(&self, from: &mut dyn Read, index: Index) -> Result<(), MachineError> {
+    fn restore_whole(
+        &self,
+        from: &mut dyn Read,
+        version: u32,
+        index: Index,
+    ) -> Result<(), MachineError> {
         if !self.keeps {
             return Err(MachineError::new(
                 "options.restore is missing; set it so that the node can load the snapshot",
@@ -124,8 +133,24 @@ impl<P: Profile> Machine<P> {
         let mut text = String::new();
         from.read_to_string(&mut text)?;
         let state = serde_json::from_str(&text).map_err(MachineError::new)?;
-        let text = self.link.ask(Job::Restore { state, index: index.0 })?;
+        let text = self.link.ask(Job::Restore { state, version, index: index.0 })?;
         read::<&RawValue>(&text).map(drop)
+    }
+
+    /// Fails if a command needs a newer program. `apply` would reject or misread that command,
+    /// although the other members have applied it.
+    fn check_versions(&self, commands: &[(Json, At)]) -> Result<(), MachineError> {
+        let own = self.version.program;
+        for (command, At { index, .. }) in commands {
+            let required = Command::of(&command.0).version;
+            if required > own {
+                return Err(self.link.incompatible(format!(
+                    "the command at index {index} requires version {required} of the program, but \
+                     options.version is {own}: start the newer program on this node"
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn run(
@@ -133,6 +158,7 @@ impl<P: Profile> Machine<P> {
         commands: &[(Json, At)],
         batch: &mut Batch<'_, Self>,
     ) -> Result<(), MachineError> {
+        self.check_versions(commands)?;
         let indices: Vec<Index> = commands.iter().map(|(_, at)| at.index).collect();
         let numbers: Vec<u64> = indices.iter().map(|index| index.0).collect();
         if !self.applies {
@@ -144,10 +170,12 @@ impl<P: Profile> Machine<P> {
         }
         let terms = commands.iter().map(|(_, at)| at.term.0).collect();
         let times = commands.iter().map(|(_, at)| milliseconds(at.time)).collect();
-        let commands: Result<Vec<_>, _> =
-            commands.iter().map(|(command, _)| raw(&command.0)).collect();
+        let commands = commands.iter().map(|(command, _)| Command::of(&command.0));
+        let versions = commands.clone().map(|command| command.version).collect();
+        let commands: Result<Vec<_>, _> = commands.map(|command| command.parse()).collect();
         let commands = commands.map_err(MachineError::new)?;
-        let text = self.link.ask(Job::Apply { commands, indices: numbers, terms, times })?;
+        let text =
+            self.link.ask(Job::Apply { commands, indices: numbers, terms, times, versions })?;
         let (answers, items): (Vec<Box<RawValue>>, Vec<(u64, Item)>) = read(&text)?;
         if answers.len() != indices.len() {
             return Err(MachineError::new(
@@ -179,11 +207,14 @@ impl<P: Profile> StateMachine for Machine<P> {
     type Command = Json;
     type Response = Json;
 
-    const VERSION: u32 = P::VERSION;
+    /// Only an upper bound: the builder gets the node's version.
+    const VERSION: u32 = u32::MAX;
+    const IS_REJECTION: Option<fn(&Json) -> bool> =
+        if P::HAS_APPLY { Some(|response| response.0.starts_with(REJECTION_PREFIX)) } else { None };
     const EMITS: bool = P::EMITS;
 
     fn required_version(command: &Json) -> u32 {
-        if command.0.starts_with(V8_PREFIX) { V8 } else { JSON }
+        Command::of(&command.0).required().to_machine()
     }
 
     fn digest(&self) -> Option<u64> {
@@ -270,21 +301,35 @@ impl<P: Profile> Snapshots for Machine<P> {
         Ok(Box::new(move |to: &mut dyn Write| to.write_all(text.as_bytes())))
     }
 
+    fn snapshot_version(&self) -> u32 {
+        self.version.to_machine()
+    }
+
     fn restore(
         &mut self,
         from: &mut dyn Read,
-        _: u32,
+        version: u32,
         mark: Checkpoint,
     ) -> Result<(), MachineError> {
+        let writer = Version::from_machine(version);
+        // The library refuses only a higher number, which misses an older program with `v8`.
+        if writer.has_v8 && !self.version.has_v8 {
+            let message = "the state has the v8 encoding: restart this node with encoding: 'v8'";
+            return Err(self.link.incompatible(message.to_owned()));
+        }
         let mut start = Vec::new();
         from.take(parts::MAGIC.len() as u64).read_to_end(&mut start)?;
         if start.is_empty() {
             return Ok(());
         }
         if start == parts::MAGIC.as_bytes() {
-            parts::restore(&self.link, from, mark.position.index)?;
+            parts::restore(&self.link, from, writer.program, mark.position.index)?;
         } else {
-            self.restore_whole(&mut start.as_slice().chain(from), mark.position.index)?;
+            self.restore_whole(
+                &mut start.as_slice().chain(from),
+                writer.program,
+                mark.position.index,
+            )?;
         }
         self.is_timer_stale = true;
         self.refresh_timer()

@@ -14,7 +14,7 @@ use skiff::{
 use super::{
     link::{Link, Wake},
     machine::Machine,
-    profile::{Plain, V8},
+    profile::Plain,
     recovery::{RecoverOptions, recover},
     refusal::Refusal,
     remedies, runtime,
@@ -51,7 +51,7 @@ impl Offline {
         Self { link: Arc::new(Link::new(wake)) }
     }
 
-    /// Creates a data directory from a backup in either encoding.
+    /// Creates a data directory from a backup of any version and encoding.
     ///
     /// # Errors
     ///
@@ -62,7 +62,7 @@ impl Offline {
             let FirstMember { data_dir, id, address, cluster } = member;
             let target = Restore { name: id, address, cluster };
             let restored =
-                restore::<Machine<Plain<V8>>>(Path::new(&file), Path::new(&data_dir), &target)?;
+                restore::<Machine<Plain<true>>>(Path::new(&file), Path::new(&data_dir), &target)?;
             Ok(to_json(&json!({
                 "id": target.name,
                 "cluster": restored.cluster,

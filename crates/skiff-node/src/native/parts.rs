@@ -108,13 +108,19 @@ pub(crate) fn snapshot(
     Ok(Box::new(move |to: &mut dyn Write| spool.copy_to(to)))
 }
 
-/// Restores from the lines after [`MAGIC`]. The state includes the entries up to `index`.
-pub(crate) fn restore(link: &Link, from: &mut dyn Read, index: Index) -> Result<(), MachineError> {
+/// Restores from the lines after [`MAGIC`], which this `version` of the program wrote. The state
+/// includes the entries up to `index`.
+pub(crate) fn restore(
+    link: &Link,
+    from: &mut dyn Read,
+    version: u32,
+    index: Index,
+) -> Result<(), MachineError> {
     let run = |job| link.ask(job).and_then(|text| checked(&text));
     let mut lines = BufReader::with_capacity(CHUNK_BYTES, from);
     let head = next_value(&mut lines)?
         .ok_or_else(|| MachineError::new("the snapshot in parts ends before its head"))?;
-    run(Job::BeginRestore { head })?;
+    run(Job::BeginRestore { head, version })?;
     loop {
         let parts = next_values(&mut lines)?;
         if parts.is_empty() {

@@ -4,13 +4,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use skiff::{Batch, Encoded, Index, Malformed, StateMachine};
 
-/// The state machine version of a node with the JSON encoding.
-pub(crate) const JSON: u32 = 0;
-/// The version with the `v8` encoding. It keeps such values from members that read only JSON.
-pub(crate) const V8: u32 = 1;
-
 pub(crate) trait Profile: Send + Sync + 'static {
-    const VERSION: u32;
+    /// Whether `options.apply` is set. A member without it rejects no command, so it takes no part
+    /// in the comparison of rejections.
+    const HAS_APPLY: bool;
     const EMITS: bool;
 
     /// A method, because a call to [`Batch::emit_for`] builds only with `EMITS`.
@@ -18,18 +15,18 @@ pub(crate) trait Profile: Send + Sync + 'static {
 }
 
 #[derive(Debug)]
-pub(crate) struct Plain<const V: u32>;
+pub(crate) struct Plain<const HAS_APPLY: bool>;
 
-impl<const V: u32> Profile for Plain<V> {
-    const VERSION: u32 = V;
+impl<const HAS_APPLY: bool> Profile for Plain<HAS_APPLY> {
+    const HAS_APPLY: bool = HAS_APPLY;
     const EMITS: bool = false;
 }
 
 #[derive(Debug)]
-pub(crate) struct Emitting<const V: u32>;
+pub(crate) struct Emitting<const HAS_APPLY: bool>;
 
-impl<const V: u32> Profile for Emitting<V> {
-    const VERSION: u32 = V;
+impl<const HAS_APPLY: bool> Profile for Emitting<HAS_APPLY> {
+    const HAS_APPLY: bool = HAS_APPLY;
     const EMITS: bool = true;
 
     fn emit(batch: &mut Batch<'_, impl StateMachine>, index: Index, item: Item) {

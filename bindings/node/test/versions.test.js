@@ -1,0 +1,168 @@
+'use strict';
+
+const assert = require('node:assert');
+const { test } = require('node:test');
+
+const Node = require('..');
+const { deployment } = require('./support/deployment');
+const { backup, directory, eventually, machine, modes, ready, single, warningsOf } = require('./support/native');
+const { heard, start } = require('./support/nodes');
+
+const requiredVersion = (command) => command.needs ?? 0;
+const list = () => machine([], (commands, command) => [...commands, command]);
+const program = (version, more) => ({ version, requiredVersion, ...list(), ...more });
+const refused = (message) => ({ code: 'EUPGRADE', outcome: 'not applied', message });
+
+const failing = (t, options) => {
+  const node = start(t, { bootstrap: true, ...options }).on('error', () => {});
+  return node.replayed().finally(() => node.stop());
+};
+
+const clientOf = (t, node, options) => {
+  const client = new Node.Client({ peers: [node.address], commandTimeout: 60_000, ...options });
+  t.after(() => client.close());
+  return client;
+};
+
+// A leader and a learner.
+const pair = async (t, first, second) => {
+  const leader = await single(t, { id: 'a', ...first });
+  const learner = await ready(t, { id: 'b', listen: '127.0.0.1:0', peers: [leader.address], learner: true, forwardCommands: true, ...second });
+  return { leader, learner };
+};
+
+test('requiredVersion is refused wherever it would not protect', (t) => {
+  const refuses = (options, message) => assert.throws(() => start(t, { requiredVersion, ...options }), { code: 'EOPTIONS', message });
+  for (const version of [undefined, '2', -1, 1.5, NaN, 2n, 2 ** 25]) refuses({ version }, /needs options\.version to be a whole number/);
+  refuses({ version: 2, requiredVersion: 2 }, /must be a function/);
+  for (const provider of ['transport', 'persistence']) refuses({ version: 1, [provider]: {} }, /custom providers/);
+  for (const options of [{ version: '1' }, { requiredVersion: 1 }]) {
+    assert.throws(() => new Node.Client({ peers: ['127.0.0.1:1'], ...options }), { code: 'EOPTIONS' });
+  }
+});
+
+test('a program whose own option is named version keeps working', async (t) => {
+  const warnings = warningsOf(t, 'EOPTIONS');
+  const restore = t.mock.fn();
+  const node = await single(t, { ...list(), version: '1.4.0', restore });
+  assert.match(warnings().join(), /options\.version is '1\.4\.0' and is ignored/);
+  assert.strictEqual((await node.status()).members[0].version, 0);
+  assert.deepStrictEqual(restore.mock.calls[0].arguments, [[]]);
+});
+
+for (const [mode, launch] of modes) {
+  test(`${mode}: a bad answer of requiredVersion refuses only that command`, async (t) => {
+    const node = await launch(t, program(2));
+    await assert.rejects(node.command({ needs: 3 }), refused(/version 3 .* options\.version is 2/));
+    await assert.rejects(node.command({ toJSON: () => ({ needs: 3 }) }), refused(/version 3/));
+    for (const command of [null, { needs: '1' }, { needs: -1 }, { needs: true }]) {
+      await assert.rejects(node.command(command), { code: 'EOPTIONS', outcome: 'not applied', message: /^options\.requiredVersion/ });
+    }
+    await node.command({ needs: 2 });
+    assert.deepStrictEqual(node.options.snapshot(), [{ needs: 2 }]);
+  });
+
+  test(`${mode}: feeds, locks and v8 work beside versions`, async (t) => {
+    const node = await launch(t, program(2 ** 25 - 1, { locks: true, encoding: 'v8' }));
+    await (await node.lock('report')).release();
+    const commands = [{ needs: 2 ** 25 - 1, tags: new Set('a') }, { needs: 1 }, '$skiff.version 9\n1'];
+    for (const command of commands) await node.command(command);
+    const fed = [];
+    for await (const { command } of node.feed(1)) if (fed.push(command) === commands.length) break;
+    assert.deepStrictEqual([fed, node.options.snapshot()], [commands, commands]);
+  });
+}
+
+test('the v8 encoding does not count as a version', async (t) => {
+  const { leader, learner } = await pair(t, { ...list(), encoding: 'v8' }, program(1, { encoding: 'v8' }));
+  await learner.command({ tags: new Set() });
+  await assert.rejects(learner.command({ needs: 1 }), refused(/requires version 1 of the program, but member `a` .* version 0: upgrade/));
+  for (const { members } of [await leader.status(), await clientOf(t, leader).status(leader.address)]) {
+    assert.deepStrictEqual(members.map((one) => [one.name, one.version, one.machine_version]).sort(), [['a', 0, 1], ['b', 1, 1]]);
+  }
+});
+
+test('a version does not count as the v8 encoding', async (t) => {
+  const { leader, learner } = await pair(t, program(2), program(2, { encoding: 'v8' }));
+  for (const sender of [learner, clientOf(t, leader, { encoding: 'v8' })]) {
+    await assert.rejects(sender.command(new Set()), refused(/member `a` .* encoding: 'v8'/));
+  }
+  const dataDir = directory();
+  await (await single(t, program(1, { dataDir, encoding: 'v8' }))).stop();
+  await assert.rejects(failing(t, program(2, { dataDir })), /encoding: 'v8'/);
+});
+
+const FORMS = {
+  restore: (seen) => ({ snapshot: () => 1, restore: (state, version) => seen.push(version) }),
+  restoreParts: (seen) => ({ snapshotParts: () => [], restoreParts: (parts, version) => seen.push(version) }),
+};
+
+for (const [name, form] of Object.entries(FORMS)) {
+  test(`${name} learns the version of a snapshot or backup, and never gets a newer one`, async (t) => {
+    const seen = [];
+    const options = (version, dataDir) => ({ id: 'a', version, dataDir, apply() {}, ...form(seen) });
+    const original = directory();
+    await (await single(t, options(2, original))).stop();
+    const node = await single(t, options(3, original));
+    await node.command(1);
+    const restored = directory();
+    await Node.restore(await backup(node), options(3, restored));
+    await node.stop();
+    await Node.recover(original);
+    assert.deepStrictEqual(seen.splice(0), [2, 2]);
+    for (const dataDir of [original, restored]) {
+      await assert.rejects(failing(t, options(2, dataDir)), /the state has version 3 of the program, .* up to version 2: upgrade/);
+      await (await single(t, options(4, dataDir))).stop();
+    }
+    assert.deepStrictEqual(seen, [3, 3]);
+  });
+}
+
+test('an older program stops at a newer command in its log, and loses nothing', async (t) => {
+  const dataDir = directory();
+  await (await single(t, { dataDir, ...list() })).stop();
+  const node = await single(t, program(2, { dataDir }));
+  await node.command('before');
+  const { index } = await node.commandIndexed({ needs: 2 });
+  await node.command('after');
+  await node.stop();
+
+  const old = start(t, { dataDir, ...list() });
+  const [{ code, message }] = await heard(old, 'error');
+  assert.strictEqual(code, 'ESTOPPED');
+  assert.match(message, new RegExp(`^the command at index ${index} requires version 2 .* is 0: start the newer program on this node$`));
+  assert.deepStrictEqual(old.options.snapshot().filter((command) => command !== 'before'), []);
+  await old.stop();
+
+  const again = await single(t, program(2, { dataDir }));
+  assert.deepStrictEqual(await again.read(again.options.snapshot), ['before', { needs: 2 }, 'after']);
+});
+
+test('a timer waits for the last member, and locks work meanwhile', async (t) => {
+  const timed = () => {
+    const options = program(1, { locks: true, priority: 1 });
+    return { ...options, timer: () => (options.snapshot().length === 0 ? { time: 0, command: { needs: 1 } } : null) };
+  };
+  const cluster = await deployment(t, () => ({ ...list(), locks: true }));
+  for (const id of ['a', 'b']) await cluster.restart(id, timed);
+  await eventually(() => cluster.errors.length > 0);
+  assert.strictEqual(cluster.errors[0].code, 'ETIMER');
+  assert.match(cluster.errors[0].message, /requires version 1 of the program/);
+  await (await cluster.nodes.c.lock('report')).release();
+  assert.deepStrictEqual(await cluster.stateOf('c'), []);
+  await cluster.restart('c', timed);
+  await eventually(async () => (await cluster.stateOf('c')).length === 1);
+});
+
+test('a client without requiredVersion causes one warning', async (t) => {
+  const warnings = warningsOf(t, 'EUPGRADE');
+  const node = await single(t, program(1));
+  const client = clientOf(t, node);
+  for (const command of ['old', null]) await client.command(command);
+  await node.command({ needs: 1 });
+  assert.deepStrictEqual(warnings(), []);
+  await client.command({ needs: 1 });
+  await client.command({ needs: 1 });
+  assert.strictEqual(warnings().length, 1);
+  assert.match(warnings()[0], /every Client .* options\.requiredVersion/);
+});
