@@ -731,7 +731,7 @@ declare namespace Node {
     /** What was compared: the states, or which commands `apply` has rejected. Only Rust engines have migrations. */
     subject?: 'state' | 'rejections' | 'migration';
     /** The last index at which the members are known to have agreed. The first difference is after it. */
-    agreed?: number | null;
+    agreed?: number;
     /** Members that agree with a majority. */
     equal: string[];
     different: string[];
