@@ -49,6 +49,14 @@ impl Comparison {
         Self { index, ..Self::default() }
     }
 
+    /// Whether this names a further diverged member, or has gained or lost its majority.
+    pub(crate) fn adds_to(&self, reported: Option<&Self>) -> bool {
+        reported.is_none_or(|reported| {
+            reported.equal.is_empty() != self.equal.is_empty()
+                || self.different.iter().any(|name| !reported.different.contains(name))
+        })
+    }
+
     /// Whether a majority agrees and no member is known to have diverged.
     #[must_use]
     pub const fn is_equal(&self) -> bool {

@@ -217,6 +217,9 @@ pub struct Profile {
     /// The sender has loaded its state, and asks for a digest entry after this one. Internal.
     #[doc(hidden)]
     pub compare_after: Option<Position>,
+    /// The nanoseconds that the sender's digest takes. Internal.
+    #[doc(hidden)]
+    pub digest_cost: u64,
 }
 
 /// How well a node could serve as the leader, from worst to best.

@@ -282,3 +282,54 @@ async fn a_replay_skips_old_digests_and_an_idle_log_does_not_grow() {
         assert!(digests <= 2, "{digests}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_faulty_deployment_that_continues_does_not_stop_the_last_correct_member() {
+    for faulty in [NEW, Build { fee: 1, ..OLD }] {
+        let cluster = Cluster::default();
+        let [a, b, c] = cluster.start_all::<1>([OLD; 3]).await;
+        cluster.lead("a").await;
+        a.command(Order::sell(5)).await.unwrap().unwrap();
+        a.command(Order::refund(0)).await.unwrap().unwrap_err();
+        let mut restarted = Vec::new();
+        for (member, node) in [(1, b), (2, c)] {
+            sleep(REPORTED_WITHIN).await;
+            node.stop().await.unwrap();
+            restarted.push(cluster.builder::<1>(member, faulty).start().await.unwrap());
+        }
+        sleep(REPORTED_WITHIN).await;
+        assert_stops_as_diverged(&restarted[0]).await;
+        assert_eq!(a.read(Consistency::Local, |shop| shop.balance).await, Ok(5));
+        assert!(report(&a).await.unwrap().different.contains(&"c".into()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_report_follows_the_majority_and_no_earlier_comparison_ends_it() {
+    let cluster = Cluster { only_reports: true, ..Cluster::default() };
+    let mut nodes = cluster.start_all::<1>([OLD; 3]).await;
+    cluster.lead("a").await;
+    nodes[0].command(Order::refund(0)).await.unwrap().unwrap_err();
+    assert!(nodes[0].compare().await.unwrap().is_equal());
+    for (member, build, outvoted) in [(1, NEW, "b"), (2, NEW, "a"), (1, OLD, "c")] {
+        nodes[member].stop().await.unwrap();
+        nodes[member] = cluster.start(member, build).await;
+        sleep(REPORTED_WITHIN).await;
+        assert_eq!(report(&nodes[0]).await.unwrap().different, [outvoted]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_hold_that_follows_the_digests_lets_the_log_rest() {
+    let cluster = Cluster::default();
+    let [a, _b, _c] = cluster.start_all::<1>([OLD; 3]).await;
+    cluster.lead("a").await;
+    a.command(Order::sell(5)).await.unwrap().unwrap();
+    let mut applied = Vec::new();
+    for _ in 0..3 {
+        a.hold_feed("outbox", a.cursor()).await.unwrap();
+        sleep(REPORTED_WITHIN).await;
+        applied.push(a.applied());
+    }
+    assert_eq!(applied[1], applied[2]);
+}

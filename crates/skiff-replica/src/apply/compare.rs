@@ -1,7 +1,7 @@
 //! Compares the members' state machines: appends digest entries and answers `compare` requests.
 
-use skiff_core::{Entry, Index, Node, NodeId, Payload, Position, Token};
-use skiff_transport::Digest;
+use skiff_core::{Entry, Index, Instant, Node, NodeId, Payload, Position, Token};
+use skiff_transport::{Digest, Profile};
 
 use super::{
     Member,
@@ -54,9 +54,10 @@ impl Member {
             || self.digests.has_received(|index| index > entry.index)
     }
 
-    /// The entry after which this node asks for a comparison, because it has loaded its state.
-    pub(crate) const fn compare_after(&self) -> Option<Position> {
-        self.schedule.loaded()
+    /// Adds the facts by which the leader schedules digests.
+    pub(crate) fn describe_digests(&self, profile: &mut Profile, now: Instant) {
+        profile.compare_after = self.schedule.loaded();
+        profile.digest_cost = self.schedule.cost(self.applied, now);
     }
 
     pub(crate) fn set_hosted_groups(&mut self, groups: u64) {
@@ -84,8 +85,8 @@ impl Member {
             return;
         }
         let links = members.keys().filter_map(|id| cx.links().path(*id));
-        let peers_loaded = links.filter_map(|link| cx.links().profile(link).compare_after);
-        if !self.schedule.is_due(peers_loaded, &cx.local) {
+        let peers: Vec<_> = links.map(|link| cx.links().profile(link)).collect();
+        if !self.schedule.is_due(&peers, &cx.local) {
             return;
         }
         if self.digests.support == Support::Present || self.digests.has_received(|_| true) {
@@ -162,7 +163,7 @@ impl Member {
         cx: &mut Context,
     ) -> bool {
         self.digests.support = if result == Ok(None) { Support::Absent } else { Support::Present };
-        self.schedule.digest_finished(index, cx.local.now);
+        self.schedule.digest_finished(index, result.is_ok(), cx.local.now);
         self.digests.finish(index, result.as_ref().ok().copied().flatten());
         let what = match result {
             Ok(Some(_)) => return true,

@@ -2,24 +2,26 @@
 //!
 //! A comparison is *needed* once the log has changed, or a member has loaded its state at a start or
 //! from a snapshot. The leader appends the digest entry a few seconds later, but rests after each
-//! digest for a multiple of the time that the digest took.
+//! digest for a multiple of the time that the slowest member took.
 //!
 //! For example, a digest of 1 ms is compared every 5 s while commands arrive, and once more after
-//! the last command. A digest of 1 s is compared every 200 s.
+//! the last command. A digest of 1 s is compared every 125 s.
 //!
 //! The schedule has no timer. A sleeping group is therefore compared when it next wakes.
 
 use skiff_core::{Entry, Index, Instant, Payload, Position};
+use skiff_transport::Profile;
 
 use crate::{
     local::{Local, MILLISECOND, SECOND},
+    sessions::HoldChange,
     types::GENESIS,
 };
 
 /// The least time from the need for a comparison to its entry.
 const DELAY: u64 = 5 * SECOND;
-/// This gives digests 0.5% of a core on the leader, and so 1% on a member that is half as fast.
-const REST_FACTOR: u64 = 200;
+/// This gives digests 0.8% of a core, and leaves the rest of 1% to their entries and messages.
+const REST_FACTOR: u64 = 125;
 /// The assumed cost of a comparison's entry and messages.
 const OVERHEAD: u64 = MILLISECOND;
 
@@ -63,6 +65,12 @@ impl DigestSchedule {
         }
     }
 
+    /// The time that the last digest took, or that the current one has taken if that is longer.
+    pub(super) fn cost(&self, applied: Index, now: Instant) -> u64 {
+        let begun = self.running.filter(|running| running.index <= applied);
+        self.cost.max(begun.map_or(0, |running| now.since(running.since)))
+    }
+
     pub(super) const fn loaded(&self) -> Option<Position> {
         self.loaded
     }
@@ -83,7 +91,7 @@ impl DigestSchedule {
             self.needed_since = None;
             self.loaded = self.loaded.filter(|loaded| loaded.is_as_up_to_date_as(last.position()));
         } else if !self.has_changed {
-            self.has_changed = entries.iter().any(|entry| entry.payload != Payload::Noop);
+            self.has_changed = entries.iter().any(is_change);
         }
     }
 
@@ -103,21 +111,18 @@ impl DigestSchedule {
         self.running.is_some_and(|running| applied < running.index)
     }
 
-    pub(super) fn digest_finished(&mut self, index: Index, now: Instant) {
+    pub(super) fn digest_finished(&mut self, index: Index, is_ok: bool, now: Instant) {
         if let Some(running) = self.running.take_if(|running| running.index == index) {
-            self.cost = now.since(running.since);
+            let took = now.since(running.since);
+            // An early failure does not show that digests have become cheap.
+            self.cost = if is_ok { took } else { took.max(self.cost) };
             self.finished_at = now;
         }
     }
 
-    /// Whether the leader should append a digest entry. `peers_loaded` has the positions after which
-    /// peers ask for one.
-    pub(super) fn is_due(
-        &mut self,
-        peers_loaded: impl IntoIterator<Item = Position>,
-        local: &Local,
-    ) -> bool {
-        let mut loaded = peers_loaded.into_iter().chain(self.loaded);
+    /// Whether the leader should append a digest entry, given the connected members' profiles.
+    pub(super) fn is_due(&mut self, peers: &[Profile], local: &Local) -> bool {
+        let mut loaded = peers.iter().filter_map(|peer| peer.compare_after).chain(self.loaded);
         if !self.has_changed && !loaded.any(|at| at.is_as_up_to_date_as(self.last_entry)) {
             return false;
         }
@@ -125,10 +130,20 @@ impl DigestSchedule {
         // The restart of a host concerns all its groups at once, so the nonce spreads them.
         let spread = OVERHEAD.saturating_mul(factor);
         let delay = DELAY.max(spread.saturating_add(local.settings.nonce % spread));
+        let cost = peers.iter().map(|peer| peer.digest_cost).fold(self.cost, u64::max);
         let needed_since = *self.needed_since.get_or_insert(local.now);
         self.running.is_none()
             && local.now.since(needed_since) >= delay
-            && local.now.since(self.finished_at) >= self.cost.saturating_mul(factor)
+            && local.now.since(self.finished_at) >= cost.saturating_mul(factor)
+    }
+}
+
+fn is_change(entry: &Entry) -> bool {
+    match &entry.payload {
+        Payload::Noop => false,
+        // A feed's consumer moves its hold past each digest entry, so the two would never end.
+        Payload::Session(bytes) => HoldChange::decode(bytes).is_none(),
+        _ => true,
     }
 }
 
@@ -138,7 +153,10 @@ mod tests {
     use crate::testing::context;
 
     /// The seconds after a digest of `cost` until the next is due, with a peer that asks for one.
-    fn rest(cost: u64, groups: u64) -> u64 {
+    fn rest(cost: u64, peer_cost: u64, groups: u64) -> u64 {
+        let mut peer = Profile::default();
+        peer.compare_after = Some(GENESIS);
+        peer.digest_cost = peer_cost;
         let mut local = context().local;
         let mut schedule = DigestSchedule::new(GENESIS);
         schedule.set_groups(groups);
@@ -147,19 +165,20 @@ mod tests {
         schedule.applied(Index(9), began);
         // A deferred digest runs beside later entries.
         schedule.applied(Index(10), began.after(cost));
-        schedule.digest_finished(Index(9), began.after(cost));
+        schedule.digest_finished(Index(9), true, began.after(cost));
         let is_due = |seconds: &u64| {
             local.now = began.after(cost + seconds * SECOND);
-            schedule.is_due(Some(GENESIS), &local)
+            schedule.is_due(&[peer], &local)
         };
         (0..100_000).find(is_due).unwrap()
     }
 
     #[test]
-    fn digests_take_half_a_percent_of_the_time_on_a_node_or_a_host() {
-        assert_eq!(rest(MILLISECOND, 1), 5);
-        assert_eq!(rest(SECOND, 1), 200);
-        assert_eq!(rest(SECOND, 10), 2_000);
-        assert!((200..=400).contains(&rest(0, 1_000)));
+    fn digests_take_under_a_percent_of_the_time_on_each_node_or_host() {
+        assert_eq!(rest(MILLISECOND, 0, 1), 5);
+        assert_eq!(rest(SECOND, 0, 1), 125);
+        assert_eq!(rest(MILLISECOND, SECOND, 1), 125);
+        assert_eq!(rest(SECOND, 0, 10), 1_250);
+        assert!((125..=250).contains(&rest(0, 0, 1_000)));
     }
 }

@@ -39,9 +39,12 @@ struct Own {
     members: Membership,
     /// `None` while it is computed.
     value: Option<u64>,
+    /// When the comparison began, or the first of consecutive ones that were undecided.
     since: Instant,
-    /// The number of diverged members already reported.
-    reported: usize,
+    /// Whether members differ here, and no majority agrees.
+    is_undecided: bool,
+    /// The divergence that was last reported.
+    reported: Option<Box<Comparison>>,
 }
 
 /// Another node's digest.
@@ -77,7 +80,19 @@ impl Digests {
     /// The state machine computes its digest at `index`. Forgets the digests of former members.
     pub(super) fn begin(&mut self, index: Index, members: Membership, now: Instant) {
         self.received.retain(|node, _| members.contains(*node));
-        self.own.push_back(Own { index, members, value: None, since: now, reported: 0 });
+        // Without a majority no node stops, so each comparison finds the same divergence. That must
+        // neither postpone its report nor repeat it.
+        let undecided = self.own.back().filter(|previous| previous.is_undecided);
+        let since = undecided.map_or(now, |previous| previous.since);
+        let reported = undecided.and_then(|previous| previous.reported.clone());
+        self.own.push_back(Own {
+            index,
+            members,
+            value: None,
+            since,
+            is_undecided: false,
+            reported,
+        });
         if self.own.len() > KEPT {
             self.own.pop_front();
         }
@@ -133,12 +148,15 @@ impl Digests {
             verdict => Some((own.index, verdict)),
         };
         let (index, verdict) = self.own.iter().rev().find_map(decided)?;
+        // An agreement is final. Peers that replay the entry with a faulty program, one after the
+        // other, must not stop the last correct member.
+        if self.agreed.is_some_and(|known| known.index >= index) {
+            return None;
+        }
         if verdict == Verdict::Diverged {
             return Some(index);
         }
-        if self.agreed.is_none_or(|known| known.index < index) {
-            self.agreed = Some(Agreement { index, found_at: now });
-        }
+        self.agreed = Some(Agreement { index, found_at: now });
         None
     }
 
@@ -190,10 +208,12 @@ impl Digests {
         let own = self.own.get_mut(newest)?;
         let is_one_of_many = found.different.len() == 1 && found.equal.is_empty();
         let waits = found.equal.is_empty() && now < own.since.after(delay);
-        if is_one_of_many || waits || found.different.len() <= own.reported {
+        own.is_undecided = found.equal.is_empty() && !found.different.is_empty();
+        let is_new = !found.different.is_empty() && found.adds_to(own.reported.as_deref());
+        if is_one_of_many || waits || !is_new {
             return None;
         }
-        own.reported = found.different.len();
+        own.reported = Some(Box::new(found.clone()));
         Some(found)
     }
 }
@@ -291,6 +311,20 @@ mod tests {
         }
         assert_eq!(digests.check(ME, NOW), None);
         assert_eq!(digests.agreed(), Some(Agreement { index: Index(11), found_at: NOW }));
+    }
+
+    #[test]
+    fn further_digests_neither_postpone_nor_repeat_a_report_without_a_majority() {
+        let mut digests = Digests::default();
+        let members = of(&[1, 2], 7).own.remove(0).expect("it has a digest").members;
+        let mut reports = Vec::new();
+        for round in 0..20 {
+            digests.begin(Index(round), members.clone(), Instant(round));
+            digests.finish(Index(round), Some(7));
+            hear(&mut digests, 2, round, 8);
+            reports.extend(digests.report(ME, Instant(round), 5).map(|found| found.index));
+        }
+        assert_eq!(reports, [Index(5)]);
     }
 
     #[test]

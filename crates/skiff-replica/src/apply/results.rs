@@ -26,7 +26,7 @@
 
 mod hashes;
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use skiff_core::{Index, Instant, Membership, NodeId, Payload, Position, Token};
@@ -71,6 +71,8 @@ struct Finding {
     verdict: Verdict,
     silent: Vec<NodeId>,
     found_at: Instant,
+    /// This node's applied index at that time.
+    found_after: Index,
 }
 
 impl ResultComparison {
@@ -151,19 +153,29 @@ impl ResultComparison {
         let difference = ours.difference(&theirs)?;
 
         let all: Vec<_> = members.nodes.keys().filter_map(|id| hashes_of(*id)).collect();
-        let indexes = all.iter().flat_map(Hashes::starts);
-        let finding_at = |index| {
-            let tally = Tally::new(members, |id| hashes_of(id)?.at(index));
-            Some(Finding {
-                difference,
-                comparison: Comparison { subject, ..tally.comparison(index) },
-                verdict: tally.verdict(ours.at(index)?),
-                silent: tally.silent(),
-                found_at: cx.local.now,
-            })
+        let starts = all.iter().flat_map(Hashes::starts);
+        let indexes: BTreeSet<_> = starts.filter(|at| ours.differs_at(&theirs, *at)).collect();
+        let is_running = |id| id == cx.local.id() || cx.links().path(id).is_some();
+        let tally_at = |index| {
+            let hash = ours.at(index)?;
+            let mut tally = Tally::new(members, |id| hashes_of(id)?.at(index));
+            if tally.verdict(hash) == Verdict::Diverged {
+                // A peer may have stopped because it was outvoted. Its hash must not help the next
+                // member with the same faulty program to stop the last correct one.
+                tally.retain(is_running);
+            }
+            Some((tally.verdict(hash), tally))
         };
-        let differing = indexes.filter(|index| ours.differs_at(&theirs, *index));
-        differing.filter_map(finding_at).max_by_key(Finding::weight)
+        let tallies = indexes.into_iter().filter_map(tally_at).filter(|(_, it)| it.is_split());
+        let (verdict, tally) = tallies.max_by_key(|(verdict, tally)| (*verdict, tally.known()))?;
+        Some(Finding {
+            difference,
+            comparison: Comparison { subject, ..tally.comparison(difference.index) },
+            verdict,
+            silent: tally.silent(),
+            found_at: cx.local.now,
+            found_after: own.applied,
+        })
     }
 
     fn update_report(&mut self, cx: &mut Context) {
@@ -178,11 +190,7 @@ impl ResultComparison {
         let ready: Vec<_> = self.findings.values().filter(is_ready).filter(is_named).collect();
         let previous = self.report.take();
         let Some(report) = summarise(&ready) else { return };
-        let is_known = previous.is_some_and(|previous| {
-            previous.equal.is_empty() == report.equal.is_empty()
-                && report.different.iter().all(|name| previous.different.contains(name))
-        });
-        if !is_known {
+        if report.adds_to(previous.as_deref()) {
             cx.local.emit(Event::ReplicasDiffer(report.clone()));
         }
         self.report = Some(Box::new(report));
@@ -217,8 +225,8 @@ impl ResultComparison {
         };
         let own = own.to_message();
         // A new record erases the evidence, so the difference must have proved harmless.
-        if let Some(latest) = self.findings.values().map(|it| it.difference.index).max() {
-            return own.since < confirmed && latest <= confirmed;
+        if let Some(latest) = self.findings.values().map(|it| it.found_after).max() {
+            return own.since < confirmed && latest < confirmed;
         }
         let all = || self.received.values().chain([&own]);
         let newest = all().map(|results| results.since).fold(GENESIS.index, Index::max);
@@ -228,22 +236,15 @@ impl ResultComparison {
 }
 
 impl Finding {
-    /// Orders findings by their evidence: first a verdict, then the number of known hashes.
-    fn weight(&self) -> impl Ord + use<> {
-        let is_outvoted = self.verdict == Verdict::Diverged;
-        (self.verdict != Verdict::Undecided, is_outvoted, Reverse(self.silent.len()))
-    }
-
-    /// Keeps the better evidence, and the first range, which only widens as the records move on.
+    /// Keeps the latest verdict, and the first range, which only widens as the records move on.
     fn updated_by(self, later: Self) -> Self {
-        let is_same_subject = later.comparison.subject == self.comparison.subject;
-        if is_same_subject && later.weight() >= self.weight() {
-            Self { difference: self.difference, found_at: self.found_at, ..later }
-        } else if later.weight() > self.weight() {
-            later
-        } else {
-            self
+        if later.comparison.subject != self.comparison.subject {
+            return if later.verdict > self.verdict { later } else { self };
         }
+        if later.verdict == Verdict::Undecided && self.verdict != Verdict::Undecided {
+            return self;
+        }
+        Self { comparison: later.comparison, verdict: later.verdict, silent: later.silent, ..self }
     }
 
     fn is_resolved(&self, own: &Results, peer: &Results) -> bool {

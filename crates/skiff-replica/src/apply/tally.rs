@@ -15,14 +15,15 @@ pub(super) struct Tally<'m> {
     hashes: BTreeMap<NodeId, u64>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Of several verdicts on one node, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
+    /// No value is known to have a majority.
+    Undecided,
     /// The node agrees with a majority.
     Agrees,
     /// A majority agrees on another value.
     Diverged,
-    /// No value is known to have a majority.
-    Undecided,
 }
 
 /// Two states began to differ after the entry `agreed`, if one is known, and by the entry `index`.
@@ -36,6 +37,15 @@ impl<'m> Tally<'m> {
     pub(super) fn new(members: &'m Membership, hash_of: impl Fn(NodeId) -> Option<u64>) -> Self {
         let hashes = members.nodes.keys().filter_map(|id| Some((*id, hash_of(*id)?))).collect();
         Self { members, hashes }
+    }
+
+    pub(super) fn retain(&mut self, counts: impl Fn(NodeId) -> bool) {
+        self.hashes.retain(|id, _| counts(*id));
+    }
+
+    /// The number of hashes.
+    pub(super) fn known(&self) -> usize {
+        self.hashes.len()
     }
 
     /// The verdict on a node with this hash.

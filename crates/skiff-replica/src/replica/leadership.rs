@@ -103,7 +103,9 @@ impl Replica {
         profile.last_resort = policy.last_resort;
         let member = if let Phase::Member(member) = &self.phase { Some(&**member) } else { None };
         profile.feed = self.retention.profile(member, &self.cx);
-        profile.compare_after = member.and_then(|member| member.compare_after());
+        if let Some(member) = member {
+            member.describe_digests(&mut profile, local.now);
+        }
         profile.fitness = match &self.phase {
             _ if self.shutdown.is_some() => Fitness::Stopping,
             Phase::Member(member) => fitness::of(member, &self.application, &self.cx),

@@ -201,6 +201,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 last_resort,
                 feed,
                 compare_after: it.compare_after.map(|at| core_position(Some(at))),
+                digest_cost: it.digest_cost,
             }));
         }
         body::RESULTS => return results(part).map(|it| Body::Results(Box::new(it))),

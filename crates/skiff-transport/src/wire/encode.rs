@@ -359,7 +359,8 @@ fn fetched(fetched: &Fetched) -> Append {
 }
 
 fn profile(it: &Profile) -> pb::Profile {
-    let Profile { lease_promise, priority, fitness, last_resort, feed, compare_after } = *it;
+    let Profile { lease_promise, priority, fitness, last_resort, feed, compare_after, digest_cost } =
+        *it;
     let fitness = match fitness {
         Fitness::Unknown => 0,
         Fitness::Fit => 1,
@@ -378,6 +379,7 @@ fn profile(it: &Profile) -> pb::Profile {
         feed_first,
         feed_complete_at,
         compare_after,
+        digest_cost,
     }
 }
 

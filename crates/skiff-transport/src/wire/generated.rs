@@ -298,6 +298,9 @@ pub struct Profile {
     /// The sender has loaded its state, and asks for a digest entry after this one.
     #[prost(message, optional, tag = "7")]
     pub compare_after: ::core::option::Option<Position>,
+    /// The nanoseconds that the sender's digest takes.
+    #[prost(uint64, tag = "8")]
+    pub digest_cost: u64,
 }
 /// The log time that the sender has counted up to since its last entry. From feature level 5 on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -415,11 +415,13 @@ fn any_profile() -> impl Strategy<Value = Body> {
     let fitness = proptest::sample::select(vec![Stopping, Unable, Impaired, Unknown, Fit]);
     let feed = (1..=u64::MAX, number())
         .prop_map(|(first, at)| FeedProfile { first: Index(first), complete_at: Index(at) });
-    let parts = (any::<(u64, u32, bool)>(), fitness, option::of(feed), option::of(position()));
-    parts.prop_map(|(fields, fitness, feed, compare_after)| {
+    let parts =
+        (any::<(u64, u32, bool)>(), fitness, option::of(feed), option::of(position()), number());
+    parts.prop_map(|(fields, fitness, feed, compare_after, digest_cost)| {
         let mut it = skiff_transport::Profile::default();
         it.feed = feed;
         it.compare_after = compare_after;
+        it.digest_cost = digest_cost;
         ((it.lease_promise, it.priority, it.last_resort), it.fitness) = (fields, fitness);
         Body::Profile(it)
     })
