@@ -20,6 +20,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("Builder::adopt_state", "every instance begins empty or from a backup"),
     ("Builder::checkpoint_after", DEPRECATED),
     ("Builder::id_generator", "the operator refers to servers by their names"),
+    ("Builder::machine_version", "internal; the tests of the Node.js package cover it"),
     ("Builder::tls", TLS),
     ("Builder::transport", TRANSPORT),
     ("Client::drain_host", SUPERVISED),
