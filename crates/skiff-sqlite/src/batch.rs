@@ -42,7 +42,7 @@ pub(crate) fn apply<A: Application>(writer: &mut Writer, batch: Batch<'_, Sqlite
     migrate_if_due::<A>(run.writer)?;
     while let Some(step) = run.batch.next_step()? {
         match step {
-            Step::Environment { environment, at } => {
+            Step::Environment { environment, at, .. } => {
                 run.apply_environment(environment, at)?;
                 migrate_if_due::<A>(run.writer)?;
                 // A restart must not apply this entry again on top of a later one.

@@ -2,7 +2,9 @@
 //!
 //! A deterministic state machine cannot ask for the date, or whether all members are upgraded. The
 //! leader therefore writes both into the log: before the first command of its term, when the lowest
-//! version of the members changes, and when its wall clock has drifted from the log time.
+//! version of the members changes, and when its wall clock has drifted from the log time. It
+//! also writes an entry when the cluster reaches feature level 7, and uses the second form from then
+//! on.
 //!
 //! For example, `skiff-sqlite` runs a schema migration at the first entry that names the
 //! migration's version, and derives `CURRENT_TIMESTAMP` from the latest entry and the log time.
@@ -11,8 +13,11 @@ use skiff_core::{Instant, Payload, Raft, Term, Token};
 
 use super::Member;
 use crate::{
-    context::Context, local::MILLISECOND, requests::validation::raise_feature_level,
-    sessions::Environment, settings::ENVIRONMENT,
+    context::Context,
+    local::MILLISECOND,
+    requests::validation::raise_feature_level,
+    sessions::Environment,
+    settings::{ENVIRONMENT, REJECTIONS},
 };
 
 /// The wall clock may move this far against the log time before an entry corrects it.
@@ -31,6 +36,7 @@ pub(crate) struct EnvironmentWriter {
 struct Written {
     term: Term,
     machine_version: u32,
+    is_second_form: bool,
     /// The wall clock minus the log time, in nanoseconds.
     origin: i128,
 }
@@ -53,32 +59,41 @@ impl EnvironmentWriter {
         if !member.raft.is_leader() || member.raft.holds_proposals() {
             return;
         }
+        // The entry may use the reserve, like the commands that free space, which may need the date
+        // too. It fits whenever the smallest of those does, so that none overtakes it.
+        if cx.space().is_full() && !cx.space().fits_in_reserve(0) {
+            return;
+        }
+        // An older release would stop at the entry, or at its second form.
+        for level in [REJECTIONS, ENVIRONMENT] {
+            if member.raft.membership().level < level {
+                raise_feature_level(level, &mut member.raft, &cx.local);
+            }
+        }
+        let level = member.raft.membership().level;
+        if level < ENVIRONMENT {
+            return;
+        }
         let unix_time = i128::from(cx.local.now.0) + self.wall_clock_offset;
         let current = Written {
             term: member.raft.term(),
             machine_version: lowest_machine_version(&member.raft, cx),
+            is_second_form: level >= REJECTIONS,
             origin: unix_time - i128::from(member.log_time(&cx.local).0),
         };
         if self.written.is_some_and(|written| written.describes(current)) {
-            return;
-        }
-        // It may use the reserve, like the commands that free space, which may need the date too.
-        // It fits whenever the smallest of those does, so that none overtakes it.
-        if cx.space().is_full() && !cx.space().fits_in_reserve(0) {
-            return;
-        }
-        // An older release would stop at the entry.
-        if member.raft.membership().level < ENVIRONMENT {
-            raise_feature_level(ENVIRONMENT, &mut member.raft, &cx.local);
-        }
-        if member.raft.membership().level < ENVIRONMENT {
             return;
         }
         let environment = Environment {
             unix_time: u64::try_from(unix_time).unwrap_or(0),
             machine_version: current.machine_version,
         };
-        if member.append(Token::ZERO, Payload::Session(environment.encode()), &cx.local).is_some() {
+        let encoded = if current.is_second_form {
+            environment.encode_second_form()
+        } else {
+            environment.encode()
+        };
+        if member.append(Token::ZERO, Payload::Session(encoded), &cx.local).is_some() {
             self.written = Some(current);
         } else {
             let is_first = self.written.is_none_or(|written| written.term != current.term);
@@ -93,6 +108,7 @@ impl Written {
     fn describes(self, current: Self) -> bool {
         self.term == current.term
             && self.machine_version == current.machine_version
+            && self.is_second_form == current.is_second_form
             && self.origin.abs_diff(current.origin) <= DRIFT_MAX
     }
 }

@@ -19,7 +19,7 @@ pub enum Step {
     /// rollback.
     Command { encoded: Bytes, at: At },
     /// Needs no response.
-    Environment { environment: Environment, at: At },
+    Environment { environment: Environment, is_second_form: bool, at: At },
 }
 
 impl<M: StateMachine> Batch<'_, M> {
@@ -49,7 +49,8 @@ impl<M: StateMachine> Batch<'_, M> {
                 return Ok(Some(Step::Command { encoded, at }));
             }
             if let Some(environment) = Environment::decode(bytes) {
-                return Ok(Some(Step::Environment { environment, at }));
+                let is_second_form = Environment::is_second_form(bytes);
+                return Ok(Some(Step::Environment { environment, is_second_form, at }));
             }
         }
         Ok(None)
