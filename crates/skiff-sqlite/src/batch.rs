@@ -8,6 +8,7 @@
 //! - SQLite rolled the whole transaction back, as it does for `INSERT OR ROLLBACK`,
 //! - it came anywhere near its step limit, because caches change the count a little,
 //! - it may have got a random row ID,
+//! - it changed the schema, because a cached statement describes the old schema until it runs,
 //! - the database has an FTS3 or FTS4 table, which merges segments during the commit by an amount
 //!   that depends on the whole transaction, and remembers settings that were undone, or
 //! - the disk is full, because a savepoint needs a second copy of each changed page.
@@ -126,7 +127,11 @@ impl<A: Application> Run<'_, '_, A> {
         match attempt {
             Ok(attempt) => {
                 let observed = &attempt.observed;
+                let changes_schema = observed.may_change_schema
+                    && writer.catalog.rules.is_some()
+                    && (attempt.result.is_err() || writer.has_schema_changed()?);
                 let is_doubtful = observed.was_rolled_back
+                    || changes_schema
                     || observed.exceeds_step_limit
                     || observed.doubtful_row_ids.is_some();
                 Ok((!is_doubtful).then_some(attempt))

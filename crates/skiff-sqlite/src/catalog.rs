@@ -18,6 +18,7 @@ use crate::{
     application::Application,
     failure::{Failure, Fallible},
     migration, schema, seal,
+    statement::own,
 };
 
 /// The last two are temporary tables of the write connection.
@@ -160,7 +161,7 @@ pub(crate) fn position(db: &Connection, version: u32) -> Fallible<Opened> {
 }
 
 pub(crate) fn add_batch(db: &Connection, last: Index, record: &[u8]) -> Fallible {
-    let mut insert = db.prepare_cached("/* skiff */ INSERT INTO skiff_batches VALUES (?, ?)")?;
+    let mut insert = db.prepare_cached(own!("INSERT INTO skiff_batches VALUES (?, ?)"))?;
     insert.execute((last.0, record))?;
     Ok(())
 }

@@ -18,6 +18,7 @@ mod schema;
 mod seal;
 mod snapshot;
 mod space;
+mod statement;
 #[expect(unsafe_code, reason = "rusqlite has no safe interface to SQLite's virtual file system")]
 mod sys;
 mod verify;

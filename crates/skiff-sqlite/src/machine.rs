@@ -24,7 +24,6 @@ use crate::{
     header, migration,
     readers::{Purpose, View},
     rejection::Rejection,
-    sandbox::Conditions,
     snapshot,
     writer::Writer,
 };
@@ -196,6 +195,7 @@ impl<A: Application> StateMachine for Sqlite<A> {
     const VERSION: u32 = A::VERSION;
     const EMITS: bool = true;
     const READS_ENVIRONMENT: bool = true;
+    const IS_REJECTION: Option<fn(&Self::Response) -> bool> = Some(Result::is_err);
 
     fn required_version(command: &A::Command) -> u32 {
         A::required_version(command)
@@ -215,13 +215,7 @@ impl<A: Application> StateMachine for Sqlite<A> {
 
     fn timer(&self) -> Option<(LogTime, A::Command)> {
         let mut writer = lock(&self.database.writer);
-        let Writer { db, sandbox, .. } = writer.as_mut().ok()?;
-        let conditions = Conditions { only_observes: true, ..Conditions::default() };
-        let (timer, observed) = sandbox.run(db, conditions, || A::timer(db));
-        if observed.denied.is_some() {
-            // A command would find the statement in the cache, and so bypass the sandbox.
-            db.flush_prepared_statement_cache();
-        }
+        let timer = writer.as_mut().ok()?.run_timer(A::timer);
         or_unwind(timer.map_err(|error| self.database.file.error(error)))
     }
 }

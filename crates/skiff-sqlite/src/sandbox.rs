@@ -86,6 +86,8 @@ pub(crate) struct Sandbox(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     has_rules: bool,
+    /// Whether a call may have left state in the connection that a new one would lack.
+    is_tainted: bool,
     /// Whether the schema has an FTS3 or FTS4 table.
     has_old_full_text: bool,
     /// Holds a mark that lasts until the current statement ends. A statement is marked if its work
@@ -104,9 +106,16 @@ pub(crate) struct Conditions {
     pub(crate) time: Option<i64>,
     pub(crate) seed: u64,
     pub(crate) step_limit: Option<u64>,
-    /// The call is no command, and its result need not be deterministic. What the rules forbid is
-    /// then recorded, but allowed.
-    pub(crate) only_observes: bool,
+    pub(crate) role: Role,
+}
+
+/// The kind of code that a call runs, which selects its policy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Role {
+    #[default]
+    Command,
+    /// Its result need not be deterministic. What the rules forbid is recorded, but allowed.
+    Timer,
 }
 
 #[derive(Debug, Default)]
@@ -141,6 +150,8 @@ pub(crate) struct Observed {
     pub(crate) was_rolled_back: bool,
     /// The call used `PRAGMA defer_foreign_keys`, which must not last into the next command.
     pub(crate) defers_keys: bool,
+    /// The call has tainted the connection.
+    pub(crate) taints: bool,
 }
 
 /// Ends a call also after a panic, so that the rollback is not denied.
@@ -190,6 +201,15 @@ impl Sandbox {
         Ok(())
     }
 
+    pub(crate) fn is_tainted(&self) -> bool {
+        lock(&self.0).is_tainted
+    }
+
+    /// Has the connection replaced at its next reset.
+    pub(crate) fn taint(&self) {
+        lock(&self.0).is_tainted = true;
+    }
+
     /// Runs the application's code.
     pub(crate) fn run<T>(
         &self,
@@ -203,7 +223,7 @@ impl Sandbox {
             state.call = Some(Call { conditions, circumstances, ..Call::default() });
             // An earlier call may have compiled a statement without running it.
             state.ended.set_marked(false);
-            state.has_rules && !conditions.only_observes
+            state.has_rules && conditions.role != Role::Timer
         };
         let _running = Running(self, db);
         db.set_time(conditions.time);
@@ -275,6 +295,11 @@ impl State {
         } else {
             policy::of_transaction(&context.action)
         };
+        let is_unrestricted = !self.has_rules || call.conditions.role == Role::Timer;
+        if is_unrestricted && policy::taints(context) {
+            call.observed.taints = true;
+            self.is_tainted = true;
+        }
         // This follows the verdict, which depends on the actions before this one.
         call.circumstances.record(&context.action);
         // A `DROP`, and `quick_check` below, do work that depends on the layout of the file.
@@ -326,7 +351,7 @@ impl State {
                 // SQLite's own error often does not name what was denied, so the rejection uses
                 // this.
                 call.observed.denied = Some(what);
-                if call.conditions.only_observes {
+                if call.conditions.role == Role::Timer {
                     Authorization::Allow
                 } else {
                     Authorization::Deny

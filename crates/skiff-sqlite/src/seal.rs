@@ -22,6 +22,7 @@ use crate::{
     failure::{Failure, Fallible},
     schema::quoted,
     space::Size,
+    statement::own,
     sys::Db,
 };
 
@@ -112,13 +113,13 @@ impl Seal {
 }
 
 fn store(db: &Connection, checksum: i64) -> Fallible {
-    db.prepare_cached("/* skiff */ UPDATE skiff_seal SET checksum = ?")?.execute([checksum])?;
+    db.prepare_cached(own!("UPDATE skiff_seal SET checksum = ?"))?.execute([checksum])?;
     Ok(())
 }
 
 /// SQLite's counter of schema changes.
 pub(crate) fn schema_cookie(db: &Connection) -> Fallible<i64> {
-    let mut pragma = db.prepare_cached("/* skiff */ PRAGMA main.schema_version")?;
+    let mut pragma = db.prepare_cached(own!("PRAGMA main.schema_version"))?;
     Ok(pragma.query_row([], |row| row.get(0))?)
 }
 

@@ -1,6 +1,9 @@
 //! Snapshots, whose content is an SQLite database file.
 
-use std::io::{self, BufReader, Read, Write};
+use std::{
+    io::{self, BufReader, Read, Write},
+    sync::Arc,
+};
 
 use rusqlite::{
     Connection,
@@ -47,7 +50,7 @@ pub(crate) fn send(copy: NamedTempFile, to: &mut dyn Write) -> Fallible {
 
 /// Returns a database that this program can use, with the snapshot's data and this checkpoint.
 pub(crate) fn read<A: Application>(
-    file: &File,
+    file: &Arc<File>,
     from: &mut dyn Read,
     checkpoint: &Checkpoint,
 ) -> Fallible<NamedTempFile> {
@@ -65,7 +68,11 @@ pub(crate) fn read<A: Application>(
     }
 }
 
-fn prepare<A: Application>(file: &File, copy: &NamedTempFile, checkpoint: &Checkpoint) -> Fallible {
+fn prepare<A: Application>(
+    file: &Arc<File>,
+    copy: &NamedTempFile,
+    checkpoint: &Checkpoint,
+) -> Fallible {
     let mut writer = wait_for_space(|| Writer::open(file, copy.path()))?;
     writer.checkpoint(checkpoint)?;
     writer.load::<A>()?;

@@ -19,6 +19,7 @@ use skiff::SpaceWait;
 use crate::{
     failure::{Failure, Fallible},
     file::File,
+    statement::own,
     writer::Writer,
 };
 
@@ -71,8 +72,8 @@ impl Size {
     pub(crate) fn of(db: &Connection) -> Fallible<Self> {
         let number = |pragma| db.prepare_cached(pragma)?.query_row([], |row| row.get(0));
         Ok(Self {
-            pages: number("/* skiff */ PRAGMA main.page_count")?,
-            free_pages: number("/* skiff */ PRAGMA main.freelist_count")?,
+            pages: number(own!("PRAGMA main.page_count"))?,
+            free_pages: number(own!("PRAGMA main.freelist_count"))?,
         })
     }
 

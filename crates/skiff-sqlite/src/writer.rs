@@ -1,11 +1,12 @@
 //! The write connection: its transactions, and the state that it caches.
 
 mod compact;
+mod reconnect;
 mod replace;
 
 use std::{
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -25,6 +26,7 @@ use crate::{
     sandbox::Sandbox,
     seal::{self, Seal},
     space::{self, Size, Space},
+    statement::own,
     sys::Db,
 };
 
@@ -38,8 +40,6 @@ const SETTINGS: &str = "
     CREATE TEMP TABLE skiff_reset (id INTEGER PRIMARY KEY);
     CREATE TEMP TABLE skiff_probe (id REFERENCES skiff_reset DEFERRABLE INITIALLY DEFERRED);";
 
-const COMMIT: &str = "/* skiff */ COMMIT";
-
 /// Whether the schema has a virtual table.
 const FIND_VIRTUAL: &str = "SELECT 1 FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0";
 /// Whether any table may have a deferred foreign key.
@@ -49,6 +49,11 @@ const FIND_DEFERRED: &str = "SELECT 1 FROM main.sqlite_schema WHERE sql LIKE '%D
 pub(crate) struct Writer {
     pub(crate) db: Db,
     pub(crate) sandbox: Sandbox,
+    file: Arc<File>,
+    /// The path of `file`, or of a copy of it.
+    path: PathBuf,
+    /// `false` during [`without_foreign_keys`](Self::without_foreign_keys).
+    enforces_keys: bool,
     /// As of the last [`reset`](Self::reset).
     pub(crate) catalog: Catalog,
     pub(crate) space: Space,
@@ -70,7 +75,7 @@ pub(crate) struct Writer {
 impl Writer {
     /// Opens the database at `path`, which is `file` or a copy of it, and reads all of it to verify
     /// its seal.
-    pub(crate) fn open(file: &File, path: &Path) -> Fallible<Self> {
+    pub(crate) fn open(file: &Arc<File>, path: &Path) -> Fallible<Self> {
         let writer = match Self::open_unverified(file, path) {
             Err(Failure::Sqlite(_)) if header::names_unknown_format(path) => Err(header::CHANGED),
             opened => opened,
@@ -81,13 +86,13 @@ impl Writer {
     }
 
     /// Opens a copy whose pages SQLite has rearranged, and seals it again.
-    fn open_rearranged(file: &File, path: &Path) -> Fallible<Self> {
+    fn open_rearranged(file: &Arc<File>, path: &Path) -> Fallible<Self> {
         let mut writer = Self::open_unverified(file, path)?.finish_opening()?;
         writer.transaction(|_| Ok(()))?;
         Ok(writer)
     }
 
-    fn open_unverified(file: &File, path: &Path) -> Fallible<Self> {
+    fn open_unverified(file: &Arc<File>, path: &Path) -> Fallible<Self> {
         let writer = Self::connect(file, path, Arc::default())?;
         let frame_count = space::checkpoint(&writer.db, space::CheckpointMode::NOOP)?.frames;
         let layout = Layout {
@@ -100,7 +105,7 @@ impl Writer {
         Ok(writer)
     }
 
-    fn connect(file: &File, path: &Path, pages: Arc<Pages>) -> Fallible<Self> {
+    fn connect(file: &Arc<File>, path: &Path, pages: Arc<Pages>) -> Fallible<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut db = file.connect(path, flags, pages)?;
         // Closing would otherwise move a foreign write-ahead log into an intact file.
@@ -120,6 +125,9 @@ impl Writer {
         Ok(Self {
             db,
             sandbox,
+            file: Arc::clone(file),
+            path: path.to_owned(),
+            enforces_keys: true,
             catalog: Catalog::default(),
             space,
             seal: None,
@@ -146,13 +154,19 @@ impl Writer {
                 catalog::prepare::<A>(db)
             })
         })?;
-        self.reset()?;
+        // `SCHEMA` and `upgrade` run only at one start, and may leave settings behind.
+        self.reconnect()?;
         catalog::position(&self.db, A::VERSION)
     }
 
     /// Gives the connection the state of a new one, which is the same on every node: no prepared
     /// statements, no open virtual tables, and the schema and statistics as they are stored.
     pub(crate) fn reset(&mut self) -> Fallible {
+        // Before the rules, a command may rely on the temporary table of an earlier one.
+        if self.sandbox.is_tainted() && Catalog::read(&self.db)?.rules.is_some() {
+            self.needs_reset = true;
+            return self.reconnect();
+        }
         self.db.flush_prepared_statement_cache();
         // Without spilling, the seal could not see a transaction's pages.
         self.db.execute_batch("PRAGMA writable_schema = RESET; PRAGMA cache_spill = ON")?;
@@ -177,8 +191,7 @@ impl Writer {
         self.durably(|db| catalog::set_checkpoint(db, checkpoint))
     }
 
-    /// Runs one of Skiff's statements. The comment at their start keeps a command from finding them
-    /// in the cache, where they would bypass the sandbox.
+    /// Runs one of Skiff's statements. Its text must come from [`own`].
     pub(crate) fn execute(&self, statement: &'static str) -> Fallible {
         self.db.prepare_cached(statement)?.execute([])?;
         Ok(())
@@ -188,16 +201,16 @@ impl Writer {
     pub(crate) fn forget_last_changes(&self) -> Fallible {
         if self.catalog.rules.is_none() {
             // In release 0.1.1, `changes()` started at one.
-            return self.execute("/* skiff */ REPLACE INTO temp.skiff_reset (rowid) VALUES (0)");
+            return self.execute(own!("REPLACE INTO temp.skiff_reset (rowid) VALUES (0)"));
         }
         self.db.clear_last_row_id();
-        self.execute("/* skiff */ DELETE FROM skiff_seal WHERE false")
+        self.execute(own!("DELETE FROM skiff_seal WHERE false"))
     }
 
     /// Makes full-text indexes write their pending changes, which they do at any savepoint.
     pub(crate) fn flush_virtual_tables(&self) -> rusqlite::Result<()> {
-        self.db.prepare_cached("/* skiff */ SAVEPOINT skiff_flush")?.execute([])?;
-        self.db.prepare_cached("/* skiff */ RELEASE skiff_flush")?.execute([])?;
+        self.db.prepare_cached(own!("SAVEPOINT skiff_flush"))?.execute([])?;
+        self.db.prepare_cached(own!("RELEASE skiff_flush"))?.execute([])?;
         Ok(())
     }
 
@@ -212,9 +225,9 @@ impl Writer {
             return Ok(true);
         }
         if self.may_have_deferred_keys || may_be_new {
-            self.execute("/* skiff */ INSERT INTO temp.skiff_probe VALUES (1)")?;
+            self.execute(own!("INSERT INTO temp.skiff_probe VALUES (1)"))?;
             let was_negative = !self.db.counts_key_violations();
-            self.execute("/* skiff */ DELETE FROM temp.skiff_probe")?;
+            self.execute(own!("DELETE FROM temp.skiff_probe"))?;
             if was_negative {
                 self.forget_key_violations()?;
             }
@@ -231,7 +244,7 @@ impl Writer {
             self.reset()?;
         }
         self.db.pages().begin();
-        self.execute("/* skiff */ BEGIN IMMEDIATE")
+        self.execute(own!("BEGIN IMMEDIATE"))
     }
 
     /// Does nothing if SQLite has already ended the transaction.
@@ -240,7 +253,7 @@ impl Writer {
         self.seal = None;
         self.needs_reset = true;
         if !self.db.is_autocommit() {
-            self.execute("/* skiff */ ROLLBACK")?;
+            self.execute(own!("ROLLBACK"))?;
         }
         self.db.pages().begin();
         Ok(())
@@ -273,13 +286,13 @@ impl Writer {
     fn commit_sealed(&mut self, seal: Seal) -> Fallible<bool> {
         let size = Size::of(&self.db)?;
         let checksum = seal.write(&self.db, size)?;
-        self.committing(|| self.execute(COMMIT))?;
+        self.committing(|| self.execute(own!("COMMIT")))?;
         self.committed(size);
         Ok(checksum == seal.compute(&self.db, size))
     }
 
     fn commit_unsealed(&mut self) -> Fallible {
-        self.committing(|| self.execute(COMMIT))?;
+        self.committing(|| self.execute(own!("COMMIT")))?;
         self.committed(Size::of(&self.db)?);
         Ok(())
     }
@@ -302,6 +315,10 @@ impl Writer {
     }
 
     fn durably(&mut self, write: impl Fn(&Connection) -> Fallible) -> Fallible {
+        // A later reset could replace the connection, and so lose the setting.
+        if self.needs_reset {
+            self.reset()?;
+        }
         self.db.execute_batch("PRAGMA synchronous = FULL")?;
         self.waiting_for_space(|writer| writer.transaction(&write))?;
         Ok(self.db.execute_batch("PRAGMA synchronous = NORMAL")?)
@@ -313,13 +330,18 @@ impl Writer {
         &mut self,
         run: impl FnOnce(&mut Self) -> Fallible<T>,
     ) -> Fallible<T> {
-        self.db.execute_batch("PRAGMA foreign_keys = OFF")?;
+        self.enforce_keys(false)?;
         let result = run(self);
         // Also after a failure, because the connection stays in use after a full disk.
-        let restored = self.db.execute_batch("PRAGMA foreign_keys = ON");
+        let restored = self.enforce_keys(true);
         let value = result?;
         restored?;
         Ok(value)
+    }
+
+    fn enforce_keys(&mut self, enforces: bool) -> Fallible {
+        self.enforces_keys = enforces;
+        Ok(self.db.pragma_update(None, "foreign_keys", enforces)?)
     }
 
     /// Repeats `attempt` for as long as it finds the disk full, or until the node stops. Each failed

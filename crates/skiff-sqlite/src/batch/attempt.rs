@@ -20,7 +20,8 @@ use crate::{
     failure::Fallible,
     migration::{self, Migration},
     rejection::Rejection,
-    sandbox::{Conditions, Observed},
+    sandbox::{Conditions, Observed, Role},
+    statement::own,
     writer::Writer,
 };
 
@@ -73,15 +74,15 @@ pub(super) fn in_savepoint<T>(
     if writer.db.is_autocommit() {
         writer.begin()?;
     }
-    writer.execute("/* skiff */ SAVEPOINT skiff_command")?;
+    writer.execute(own!("SAVEPOINT skiff_command"))?;
     let attempt = attempt(writer)?;
     if attempt.observed.was_rolled_back {
         return Ok(attempt);
     }
     if attempt.result.is_err() {
-        writer.execute("/* skiff */ ROLLBACK TO skiff_command")?;
+        writer.execute(own!("ROLLBACK TO skiff_command"))?;
     }
-    writer.execute("/* skiff */ RELEASE skiff_command")?;
+    writer.execute(own!("RELEASE skiff_command"))?;
     Ok(attempt)
 }
 
@@ -175,13 +176,12 @@ fn attempt<T>(
     writer.forget_last_changes()?;
     let rules = writer.catalog.rules.as_ref();
     // Without the rules, SQL sees the system's clock and has no step limit, and `random()` is
-    // SQLite's own, which ignores the seed. `only_observes` would allow what the rules forbid, and
-    // is for code that is no command, such as the application's `timer`.
+    // SQLite's own, which ignores the seed.
     let conditions = Conditions {
         time: rules.map(|rules| rules.time_of(at)),
         seed: at.random,
         step_limit: rules.and(step_limit),
-        only_observes: false,
+        role: Role::Command,
     };
     let has_rules = rules.is_some();
     let db = &writer.db;
@@ -279,6 +279,8 @@ pub(super) fn attempt_migration(
     step: &Migration,
     at: At,
 ) -> Fallible<Attempt<()>> {
+    // No hook would report a function that the step registers.
+    writer.sandbox.taint();
     let mut attempt = attempt(writer, at, Some(migration::STEP_LIMIT), |db| step.run(db))?;
     if attempt.result.is_ok() {
         attempt.result = match migration::violated_table(&writer.db) {

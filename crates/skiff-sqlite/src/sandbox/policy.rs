@@ -37,6 +37,8 @@ pub(super) enum Verdict {
 #[derive(Debug, Default)]
 pub(super) struct Circumstances {
     moves_root_page: bool,
+    /// Whether the last action was a read of `skiff_state.version`.
+    reads_version: bool,
     /// The table of the latest `ALTER TABLE`.
     altered_table: Option<String>,
     has_old_full_text: bool,
@@ -52,6 +54,10 @@ impl Circumstances {
         self.moves_root_page = matches!(
             action,
             AuthAction::Update { table_name: "sqlite_master", column_name: "rootpage" }
+        );
+        self.reads_version = matches!(
+            action,
+            AuthAction::Read { table_name: "skiff_state", column_name: "version" }
         );
         if let AuthAction::AlterTable { table_name, .. } = action {
             self.altered_table = Some((*table_name).to_owned());
@@ -143,6 +149,12 @@ pub(super) fn of(context: &AuthContext<'_>, circumstances: &Circumstances) -> Ve
         // version and `skiff_rules` are the same on all nodes, so a command may read them.
         AuthAction::Read { table_name: "skiff_state", column_name: "version" }
         | AuthAction::Read { table_name: "skiff_rules", .. } => Verdict::Allow,
+        // `version` is the row ID, so SQLite goes on to report a read of no column.
+        AuthAction::Read { table_name: "skiff_state", column_name: "" }
+            if circumstances.reads_version =>
+        {
+            Verdict::Allow
+        }
         // A plain `ANALYZE` visits Skiff's tables too. It skips them, and succeeds.
         AuthAction::Analyze { table_name } if is_own(table_name) => Verdict::Ignore,
         AuthAction::Read { table_name, .. }
@@ -158,6 +170,18 @@ pub(super) fn of(context: &AuthContext<'_>, circumstances: &Circumstances) -> Ve
             Verdict::Forbid(format!("Skiff's table `{table_name}`"))
         }
         _ => of_transaction(&context.action),
+    }
+}
+
+/// Whether an action may leave state in the connection.
+pub(super) fn taints(context: &AuthContext<'_>) -> bool {
+    match context.action {
+        AuthAction::Pragma { pragma_name, pragma_value: value @ Some(_) } => {
+            of_pragma(pragma_name, value, false) != Verdict::Allow
+        }
+        AuthAction::Attach { .. } | AuthAction::Detach { .. } | AuthAction::Unknown { .. } => true,
+        AuthAction::Insert { .. } => context.database_name == Some("temp"),
+        _ => false,
     }
 }
 

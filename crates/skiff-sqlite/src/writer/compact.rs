@@ -4,7 +4,7 @@
 //! IDs, unlike a plain `VACUUM`. The differences that it does cause are undone here, and a copy with
 //! other rows is discarded.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
 use rusqlite::{Connection, types::ValueRef};
 use tempfile::NamedTempFile;
@@ -19,7 +19,7 @@ use crate::{
 
 impl Writer {
     /// Returns a copy without free pages.
-    pub(crate) fn compact_copy(&self, file: &File) -> Fallible<NamedTempFile> {
+    pub(crate) fn compact_copy(&self, file: &Arc<File>) -> Fallible<NamedTempFile> {
         let copy = file.create_copy()?;
         // As text, because SQLite would read a blob in the database's encoding.
         let path = ValueRef::Text(copy.path().as_os_str().as_encoded_bytes());

@@ -15,7 +15,7 @@ use crate::{
 
 impl Writer {
     /// Puts displaced files back, from the data that only this connection still has.
-    pub(crate) fn rescue_if_displaced(&mut self, file: &File) -> Fallible {
+    pub(crate) fn rescue_if_displaced(&mut self, file: &Arc<File>) -> Fallible {
         if !file.needs_rescue() {
             return Ok(());
         }
@@ -41,7 +41,7 @@ impl Writer {
     }
 
     /// Makes `copy` the database, and keeps whatever has its name with the suffix `-displaced`.
-    pub(crate) fn install(file: &File, copy: NamedTempFile) -> Fallible<Self> {
+    pub(crate) fn install(file: &Arc<File>, copy: NamedTempFile) -> Fallible<Self> {
         file.reopen(|path| {
             placement::rescue(path, copy)?;
             Self::open(file, path)
@@ -54,7 +54,7 @@ impl Writer {
     }
 
     /// Atomically and durably replaces the database.
-    pub(crate) fn replace(mut self, file: &File, copy: NamedTempFile) -> Fallible<Self> {
+    pub(crate) fn replace(mut self, file: &Arc<File>, copy: NamedTempFile) -> Fallible<Self> {
         if file.needs_rescue() {
             return Self::install(file, copy);
         }

@@ -12,11 +12,12 @@ use skiff_replica::{
     core::{Entry, Payload},
 };
 use skiff_sqlite::{
-    Application, DEFAULT_STEP_LIMIT, Migration, Rejection, Sqlite, Transaction,
+    Application, DEFAULT_STEP_LIMIT, Migration, Rejection, Sqlite, Transaction, migration_failure,
     rusqlite::{
         self, Batch, Connection, Result, fallible_iterator::FallibleIterator,
         functions::FunctionFlags, types::ValueRef,
     },
+    schema_version,
 };
 use tempfile::{TempDir, tempdir};
 
@@ -25,6 +26,8 @@ pub(crate) const FILE: &str = "machine-test.db";
 pub(crate) const PANIC: &str = "panic";
 /// A statement with this prefix is put into the cache, but does not run.
 pub(crate) const ONLY_PREPARE: &str = "PREPARE ";
+/// In place of a statement, this calls the crate's functions that take a connection.
+pub(crate) const CALL_FUNCTIONS: &str = "call functions";
 /// 2001-09-09 01:46:40, the wall clock of every environment entry at log time zero.
 const ORIGIN: u64 = 1_000_000_000 * SECOND;
 const SECOND: u64 = 1_000_000_000;
@@ -83,6 +86,10 @@ impl<const VERSION: u32> Application for Sql<VERSION> {
         }
         let mut rows = Vec::new();
         for statement in command.sql.split(";\n") {
+            if statement == CALL_FUNCTIONS {
+                rows.push(format!("{}|{:?}", schema_version(db)?, migration_failure(db)?));
+                continue;
+            }
             if let Some(statement) = statement.strip_prefix(ONLY_PREPARE) {
                 db.prepare_cached(statement)?;
                 continue;
@@ -113,6 +120,16 @@ impl<const VERSION: u32> Application for Sql<VERSION> {
             Ok(context.get::<i64>(0)?.wrapping_mul(2))
         })?;
         db.create_collation("by_length", |one, other| one.len().cmp(&other.len()))
+    }
+
+    /// Runs the statements in the table `timer`, if a test has created it.
+    fn timer(db: &Connection) -> Result<Option<(LogTime, Command)>> {
+        if db.table_exists(None, "timer")? {
+            for sql in query(db, "SELECT * FROM timer") {
+                collect(db.prepare_cached(&sql)?.raw_query())?;
+            }
+        }
+        Ok(None)
     }
 
     fn required_version(command: &Command) -> u32 {
@@ -181,6 +198,13 @@ impl Log {
     }
 
     pub(crate) fn environment(&mut self, machine_version: u32) {
+        let unix_time = ORIGIN + self.0.len() as u64 * SECOND;
+        let environment = Environment { unix_time, machine_version };
+        self.append(Payload::Session(environment.encode_second_form()));
+    }
+
+    /// The entry of a cluster in which a member runs release 0.1.2.
+    pub(crate) fn first_environment(&mut self, machine_version: u32) {
         let unix_time = ORIGIN + self.0.len() as u64 * SECOND;
         self.append(Payload::Session(Environment { unix_time, machine_version }.encode()));
     }

@@ -8,6 +8,7 @@ mod harness;
 mod corruption;
 mod determinism;
 mod generated;
+mod history;
 mod limits;
 mod machine;
 mod migrations;

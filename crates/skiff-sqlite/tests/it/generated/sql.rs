@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use skiff_sqlite::rusqlite::Connection;
 
-use crate::harness::Command;
+use crate::harness::{CALL_FUNCTIONS, Command};
 
 /// Every table has the columns `id`, `x` and `y`.
 const TABLES: [&str; 4] = ["a", "b", "c", "d"];
@@ -113,6 +113,7 @@ const RARE: &[&str] = &[
     "RELEASE s",
     "COMMIT",
     "VACUUM",
+    "/* skiff */ PRAGMA main.page_count",
     "PRAGMA recursive_triggers = ON",
     "PRAGMA defer_foreign_keys = ON",
     "CREATE TEMP TABLE a (id, x, y)",
@@ -194,6 +195,8 @@ impl Generator {
             sql: statements.join(";\n"),
             step_limit: Some(step_limit),
             ignores_errors: self.rng.u8(..8) == 0,
+            retries_migration: self.rng.u8(..40) == 0,
+            item_bytes: self.rng.usize(..2),
             ..Command::default()
         }
     }
@@ -203,6 +206,7 @@ impl Generator {
         match self.rng.u8(..100) {
             0..14 => format!("SELECT {}", self.next_call()),
             14..26 => self.one_of(RARE),
+            26..32 => CALL_FUNCTIONS.to_owned(),
             _ => self.one_of(DATA),
         }
     }
