@@ -31,7 +31,8 @@ use crate::{
     catalog,
     failure::{Failure, Fallible},
     machine::Sqlite,
-    migration::{self, Migration},
+    migration::{self, Migration, record},
+    schema,
     space::wait_for_space,
     writer::Writer,
 };
@@ -43,8 +44,8 @@ pub(crate) fn apply<A: Application>(writer: &mut Writer, batch: Batch<'_, Sqlite
     migrate_if_due::<A>(run.writer)?;
     while let Some(step) = run.batch.next_step()? {
         match step {
-            Step::Environment { environment, at, .. } => {
-                run.apply_environment(environment, at)?;
+            Step::Environment { environment, is_second_form, at } => {
+                run.apply_environment(environment, is_second_form, at)?;
                 migrate_if_due::<A>(run.writer)?;
                 // A restart must not apply this entry again on top of a later one.
                 run.is_dirty = true;
@@ -141,7 +142,12 @@ impl<A: Application> Run<'_, '_, A> {
         }
     }
 
-    fn apply_environment(&mut self, environment: Environment, at: At) -> Fallible {
+    fn apply_environment(
+        &mut self,
+        environment: Environment,
+        is_second_form: bool,
+        at: At,
+    ) -> Fallible {
         if environment.machine_version > A::VERSION {
             let reached = environment.machine_version;
             return Err(Failure::NewerCluster { reached, known: A::VERSION });
@@ -149,7 +155,7 @@ impl<A: Application> Run<'_, '_, A> {
         self.commit_before(at.index)?;
         // This needs no batch record, because a restart may apply it again.
         self.writer.waiting_for_space(|writer| {
-            writer.transaction(|db| catalog::set_environment(db, environment, at))
+            writer.transaction(|db| catalog::set_environment(db, environment, is_second_form, at))
         })?;
         self.writer.reset()
     }
@@ -265,6 +271,7 @@ fn migrate(writer: &mut Writer, step: &Migration, at: At) -> Fallible<bool> {
 /// Commits either the migration or the reason why it fails.
 fn commit_migration(writer: &mut Writer, step: &Migration, at: At) -> Fallible {
     let Migration { from, to, .. } = *step;
+    let shape_before = schema::shape(&writer.db)?;
     let failure = writer.waiting_for_space(|writer| {
         let outcome = alone(writer, |writer| attempt_migration(writer, step, at))?;
         let failure = outcome.result.err().map(|rejection| {
@@ -278,6 +285,11 @@ fn commit_migration(writer: &mut Writer, step: &Migration, at: At) -> Fallible {
                     catalog::set_migration_failure(&writer.db, failure)?;
                 }
             }
+        }
+        if writer.catalog.has_second_rules {
+            // Only the change counts, because `upgrade` may have left schemas that differ slightly.
+            let change = schema::shape(&writer.db)?.wrapping_sub(shape_before);
+            record::add(&writer.db, step, at, failure.is_none().then_some(change))?;
         }
         writer.commit()?;
         Ok(failure)

@@ -6,24 +6,37 @@
 //! | `skiff_batches` | The record of each batch since that checkpoint |
 //! | `skiff_rules` | The latest environment entry, and why a migration has failed |
 //! | `skiff_seal` | The [checksum](crate::seal) of the database |
+//! | `skiff_migration_runs` | The [record] of each migration |
 //!
-//! The last two are created by the first environment entry. The leader appends that entry only once
-//! no member runs release 0.1.1, which would neither follow the [rules](crate::sandbox) nor update
-//! the seal.
+//! The first environment entry creates `skiff_rules` and `skiff_seal`. The leader appends that entry
+//! only once no member runs release 0.1.1, which would neither follow the [rules](crate::sandbox) nor
+//! update the seal. Likewise, the first entry of the second form creates `skiff_migration_runs`, and
+//! the second rules apply to a database that has this table.
 
 use rusqlite::{Connection, Result};
-use skiff::{At, Bytes, Checkpoint, Environment, Index, LogTime, Opened};
+use skiff::{At, Bytes, Checkpoint, Environment, Index, LogTime, MigrationOutcome, Opened};
 
 use crate::{
+    adoption,
     application::Application,
     failure::{Failure, Fallible},
-    migration, schema, seal,
+    migration::{self, record},
+    sandbox::{Conditions, Role, Sandbox},
+    script, seal,
     statement::own,
+    sys::Db,
 };
 
 /// The last two are temporary tables of the write connection.
-pub(crate) const OWN_TABLES: [&str; 6] =
-    ["skiff_state", "skiff_batches", "skiff_rules", "skiff_seal", "skiff_reset", "skiff_probe"];
+pub(crate) const OWN_TABLES: [&str; 7] = [
+    "skiff_state",
+    "skiff_batches",
+    "skiff_rules",
+    "skiff_seal",
+    record::NAME,
+    "skiff_reset",
+    "skiff_probe",
+];
 
 const FIRST_TABLES: &str = "
     CREATE TABLE skiff_state (version INTEGER PRIMARY KEY, checkpoint BLOB);
@@ -61,6 +74,8 @@ pub(crate) struct Catalog {
     pub(crate) version: u32,
     /// `None` before the first environment entry. Commands then run as in release 0.1.1.
     pub(crate) rules: Option<Rules>,
+    pub(crate) has_second_rules: bool,
+    last_run: Option<record::Run>,
 }
 
 #[derive(Clone, Debug)]
@@ -80,7 +95,30 @@ impl Catalog {
         if !has_table(db, "skiff_state")? {
             return Ok(Self::default());
         }
-        Ok(Self { version: schema_version(db)?, rules: Rules::read(db)? })
+        let has_second_rules = has_table(db, record::NAME)?;
+        let last_run = if has_second_rules { record::last(db)? } else { None };
+        Ok(Self {
+            version: schema_version(db)?,
+            rules: Rules::read(db)?,
+            has_second_rules,
+            last_run,
+        })
+    }
+
+    pub(crate) fn last_migration<A: Application>(&self) -> Option<MigrationOutcome> {
+        let rules = self.rules.as_ref()?;
+        let failure = rules.failure.clone();
+        let is_due =
+            failure.is_none() && migration::next::<A>(self.version, rules.target).is_some();
+        match self.last_run {
+            _ if is_due => None,
+            Some(run) => Some(MigrationOutcome::new(run.index, run.hash, failure)),
+            // The first rules record nothing to compare, but a failure must still be reported.
+            None if failure.is_some() => {
+                Some(MigrationOutcome::new(rules.trigger.index, 0, failure))
+            }
+            None => None,
+        }
     }
 }
 
@@ -110,14 +148,15 @@ impl Rules {
 }
 
 /// Creates or upgrades the tables of a database that is being opened, in the caller's transaction.
-pub(crate) fn prepare<A: Application>(db: &Connection) -> Fallible {
+pub(crate) fn prepare<A: Application>(db: &Db, sandbox: &Sandbox) -> Fallible {
     if !has_table(db, "skiff_state")? {
-        create::<A>(db)?;
+        create::<A>(db, sandbox)?;
     }
     let found = schema_version(db)?;
     if found > A::VERSION {
         return Err(Failure::NewerData { found, known: A::VERSION });
     }
+    record::check::<A>(db)?;
     let first = migration::first_version::<A>();
     if found < first {
         #[expect(deprecated, reason = "programs that implement it keep working")]
@@ -134,18 +173,28 @@ pub(crate) fn prepare<A: Application>(db: &Connection) -> Fallible {
     Ok(())
 }
 
-fn create<A: Application>(db: &Connection) -> Fallible {
+fn create<A: Application>(db: &Db, sandbox: &Sandbox) -> Fallible {
     let has_data = db.prepare("SELECT 1 FROM main.sqlite_schema")?.exists([])?;
     let mut checkpoint = None;
     if has_data {
-        schema::check::<A>(db)?;
+        adoption::check::<A>(db)?;
         // Existing data belongs to no instance, so a node must adopt it or refuse it.
         checkpoint = Some(Checkpoint::default().encode());
     } else {
-        db.execute_batch(A::SCHEMA)?;
+        let conditions = Conditions { role: Role::Schema, ..Conditions::default() };
+        let (created, _) = sandbox.run(db, conditions, || script::run(db, A::SCHEMA));
+        created?;
     }
+    create_first_tables(db, A::VERSION, checkpoint.as_deref())
+}
+
+pub(crate) fn create_first_tables(
+    db: &Connection,
+    version: u32,
+    checkpoint: Option<&[u8]>,
+) -> Fallible {
     db.execute_batch(FIRST_TABLES)?;
-    db.execute("INSERT INTO skiff_state VALUES (?, ?)", (A::VERSION, checkpoint.as_deref()))?;
+    db.execute("INSERT INTO skiff_state VALUES (?, ?)", (version, checkpoint))?;
     Ok(())
 }
 
@@ -177,7 +226,12 @@ pub(crate) fn set_version(db: &Connection, version: u32) -> Fallible {
 }
 
 /// Applies an environment entry. Applying it twice does no harm.
-pub(crate) fn set_environment(db: &Connection, environment: Environment, at: At) -> Fallible {
+pub(crate) fn set_environment(
+    db: &Connection,
+    environment: Environment,
+    is_second_form: bool,
+    at: At,
+) -> Fallible {
     db.execute_batch(RULES_TABLE)?;
     db.execute_batch(seal::TABLE)?;
     let origin = milliseconds(environment.unix_time) - milliseconds(at.time.0);
@@ -188,6 +242,12 @@ pub(crate) fn set_environment(db: &Connection, environment: Environment, at: At)
          SET origin = ?1, target = ?2, failure = CASE WHEN ?2 <= target THEN failure END",
         (origin, environment.machine_version),
     )?;
+    if is_second_form && !has_table(db, record::NAME)? {
+        db.execute_batch(record::TABLE)?;
+        // If a deployment upgrades Skiff and the application together, the version may rise just
+        // before the feature level. A step that needs the second rules has then failed.
+        return retry_migration(db, at);
+    }
     set_trigger(db, at)
 }
 

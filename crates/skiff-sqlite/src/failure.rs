@@ -49,10 +49,32 @@ pub(crate) enum Failure {
     #[error("`Application::MIGRATIONS` is invalid: {0}")]
     InvalidMigrations(String),
     #[error(
+        "the migration from version {from} to {to} cannot work ({reason}): correct that step; the \
+         data is unchanged, so the previous program can start again"
+    )]
+    DefectiveMigration { from: u32, to: u32, reason: Rejection },
+    #[error(
+        "the migration from version {from} to {to} was edited after it ran at index {index}, so new \
+         members would diverge: put its statements back, and make the change in a step to a new \
+         version, which starts at version {from} if the old step has failed"
+    )]
+    EditedMigration { from: u32, to: u32, index: Index },
+    #[error(
         "the existing database lacks {0}, which `Application::SCHEMA` has: bring it to the \
          current schema before you adopt it"
     )]
     SchemaDiffers(String),
+    #[error(
+        "in the existing database, {row} of the table `{table}` refers to a missing row of \
+         `{parent}`, so every migration would fail: correct the rows that `PRAGMA \
+         foreign_key_check` lists before you adopt it"
+    )]
+    OrphanedRow { table: String, row: String, parent: String },
+    #[error(
+        "`{name}` in the existing database cannot be used ({reason}): register what is missing in \
+         `Application::configure`, or correct the database before you adopt it"
+    )]
+    UnusableTable { name: String, reason: Rejection },
     #[error(
         "the command at index {index} succeeded, but failed when it was applied again ({rejection}): `apply` must \
          depend only on the database, the command and `At`"

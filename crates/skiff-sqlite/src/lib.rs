@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod adoption;
 mod application;
 mod batch;
 mod catalog;
@@ -15,6 +16,7 @@ mod readers;
 mod rejection;
 mod sandbox;
 mod schema;
+mod script;
 mod seal;
 mod snapshot;
 mod space;

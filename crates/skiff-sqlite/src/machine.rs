@@ -11,8 +11,8 @@ use std::{
 };
 
 use skiff::{
-    Batch, Checkpoint, DeferredAnswer, DeferredDigest, LogTime, MachineError, Opened, Queries,
-    SnapshotWriter, Snapshots, StateMachine,
+    Batch, Checkpoint, DeferredAnswer, DeferredDigest, LogTime, MachineError, MigrationOutcome,
+    Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
 };
 use tempfile::NamedTempFile;
 
@@ -54,7 +54,8 @@ impl<A: Application> Sqlite<A> {
     /// # Errors
     ///
     /// If the file cannot be read, has a newer version or lacks a part of the schema, if the
-    /// schema or the upgrade fails, or if the list of migrations is invalid.
+    /// schema or the upgrade fails, if the list of migrations is invalid, if a pending migration
+    /// cannot work, or if a migration was edited after it ran.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, MachineError> {
         let file = File::new(path.as_ref(), A::configure)?;
         migration::validate::<A>().map_err(|failure| file.error(failure))?;
@@ -62,6 +63,8 @@ impl<A: Application> Sqlite<A> {
         let mut opened = Opened::Empty;
         let writer = match file.reopen(|path| Writer::open(&file, path)) {
             Ok(mut writer) => {
+                migration::trial::check::<A>(&file, &mut writer)
+                    .map_err(|failure| file.error(failure))?;
                 opened = writer.load::<A>().map_err(|failure| file.error(failure))?;
                 // A crash may have interrupted a migration, and no further entry may come.
                 match batch::migrate_if_due::<A>(&mut writer) {
@@ -290,6 +293,10 @@ impl<A: Application> Snapshots for Sqlite<A> {
             writer.reclaim(file)
         });
         Ok(())
+    }
+
+    fn last_migration(&self) -> Option<MigrationOutcome> {
+        lock(&self.database.writer).as_ref().ok()?.catalog.last_migration::<A>()
     }
 
     fn on_corruption(&mut self, report: Report) {

@@ -1,10 +1,14 @@
 //! The steps between the versions of a schema.
 
+pub(crate) mod record;
+pub(crate) mod trial;
+
 use rusqlite::{Connection, Result};
 
 use crate::{
     application::{Application, DEFAULT_STEP_LIMIT},
     failure::{Failure, Fallible},
+    script,
 };
 
 /// A migration rewrites whole tables, so it may do this much more work than a command.
@@ -12,9 +16,13 @@ pub(crate) const STEP_LIMIT: u64 = 100 * DEFAULT_STEP_LIMIT;
 
 /// A step from one version of the schema to a later one, for [`Application::MIGRATIONS`].
 ///
-/// A migration runs in one transaction, under the same rules as a command. Foreign keys are checked
-/// at its end, and their actions do not run, so it can rebuild a table. If it fails, the schema
-/// stays as it was, and [`migration_failure`](crate::migration_failure) says why.
+/// A migration runs in one transaction. It must be deterministic like a command, but may contain
+/// `BEGIN`, `COMMIT`, the usual pragmas and temporary objects. Foreign keys are checked at its end,
+/// and their actions do not run, so it can rebuild a table. If it fails, the schema stays as it was,
+/// and [`migration_failure`](crate::migration_failure) says why.
+///
+/// A starting node tries each pending step on an empty copy of its schema, and refuses a step that
+/// cannot work. It also refuses statements that differ from those that have run.
 ///
 /// New members replay the log, so never change or remove a migration that has run, even if it
 /// failed. To replace a failed step from 1 to 2, add one from 1 to 3. Of several steps from a
@@ -40,15 +48,40 @@ impl Migration {
         Self { from, to, body: Body::Sql(statements) }
     }
 
-    /// A migration that calls this function.
+    /// A migration that calls this function. A node may call it several times, also on tables
+    /// without rows, so it must have no effect outside the database.
     #[must_use]
     pub const fn function(from: u32, to: u32, migrate: fn(&Connection) -> Result<()>) -> Self {
         Self { from, to, body: Body::Function(migrate) }
     }
 
-    pub(crate) fn run(&self, db: &Connection) -> Result<()> {
+    /// Identifies the statements. A function has no fingerprint.
+    fn fingerprint(&self) -> Option<i64> {
         match self.body {
-            Body::Sql(statements) => db.execute_batch(statements),
+            Body::Sql(statements) => Some(script::fingerprint(statements).cast_signed()),
+            Body::Function(_) => None,
+        }
+    }
+
+    pub(crate) fn run(&self, db: &Connection) -> Result<()> {
+        self.run_with(db, script::run)
+    }
+
+    pub(crate) fn run_before_second_rules(&self, db: &Connection) -> Result<()> {
+        self.run_with(db, Connection::execute_batch)
+    }
+
+    fn run_without_rows(&self, db: &Connection) -> Result<()> {
+        self.run_with(db, script::run_without_rows)
+    }
+
+    fn run_with(
+        &self,
+        db: &Connection,
+        execute: fn(&Connection, &str) -> Result<()>,
+    ) -> Result<()> {
+        match self.body {
+            Body::Sql(statements) => execute(db, statements),
             Body::Function(migrate) => migrate(db),
         }
     }

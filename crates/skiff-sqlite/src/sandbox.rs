@@ -15,12 +15,16 @@
 //! share one [`State`]. They act only during a *call*, which is one run of the application's code,
 //! and do nothing while Skiff runs its own statements.
 //!
+//! The *second rules* start in the same way, at the first environment entry of the second form. They
+//! add the policy for [scripts](script), the write limit and the mathematical functions.
+//!
 //! Work is counted in *steps* of SQLite's virtual machine. A command that exceeds its limit is
 //! rejected. Caches, which differ between nodes, change the count. So `batch` first allows a
 //! command less than half of its limit, and if that is exceeded runs it again with the whole limit,
 //! on a connection that was reset.
 
 mod policy;
+mod script;
 
 use std::sync::{Arc, Mutex};
 
@@ -34,9 +38,13 @@ use rusqlite::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::policy::{Circumstances, Verdict};
+use self::{
+    policy::{Circumstances, Verdict},
+    script::Script,
+};
 use crate::{
     file::lock,
+    rejection::Rejection,
     schema::quoted,
     sys::{Db, EndedStatements, without_local_time},
 };
@@ -80,7 +88,7 @@ const LOCAL_FUNCTIONS: [(&str, i32); 11] = [
     ("total_changes", 0),
 ];
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Sandbox(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
@@ -112,8 +120,12 @@ pub(crate) struct Conditions {
 /// The kind of code that a call runs, which selects its policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Role {
+    /// A command or a migration before the second rules.
     #[default]
+    Earlier,
     Command,
+    Migration,
+    Schema,
     /// Its result need not be deterministic. What the rules forbid is recorded, but allowed.
     Timer,
 }
@@ -124,6 +136,7 @@ struct Call {
     steps: u64,
     draws: u64,
     circumstances: Circumstances,
+    script: Script,
     /// The part of [`FREE_LAYOUT_STEPS`] that is used.
     layout_steps: u64,
     observed: Observed,
@@ -152,6 +165,29 @@ pub(crate) struct Observed {
     pub(crate) defers_keys: bool,
     /// The call has tainted the connection.
     pub(crate) taints: bool,
+    /// A script has asked to roll its transaction back, which did not happen.
+    pub(crate) asks_for_rollback: bool,
+}
+
+impl Observed {
+    /// The rejection for something forbidden that no hook could prevent or name. `error` is the
+    /// call's.
+    pub(crate) fn forbidden_afterwards(&self, error: Option<&Error>) -> Option<Rejection> {
+        // A rollback may only be the reaction to another error, which is then the cause.
+        let denial = Some(ErrorCode::AuthorizationForStatementDenied);
+        let has_other_cause =
+            error.is_some_and(|error| self.denied.is_some() || error.sqlite_error_code() != denial);
+        let what = if self.explains {
+            "`EXPLAIN`".to_owned()
+        } else if self.stores_largest_row_id {
+            format!("the row ID {}, after which SQLite picks row IDs at random", i64::MAX)
+        } else if self.asks_for_rollback && !has_other_cause {
+            "`ROLLBACK`".to_owned()
+        } else {
+            return None;
+        };
+        Some(Rejection::Forbidden(what))
+    }
 }
 
 /// Ends a call also after a panic, so that the rollback is not denied.
@@ -229,7 +265,8 @@ impl Sandbox {
         db.set_time(conditions.time);
         let (value, uses_local_time) =
             if has_rules { without_local_time(code) } else { (code(), false) };
-        let mut observed = lock(&self.0).call.take().unwrap_or_default().observed;
+        let Call { mut observed, script, .. } = lock(&self.0).call.take().unwrap_or_default();
+        observed.asks_for_rollback = script.rolls_back;
         observed.explains = lock(&self.0).ended.take_explained() && has_rules;
         if uses_local_time {
             observed.denied = Some("the modifier `localtime` or `utc`".to_owned());
@@ -289,11 +326,13 @@ impl State {
     /// records the actions that the caller must handle after the call.
     fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
         let Some(call) = &mut self.call else { return Authorization::Allow };
-        // Even without the rules, a command must not end the transaction that its batch shares.
-        let verdict = if self.has_rules {
-            policy::of(context, &call.circumstances)
-        } else {
-            policy::of_transaction(&context.action)
+        let verdict = match call.conditions.role {
+            Role::Earlier if self.has_rules => policy::of(context, &call.circumstances),
+            // Even without the rules, a command must not end the transaction that its batch shares.
+            Role::Earlier => policy::of_transaction(&context.action),
+            Role::Command | Role::Timer => policy::of_second_rules(context, &call.circumstances),
+            Role::Migration => call.script.of_migration(context, &call.circumstances),
+            Role::Schema => call.script.of_schema(context),
         };
         let is_unrestricted = !self.has_rules || call.conditions.role == Role::Timer;
         if is_unrestricted && policy::taints(context) {
@@ -347,6 +386,7 @@ impl State {
             // SQLite skips the action, where a denial would fail a legitimate statement: `ANALYZE`
             // visits Skiff's tables too, and FTS5 runs `PRAGMA data_version`.
             Verdict::Ignore => Authorization::Ignore,
+            Verdict::Fail => Authorization::Deny,
             Verdict::Forbid(what) => {
                 // SQLite's own error often does not name what was denied, so the rejection uses
                 // this.

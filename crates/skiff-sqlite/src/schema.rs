@@ -1,60 +1,67 @@
-//! Checks that an existing database has the application's schema.
-//!
-//! The same schema can be written in many ways, so the check compares what commands rely on: tables,
-//! views, columns, unique keys and triggers. The database may have more than the application needs.
-
-use std::collections::BTreeSet;
+//! Copies and summarises the application's schema.
 
 use rusqlite::{Connection, Result};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    application::Application,
-    failure::{Failure, Fallible},
+    catalog::{OWN_TABLES, has_table},
+    script,
 };
 
-/// Describes each part of a schema in the words of the error message.
-const PARTS: &str = "
-    WITH objects AS (
-        SELECT type, lower(name) AS name FROM main.sqlite_schema
-        WHERE type != 'index' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'
-    ), tables AS (SELECT name FROM objects WHERE type = 'table')
-    SELECT format('the %s `%s`', type, name) FROM objects
-    UNION ALL
-    SELECT format('the column `%s.%s`', tables.name, lower(columns.name))
-    FROM tables, pragma_table_xinfo(tables.name) AS columns
-    UNION ALL
-    SELECT format('a unique key on `%s (%s)`', tables.name, (
-        SELECT group_concat(lower(coalesce(name, 'an expression')), ', ' ORDER BY lower(name))
-        FROM pragma_index_info(indexes.name)))
-    FROM tables, pragma_index_list(tables.name) AS indexes WHERE indexes.[unique]
-    UNION ALL
-    SELECT format('a unique key on `%s (%s)`', tables.name,
-                  group_concat(lower(columns.name), ', ' ORDER BY lower(columns.name)))
-    FROM tables, pragma_table_info(tables.name) AS columns WHERE columns.pk GROUP BY tables.name";
+/// The definitions, in an order that works. A virtual table may read the columns of an ordinary
+/// one, and creates its own shadow tables.
+const DEFINITIONS: &str = "
+    SELECT name, type = 'table', sql FROM main.sqlite_schema
+    WHERE sql IS NOT NULL AND name NOT GLOB 'sqlite_*'
+    ORDER BY type IN ('index', 'trigger'),
+             name IN (SELECT name FROM pragma_table_list WHERE type = 'shadow'),
+             type = 'table' AND rootpage = 0, rowid";
 
-/// A longer list of missing parts is cut off.
-const LISTED_MAX: usize = 5;
+/// One row for each object, column, indexed column and foreign key: names, and a fragment of SQL.
+/// It omits the text of definitions, which versions of SQLite rewrite differently. The prefix
+/// `temp` keeps a table of the application from hiding a pragma of the same name.
+const SHAPE: &str = "
+    WITH objects AS (SELECT * FROM main.sqlite_schema WHERE name NOT GLOB 'sqlite_*'),
+    tables AS (SELECT name FROM objects WHERE type = 'table' AND rootpage > 0)
+    SELECT concat_ws(' ', type, name, tbl_name), '' FROM objects
+    UNION ALL
+    SELECT concat_ws(' ', tables.name, it.name, it.[notnull], it.pk, it.hidden),
+           concat_ws(' ', it.type, it.dflt_value)
+    FROM tables, temp.pragma_table_xinfo(tables.name, 'main') AS it
+    UNION ALL
+    SELECT concat_ws(' ', tables.name, list.[unique], list.partial, it.seqno, it.name, it.coll), ''
+    FROM tables, temp.pragma_index_list(tables.name, 'main') AS list,
+         temp.pragma_index_xinfo(list.name, 'main') AS it WHERE it.key
+    UNION ALL
+    SELECT concat_ws(' ', tables.name, it.[from], it.[table], it.on_update, it.on_delete), ''
+    FROM tables, temp.pragma_foreign_key_list(tables.name, 'main') AS it";
 
-pub(crate) fn check<A: Application>(db: &Connection) -> Fallible {
-    let model = Connection::open_in_memory()?;
-    A::configure(&model)?;
-    model.execute_batch(A::SCHEMA)?;
-    let found: BTreeSet<String> = parts(db)?.into_iter().collect();
-    let mut missing = parts(&model)?;
-    missing.retain(|part| !found.contains(part));
-    missing.dedup();
-    if missing.is_empty() {
-        return Ok(());
+/// Creates the application's objects in an empty database.
+pub(crate) fn copy(from: &Connection, to: &Connection) -> Result<()> {
+    let mut select = from.prepare(DEFINITIONS)?;
+    let mut rows = select.query([])?;
+    while let Some(row) = rows.next()? {
+        let (name, is_table, sql): (String, bool, String) = row.try_into()?;
+        let is_skipped = is_table && (OWN_TABLES.contains(&name.as_str()) || has_table(to, &name)?);
+        if !is_skipped {
+            to.execute_batch(&sql)?;
+        }
     }
-    if missing.len() > LISTED_MAX {
-        let more = missing.split_off(LISTED_MAX).len();
-        missing.push(format!("{more} more"));
-    }
-    Err(Failure::SchemaDiffers(missing.join(", ")))
+    Ok(())
 }
 
-fn parts(db: &Connection) -> Result<Vec<String>> {
-    db.prepare(PARTS)?.query_map([], |row| row.get(0))?.collect()
+/// A sum of hashes of the schema's parts, so the difference of two sums covers only what has
+/// changed. Members compare such differences, so the sum must never change.
+pub(crate) fn shape(db: &Connection) -> Result<u64> {
+    let mut sum = 0_u64;
+    let mut select = db.prepare(SHAPE)?;
+    let mut rows = select.query([])?;
+    while let Some(row) = rows.next()? {
+        let names = row.get_ref(0)?.as_bytes()?.to_ascii_lowercase();
+        let sql = String::from_utf8_lossy(row.get_ref(1)?.as_bytes()?);
+        sum = sum.wrapping_add(xxh3_64_with_seed(&names, script::fingerprint(&sql)));
+    }
+    Ok(sum)
 }
 
 /// Quotes the name of a table or a column for use in a statement.

@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-use rusqlite::{Connection, OpenFlags, config::DbConfig};
+use rusqlite::{OpenFlags, config::DbConfig};
 use skiff::{Checkpoint, Opened};
 
 use crate::{
@@ -149,9 +149,10 @@ impl Writer {
     /// Creates or upgrades the tables, and returns the position of the data.
     pub(crate) fn load<A: Application>(&mut self) -> Fallible<Opened> {
         self.without_foreign_keys(|writer| {
+            let sandbox = writer.sandbox.clone();
             writer.durably(|db| {
                 space::vacuum_only_on_request(db)?;
-                catalog::prepare::<A>(db)
+                catalog::prepare::<A>(db, &sandbox)
             })
         })?;
         // `SCHEMA` and `upgrade` run only at one start, and may leave settings behind.
@@ -303,7 +304,7 @@ impl Writer {
     }
 
     /// Runs `write` in a transaction.
-    pub(crate) fn transaction(&mut self, write: impl FnOnce(&Connection) -> Fallible) -> Fallible {
+    pub(crate) fn transaction(&mut self, write: impl FnOnce(&Db) -> Fallible) -> Fallible {
         self.begin()?;
         let result = write(&self.db)
             .and_then(|()| Ok(self.flush_virtual_tables()?))
@@ -314,7 +315,7 @@ impl Writer {
         result
     }
 
-    fn durably(&mut self, write: impl Fn(&Connection) -> Fallible) -> Fallible {
+    fn durably(&mut self, write: impl Fn(&Db) -> Fallible) -> Fallible {
         // A later reset could replace the connection, and so lose the setting.
         if self.needs_reset {
             self.reset()?;

@@ -140,7 +140,7 @@ pub(super) fn attempt_command<A: Application>(
         return Ok(Attempt { result: Err(Rejection::StepLimit(limit)), observed });
     }
 
-    let attempt = attempt(writer, *at, step_limit, |db| {
+    let attempt = attempt(writer, Role::Command, *at, step_limit, |db| {
         let mut transaction = Transaction::new(db);
         let response = A::apply(&mut transaction, command, *at)?;
         let Transaction { items, retries_migration, .. } = transaction;
@@ -168,6 +168,7 @@ fn check_schema(writer: &Writer, required: u32) -> Option<Rejection> {
 /// Runs the application's code once, in the open transaction. It does not undo a rejected attempt.
 fn attempt<T>(
     writer: &mut Writer,
+    role: Role,
     at: At,
     step_limit: Option<u64>,
     code: impl FnOnce(&Connection) -> rusqlite::Result<T>,
@@ -181,7 +182,7 @@ fn attempt<T>(
         time: rules.map(|rules| rules.time_of(at)),
         seed: at.random,
         step_limit: rules.and(step_limit),
-        role: Role::Command,
+        role: if writer.catalog.has_second_rules { role } else { Role::Earlier },
     };
     let has_rules = rules.is_some();
     let db = &writer.db;
@@ -208,18 +209,15 @@ fn attempt<T>(
         writer.forget_key_violations()?;
     }
 
-    // The first three findings override the application's result, even an error, because that
+    // The first two findings override the application's result, even an error, because that
     // result could differ between nodes. `EXPLAIN` shows the layout of this node's file, and the
     // step limit interrupts a statement at a point that depends on caches.
     //
-    // None of them needs a test of `has_rules`: the sandbox reports the first two only under the
+    // Neither of them needs a test of `has_rules`: the sandbox reports the first one only under the
     // rules, and got no step limit without them. In `Mode::Shared`, `StepLimit` names the lowered
     // limit, but the caller discards that result and runs the command alone.
-    let result = if observed.explains {
-        Err(Rejection::Forbidden("`EXPLAIN`".to_owned()))
-    } else if observed.stores_largest_row_id {
-        let what = format!("the row ID {}, after which SQLite picks row IDs at random", i64::MAX);
-        Err(Rejection::Forbidden(what))
+    let result = if let Some(rejection) = observed.forbidden_afterwards(result.as_ref().err()) {
+        Err(rejection)
     } else if observed.exceeds_step_limit {
         Err(Rejection::StepLimit(step_limit.unwrap_or(0)))
     } else {
@@ -281,7 +279,13 @@ pub(super) fn attempt_migration(
 ) -> Fallible<Attempt<()>> {
     // No hook would report a function that the step registers.
     writer.sandbox.taint();
-    let mut attempt = attempt(writer, at, Some(migration::STEP_LIMIT), |db| step.run(db))?;
+    let run = if writer.catalog.has_second_rules {
+        Migration::run
+    } else {
+        Migration::run_before_second_rules
+    };
+    let mut attempt =
+        attempt(writer, Role::Migration, at, Some(migration::STEP_LIMIT), |db| run(step, db))?;
     if attempt.result.is_ok() {
         attempt.result = match migration::violated_table(&writer.db) {
             Ok(None) => Ok(()),

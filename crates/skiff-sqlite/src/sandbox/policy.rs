@@ -28,6 +28,8 @@ pub(super) enum Verdict {
     Allow,
     /// SQLite skips the action, and the statement does not fail.
     Ignore,
+    /// The statement fails, but is not recorded as the cause of a rejection.
+    Fail,
     /// The text completes "a command must not use".
     Forbid(String),
 }
@@ -173,6 +175,22 @@ pub(super) fn of(context: &AuthContext<'_>, circumstances: &Circumstances) -> Ve
     }
 }
 
+/// The verdict under the second rules. They also protect the temporary tables and the attached
+/// databases that `configure` has created, whose content is not replicated.
+pub(super) fn of_second_rules(context: &AuthContext<'_>, circumstances: &Circumstances) -> Verdict {
+    match context.action {
+        // `ALTER TABLE` always updates the schema of `temp` too.
+        AuthAction::Insert { table_name }
+        | AuthAction::Update { table_name, .. }
+        | AuthAction::Delete { table_name }
+            if context.database_name != Some("main") && table_name != "sqlite_temp_master" =>
+        {
+            Verdict::Forbid(format!("the temporary or attached table `{table_name}`"))
+        }
+        _ => of(context, circumstances),
+    }
+}
+
 /// Whether an action may leave state in the connection.
 pub(super) fn taints(context: &AuthContext<'_>) -> bool {
     match context.action {
@@ -197,6 +215,6 @@ fn of_pragma(name: &str, argument: Option<&str>, names_database: bool) -> Verdic
     }
 }
 
-fn is_own(table: &str) -> bool {
+pub(super) fn is_own(table: &str) -> bool {
     OWN_TABLES.iter().any(|own| own.eq_ignore_ascii_case(table))
 }

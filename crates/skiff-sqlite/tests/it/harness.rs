@@ -217,12 +217,14 @@ impl Log {
 }
 
 /// One node's state machine, without the node.
-pub(crate) struct Replica<const VERSION: u32 = 0> {
-    pub(crate) applier: Applier<Sqlite<Sql<VERSION>>>,
+pub(crate) struct ReplicaOf<A: Application> {
+    pub(crate) applier: Applier<Sqlite<A>>,
     pub(crate) dir: TempDir,
 }
 
-impl<const VERSION: u32> Replica<VERSION> {
+pub(crate) type Replica<const VERSION: u32 = 0> = ReplicaOf<Sql<VERSION>>;
+
+impl<A: Application<Response = Rows>> ReplicaOf<A> {
     pub(crate) fn new() -> Self {
         let mut replica = Self::open(tempdir().unwrap());
         replica.checkpoint();
@@ -232,7 +234,7 @@ impl<const VERSION: u32> Replica<VERSION> {
     /// A replica on a database that another program has created with this pragma.
     pub(crate) fn adopting(pragma: &str) -> Self {
         let dir = tempdir().unwrap();
-        let schema = format!("PRAGMA {pragma}; {}", Sql::<VERSION>::SCHEMA);
+        let schema = format!("PRAGMA {pragma}; {}", A::SCHEMA);
         Connection::open(file(dir.path(), "")).unwrap().execute_batch(&schema).unwrap();
         Self::open(dir)
     }
@@ -241,7 +243,7 @@ impl<const VERSION: u32> Replica<VERSION> {
         Self { applier: Applier::new(Sqlite::open(dir.path().join(FILE)).unwrap()), dir }
     }
 
-    pub(crate) fn machine(&self) -> &Sqlite<Sql<VERSION>> {
+    pub(crate) fn machine(&self) -> &Sqlite<A> {
         self.applier.machine()
     }
 

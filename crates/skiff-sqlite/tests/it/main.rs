@@ -5,6 +5,7 @@
 mod cluster;
 mod harness;
 
+mod adoption;
 mod corruption;
 mod determinism;
 mod generated;
@@ -16,4 +17,5 @@ mod migrations;
 mod queue;
 mod recovery;
 mod rejections;
+mod scripts;
 mod space;

@@ -2,7 +2,7 @@
 
 use std::{fs, process, time::SystemTime};
 
-use skiff::At;
+use skiff::{At, Snapshots};
 use skiff_replica::core::Payload;
 use skiff_sqlite::{
     Application, Migration, Rejection, Sqlite, Transaction, migration_failure,
@@ -100,6 +100,8 @@ fn a_crash_anywhere_in_a_retry_ends_with_the_same_state() {
         let mut restarted = Replica::<2>::open(dir);
         restarted.apply(&log, 1);
         assert_eq!((version(&restarted), restarted.digest()), (2, replica.digest()));
+        let outcome = restarted.machine().last_migration().unwrap();
+        assert_eq!(Some(outcome), replica.machine().last_migration());
     }
 }
 
