@@ -11,6 +11,9 @@ use crate::migration::Migration;
 /// The default of [`Application::step_limit`].
 pub const DEFAULT_STEP_LIMIT: u64 = 500_000_000;
 
+/// The default of [`Application::write_limit`]: 24 MiB.
+pub const DEFAULT_WRITE_LIMIT: u64 = 24 << 20;
+
 /// The schema, commands and queries of a replicated database. All state is in the database.
 pub trait Application: 'static {
     /// The command type.
@@ -93,6 +96,14 @@ pub trait Application: 'static {
     fn step_limit(command: &Self::Command) -> u64 {
         let _ = command;
         DEFAULT_STEP_LIMIT
+    }
+
+    /// The most bytes of rows and index entries that a command may add, beyond its own encoded size.
+    /// A command may always add a quarter of what the database holds. `u64::MAX` removes the limit.
+    /// The limit decides the command's result, so change it only for commands that are new.
+    fn write_limit(command: &Self::Command) -> u64 {
+        let _ = command;
+        DEFAULT_WRITE_LIMIT
     }
 
     /// See [`StateMachine::frees_space`](skiff::StateMachine::frees_space).

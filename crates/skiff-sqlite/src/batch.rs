@@ -7,6 +7,7 @@
 //!
 //! - SQLite rolled the whole transaction back, as it does for `INSERT OR ROLLBACK`,
 //! - it came anywhere near its step limit, because caches change the count a little,
+//! - it wrote so much that it may exceed its [write limit](write_limit),
 //! - it may have got a random row ID,
 //! - it changed the schema, because a cached statement describes the old schema until it runs,
 //! - the database has an FTS3 or FTS4 table, which merges segments during the commit by an amount
@@ -18,6 +19,7 @@
 //! share a new transaction. So no command is repeated more than once.
 
 mod attempt;
+mod write_limit;
 
 use std::{mem, slice};
 
@@ -64,6 +66,12 @@ pub(crate) fn apply<A: Application>(writer: &mut Writer, batch: Batch<'_, Sqlite
     run.writer.limit_log()
 }
 
+/// The result of applying a command in the batch's transaction.
+enum Shared<T> {
+    Final(Attempt<T>),
+    MustRunAlone { is_large: bool },
+}
+
 struct Run<'w, 'b, A: Application> {
     writer: &'w mut Writer,
     batch: Batch<'b, Sqlite<A>>,
@@ -79,12 +87,11 @@ impl<A: Application> Run<'_, '_, A> {
     fn apply_command(&mut self, command: Command) -> Fallible {
         let index = command.at.index;
         let (attempt, was_alone) = match self.try_shared(&command)? {
-            Some(attempt) => (attempt, false),
-            None => {
+            Shared::Final(attempt) => (attempt, false),
+            Shared::MustRunAlone { is_large } => {
                 self.writer.rollback()?;
                 self.commit_before(index)?;
-                let run = |writer: &mut Writer| attempt_command::<A>(writer, &command, Mode::Alone);
-                (alone(self.writer, run)?, true)
+                (write_limit::apply_alone::<A>(self.writer, &command, is_large)?, true)
             }
         };
 
@@ -114,14 +121,11 @@ impl<A: Application> Run<'_, '_, A> {
         Ok(())
     }
 
-    /// Applies a command in the batch's transaction. `None` if it must run alone.
-    fn try_shared(
-        &mut self,
-        command: &Command,
-    ) -> Fallible<Option<Attempt<Accepted<A::Response>>>> {
+    /// Applies a command in the batch's transaction.
+    fn try_shared(&mut self, command: &Command) -> Fallible<Shared<Accepted<A::Response>>> {
         let writer = &mut *self.writer;
         if writer.has_old_full_text && writer.catalog.rules.is_some() {
-            return Ok(None);
+            return Ok(Shared::MustRunAlone { is_large: false });
         }
         let attempt =
             in_savepoint(writer, |writer| attempt_command::<A>(writer, command, Mode::Shared));
@@ -135,9 +139,14 @@ impl<A: Application> Run<'_, '_, A> {
                     || changes_schema
                     || observed.exceeds_step_limit
                     || observed.doubtful_row_ids.is_some();
-                Ok((!is_doubtful).then_some(attempt))
+                let is_large = observed.exceeds_write_limit;
+                Ok(if is_doubtful || is_large {
+                    Shared::MustRunAlone { is_large }
+                } else {
+                    Shared::Final(attempt)
+                })
             }
-            Err(Failure::Full) => Ok(None),
+            Err(Failure::Full) => Ok(Shared::MustRunAlone { is_large: false }),
             Err(failure) => Err(failure),
         }
     }

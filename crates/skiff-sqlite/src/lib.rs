@@ -9,6 +9,7 @@ mod failure;
 mod file;
 mod header;
 mod machine;
+mod meter;
 mod migration;
 mod pages;
 mod placement;
@@ -26,7 +27,7 @@ mod sys;
 mod verify;
 mod writer;
 
-pub use application::{Application, DEFAULT_STEP_LIMIT, Transaction};
+pub use application::{Application, DEFAULT_STEP_LIMIT, DEFAULT_WRITE_LIMIT, Transaction};
 pub use catalog::{migration_failure, schema_version};
 pub use machine::Sqlite;
 pub use migration::Migration;

@@ -29,6 +29,9 @@ pub enum Rejection {
     /// [migration](crate::Migration) has failed or has not run yet. The text says which.
     #[error("{0}")]
     NotMigrated(String),
+    /// The command writes more than its [limit](crate::Application::write_limit) of bytes allows.
+    #[error("the command exceeds its write limit of {0} bytes: split it, or raise `write_limit`")]
+    WriteLimit(u64),
 }
 
 impl Rejection {

@@ -154,6 +154,7 @@ pub(crate) struct Observed {
     /// tables: those that already have the largest row ID.
     pub(crate) doubtful_row_ids: Option<u64>,
     pub(crate) exceeds_step_limit: bool,
+    pub(crate) exceeds_write_limit: bool,
     /// The schema may have changed.
     pub(crate) may_change_schema: bool,
     /// The query planner's statistics may have changed. After this or a change of the schema, the

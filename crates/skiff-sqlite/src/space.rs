@@ -110,6 +110,10 @@ impl Space {
         self.compaction_failed_at = Some(Instant::now());
     }
 
+    pub(crate) const fn used_bytes(&self) -> u64 {
+        self.size.used_pages() as u64 * self.page_bytes as u64
+    }
+
     const fn has_free_pages(&self) -> bool {
         self.size.free_pages as u64 * self.page_bytes as u64 >= FREE_BYTES_MIN
     }
@@ -119,8 +123,7 @@ impl Writer {
     /// The bytes for the quota: the used pages, which include the emitted items since the last
     /// checkpoint, and the write-ahead log beyond its limit.
     pub(crate) fn usage(&self) -> u64 {
-        let used = self.space.size.used_pages() as u64 * self.space.page_bytes as u64;
-        used + self.db.pages().log_bytes().saturating_sub(LOG_LIMIT)
+        self.space.used_bytes() + self.db.pages().log_bytes().saturating_sub(LOG_LIMIT)
     }
 
     /// Call it after each batch, while no new reader can start.

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
     ptr,
     sync::{
-        Arc,
+        Arc, MutexGuard,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
@@ -24,6 +24,8 @@ pub(crate) use self::local_time::without_local_time;
 use self::vfs::{Context, Vfs};
 use crate::{
     failure::{Failure, Fallible},
+    file::lock,
+    meter::Meter,
     pages::{Pages, Part},
 };
 
@@ -80,6 +82,10 @@ impl Db {
         &self.vfs.context().pages
     }
 
+    pub(crate) fn meter(&self) -> MutexGuard<'_, Meter> {
+        lock(&self.vfs.context().meter)
+    }
+
     /// Sets the time that SQL sees, in milliseconds since the Unix epoch. `None`: the system's.
     pub(crate) fn set_time(&self, unix_ms: Option<i64>) {
         let julian_ms = unix_ms.map_or(0, |ms| ms.saturating_add(UNIX_EPOCH_JULIAN_MS));
@@ -105,14 +111,22 @@ impl Db {
 
     /// Whether SQLite's count of violated deferred foreign keys is above zero.
     pub(crate) fn counts_key_violations(&self) -> bool {
+        self.status(ffi::SQLITE_DBSTATUS_DEFERRED_FKS) != 0
+    }
+
+    /// The size of the page cache, which includes the changed pages that are not written yet.
+    pub(crate) fn cache_bytes(&self) -> u64 {
+        self.status(ffi::SQLITE_DBSTATUS_CACHE_USED).cast_unsigned().into()
+    }
+
+    fn status(&self, status: c_int) -> c_int {
         let mut current = 0;
         let mut highest = 0;
         // SAFETY: the handle is open, and both results point to local variables.
         unsafe {
-            let status = ffi::SQLITE_DBSTATUS_DEFERRED_FKS;
             ffi::sqlite3_db_status(self.handle(), status, &raw mut current, &raw mut highest, 0);
         }
-        current != 0
+        current
     }
 
     pub(crate) fn clear_last_row_id(&self) {

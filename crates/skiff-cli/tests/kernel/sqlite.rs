@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use skiff::{At, CommandError, Consistency, Node};
 use skiff_sqlite::{
-    Application, Sqlite, Transaction,
+    Application, DEFAULT_WRITE_LIMIT, Rejection, Sqlite, Transaction,
     rusqlite::{Connection, Result},
 };
 use tempfile::TempDir;
@@ -50,8 +50,12 @@ struct Volume {
 
 impl Volume {
     fn new() -> Option<Self> {
+        Self::of(200 * MIB)
+    }
+
+    fn of(bytes: u64) -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
-        let disk = Mounted::tmpfs(&directory.path().join("disk"), 200 * MIB)?;
+        let disk = Mounted::tmpfs(&directory.path().join("disk"), bytes)?;
         Some(Self { disk, _directory: directory })
     }
 
@@ -146,5 +150,20 @@ async fn a_command_that_exceeds_the_free_space_waits_for_it_also_across_a_restar
     ballast.remove();
     node.replayed().await.unwrap();
     assert_eq!(stored(&node).await, 50 * 1_000_001);
+    node.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_join_without_its_condition_is_rejected_before_it_fills_a_small_volume() {
+    let Some(volume) = Volume::of(100 * MIB) else { return };
+    let node = volume.start().await;
+    write(&node, &"INSERT INTO t (v) VALUES (randomblob(3000));".repeat(300)).await;
+    // The first fills a temporary file, and the second the write-ahead log.
+    for start in ["INSERT INTO t (v)", "CREATE TABLE u AS"] {
+        let response = node.command(format!("{start} SELECT x.v FROM t x, t y")).await.unwrap();
+        assert_eq!(response, Err(Rejection::WriteLimit(DEFAULT_WRITE_LIMIT)));
+    }
+    assert_eq!(stored(&node).await, 900_000);
+    write(&node, INSERT).await;
     node.stop().await.unwrap();
 }

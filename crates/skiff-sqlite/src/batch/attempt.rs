@@ -14,6 +14,7 @@
 use rusqlite::{Connection, ffi};
 use skiff::{At, Bytes, Encoded};
 
+use super::write_limit::{Content, WriteLimit};
 use crate::{
     application::{Application, Transaction},
     catalog,
@@ -40,13 +41,14 @@ pub(super) struct Command {
 }
 
 /// How a command is applied.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(super) enum Mode {
     /// In the transaction of its batch. If the result might depend on the batch or on caches, the
     /// caller discards it and runs the command alone.
     Shared,
-    /// In its own transaction, on a connection that was reset. The result is final.
-    Alone,
+    /// In its own transaction, on a connection that was reset. The result is final, unless the
+    /// write limit needs to know more about the content.
+    Alone(Content),
     /// After a rollback undid the accepted command. Its result is known, and only its changes are
     /// needed.
     Again,
@@ -76,7 +78,7 @@ pub(super) fn in_savepoint<T>(
     }
     writer.execute(own!("SAVEPOINT skiff_command"))?;
     let attempt = attempt(writer)?;
-    if attempt.observed.was_rolled_back {
+    if attempt.observed.was_rolled_back || attempt.observed.exceeds_write_limit {
         return Ok(attempt);
     }
     if attempt.result.is_err() {
@@ -130,22 +132,32 @@ pub(super) fn attempt_command<A: Application>(
         // A command within this lower limit is within the real one on every node, whatever the
         // caches hold. A command that exceeds it runs again alone.
         Mode::Shared => Some(limit.saturating_sub(STEP_MARGIN) / 2),
-        Mode::Alone => Some(limit),
+        Mode::Alone(_) => Some(limit),
         Mode::Again => None,
     };
-    if mode == Mode::Shared && step_limit == Some(0) && writer.catalog.rules.is_some() {
+    if matches!(mode, Mode::Shared) && step_limit == Some(0) && writer.catalog.rules.is_some() {
         // Even a count of zero would not prove that the command stays within so low a limit.
         // `exceeds_step_limit` makes the caller run it alone.
         let observed = Observed { exceeds_step_limit: true, ..Observed::default() };
         return Ok(Attempt { result: Err(Rejection::StepLimit(limit)), observed });
     }
 
-    let attempt = attempt(writer, Role::Command, *at, step_limit, |db| {
-        let mut transaction = Transaction::new(db);
-        let response = A::apply(&mut transaction, command, *at)?;
-        let Transaction { items, retries_migration, .. } = transaction;
-        Ok(Accepted { response, items, retries_migration })
-    })?;
+    let bytes = A::write_limit(&command);
+    let run = |writer: &mut Writer| {
+        attempt(writer, Role::Command, *at, step_limit, |db| {
+            let mut transaction = Transaction::new(db);
+            let response = A::apply(&mut transaction, command, *at)?;
+            let Transaction { items, retries_migration, .. } = transaction;
+            Ok(Accepted { response, items, retries_migration })
+        })
+    };
+    let write_limit = |content| WriteLimit { bytes, command_bytes: encoded.len() as u64, content };
+    let attempt = match mode {
+        _ if !writer.catalog.has_second_rules => run(writer),
+        Mode::Shared => write_limit(Content::AtLeast(0)).enforce(writer, run),
+        Mode::Alone(content) => write_limit(content).enforce(writer, run),
+        Mode::Again => run(writer),
+    }?;
     let retries_migration = attempt.result.as_ref().is_ok_and(|it| it.retries_migration);
     if retries_migration && writer.catalog.rules.is_some() {
         catalog::retry_migration(&writer.db, *at)?;

@@ -1,7 +1,8 @@
-//! A virtual file system (VFS) that adds four things to SQLite's default one.
+//! A virtual file system (VFS) that adds five things to SQLite's default one.
 //!
 //! - It reports the pages that are written and read to [`Pages`], and fails a read of a changed one.
 //! - It creates temporary files beside the database.
+//! - It fails the writes that the [`Meter`] refuses.
 //! - It supplies the time of a command.
 //! - It remembers a failed file operation, and reports every kind of full disk as `SQLITE_FULL`.
 //!
@@ -18,7 +19,7 @@ use std::{
     ptr::{self, NonNull},
     slice,
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering::Relaxed},
     },
 };
@@ -28,11 +29,17 @@ use skiff::SpaceWait;
 
 use crate::{
     failure::{Failure, Fallible},
+    file::lock,
+    meter::Meter,
     pages::{Pages, Part},
 };
 
 /// The last version of the file methods without memory mapping, which would bypass [`read`].
 const METHODS_VERSION: c_int = 2;
+
+/// The files for intermediate results and for sorting. Unlike the journal of a savepoint, they do
+/// not depend on the layout of the database.
+const TEMPORARY_KINDS: c_int = ffi::SQLITE_OPEN_TRANSIENT_DB | ffi::SQLITE_OPEN_TEMP_JOURNAL;
 
 /// Makes the names of file systems and of temporary files unique in the process.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
@@ -44,6 +51,7 @@ pub(super) struct Context {
     pub(super) julian_ms: AtomicI64,
     /// The result code of the last failed file operation.
     pub(super) fault: AtomicI32,
+    pub(super) meter: Mutex<Meter>,
     temporary_prefix: PathBuf,
     /// The first database that the connection opens. `ATTACH` and `VACUUM INTO` open others.
     database: OnceLock<CString>,
@@ -72,6 +80,8 @@ struct Shim {
     methods: sqlite3_io_methods,
     default: sqlite3_io_methods,
     part: Option<Part>,
+    /// The size of a file of one of the [`TEMPORARY_KINDS`].
+    temporary_bytes: Option<AtomicU64>,
     context: Arc<Context>,
     /// The default VFS keeps a pointer to the name of a temporary file.
     _name: Option<Vec<u8>>,
@@ -83,6 +93,7 @@ impl Context {
             pages,
             julian_ms: AtomicI64::new(0),
             fault: AtomicI32::new(ffi::SQLITE_OK),
+            meter: Mutex::default(),
             temporary_prefix,
             database: OnceLock::new(),
             has_log: AtomicBool::new(false),
@@ -132,6 +143,18 @@ impl Context {
         let number = NEXT_NUMBER.fetch_add(1, Relaxed);
         name.extend(format!("{}-{number}\0\0", std::process::id()).bytes());
         Some(name)
+    }
+}
+
+impl Shim {
+    /// Counts a write, and returns whether it is within the command's budget.
+    fn admits(&self, offset: u64, length: usize) -> bool {
+        let end = offset + length as u64;
+        if let Some(size) = &self.temporary_bytes {
+            let growth = end.saturating_sub(size.fetch_max(end, Relaxed));
+            return lock(&self.context.meter).admits_temporary(growth);
+        }
+        self.part != Some(Part::Log) || lock(&self.context.meter).admits_to_log(offset..end)
     }
 }
 
@@ -233,7 +256,15 @@ unsafe extern "C" fn open(
             ..default
         };
         let part = if name.is_null() { None } else { context.part_of(CStr::from_ptr(name), flags) };
-        let shim = Shim { methods, default, part, context: Arc::clone(context), _name: own_name };
+        let temporary_bytes = (flags & TEMPORARY_KINDS != 0).then(AtomicU64::default);
+        let shim = Shim {
+            methods,
+            default,
+            part,
+            temporary_bytes,
+            context: Arc::clone(context),
+            _name: own_name,
+        };
         (*file).pMethods = Box::into_raw(Box::new(shim)).cast();
         ffi::SQLITE_OK
     }
@@ -252,6 +283,9 @@ unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
     unsafe {
         let shim = Box::from_raw((*file).pMethods.cast::<Shim>().cast_mut());
         (*file).pMethods = ptr::null();
+        if let Some(size) = &shim.temporary_bytes {
+            lock(&shim.context.meter).temporary_closed(size.load(Relaxed));
+        }
         shim.default.xClose.map_or(ffi::SQLITE_OK, |close| close(file))
     }
 }
@@ -293,6 +327,9 @@ unsafe extern "C" fn write(
         let Some(default_write) = shim.default.xWrite else { return ffi::SQLITE_IOERR_WRITE };
         let pages = &shim.context.pages;
         let bytes = slice::from_raw_parts(buffer.cast::<u8>(), length.unsigned_abs() as usize);
+        if !shim.admits(offset.unsigned_abs(), bytes.len()) {
+            return ffi::SQLITE_FULL;
+        }
         if shim.part.is_some_and(|part| !pages.can_record(part, offset.unsigned_abs(), bytes.len()))
         {
             return shim.context.record(ffi::SQLITE_IOERR_WRITE);

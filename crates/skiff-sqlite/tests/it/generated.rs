@@ -73,6 +73,7 @@ fn kind(response: &Response) -> &'static str {
         Err(Rejection::Constraint(_)) => "constraint",
         Err(Rejection::Forbidden(_)) => "forbidden",
         Err(Rejection::StepLimit(_)) => "step limit",
+        Err(Rejection::WriteLimit(_)) => "write limit",
         Err(Rejection::Sql(_)) => "SQL error",
         Err(_) => "other",
     }

@@ -12,7 +12,8 @@ use skiff_replica::{
     core::{Entry, Payload},
 };
 use skiff_sqlite::{
-    Application, DEFAULT_STEP_LIMIT, Migration, Rejection, Sqlite, Transaction, migration_failure,
+    Application, DEFAULT_STEP_LIMIT, DEFAULT_WRITE_LIMIT, Migration, Rejection, Sqlite,
+    Transaction, migration_failure,
     rusqlite::{
         self, Batch, Connection, Result, fallible_iterator::FallibleIterator,
         functions::FunctionFlags, types::ValueRef,
@@ -40,6 +41,7 @@ pub(crate) type Response = std::result::Result<Rows, Rejection>;
 pub(crate) struct Command {
     pub(crate) sql: String,
     pub(crate) step_limit: Option<u64>,
+    pub(crate) write_limit: Option<u64>,
     pub(crate) required_version: u32,
     pub(crate) retries_migration: bool,
     pub(crate) ignores_errors: bool,
@@ -138,6 +140,10 @@ impl<const VERSION: u32> Application for Sql<VERSION> {
 
     fn step_limit(command: &Command) -> u64 {
         command.step_limit.unwrap_or(DEFAULT_STEP_LIMIT)
+    }
+
+    fn write_limit(command: &Command) -> u64 {
+        command.write_limit.unwrap_or(DEFAULT_WRITE_LIMIT)
     }
 
     fn frees_space(command: &Command) -> bool {

@@ -19,3 +19,4 @@ mod recovery;
 mod rejections;
 mod scripts;
 mod space;
+mod write_limit;

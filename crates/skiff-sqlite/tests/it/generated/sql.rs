@@ -194,6 +194,7 @@ impl Generator {
         Command {
             sql: statements.join(";\n"),
             step_limit: Some(step_limit),
+            write_limit: (self.rng.u8(..10) == 0).then(|| self.rng.u64(..20_000)),
             ignores_errors: self.rng.u8(..8) == 0,
             retries_migration: self.rng.u8(..40) == 0,
             item_bytes: self.rng.usize(..2),

@@ -1,0 +1,105 @@
+//! A command that writes too much is rejected, at the same byte on all nodes.
+
+use skiff_sqlite::{DEFAULT_WRITE_LIMIT, Rejection};
+
+use crate::harness::{Command, Log, Replica, fill, response_to, series};
+
+fn limited(sql: &str, bytes: u64) -> Command {
+    Command { write_limit: Some(bytes), ..sql.into() }
+}
+
+#[test]
+fn a_join_without_its_condition_is_rejected_by_default() {
+    let log = Log::of(&[&fill(300, 3_000), "INSERT INTO t (v) SELECT x.v FROM t x, t y"]);
+    let mut replica = <Replica>::new();
+    assert_eq!(replica.apply(&log, usize::MAX)[1], Err(Rejection::WriteLimit(DEFAULT_WRITE_LIMIT)));
+    assert_eq!(replica.query("SELECT count(*) FROM t"), ["300"]);
+}
+
+#[test]
+fn every_way_to_write_without_end_is_rejected() {
+    let rows = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) \
+                SELECT i, zeroblob(9000) AS v FROM n";
+    let setup = ["CREATE TABLE keyed (i PRIMARY KEY, v) WITHOUT ROWID;
+                  CREATE VIRTUAL TABLE f USING fts5(i, v UNINDEXED);
+                  CREATE TABLE dbstat (n)"];
+    for (sql, ignores_errors) in [
+        (format!("INSERT INTO t {rows}"), false),
+        (format!("INSERT INTO keyed {rows};\nINSERT INTO t (v) VALUES ('undone')"), true),
+        (format!("INSERT INTO f {rows}"), false),
+        (format!("CREATE TABLE copy AS {rows}"), false),
+        (format!("{rows} ORDER BY -i"), true),
+        ("UPDATE t SET v = zeroblob(900000000)".to_owned(), false),
+        ("CREATE INDEX wide ON t (zeroblob(200000 + id))".to_owned(), false),
+    ] {
+        let command = Command { ignores_errors, ..limited(&sql, 100_000) };
+        assert_eq!(response_to(&setup, command), Err(Rejection::WriteLimit(100_000)), "{sql}");
+    }
+}
+
+#[test]
+fn the_limit_falls_at_the_same_byte_in_any_layout() {
+    let insert =
+        |count, id| format!("{} INSERT INTO t SELECT {id}, randomblob(200) FROM n", series(count));
+    let mut log = Log::of(&[
+        "CREATE INDEX by_v ON t (v)",
+        &insert(1_000, "i"),
+        "DELETE FROM t WHERE id % 2",
+        "CREATE TABLE ballast AS SELECT zeroblob(3000000);\nDROP TABLE ballast",
+    ]);
+    // The checkpoint compacts the adopted file, so the next inserts must split its pages.
+    let mut replicas = [<Replica>::new(), Replica::adopting("auto_vacuum = NONE")];
+    for replica in &mut replicas {
+        replica.apply(&log, usize::MAX);
+        replica.checkpoint();
+    }
+    let pages = "SELECT count(*) FROM dbstat WHERE name = 't'";
+    assert_ne!(replicas[0].query(pages), replicas[1].query(pages));
+
+    let mut rejected = 0;
+    let mut accepted = 1 << 18;
+    while accepted - rejected > 1 {
+        let limit = u64::midpoint(rejected, accepted);
+        log.push(limited(&insert(250, "4 * i - 1"), limit));
+        let [one, other] =
+            replicas.each_ref().map(|it| <Replica>::open(it.killed()).apply(&log, 1));
+        assert_eq!(one, other, "{limit}");
+        if one[0].is_ok() {
+            accepted = limit
+        } else {
+            rejected = limit
+        }
+        log.0.pop();
+    }
+    // The table and the index each gain 250 values of 200 bytes.
+    assert!((100_000..110_000).contains(&accepted), "{accepted}");
+}
+
+#[test]
+fn work_in_proportion_to_the_data_or_the_command_is_accepted() {
+    let mut log = Log::new();
+    log.push(limited(&format!("INSERT INTO t (v) VALUES ('{}')", "x".repeat(99_000)), 9_000));
+    log.push(limited(&fill(2_000, 2_100), u64::MAX));
+    for sql in [
+        "UPDATE t SET v = zeroblob(2101)",
+        "SELECT count(*) FROM (SELECT id FROM t GROUP BY v, -id)",
+        &fill(400, 2_100),
+        "CREATE TABLE new AS SELECT * FROM t;\nDROP TABLE t;\nALTER TABLE new RENAME TO t",
+        "DELETE FROM t WHERE id",
+    ] {
+        log.push(limited(sql, 0));
+    }
+    let responses = <Replica>::new().apply(&log, usize::MAX);
+    assert!(responses.iter().all(Result::is_ok), "{responses:?}");
+}
+
+#[test]
+fn the_limit_starts_with_the_second_rules() {
+    let mut log = Log::default();
+    for start_rules in [Log::first_environment, Log::environment] {
+        start_rules(&mut log, 0);
+        log.push(limited(&fill(1, 50_000), 1_000));
+    }
+    let responses = <Replica>::new().apply(&log, usize::MAX);
+    assert_eq!(responses, [Ok(Vec::new()), Err(Rejection::WriteLimit(1_000))]);
+}
