@@ -10,6 +10,7 @@ use rusqlite::{Connection, OptionalExtension, Result, config::DbConfig};
 use crate::{
     application::Application,
     failure::{Failure, Fallible},
+    math,
     rejection::Rejection,
     schema::quoted,
     script,
@@ -46,6 +47,7 @@ pub(crate) fn check<A: Application>(db: &Connection) -> Fallible {
 fn check_parts<A: Application>(db: &Connection) -> Fallible {
     let model = Connection::open_in_memory()?;
     A::configure(&model)?;
+    math::register(&model)?;
     model.execute_batch("PRAGMA foreign_keys = OFF")?;
     script::run(&model, A::SCHEMA)?;
     let found: BTreeSet<String> = parts(db)?.into_iter().collect();

@@ -20,6 +20,7 @@ use crate::{
     adoption,
     application::Application,
     failure::{Failure, Fallible},
+    math,
     migration::{self, record},
     sandbox::{Conditions, Role, Sandbox},
     script, seal,
@@ -174,6 +175,8 @@ pub(crate) fn prepare<A: Application>(db: &Db, sandbox: &Sandbox) -> Fallible {
 }
 
 fn create<A: Application>(db: &Db, sandbox: &Sandbox) -> Fallible {
+    // The caller replaces the connection afterwards.
+    math::register(db)?;
     let has_data = db.prepare("SELECT 1 FROM main.sqlite_schema")?.exists([])?;
     let mut checkpoint = None;
     if has_data {

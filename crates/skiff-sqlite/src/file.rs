@@ -19,6 +19,7 @@ use tempfile::NamedTempFile;
 
 use crate::{
     failure::{Failure, Fallible},
+    math,
     pages::Pages,
     placement::{self, Placement},
     readers::Readers,
@@ -56,6 +57,10 @@ impl File {
     pub(crate) fn connect(&self, path: &Path, flags: OpenFlags, pages: Arc<Pages>) -> Fallible<Db> {
         let db = Db::open(path, flags, pages, self.directory().join(self.copy_prefix()))?;
         (self.configure)(&db)?;
+        // The write connection gets these functions with the second rules.
+        if flags.contains(OpenFlags::SQLITE_OPEN_READ_ONLY) {
+            math::register(&db)?;
+        }
         Ok(db)
     }
 

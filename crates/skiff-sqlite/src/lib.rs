@@ -9,6 +9,7 @@ mod failure;
 mod file;
 mod header;
 mod machine;
+mod math;
 mod meter;
 mod migration;
 mod pages;

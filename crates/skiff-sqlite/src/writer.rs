@@ -21,7 +21,7 @@ use crate::{
     catalog::{self, Catalog},
     failure::{Failure, Fallible},
     file::File,
-    header,
+    header, math,
     pages::{Layout, Pages},
     sandbox::Sandbox,
     seal::{self, Seal},
@@ -176,7 +176,13 @@ impl Writer {
         self.has_old_full_text =
             self.has_virtual_tables && Seal::read(&self.db, None)?.has_late_writers;
         self.may_have_deferred_keys = self.db.prepare(FIND_DEFERRED)?.exists([])?;
+        let had_second_rules = self.catalog.has_second_rules;
         self.catalog = Catalog::read(&self.db)?;
+        if self.catalog.has_second_rules && !had_second_rules {
+            math::register(&self.db)?;
+            // The schema's expressions were resolved without these functions.
+            return self.reset();
+        }
         self.schema_cookie = seal::schema_cookie(&self.db)?;
         if self.catalog.rules.is_some() {
             self.sandbox.enforce_rules(&self.db, self.has_old_full_text)?;

@@ -23,6 +23,7 @@ use crate::{
     catalog,
     failure::{Failure, Fallible},
     file::File,
+    math,
     rejection::Rejection,
     sandbox::{Conditions, Role},
     schema,
@@ -81,6 +82,7 @@ fn find_defect<A: Application>(
     let path = file.create_copy()?;
     let mut copy = Writer::open(file, path.path())?;
     copy.transaction(|db| {
+        math::register(db)?;
         schema::copy(&original.db, db)?;
         catalog::create_first_tables(db, original.catalog.version, None)?;
         let environment = Environment { unix_time: 0, machine_version: 0 };
@@ -112,6 +114,8 @@ fn find_defect<A: Application>(
 fn work_on_the_data(writer: &mut Writer, steps: &[&Migration]) -> Fallible<bool> {
     writer.without_foreign_keys(|writer| {
         writer.begin()?;
+        // `load` replaces the connection before any command runs.
+        math::register(&writer.db)?;
         let all_work = steps.iter().all(|step| {
             matches!(try_step(writer, STEP_LIMIT, |db| step.run(db)), Finding::Works)
                 && catalog::set_version(&writer.db, step.to).is_ok()

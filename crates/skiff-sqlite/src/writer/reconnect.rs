@@ -11,6 +11,7 @@ use rusqlite::Connection;
 use super::Writer;
 use crate::{
     failure::Fallible,
+    math,
     sandbox::{Conditions, Role},
     space::wait_for_space,
 };
@@ -44,6 +45,14 @@ impl Writer {
     ) -> Fallible<T> {
         let conditions = Conditions { role: Role::Timer, ..Conditions::default() };
         let (result, observed) = self.sandbox.run(&self.db, conditions, || timer(&self.db));
+        if result.is_err() && !self.catalog.has_second_rules {
+            // It may need a mathematical function, which commands must not have yet.
+            math::register(&self.db)?;
+            let (result, _) = self.sandbox.run(&self.db, conditions, || timer(&self.db));
+            self.rollback()?;
+            self.reconnect()?;
+            return Ok(result?);
+        }
         let has_changed = observed.taints
             || observed.may_change_schema
             || observed.changes_statistics

@@ -12,6 +12,7 @@ mod generated;
 mod history;
 mod limits;
 mod machine;
+mod math;
 mod migrations;
 #[cfg(unix)]
 mod queue;

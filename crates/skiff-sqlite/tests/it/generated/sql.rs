@@ -238,6 +238,7 @@ impl Generator {
                 "x + {n}",
                 "x = {e}",
                 "abs(x)",
+                "floor(pow(x, 0.5))",
                 "date(x)",
                 "json(x)",
                 "twice(id)",
