@@ -7,6 +7,7 @@ mod harness;
 
 mod adoption;
 mod corruption;
+mod deployment;
 mod determinism;
 mod generated;
 mod history;
