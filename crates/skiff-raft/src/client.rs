@@ -247,8 +247,10 @@ impl<M: StateMachine> Client<M> {
     where
         M: Queries,
     {
-        let undecodable = |error: Malformed| ReadError::Undecodable { reason: error.to_string() };
-        let query = query.encode().map_err(undecodable)?;
+        let undecodable = |step: &str, error: Malformed| ReadError::Undecodable {
+            reason: format!("cannot {step}: {error}"),
+        };
+        let query = query.encode().map_err(|error| undecodable("encode it", error))?;
         let deadline = Instant::now() + self.timeout;
         let ask = Ask::Query { query, consistency };
         let route = address.map_or(Route::Hedged, Route::Node);
@@ -261,7 +263,9 @@ impl<M: StateMachine> Client<M> {
             | Attempt::NotSent
             | Attempt::Lost
             | Attempt::TimedOut => Err(ReadError::Timeout),
-            Attempt::Answered(answer) => M::Answer::decode(&answer?).map_err(undecodable),
+            Attempt::Answered(answer) => {
+                M::Answer::decode(&answer?).map_err(|error| undecodable("decode its answer", error))
+            }
         }
     }
 }

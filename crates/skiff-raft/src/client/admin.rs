@@ -49,8 +49,9 @@ impl<M> Client<M> {
             refused = await_failure(cluster, address) => return Err(refused.into()),
         };
         match attempt {
-            Attempt::Answered(answer) => serde_json::from_slice(&answer?)
-                .map_err(|error| ReadError::Undecodable { reason: error.to_string() }),
+            Attempt::Answered(answer) => serde_json::from_slice(&answer?).map_err(|error| {
+                ReadError::Undecodable { reason: format!("cannot decode its answer: {error}") }
+            }),
             Attempt::NotSent | Attempt::Lost => Err(ReadError::Disconnected),
             Attempt::TimedOut => Err(ReadError::Timeout),
         }

@@ -139,8 +139,9 @@ pub enum ReadError {
     /// The node stopped.
     #[error("the node stopped")]
     Stopped,
-    /// The query or its answer could not be encoded or decoded.
-    #[error("encoding or decoding failed: {reason}")]
+    /// The state machine failed to answer the query, or the query or its answer could not be
+    /// encoded or decoded.
+    #[error("the query failed: {reason}")]
     Undecodable {
         /// The error message.
         reason: String,
@@ -276,8 +277,10 @@ fn outcome_hint(outcome: Outcome, position: Option<&EntryPosition>) -> String {
         Outcome::Unknown => {
             format!("; the command may have been applied or may be applied later{place}")
         }
-        Outcome::AppliedResponseLost => {
-            format!("; the command was applied, but its response was lost{place}")
-        }
+        // A slow state machine may not have applied the command yet.
+        Outcome::AppliedResponseLost => format!(
+            "; the command is committed{place}, so do not send it again: it takes effect, or \
+             already has, but its response is lost"
+        ),
     }
 }

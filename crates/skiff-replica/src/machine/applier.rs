@@ -591,12 +591,16 @@ impl<M: Snapshots> Applier<M> {
     where
         M: Queries,
     {
-        let encode = |answer: M::Answer| Ok(answer.encode_as_response(M::VERIFY_RESPONSES)?);
+        let encode = |answer: M::Answer| {
+            let encoded = answer.encode_as_response(M::VERIFY_RESPONSES);
+            encoded.map_err(|error| MachineError::new(format!("cannot encode its answer: {error}")))
+        };
         let refused =
             |MachineError { reason }| Refused::Undecodable { reason, outcome: Outcome::NotApplied };
         catch(|| {
             self.ensure_usable()?;
-            let query = M::Query::decode_checked(query)?;
+            let query = M::Query::decode_checked(query)
+                .map_err(|error| MachineError::new(format!("cannot decode it: {error}")))?;
             let Some(job) = self.machine.defer_query(&query) else {
                 return encode(self.machine.query(query)).map(StartedQuery::Answered);
             };

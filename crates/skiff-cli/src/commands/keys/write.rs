@@ -54,7 +54,7 @@ async fn write_error(nodes: &Nodes, client: &Client<Kv>, error: &CommandError) -
         ),
         Outcome::AppliedResponseLost => Failure::new(
             Exit::Unknown,
-            format!("the write was applied, but its response is unavailable: {error}"),
+            format!("the write is committed, but its response is unavailable: {error}"),
         ),
     }
 }
