@@ -239,7 +239,8 @@ impl Startup {
         let clock = placement.start_clock(is_real_time);
         // The replica can still refuse the stored data. The transport must then stop listening.
         let mut replica = Replica::with_policy(clock.now(), settings, self.policy, start)
-            .inspect_err(|_| transport.shutdown())?;
+            .inspect_err(|_| transport.shutdown())
+            .map_err(|error| machine.explain(error))?;
         if let Some(members) = former_members {
             replica.notify(clock.now(), Notice::FormerMembers(members));
         }

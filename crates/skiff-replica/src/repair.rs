@@ -129,7 +129,7 @@ impl Repair {
         if lacks_state {
             let index = snapshot.meta.position.index;
             if is_alone || local.policy.forbid_replacement {
-                return Err(StartError::StateLost { index });
+                return Err(StartError::StateLost { index, cause: None });
             }
             local.emit(Event::Remark(Waiting::State { index }.to_string()));
         }

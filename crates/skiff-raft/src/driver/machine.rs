@@ -39,7 +39,7 @@ use std::{
     time::Duration,
 };
 
-use skiff_replica::{Index, Instant, Refused, ReplicaError, Token, storage::FeedStore};
+use skiff_replica::{Index, Instant, Refused, ReplicaError, StartError, Token, storage::FeedStore};
 use tokio::{
     runtime::Handle,
     sync::{mpsc, oneshot},
@@ -47,6 +47,7 @@ use tokio::{
 };
 use tracing::{Span, warn};
 
+pub(super) use self::{erased::Committed, queries::Query, task::Work};
 use self::{
     erased::SharedMachine,
     file_check::FileCheck,
@@ -54,13 +55,8 @@ use self::{
     source::DeferredOpen,
     task::{MachineHandle, MachineTask, OwnThread, QueuedWork},
 };
-pub(super) use self::{
-    erased::{Committed, Machine},
-    queries::Query,
-    task::Work,
-};
 pub(crate) use self::{
-    erased::{Hooks, MachineType},
+    erased::{Hooks, Machine, MachineType},
     source::{MachineSlot, MachineSource},
 };
 use super::{
@@ -143,6 +139,17 @@ impl Initial {
         let (Self::Open(_, machine_type) | Self::Deferred(MachineSource { machine_type, .. })) =
             self;
         *machine_type
+    }
+
+    /// Adds the state machine's own reason to the error of a start that lacks its data.
+    pub(crate) fn explain(&self, mut error: StartError) -> StartError {
+        if let StartError::StateLost { cause, .. } = &mut error
+            && let Self::Open(machine, _) = self
+            && let Ok(mut machine) = machine.try_write()
+        {
+            *cause = machine.opening_failure();
+        }
+        error
     }
 }
 

@@ -12,6 +12,7 @@ use skiff_replica::{
 use skiff_wal::backup::Survivor;
 
 use super::{RecoverError, export::advance, lock, read};
+use crate::driver::machine::Machine;
 
 /// Copies the state of a stopped node that uses
 /// [snapshots on demand](crate::Builder::snapshots_on_demand) into its data directory, which
@@ -60,7 +61,8 @@ impl<M: Snapshots> State<M> {
             inherit(&mut opened, base.instance, identity.node);
         }
         let Opened::At { mark, .. } = opened else {
-            return Err(unusable("it is empty"));
+            let machine: &mut dyn Machine = &mut Applier::new(machine);
+            return Err(unusable(machine.opening_failure().as_deref().unwrap_or("it is empty")));
         };
         if mark.instance != base.instance || base.machine_codec() != M::CODEC {
             return Err(unusable("it belongs to another cluster"));

@@ -144,7 +144,7 @@ pub fn check_machine(
     let genesis = genesis::in_cluster(String::new(), meta.clone(), Bytes::new());
     let stored = Stored { log: log.clone(), snapshot, genesis, machine };
     if stored.lacks_state(node) {
-        return Err(StartError::StateLost { index: meta.position.index });
+        return Err(StartError::StateLost { index: meta.position.index, cause: None });
     }
     // A log with gaps is compared with the state machine only after its repair.
     let Some((checkpoint, last)) = position.filter(|_| log.holes.is_empty()) else { return Ok(()) };

@@ -41,12 +41,18 @@ pub enum StartError {
     /// The state machine has lost its data, the store has only a stub in place of a snapshot, and
     /// the node has no other voter or may not repair itself.
     #[error(
-        "the state machine's data is missing or older than entry {index}, or was found corrupt, and with snapshots on demand the data directory has no copy of it: put intact files of the state machine back, let the node repair itself from another member, or restore a backup"
+        "the state machine's data is missing or older than entry {index}, or was found corrupt, and with snapshots on demand the data directory has no copy of it: put intact files of the state machine back, let the node repair itself from another member, or restore a backup{}",
+        match cause {
+            Some(cause) => format!(". The state machine reports: {cause}"),
+            None => String::new(),
+        }
     )]
     #[non_exhaustive]
     StateLost {
         /// The last entry that the stub covers.
         index: Index,
+        /// The state machine's own reason and remedy, if it has found its data unusable.
+        cause: Option<String>,
     },
     /// A member's data is beyond repair, and it knows no peer to rejoin through.
     #[error(

@@ -90,6 +90,10 @@ pub trait Snapshots: StateMachine {
     /// The state machine's contents on opening (`lastAppliedCommitIndex` in the 2014 API). It must
     /// read data of an older [`Checkpoint::version`], or migrate it in one transaction with the
     /// checkpoint. The node refuses to start on newer data.
+    ///
+    /// An engine may open corrupt data as [`Opened::Empty`], so that the node replaces the data.
+    /// Until then, [`snapshot`](Self::snapshot) should fail with the reason. A node that cannot
+    /// replace the data includes that reason in its error.
     #[doc(alias = "lastAppliedCommitIndex")]
     fn opened_at(&self) -> Opened {
         Opened::Empty

@@ -1,7 +1,11 @@
 //! Erases the state machine's type, so that the node's tasks are compiled once in this crate and
 //! not once per state machine type in each application.
 
-use std::{any::Any, sync::Arc, vec};
+use std::{
+    any::Any,
+    sync::{Arc, mpsc},
+    vec,
+};
 
 use bytes::Bytes;
 use skiff_replica::{
@@ -78,6 +82,21 @@ impl dyn Machine {
     /// Recovers the type. `M` must be the type parameter of the node's builder.
     pub(crate) fn typed<M: Snapshots>(&self) -> &Applier<M> {
         (self as &dyn Any).downcast_ref().expect("a `Builder<M>` only opens machines of type `M`")
+    }
+
+    /// Why a state machine that has just been opened cannot use its data, if it knows a reason.
+    /// This replaces its callback for corruption, so no node may run it afterwards.
+    pub(crate) fn opening_failure(&mut self) -> Option<String> {
+        let (report, reported) = mpsc::channel();
+        self.on_corruption(Box::new(move |error| drop(report.send(error))));
+        if let Ok(error) = reported.try_recv() {
+            return Some(error.reason);
+        }
+        // An engine that has opened corrupt data as empty refuses a snapshot, with the reason.
+        if self.applied() == Index::ZERO {
+            return self.view(Index::ZERO).err().map(|error| error.reason);
+        }
+        None
     }
 }
 
