@@ -42,12 +42,13 @@ pub use problem::{CertificateRole, Problem, UnreadyCause};
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
-    Admission, At, Batch, ChangeError, ChangeRejection, Checkpoint, CommandError, CommitStatus,
-    Comparison, ComparisonSubject, Consistency, DeferredAnswer, DeferredDigest, Emitted, Emitter,
-    Encoded, EntryPosition, Event, FEATURE_LEVEL, Index, InstanceId, Leader, LogTime, MachineError,
-    MachineErrorKind, Malformed, MemberChange, MigrationOutcome, NoSnapshot, Opened, Outcome,
-    Queries, Raw, ReadError, Refusal, ReplicaError, SessionId, SnapshotError, SnapshotWriter,
-    Snapshots, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError, Waiting,
+    Admission, At, Batch, ChangeError, ChangeRejection, Checkpoint, CommandError, CommitReader,
+    CommitStatus, Comparison, ComparisonSubject, Consistency, DeferredAnswer, DeferredDigest,
+    Emitted, Emitter, Encoded, EntryPosition, Event, FEATURE_LEVEL, Index, InstanceId, Leader,
+    LogTime, MachineError, MachineErrorKind, Malformed, MemberChange, MigrationOutcome, NoSnapshot,
+    Opened, Outcome, Queries, Raw, ReadError, Refusal, ReplicaError, SessionId, SnapshotError,
+    SnapshotWriter, Snapshots, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError,
+    Waiting,
 };
 #[doc(hidden)]
 pub use skiff_replica::{

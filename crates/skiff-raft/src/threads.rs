@@ -3,7 +3,7 @@
 use std::{
     future::poll_fn,
     io, mem,
-    pin::pin,
+    pin::{Pin, pin},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -153,6 +153,18 @@ pub(crate) fn block_on<F: Future>(runtime: &Handle, future: F) -> F::Output {
             thread::park();
         }
     }
+}
+
+/// Polls a future once. If it is pending, parks this thread until the future is woken, for at most
+/// `timeout`. This needs no timer of a runtime, which may be busy, paused or shut down.
+pub(crate) fn poll_or_park<F: Future>(future: Pin<&mut F>, timeout: Duration) -> Option<F::Output> {
+    let unparker = Unparker { thread: thread::current(), is_woken: AtomicBool::new(false) };
+    let waker = Waker::from(Arc::new(unparker));
+    if let Poll::Ready(output) = future.poll(&mut Context::from_waker(&waker)) {
+        return Some(output);
+    }
+    thread::park_timeout(timeout);
+    None
 }
 
 struct Unparker {

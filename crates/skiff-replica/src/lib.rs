@@ -61,10 +61,10 @@ pub use log_io::space_policy::{
     free_outside_log, is_below_snapshot_floor, min_free_after_snapshot,
 };
 pub use machine::{
-    Answer, Applier, ApplyError, At, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted,
-    Emitter, Encoded, ErasedApplier, Incoming, MigrationOutcome, Opened, Queries, Raw,
-    SnapshotWriter, Snapshots, StartedQuery, StateMachine, Stateless, encode_command, read_piece,
-    restore_snapshot, write_snapshot,
+    Answer, Applier, ApplyError, At, Batch, Checkpoint, CommitReader, DeferredAnswer,
+    DeferredDigest, Emitted, Emitter, Encoded, ErasedApplier, Incoming, MigrationOutcome, Opened,
+    Queries, Raw, SnapshotWriter, Snapshots, StartedQuery, StateMachine, Stateless, encode_command,
+    read_piece, restore_snapshot, write_snapshot,
 };
 #[doc(hidden)]
 pub use machine::{MachineResults, ResultsKey, Step};

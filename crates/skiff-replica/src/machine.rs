@@ -28,7 +28,7 @@ pub use results::{MachineResults, MigrationOutcome, ResultsKey};
 use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
 pub(crate) use snapshots::SERDE_CODEC;
-pub use snapshots::{DeferredDigest, SnapshotWriter, Snapshots};
+pub use snapshots::{CommitReader, DeferredDigest, SnapshotWriter, Snapshots};
 pub use stateless::Stateless;
 
 /// A deterministic, replicated state machine (`applyLog` in the 2014 API).

@@ -212,6 +212,12 @@ pub(crate) fn position(db: &Connection, version: u32) -> Fallible<Opened> {
     Ok(Opened::At { mark, stored: stored.collect::<Result<_>>()? })
 }
 
+/// The last entry that was committed since the checkpoint; zero if there is none.
+pub(crate) fn last_batch(db: &Connection) -> Result<Index> {
+    let mut select = db.prepare_cached("SELECT coalesce(max(last), 0) FROM main.skiff_batches")?;
+    select.query_row([], |row| row.get(0).map(Index))
+}
+
 pub(crate) fn add_batch(db: &Connection, last: Index, record: &[u8]) -> Fallible {
     let mut insert = db.prepare_cached(own!("INSERT INTO skiff_batches VALUES (?, ?)"))?;
     insert.execute((last.0, record))?;

@@ -7,6 +7,7 @@ mod catalog;
 mod digest;
 mod failure;
 mod file;
+mod gate;
 mod header;
 mod machine;
 mod math;

@@ -7,31 +7,43 @@ use std::{
     mem,
     panic::resume_unwind,
     path::Path,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, TryLockError, atomic::Ordering::Relaxed},
+    thread,
+    time::Duration,
 };
 
 use skiff::{
-    Batch, Checkpoint, DeferredAnswer, DeferredDigest, LogTime, MachineError, MigrationOutcome,
-    Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
+    Batch, Checkpoint, CommitReader, DeferredAnswer, DeferredDigest, Index, LogTime, MachineError,
+    MigrationOutcome, Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
 };
 use tempfile::NamedTempFile;
 
 use crate::{
     application::Application,
-    batch, digest,
+    batch,
+    catalog::{self, Catalog},
+    digest,
     failure::{Failure, Fallible},
     file::{File, Report, lock},
+    gate::Pass,
     header, migration,
-    readers::{Purpose, View},
+    readers::{Purpose, View, is_interrupted},
     rejection::Rejection,
     snapshot,
+    space::Space,
     writer::Writer,
 };
+
+/// A query that waits for the write-ahead log to restart checks the writer at this interval.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A durable state machine that runs an [`Application`] on an SQLite database.
 pub struct Sqlite<A> {
     database: Arc<Database>,
     opened: Opened,
+    /// Present in a value that only reads the last commit, while the writer is busy. Such a value
+    /// must not wait for the writer, which may be waiting for this pass.
+    pass: Option<Pass>,
     application: PhantomData<fn() -> A>,
 }
 
@@ -80,7 +92,7 @@ impl<A: Application> Sqlite<A> {
             Err(failure) => return Err(file.error(failure)),
         };
         let database = Arc::new(Database { file, writer: Mutex::new(writer) });
-        Ok(Self { database, opened, application: PhantomData })
+        Ok(Self { database, opened, pass: None, application: PhantomData })
     }
 
     /// Takes a view of the current state. Return it from [`Node::read`](skiff::Node::read) to run
@@ -93,9 +105,25 @@ impl<A: Application> Sqlite<A> {
         self.database.view(Purpose::Other)
     }
 
+    /// A read-only state machine that shows the last commit, and the index of that commit.
+    fn last_commit(file: &Arc<File>) -> Option<(Self, Index)> {
+        let pass = Some(file.readers.enter()?);
+        // After an error the read waits for the writer, and then meets the error itself.
+        let view = View::open(file, Purpose::Query).ok()?;
+        let index = view.read(catalog::last_batch).ok()?;
+        let writer = Mutex::new(Err(MachineError::new("the database is applying a command")));
+        let database = Arc::new(Database { file: Arc::clone(file), writer });
+        Some((Self { database, opened: Opened::Empty, pass, application: PhantomData }, index))
+    }
+
+    /// Reads a value from a view, in place of the writer's copy of it.
+    fn read<T>(&self, read: impl FnOnce(&View) -> Fallible<T>) -> Result<T, MachineError> {
+        read(&self.view()?).map_err(|failure| self.database.file.error(failure))
+    }
+
     fn start_query(&self, query: A::Query) -> DeferredAnswer<A::Answer> {
         let database = Arc::clone(&self.database);
-        let must_drain = database.file.readers.must_drain();
+        let must_drain = self.pass.is_none() && database.file.readers.must_drain();
         let view = (!must_drain).then(|| or_unwind(database.view(Purpose::Query)));
         Box::new(move || {
             let view = view.unwrap_or_else(|| or_unwind(database.view_after_draining()));
@@ -134,6 +162,21 @@ impl Database {
         write(writer).map_err(|failure| self.file.error(failure))
     }
 
+    /// Like `write`, while reads continue from the last commit. It must not replace the files.
+    fn write_beside_reads(
+        &self,
+        write: impl FnOnce(&mut Writer) -> Fallible,
+    ) -> Result<(), MachineError> {
+        let readers = &self.file.readers;
+        self.write(|writer| {
+            readers.gate.open_during(|| write(writer))?;
+            if readers.wants_restart.swap(false, Relaxed) && readers.must_drain() {
+                writer.release_log()?;
+            }
+            Ok(())
+        })
+    }
+
     fn view(&self, purpose: Purpose) -> Result<View, MachineError> {
         if self.file.readers.pool().placement().is_none() {
             // There is no write connection, and this gives the reason.
@@ -144,14 +187,29 @@ impl Database {
 
     /// The view is newer than the query, which every consistency level allows.
     fn view_after_draining(&self) -> Result<View, MachineError> {
-        self.file.readers.drain();
-        // The writer's lock keeps the view from showing a part of a batch.
-        self.write(|writer| {
-            if self.file.readers.must_drain() {
-                writer.release_log()?;
+        let readers = &self.file.readers;
+        readers.drain();
+        // A pass or the writer's lock keeps the files from being replaced. A wait for that lock
+        // would last as long as the next command.
+        let mut writer = loop {
+            if let Some(_pass) = readers.enter() {
+                return self.view(Purpose::Query);
             }
-            View::open(&self.file, Purpose::Query)
-        })
+            match self.writer.try_lock() {
+                Ok(writer) => break writer,
+                Err(TryLockError::Poisoned(poisoned)) => break poisoned.into_inner(),
+                Err(TryLockError::WouldBlock) => readers.wants_restart.store(true, Relaxed),
+            }
+            if is_interrupted() {
+                return Err(MachineError::new("the query was interrupted"));
+            }
+            thread::sleep(DRAIN_INTERVAL);
+        };
+        let writer = writer.as_mut().map_err(|error| error.clone())?;
+        if readers.must_drain() {
+            writer.release_log().map_err(|failure| self.file.error(failure))?;
+        }
+        View::open(&self.file, Purpose::Query).map_err(|failure| self.file.error(failure))
     }
 
     fn replace(&self, copy: NamedTempFile) -> Result<(), MachineError> {
@@ -205,6 +263,9 @@ impl<A: Application> StateMachine for Sqlite<A> {
     }
 
     fn quota_usage(&self) -> u64 {
+        if self.pass.is_some() {
+            return self.read(|view| Ok(Space::of(view)?.usage(view.pages()))).unwrap_or(0);
+        }
         self.database.write(|writer| Ok(writer.usage())).unwrap_or(0)
     }
 
@@ -217,6 +278,9 @@ impl<A: Application> StateMachine for Sqlite<A> {
     }
 
     fn timer(&self) -> Option<(LogTime, A::Command)> {
+        if self.pass.is_some() {
+            return or_unwind(self.read(|view| view.read(A::timer)));
+        }
         let mut writer = lock(&self.database.writer);
         let timer = writer.as_mut().ok()?.run_timer(A::timer);
         or_unwind(timer.map_err(|error| self.database.file.error(error)))
@@ -227,7 +291,7 @@ impl<A: Application> Snapshots for Sqlite<A> {
     const CODEC: &'static str = "sqlite";
 
     fn apply_batch(&mut self, batch: Batch<'_, Self>) -> Result<(), MachineError> {
-        self.database.write(|writer| {
+        self.database.write_beside_reads(|writer| {
             let applied = batch::apply(writer, batch);
             if applied.is_err() {
                 let _hidden_by_the_first_error = writer.rollback();
@@ -239,7 +303,9 @@ impl<A: Application> Snapshots for Sqlite<A> {
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
         let file = Arc::clone(&self.database.file);
         // A view needs the files in place, and so does a restart from this snapshot.
-        self.database.write(|writer| writer.rescue_if_displaced(&file))?;
+        if self.pass.is_none() {
+            self.database.write(|writer| writer.rescue_if_displaced(&file))?;
+        }
         if file.check_placement().is_err() {
             // The whole directory is gone, so only the write connection has the data for a backup.
             let copy = self.database.write(|writer| writer.copy_elsewhere())?;
@@ -255,6 +321,9 @@ impl<A: Application> Snapshots for Sqlite<A> {
 
     /// Members with an older program can restore the database until it is migrated.
     fn snapshot_version(&self) -> u32 {
+        if self.pass.is_some() {
+            return self.read(|view| view.read(catalog::schema_version)).unwrap_or(A::VERSION);
+        }
         self.database.write(|writer| Ok(writer.catalog.version)).unwrap_or(A::VERSION)
     }
 
@@ -275,8 +344,8 @@ impl<A: Application> Snapshots for Sqlite<A> {
     }
 
     fn checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), MachineError> {
-        self.database.write(|writer| writer.checkpoint(&checkpoint))?;
-        // No view can be taken during this call, so the file may be replaced.
+        self.database.write_beside_reads(|writer| writer.checkpoint(&checkpoint))?;
+        // No view can be taken during the rest of this call, so the file may be replaced.
         self.database.compact_if_due()
     }
 
@@ -296,6 +365,9 @@ impl<A: Application> Snapshots for Sqlite<A> {
     }
 
     fn last_migration(&self) -> Option<MigrationOutcome> {
+        if self.pass.is_some() {
+            return self.read(|view| Catalog::read(view)).ok()?.last_migration::<A>();
+        }
         lock(&self.database.writer).as_ref().ok()?.catalog.last_migration::<A>()
     }
 
@@ -315,6 +387,11 @@ impl<A: Application> Snapshots for Sqlite<A> {
         };
         Some(Box::new(move || job?()))
     }
+
+    fn commit_reader(&self) -> Option<CommitReader<Self>> {
+        let file = Arc::clone(&self.database.file);
+        Some(Box::new(move || Self::last_commit(&file)))
+    }
 }
 
 impl<A: Application> Queries for Sqlite<A> {
@@ -332,6 +409,9 @@ impl<A: Application> Queries for Sqlite<A> {
 
 impl<A> Drop for Sqlite<A> {
     fn drop(&mut self) {
+        if self.pass.is_some() {
+            return;
+        }
         // The writer closes last, so that it removes the write-ahead log.
         self.database.file.readers.pool().close();
         *lock(&self.database.writer) = Err(closed());

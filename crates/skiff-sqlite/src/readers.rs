@@ -23,6 +23,7 @@ use skiff::Interrupt;
 use crate::{
     failure::Fallible,
     file::{File, lock},
+    gate::{Gate, Pass},
     pages::Pages,
     placement::Placement,
     space::LOG_LIMIT,
@@ -35,6 +36,8 @@ const IDLE_MAX: usize = 8;
 const INTERRUPT_STEPS: i32 = 1_000;
 /// A waiting query checks its deadline at this interval.
 const WAIT_INTERVAL: Duration = Duration::from_millis(20);
+/// After this time, a batch admits reads even if the write-ahead log is waiting to restart.
+const LONG_WRITE: Duration = Duration::from_secs(1);
 /// The settings that SQLite keeps for the whole process.
 const PROCESS_PRAGMAS: [&str; 4] =
     ["data_store_directory", "hard_heap_limit", "soft_heap_limit", "temp_store_directory"];
@@ -43,6 +46,9 @@ const PROCESS_PRAGMAS: [&str; 4] =
 pub(crate) struct Readers {
     pool: Mutex<Pool>,
     view_closed: Condvar,
+    pub(crate) gate: Arc<Gate>,
+    /// A query has found the writer busy, and waits for it to restart the write-ahead log.
+    pub(crate) wants_restart: AtomicBool,
 }
 
 #[derive(Default)]
@@ -84,6 +90,11 @@ impl Readers {
     /// Whether a new query must let the write-ahead log restart first.
     pub(crate) fn must_drain(&self) -> bool {
         self.pool().must_drain()
+    }
+
+    /// Admits a read beside the current batch, if there is one.
+    pub(crate) fn enter(&self) -> Option<Pass> {
+        self.gate.enter().filter(|pass| pass.write_time > LONG_WRITE || !self.must_drain())
     }
 
     pub(crate) fn are_idle(&self) -> bool {
@@ -178,7 +189,7 @@ fn taints(context: &AuthContext<'_>) -> bool {
     }
 }
 
-fn is_interrupted() -> bool {
+pub(crate) fn is_interrupted() -> bool {
     Interrupt::current().is_some_and(|interrupt| interrupt.is_due())
 }
 
@@ -221,6 +232,10 @@ impl View {
             Some(fault) => Err(fault),
             None => Ok(result?),
         }
+    }
+
+    pub(crate) fn pages(&self) -> &Pages {
+        self.reader().db.pages()
     }
 
     fn reader(&self) -> &Reader {

@@ -19,6 +19,7 @@ use skiff::SpaceWait;
 use crate::{
     failure::{Failure, Fallible},
     file::File,
+    pages::Pages,
     statement::own,
     writer::Writer,
 };
@@ -95,6 +96,12 @@ impl Space {
         })
     }
 
+    /// The bytes for the quota: the used pages, which include the emitted items since the last
+    /// checkpoint, and the write-ahead log beyond its limit.
+    pub(crate) fn usage(&self, pages: &Pages) -> u64 {
+        self.used_bytes() + pages.log_bytes().saturating_sub(LOG_LIMIT)
+    }
+
     /// Whether a file that cannot shrink is worth a copy that can. Commands wait for that copy, and
     /// it needs space, so it is made only once at least half of the file is free.
     pub(crate) fn needs_compaction(&self) -> bool {
@@ -120,13 +127,11 @@ impl Space {
 }
 
 impl Writer {
-    /// The bytes for the quota: the used pages, which include the emitted items since the last
-    /// checkpoint, and the write-ahead log beyond its limit.
     pub(crate) fn usage(&self) -> u64 {
-        self.space.used_bytes() + self.db.pages().log_bytes().saturating_sub(LOG_LIMIT)
+        self.space.usage(self.db.pages())
     }
 
-    /// Call it after each batch, while no new reader can start.
+    /// Call it after each batch.
     pub(crate) fn limit_log(&mut self) -> Fallible {
         let bytes = self.db.pages().log_bytes();
         if bytes <= LOG_LIMIT {

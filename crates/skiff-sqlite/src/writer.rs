@@ -21,6 +21,7 @@ use crate::{
     catalog::{self, Catalog},
     failure::{Failure, Fallible},
     file::File,
+    gate::Gate,
     header, math,
     pages::{Layout, Pages},
     sandbox::Sandbox,
@@ -70,6 +71,7 @@ pub(crate) struct Writer {
     /// SQLite ends a transaction after some errors. Without this veto, an application that ignores
     /// one would commit its next statement without a log position.
     may_commit: Arc<AtomicBool>,
+    gate: Arc<Gate>,
 }
 
 impl Writer {
@@ -137,6 +139,7 @@ impl Writer {
             has_old_full_text: false,
             needs_reset: false,
             may_commit,
+            gate: Arc::clone(&file.readers.gate),
         })
     }
 
@@ -369,7 +372,7 @@ impl Writer {
 
     pub(crate) fn committing<T>(&self, commit: impl FnOnce() -> T) -> T {
         self.may_commit.store(true, Relaxed);
-        let result = commit();
+        let result = self.gate.closed_during(commit);
         self.may_commit.store(false, Relaxed);
         result
     }

@@ -142,6 +142,9 @@ async fn a_command_that_exceeds_the_free_space_waits_for_it_also_across_a_restar
     }
     let ballast = volume.disk.fill_but(40 * MIB);
     assert!(timeout(Duration::from_secs(2), node.command(UPDATE)).await.is_err());
+    let view = node.read(Consistency::Local, Sqlite::view).await.unwrap().unwrap();
+    assert_eq!(Sql::query(&view, ()).unwrap(), 50 * 1_000_000);
+    drop(view);
     let error = node.stop().await.unwrap_err().to_string();
     assert!(error.contains("the disk is full"), "{error}");
 

@@ -15,8 +15,10 @@ use crate::feed::history::History;
 #[derive(Debug, Default)]
 pub(crate) struct AppliedLog {
     index: AtomicU64,
+    visible: AtomicU64,
     quota_usage: AtomicU64,
     is_closed: AtomicBool,
+    has_diverged: AtomicBool,
     changed: Notify,
     pub(crate) history: History,
     /// Whether the state machine emits items.
@@ -33,6 +35,26 @@ impl AppliedLog {
         Index(self.index.load(SeqCst))
     }
 
+    /// The index of the state that reads see. It is ahead of [`index`](Self::index) once a read has
+    /// seen the committed part of the current batch.
+    pub(crate) fn visible(&self) -> Index {
+        Index(self.visible.load(Acquire))
+    }
+
+    pub(crate) fn record_visible(&self, index: Index) {
+        self.visible.fetch_max(index.0, Release);
+    }
+
+    /// Whether the state is known to be wrong. The state machine itself learns that only after the
+    /// batches in flight.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.has_diverged.load(Acquire)
+    }
+
+    pub(crate) fn record_divergence(&self) {
+        self.has_diverged.store(true, Release);
+    }
+
     pub(crate) fn quota_usage(&self) -> u64 {
         self.quota_usage.load(Acquire)
     }
@@ -42,6 +64,7 @@ impl AppliedLog {
     }
 
     pub(crate) fn record_index(&self, applied: Index) {
+        self.visible.store(applied.0, Release);
         self.index.store(applied.0, SeqCst);
     }
 

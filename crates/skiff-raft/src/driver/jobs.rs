@@ -160,7 +160,7 @@ impl Driver {
             Job::Digest { index } => self.submit(Work::Digest { index }),
             // The state is known to be wrong, so all further reads must fail.
             Job::CloseMachine { index, reason } => {
-                self.submit(Work::Close { index, reason });
+                self.machine.close_diverged(index, reason, self.now);
             }
             // A backup that cannot be stored is served straight from the state machine.
             Job::TakeSnapshot { meta } if task.is_stream => {
@@ -180,7 +180,7 @@ impl Driver {
                 // The state machine's task does not have the node's clock, so the deadline is
                 // converted to the standard one.
                 let until = std::time::Instant::now() + Duration::from_nanos(until.since(self.now));
-                self.submit(Work::Query(Query { token, bytes: query, until }));
+                self.machine.query(Query { token, bytes: query, until }, self.now);
             }
 
             Job::ReadReady { token, .. } => self.callers.allow_read(token),

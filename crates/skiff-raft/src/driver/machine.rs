@@ -3,7 +3,7 @@
 //! The state machine is the application's code, and may be slow or block. The driver therefore does
 //! not call it. It queues `Work` in the `MachineLane`, and a separate task runs that work in order
 //! and sends the results to the mailbox. Local reads bypass the queue, and take the state machine's
-//! read lock.
+//! read lock, or [read its last commit](access).
 //!
 //! For example, for a `Job::Apply` the lane records the batch's last index and queues the batch.
 //! The record stays until `Input::Applied` passes that index. Meanwhile, the driver uses it to
@@ -23,9 +23,11 @@
 //! - `workers` counts the background work for which `Node::stop` waits, so that the node's files
 //!   are free afterwards.
 
+mod access;
 mod erased;
 mod file_check;
 mod queries;
+mod query_task;
 mod source;
 mod space_guard;
 mod task;
@@ -51,7 +53,8 @@ pub(super) use self::{erased::Committed, queries::Query, task::Work};
 use self::{
     erased::SharedMachine,
     file_check::FileCheck,
-    queries::DeferredQueries,
+    queries::{DeferredQueries, WaitingQuery},
+    query_task::{Answerer, QueryLane, QueryTask},
     source::DeferredOpen,
     task::{MachineHandle, MachineTask, OwnThread, QueuedWork},
 };
@@ -173,7 +176,7 @@ impl Teardown {
             // Moves all of it, so that the state machine is also closed on this thread.
             let teardown = self;
             let Some(last) = last else { return Ok(()) };
-            let machine = teardown.slot.get().map(|(_, machine)| machine);
+            let machine = teardown.slot.get().map(|access| access.machine);
             // Only a state machine that is stuck in a job is still locked.
             let machine = machine.as_ref().and_then(|machine| machine.try_read().ok());
             last.save_if_needed(machine.as_deref(), &teardown.applied)
@@ -205,6 +208,8 @@ struct BatchInFlight {
 /// The queue of the state machine's task, and the means to end that task.
 pub(crate) struct MachineLane {
     work: mpsc::UnboundedSender<QueuedWork>,
+    /// Bypasses `work` for an engine with a commit reader. `None` if the node answers no queries.
+    queries: Option<QueryLane>,
     teardown: Teardown,
     /// Present if the state machine has its own thread. Dropped after the fields that end it.
     thread: Option<ExitWait>,
@@ -248,6 +253,20 @@ impl MachineLane {
         }
         let files = Arc::<FileCheck>::default();
         let interrupt = Interrupt::default();
+        // Local reads get the state machine from the slot. A reader keeps a durable state machine's
+        // files open, so it counts as a worker, and `Node::stop` waits for it too.
+        let slot = MachineSlot::new(machine_type.is_durable.then(|| storage.workers().clone()));
+        let queries = hooks.query.map(|start| {
+            let workers = storage.workers().clone();
+            let application = own_thread.as_ref().map(|thread| thread.runtime.clone());
+            QueryLane::new(QueryTask {
+                answerer: Answerer { slot: slot.clone(), applied: Arc::clone(&applied), start },
+                queries: DeferredQueries::new(options.max_deferred_queries, workers),
+                application: application.unwrap_or_else(Handle::current),
+                interrupt: interrupt.clone(),
+                mailbox: mailbox.clone(),
+            })
+        });
         // A deferred state machine is opened later, so the task's parts are gathered in a closure
         // that lacks only the state machine. Until the closure runs, jobs wait in `queue`.
         let spawn = {
@@ -306,9 +325,6 @@ impl MachineLane {
                 task.spawn(queue, own_thread)
             }
         };
-        // Local reads get the state machine from the slot. A reader keeps a durable state machine's
-        // files open, so it counts as a worker, and `Node::stop` waits for it too.
-        let slot = MachineSlot::new(machine_type.is_durable.then(|| storage.workers().clone()));
         let (task, opener) = match initial {
             Initial::Open(machine, _) => (spawn(slot.put(machine)), None),
             Initial::Deferred(source) => {
@@ -334,6 +350,7 @@ impl MachineLane {
         let batches = VecDeque::new();
         Self {
             work,
+            queries,
             teardown,
             thread,
             clock,
@@ -368,6 +385,22 @@ impl MachineLane {
     pub(super) fn submit(&self, work: Work, now: Instant) {
         let hold = self.thread.as_ref().and_then(|_| self.clock.hold(now));
         let _ended = self.work.send(QueuedWork { work, hold });
+    }
+
+    /// Queues a remote query, whose index is applied.
+    pub(super) fn query(&mut self, query: Query, now: Instant) {
+        match &mut self.queries {
+            Some(queries) if self.teardown.slot.has_commit_reader() => {
+                queries.submit(WaitingQuery { query, hold: self.clock.hold(now) });
+            }
+            _ => self.submit(Work::Query(query), now),
+        }
+    }
+
+    /// Fails all reads from now on, also those during the batches in flight.
+    pub(super) fn close_diverged(&self, index: Index, reason: String, now: Instant) {
+        self.teardown.applied.record_divergence();
+        self.submit(Work::Close { index, reason }, now);
     }
 
     /// Has a durable state machine check that its files are in place. Nothing waits for the result,
@@ -479,6 +512,7 @@ mod tests {
     fn lane(callers: BatchWaiters) -> MachineLane {
         MachineLane {
             work: mpsc::unbounded_channel().0,
+            queries: None,
             thread: None,
             clock: Clock::start(),
             task: tokio::spawn(async { Ok(()) }),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skiff_replica::{
-    CommandError, Consistency, FeedHold, HoldChange, Index, Outcome, ReadError, Sessions, Snapshots,
+    CommandError, FeedHold, HoldChange, Index, Outcome, ReadError, Sessions, Snapshots,
 };
 use tokio::time::timeout;
 
@@ -179,10 +179,7 @@ impl<M: Snapshots> Node<M> {
     }
 
     async fn read_holds<T>(&self, read: impl FnOnce(&Sessions) -> T) -> Result<T, FeedError> {
-        let timeout = self.options().command_timeout;
-        self.read_applier(Consistency::Linearizable, timeout, |applier| read(applier.sessions()))
-            .await
-            .map_err(FeedError::Read)
+        self.read_sessions(read).await.map_err(FeedError::Read)
     }
 
     async fn change_hold(&self, change: HoldChange) -> Result<(), FeedError> {

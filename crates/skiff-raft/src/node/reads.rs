@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use skiff_replica::{Applier, Consistency, Index, MachineError, ReadError, Snapshots};
+use skiff_replica::{Applier, Consistency, Index, MachineError, ReadError, Sessions, Snapshots};
 use tokio::time::{Instant, timeout_at};
 
 use super::Node;
@@ -17,10 +17,19 @@ use crate::{
     status::MILLISECOND,
 };
 
+/// The part of the replicated state that a read looks at.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subject {
+    Machine,
+    Sessions,
+}
+
 impl<M: Snapshots> Node<M> {
     /// Calls `read` with this node's state machine, between two batches of commands. Keep it short:
     /// no command is applied while it runs. Waits at most the
     /// [command timeout](crate::Options::command_timeout), which cannot interrupt `read` itself.
+    /// An engine such as `skiff-sqlite` also serves reads during a batch, from its
+    /// [last commit](Snapshots::commit_reader).
     ///
     /// | Consistency | The read sees |
     /// |---|---|
@@ -56,12 +65,23 @@ impl<M: Snapshots> Node<M> {
         timeout: Duration,
         read: impl FnOnce(&M) -> T,
     ) -> Result<T, ReadError> {
-        self.read_applier(consistency, timeout, |applier| read(applier.machine())).await
+        self.read_applier(Subject::Machine, consistency, timeout, |applier| read(applier.machine()))
+            .await
     }
 
-    /// Like `read_within`, with access to the sessions as well as the state machine.
-    pub(crate) async fn read_applier<T>(
+    /// Makes a linearizable read of the sessions.
+    pub(crate) async fn read_sessions<T>(
         &self,
+        read: impl FnOnce(&Sessions) -> T,
+    ) -> Result<T, ReadError> {
+        let timeout = self.shared.options.command_timeout;
+        let read = |applier: &Applier<M>| read(applier.sessions());
+        self.read_applier(Subject::Sessions, Consistency::Linearizable, timeout, read).await
+    }
+
+    async fn read_applier<T>(
+        &self,
+        subject: Subject,
         consistency: Consistency,
         timeout: Duration,
         read: impl FnOnce(&Applier<M>) -> T,
@@ -70,23 +90,25 @@ impl<M: Snapshots> Node<M> {
         let until = deadline_after(timeout);
         self.shared.await_consistency(consistency, timeout, until).await?;
         // There is no state machine while a node that lost its data waits to rejoin, or after a
-        // durable one was closed. While a durable one is read, `_reading` delays `Node::stop`.
-        let Some((_reading, machine)) = self.shared.machine.get() else {
+        // durable one was closed.
+        let Some(mut access) = self.shared.machine.get() else {
             let away = ReadError::NotLeader { leader: None };
             return Err(if self.shared.mailbox.is_closed() { ReadError::Stopped } else { away });
         };
-        let machine = timeout_at(until, machine.read()).await;
-        let machine = machine.map_err(|_| ReadError::Timeout)?;
-        let machine = machine.typed::<M>();
-        match machine.failed() {
-            None => match catch_unwind(AssertUnwindSafe(|| read(machine))) {
-                Ok(value) => Ok(value),
-                // The engine found corruption and is stopping the node.
-                Err(payload) if payload.is::<MachineError>() => Err(ReadError::Stopped),
-                Err(panic) => resume_unwind(panic),
-            },
-            // A failed state machine may hold a partly applied command.
-            Some(_) => Err(ReadError::Stopped),
+        if subject == Subject::Sessions {
+            access.require_sessions();
+        }
+        let state = access.wait(&self.shared.applied, until).await.ok_or(ReadError::Timeout)?;
+        let machine = state.typed::<M>();
+        // A failed state machine may hold a partly applied command.
+        if machine.failed().is_some() || self.shared.applied.has_diverged() {
+            return Err(ReadError::Stopped);
+        }
+        match catch_unwind(AssertUnwindSafe(|| read(machine))) {
+            Ok(value) => Ok(value),
+            // The engine found corruption and is stopping the node.
+            Err(payload) if payload.is::<MachineError>() => Err(ReadError::Stopped),
+            Err(panic) => resume_unwind(panic),
         }
     }
 
@@ -94,7 +116,7 @@ impl<M: Snapshots> Node<M> {
     /// closure, it is the index of the state that the closure sees.
     #[must_use]
     pub fn applied(&self) -> Index {
-        self.shared.applied.index()
+        self.shared.applied.visible()
     }
 
     /// Waits until the node is [ready](Self::ready) and its state machine has applied the log that

@@ -7,6 +7,7 @@ use std::{
 };
 
 use serde::{Serialize, de::DeserializeOwned};
+use skiff_core::Index;
 
 use super::{Batch, Checkpoint, MigrationOutcome, Opened, StateMachine, codec};
 use crate::types::MachineError;
@@ -30,6 +31,10 @@ pub type SnapshotWriter = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Sen
 
 /// Computes a [deferred digest](Snapshots::defer_digest) from a point-in-time view of the state.
 pub type DeferredDigest = Box<dyn FnOnce() -> Result<u64, MachineError> + Send>;
+
+/// Returns a read-only state machine that shows an engine's last commit, with the index of the last
+/// entry in that commit. See [`Snapshots::commit_reader`].
+pub type CommitReader<M> = Box<dyn Fn() -> Option<(M, Index)> + Send + Sync>;
 
 /// Reads and verifies all stored data of a state machine.
 type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
@@ -154,6 +159,27 @@ pub trait Snapshots: StateMachine {
     /// job replaces the calls of `digest` and [`scrub`](Self::scrub). If it fails, this node takes
     /// no part in that comparison.
     fn defer_digest(&self) -> Option<DeferredDigest> {
+        None
+    }
+
+    /// Lets reads and queries continue during [`apply_batch`](Self::apply_batch) and
+    /// [`checkpoint`](Self::checkpoint), for an engine that can read beside an open transaction.
+    /// Called once, after the state machine is opened.
+    ///
+    /// Each read calls the returned function, on any thread, and uses its value in place of this
+    /// state machine. With `None`, the read waits for the state machine, and calls the function
+    /// again at intervals. The engine must keep these rules:
+    ///
+    /// - The function returns quickly, and returns `None` outside those two methods.
+    /// - The value shows exactly the commands up to its index, and those include all earlier
+    ///   batches. The index may be zero if the value shows nothing of the current batch.
+    /// - Until the value is dropped, the engine neither commits nor returns from the method.
+    ///
+    /// A type that wraps an engine can wrap the values of the engine's function.
+    fn commit_reader(&self) -> Option<CommitReader<Self>>
+    where
+        Self: Sized,
+    {
         None
     }
 }

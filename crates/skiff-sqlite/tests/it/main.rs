@@ -13,6 +13,7 @@ mod errors;
 mod generated;
 mod history;
 mod limits;
+mod long_commands;
 mod machine;
 mod math;
 mod migrations;

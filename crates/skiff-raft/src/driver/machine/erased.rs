@@ -24,6 +24,9 @@ use crate::driver::{
 /// The state machine, shared by the task that applies entries and by readers.
 pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
 
+/// The result of [`Snapshots::commit_reader`].
+pub(crate) type CommitReader = Arc<dyn Fn() -> Option<(Box<dyn Machine>, Index)> + Send + Sync>;
+
 /// Starts to answer an encoded query from a remote client.
 pub(crate) type QueryFn = fn(&dyn Machine, &Bytes) -> Result<StartedQuery, Refused>;
 
@@ -76,6 +79,7 @@ pub(crate) trait Machine: ErasedApplier {
     fn defer_digest(&self, index: Index) -> Result<Option<DeferredDigest>, MachineError>;
     fn snapshot_version(&self) -> u32;
     fn check_files(&self) -> Result<(), MachineError>;
+    fn commit_reader(&self) -> Option<CommitReader>;
 }
 
 impl dyn Machine {
@@ -123,6 +127,14 @@ impl<M: Snapshots> Machine for Applier<M> {
 
     fn check_files(&self) -> Result<(), MachineError> {
         Self::check_files(self)
+    }
+
+    fn commit_reader(&self) -> Option<CommitReader> {
+        let reader = self.machine().commit_reader()?;
+        Some(Arc::new(move || {
+            let (machine, index) = reader()?;
+            Some((Box::new(Self::new(machine)), index))
+        }))
     }
 }
 

@@ -18,6 +18,10 @@ use crate::{clock::Hold, driver::workers::Workers, interrupt::Interrupt};
 const WAITING_MAX: usize = 1024;
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
+/// After a larger response a task waits until the driver has counted it against the clients'
+/// budget. Otherwise one batch could encode any number of them.
+pub(super) const LARGE_RESPONSE: usize = 32 << 10;
+
 type Answer = Result<Bytes, Refused>;
 
 /// An encoded query from a remote client.

@@ -9,7 +9,8 @@ use tokio::{
 };
 
 use super::{
-    erased::{MachineType, SharedMachine},
+    access::ReadAccess,
+    erased::{CommitReader, MachineType, SharedMachine},
     task::MachineHandle,
 };
 use crate::{
@@ -73,6 +74,7 @@ pub(crate) struct MachineSlot(Arc<Mutex<Slot>>);
 
 struct Slot {
     machine: Option<SharedMachine>,
+    commit_reader: Option<CommitReader>,
     /// The node has stopped, so a state machine that opens now is not retained.
     is_closed: bool,
     /// Present while a durable state machine is open, because a reader keeps its files open.
@@ -81,23 +83,39 @@ struct Slot {
 
 impl MachineSlot {
     pub(crate) fn new(readers: Option<Workers>) -> Self {
-        Self(Arc::new(Mutex::new(Slot { machine: None, is_closed: false, readers })))
+        Self(Arc::new(Mutex::new(Slot {
+            machine: None,
+            commit_reader: None,
+            is_closed: false,
+            readers,
+        })))
     }
 
     fn lock(&self) -> MutexGuard<'_, Slot> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state machine, and a guard that the reader must drop after it.
-    pub(crate) fn get(&self) -> Option<(Option<Workers>, SharedMachine)> {
+    /// Access to the state machine, if it is open.
+    pub(crate) fn get(&self) -> Option<ReadAccess> {
         let slot = self.lock();
-        Some((slot.readers.clone(), slot.machine.clone()?))
+        Some(ReadAccess {
+            machine: slot.machine.clone()?,
+            commit_reader: slot.commit_reader.clone(),
+            _reading: slot.readers.clone(),
+        })
+    }
+
+    pub(super) fn has_commit_reader(&self) -> bool {
+        self.lock().commit_reader.is_some()
     }
 
     /// Stores the state machine, unless the slot is closed.
     pub(crate) fn put(&self, machine: SharedMachine) -> SharedMachine {
+        // The state machine has no task yet, so its lock is free.
+        let commit_reader = machine.try_read().ok().and_then(|machine| machine.commit_reader());
         let mut slot = self.lock();
         if !slot.is_closed {
+            slot.commit_reader = commit_reader;
             slot.machine = Some(Arc::clone(&machine));
         }
         machine
@@ -109,7 +127,7 @@ impl MachineSlot {
         let machine = {
             let mut slot = self.lock();
             slot.is_closed = true;
-            (slot.machine.take(), slot.readers.take())
+            (slot.commit_reader.take(), slot.machine.take(), slot.readers.take())
         };
         drop(machine);
     }

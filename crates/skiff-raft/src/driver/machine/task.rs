@@ -48,7 +48,7 @@ use tracing::Dispatch;
 use super::{
     erased::{Committed, Hooks, SharedMachine},
     file_check::FileCheck,
-    queries::{AnsweredQuery, DeferredQueries, Query, WaitingQuery, interruptible},
+    queries::{AnsweredQuery, DeferredQueries, LARGE_RESPONSE, Query, WaitingQuery, interruptible},
 };
 use crate::{
     clock::Hold,
@@ -65,10 +65,6 @@ use crate::{
     telemetry::EventBus,
     threads,
 };
-
-/// After a larger response the task waits until the driver has counted it against the clients'
-/// budget. Otherwise one batch could encode any number of them.
-const LARGE_RESPONSE: usize = 32 << 10;
 
 /// The task runs queued jobs for this long before it yields. If it yielded after each, callers
 /// would return one batch at a time, and small batches would never merge again.
