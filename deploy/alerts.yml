@@ -79,7 +79,7 @@ groups:
           skiff_condition{
             impact="warning",
             code!~"data-unsaved|leader-task-stuck|replica-missing",
-            code!~"replica-diverged|migration-failed",
+            code!~"replica-diverged|migration-failed|state-machine-stuck",
             code!~"certificate-expiring|ca-expiring|tls-reload-failed"
           } == 1
         for: 5m

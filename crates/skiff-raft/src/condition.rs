@@ -14,6 +14,7 @@
 
 use std::{
     fmt,
+    ops::RangeInclusive,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -140,6 +141,7 @@ impl Problem<'_> {
                 divergence_remedy(found),
             ),
             Self::ReplicaMissing { name, is_own } => of_missing_replica(name, is_own),
+            Self::MachineStuck { ms, entries } => of_stuck_machine(ms, entries),
             Self::QuotaLow { used, limit } => {
                 let problem =
                     format!("the quota is nearly reached: {used} of {limit} bytes are used");
@@ -213,7 +215,6 @@ impl Problem<'_> {
             | Self::OnlyPreallocatedSpace { .. }
             | Self::DiskLow { .. }
             | Self::DiskSlow { .. }
-            | Self::MachineStuck { .. }
             | Self::Replaying => return None,
         })
     }
@@ -287,6 +288,19 @@ fn of_missing_replica(name: &str, is_own: bool) -> Condition {
     let remedy = "start that host and its replica, and check the network; if the replica's data \
                   is gone, start an empty replica and `replace` the member";
     Condition::new(CODE, Impact::Warning, problem, remedy)
+}
+
+/// Only a warning, because a slow entry is slow on every node, and local reads may still work.
+fn of_stuck_machine(ms: u64, entries: Option<&RangeInclusive<u64>>) -> Condition {
+    let work = match entries {
+        Some(entries) if entries.start() == entries.end() => format!("entry {}", entries.start()),
+        Some(entries) => format!("entries {} to {}", entries.start(), entries.end()),
+        None => "its work".to_owned(),
+    };
+    let problem = format!("the state machine has not finished {work} after {} s", ms / 1000);
+    let remedy = "let a long command or migration finish, and check the disk and its free space; \
+                  if a command can never finish, see `--skip` in `skiff recover --help`";
+    Condition::new("state-machine-stuck", Impact::Warning, problem, remedy)
 }
 
 fn of_expiry(

@@ -10,6 +10,8 @@
 //!
 //! Problems that need the statuses of several nodes, such as a partition, are found by the doctor.
 
+use std::ops::RangeInclusive;
+
 use skiff_replica::transport::{CertificateStatus, TlsStatus};
 
 use crate::{Comparison, FeedHoldStatus, LogWrite, NodeStanding, Status};
@@ -52,7 +54,7 @@ pub enum Problem<'a> {
     /// A write in flight, or else the typical recent write, takes this long.
     DiskSlow { ms: u64, is_pending: bool },
     /// The state machine has made no progress for this long, although it has entries to apply.
-    MachineStuck { ms: u64 },
+    MachineStuck { ms: u64, entries: Option<&'a RangeInclusive<u64>> },
     /// The leader has committed none of its waiting entries for this long.
     CannotCommit { ms: u64 },
     /// The leader is connected to this voter, but cannot count on it for a quorum.
@@ -124,7 +126,7 @@ impl<'a> Problem<'a> {
         problems.extend(disk_speed(status));
         let pending_ms = status.pending_apply_ms.filter(|ms| *ms > STUCK_MS);
         if let Some(ms) = status.stalled_ms.or(pending_ms) {
-            problems.push(Self::MachineStuck { ms });
+            problems.push(Self::MachineStuck { ms, entries: status.applying.as_ref() });
         }
         if status.replaying && status.standing() == NodeStanding::Member {
             problems.push(Self::Replaying);

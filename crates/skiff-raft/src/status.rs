@@ -3,6 +3,8 @@
 mod host;
 mod roles;
 
+use std::ops::RangeInclusive;
+
 use serde::{Deserialize, Serialize};
 use skiff_replica::{
     self as replica, Comparison, Index, InstanceId, Leader, Term,
@@ -132,6 +134,9 @@ pub struct Status {
     pub pending_write: Option<LogWrite>,
     /// Milliseconds since the state machine last made progress, while it has entries to apply.
     pub pending_apply_ms: Option<u64>,
+    /// The indexes of the batch that the state machine is applying. `skiff-sqlite` narrows them to
+    /// the current entry.
+    pub applying: Option<RangeInclusive<u64>>,
     /// The latest comparison that found diverged members, until they rejoin or agree again.
     pub divergence: Option<Comparison>,
     /// The TLS configuration and the open connections; `None` without TLS.

@@ -164,6 +164,7 @@ impl Drop for Telemetry {
             status.lease_ms = None;
             status.pending_write = None;
             status.pending_apply_ms = None;
+            status.applying = None;
             for peer in &mut status.peers {
                 peer.connected = false;
                 peer.lagging = false;

@@ -23,7 +23,7 @@ mod write_limit;
 
 use std::{mem, slice};
 
-use skiff::{At, Batch, Bytes, Encoded, Environment, Index, Raw, Step};
+use skiff::{At, Batch, Bytes, Encoded, Environment, Index, Interrupt, Raw, Step};
 
 use self::attempt::{
     Accepted, Attempt, Command, Mode, alone, attempt_command, attempt_migration, in_savepoint,
@@ -45,6 +45,8 @@ pub(crate) fn apply<A: Application>(writer: &mut Writer, batch: Batch<'_, Sqlite
     // The start may have had no space to complete an interrupted migration.
     migrate_if_due::<A>(run.writer)?;
     while let Some(step) = run.batch.next_step()? {
+        let (Step::Environment { at, .. } | Step::Command { at, .. }) = &step;
+        Interrupt::report_entry(at.index);
         match step {
             Step::Environment { environment, is_second_form, at } => {
                 run.apply_environment(environment, is_second_form, at)?;
@@ -91,6 +93,8 @@ impl<A: Application> Run<'_, '_, A> {
             Shared::MustRunAlone { is_large } => {
                 self.writer.rollback()?;
                 self.commit_before(index)?;
+                // That may have applied earlier commands again.
+                Interrupt::report_entry(index);
                 (write_limit::apply_alone::<A>(self.writer, &command, is_large)?, true)
             }
         };
@@ -236,6 +240,7 @@ impl<A: Application> Run<'_, '_, A> {
 /// Repeats the accepted commands after a rollback, in the open transaction.
 fn apply_again<A: Application>(writer: &mut Writer, commands: &[Command]) -> Fallible {
     for command in commands {
+        Interrupt::report_entry(command.at.index);
         let again = |writer: &mut Writer| attempt_command::<A>(writer, command, Mode::Again);
         // A single command may have run alone because its savepoint did not fit on the disk.
         let attempt = if commands.len() == 1 { again(writer) } else { in_savepoint(writer, again) };

@@ -85,7 +85,7 @@ pub(super) fn progress(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
 
 fn stuck(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
     let ms = cluster.survey.problems(status).into_iter().find_map(|problem| match problem {
-        Problem::MachineStuck { ms } => Some(ms),
+        Problem::MachineStuck { ms, .. } => Some(ms),
         _ => None,
     })?;
     let name = &status.id;

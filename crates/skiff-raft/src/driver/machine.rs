@@ -34,6 +34,7 @@ mod task;
 
 use std::{
     collections::VecDeque,
+    ops::RangeInclusive,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -199,6 +200,8 @@ impl Drop for Teardown {
 
 /// A batch that is queued or being applied.
 struct BatchInFlight {
+    /// The index of its first entry.
+    first: Index,
     /// The index of its last entry.
     last: Index,
     /// Its local callers; `None` if it has none.
@@ -413,13 +416,19 @@ impl MachineLane {
 
     /// Queues a batch, and records it as in flight.
     pub(super) fn apply(&mut self, apply: Committed, callers: Option<BatchWaiters>, now: Instant) {
-        if let Some(last) = apply.entries.last() {
+        if let Some(first) = apply.entries.first()
+            && let Some(last) = apply.entries.last()
+        {
             // Behind another batch, this one's time starts only when that one is applied.
             if self.batches.is_empty() {
                 self.busy_since = Some(now);
                 self.progressed_at = now;
             }
-            self.batches.push_back(BatchInFlight { last: last.index, callers: callers.clone() });
+            self.batches.push_back(BatchInFlight {
+                first: first.index,
+                last: last.index,
+                callers: callers.clone(),
+            });
         }
         self.submit(Work::Apply { apply, callers }, now);
     }
@@ -435,6 +444,14 @@ impl MachineLane {
     /// Nanoseconds since the state machine last made progress, if it has a batch to apply.
     pub(super) fn pending_for(&self, now: Instant) -> Option<u64> {
         self.batches.front().map(|_| now.since(self.progressed_at))
+    }
+
+    /// The entry that is being applied, if the engine reports it, and otherwise the whole batch.
+    pub(super) fn applying(&self) -> Option<RangeInclusive<u64>> {
+        let batch = self.batches.front()?;
+        let entries = batch.first.0..=batch.last.0;
+        let reported = self.teardown.interrupt.reported_entry().0;
+        Some(if entries.contains(&reported) { reported..=reported } else { entries })
     }
 
     /// Fails a caller whose batch is still in flight.
@@ -527,8 +544,8 @@ mod tests {
             opener: None,
             files: Arc::default(),
             batches: VecDeque::from([
-                BatchInFlight { last: Index(3), callers: None },
-                BatchInFlight { last: Index(5), callers: Some(callers) },
+                BatchInFlight { first: Index(1), last: Index(3), callers: None },
+                BatchInFlight { first: Index(4), last: Index(5), callers: Some(callers) },
             ]),
             busy_since: Some(Instant(0)),
             progressed_at: Instant(0),
@@ -546,6 +563,15 @@ mod tests {
         assert_eq!(lane.check_slow(Instant(61), limit), Some(Index(5)));
         lane.applied(Index(5), Instant(70));
         assert_eq!((lane.check_slow(Instant(99), limit), lane.batches_in_flight()), (None, 0));
+    }
+
+    #[tokio::test]
+    async fn a_reported_entry_narrows_only_its_own_batch() {
+        let mut lane = lane(BatchWaiters::default());
+        lane.teardown.interrupt.during(|| Interrupt::report_entry(Index(2)));
+        assert_eq!(lane.applying(), Some(2..=2));
+        lane.applied(Index(3), Instant(1));
+        assert_eq!(lane.applying(), Some(4..=5));
     }
 
     #[tokio::test]

@@ -183,6 +183,7 @@ impl Driver {
             recent_write: self.storage.write_times().recent(self.now),
             pending_write: self.storage.write_times().pending(self.now),
             pending_apply_ms: self.machine.pending_for(self.now).map(|nanos| nanos / MILLISECOND),
+            applying: self.machine.applying(),
             quota_used_bytes: self.publisher.quota_usage(),
             memory_bytes: with_process.then(|| self.memory.measure(self.now)).flatten(),
             recent_commit_us: self.telemetry.metrics().recent_commit_us(),

@@ -334,3 +334,27 @@ async fn a_node_that_is_found_diverged_during_a_command_serves_no_more_reads() {
         assert_eq!(node.stop().await.is_err(), number == 0);
     }
 }
+
+#[tokio::test]
+async fn the_status_names_the_entry_of_a_long_command() {
+    let dir = tempdir().unwrap();
+    let service = <Service>::start(dir.path(), &free_address()).await;
+    let node = &service.node;
+    service.run("SELECT 1").await;
+    let pause = Pause::new("status");
+    let batch = ["SELECT 1", &pause.command(), "SELECT 1"];
+    let [_before, command, _after] = batch.map(|sql| node.submit(sql).unwrap());
+    pause.reached().await;
+    let stuck = async || {
+        node.status().await.conditions.into_iter().find(|it| it.code == "state-machine-stuck")
+    };
+    let condition = eventually_async("a condition", async || stuck().await.ok_or("none")).await;
+    let applying = node.status().await.applying;
+
+    drop(pause);
+    let index = command.await.unwrap().unwrap();
+    assert_eq!(applying, Some(index..=index));
+    assert!(condition.problem.contains(&format!("entry {index} ")), "{condition}");
+    eventually_async("no condition", async || such_that(stuck().await, Option::is_none)).await;
+    node.stop().await.unwrap();
+}

@@ -100,7 +100,7 @@ fn problems(survey: &Survey, status: &Status, remarks: &mut Vec<String>) {
             Problem::WritesRefused { reason } => {
                 remarks.push(format!("`{id}` refuses writes: {reason}"));
             }
-            Problem::MachineStuck { ms } => {
+            Problem::MachineStuck { ms, .. } => {
                 let time = HumanDuration(ms);
                 remarks
                     .push(format!("the state machine of `{id}` has made no progress for {time}"));
