@@ -409,6 +409,8 @@ declare namespace Node {
     commit_stalled_ms?: number;
     /** Milliseconds since the state machine last made progress, while it has entries to apply. */
     pending_apply_ms: number | null;
+    /** The first and the last index of the entries that the state machine is applying. */
+    applying?: { start: number; end: number } | null;
     /** The version of the Rust library. */
     version: string | null;
     feature_level: number | null;
