@@ -36,10 +36,10 @@ impl Gate {
         write()
     }
 
-    /// Runs `commit` while no pass exists.
-    pub(crate) fn closed_during<T>(&self, commit: impl FnOnce() -> T) -> T {
+    /// Runs a commit, or a replacement of the files, while no pass exists.
+    pub(crate) fn closed_during<T>(&self, change: impl FnOnce() -> T) -> T {
         let opened_at = self.close();
-        let result = commit();
+        let result = change();
         lock(&self.state).opened_at = opened_at;
         result
     }

@@ -23,7 +23,7 @@ impl Writer {
         self.copy_to(&copy)?;
         // The old connection stays open until the new one works, so a failure loses nothing. SQLite
         // then closes it without touching the new files, because it sees that its own has moved.
-        *self = Self::install(file, copy)?;
+        *self = self.gate.closed_during(|| Self::install(file, copy))?;
         Ok(())
     }
 
