@@ -107,3 +107,18 @@ test('a digest may change while all members are stopped, and is then compared un
   for (const node of nodes) await eventually(async () => (await node.status()).equal > index);
   assert.deepStrictEqual([cluster.errors, cluster.reports], [[], []]);
 });
+
+test('no automatic comparison starts while a member lacks digest', async (t) => {
+  const hashing = (id) => ({ ...picky(id), digest: () => 'checksum', priority: 1 });
+  const rolling = await deployment(t, (id) => (id === 'a' ? hashing(id) : picky(id)));
+  const switching = await deployment(t, (id) => ({ ...(id === 'a' ? hashing(id) : picky(id)), restoreParts() {} }));
+  for (const cluster of [rolling, switching]) {
+    await cluster.lead('a');
+    await cluster.client().command('none');
+  }
+  // This cluster starts last, so the others' comparisons would precede its own.
+  const control = await deployment(t, hashing);
+  await control.client().command('none');
+  await eventually(async () => (await control.nodes.a.status()).equal);
+  for (const { errors } of [rolling, switching]) assert.deepStrictEqual(errors.map(({ code }) => code), []);
+});

@@ -220,6 +220,9 @@ pub struct Profile {
     /// The nanoseconds that the sender's digest takes. Internal.
     #[doc(hidden)]
     pub digest_cost: u64,
+    /// The sender has turned automatic comparisons of digests off. Internal.
+    #[doc(hidden)]
+    pub compares_on_request: bool,
 }
 
 /// How well a node could serve as the leader, from worst to best.

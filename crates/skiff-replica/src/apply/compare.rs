@@ -86,6 +86,11 @@ impl Member {
         }
         let links = members.keys().filter_map(|id| cx.links().path(*id));
         let peers: Vec<_> = links.map(|link| cx.links().profile(link)).collect();
+        // A rolling restart may be adding the digest. A member that has yet to get it, such as one
+        // in Node.js, would hash something else, and the minority would stop.
+        if peers.iter().any(|peer| peer.compares_on_request) {
+            return;
+        }
         if !self.schedule.is_due(&peers, &cx.local) {
             return;
         }

@@ -106,6 +106,7 @@ impl Replica {
         if let Some(member) = member {
             member.describe_digests(&mut profile, local.now);
         }
+        profile.compares_on_request = local.settings.compare_every.is_none();
         profile.fitness = match &self.phase {
             _ if self.shutdown.is_some() => Fitness::Stopping,
             Phase::Member(member) => fitness::of(member, &self.application, &self.cx),

@@ -202,6 +202,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 feed,
                 compare_after: it.compare_after.map(|at| core_position(Some(at))),
                 digest_cost: it.digest_cost,
+                compares_on_request: it.compares_on_request,
             }));
         }
         body::RESULTS => return results(part).map(|it| Body::Results(Box::new(it))),

@@ -359,8 +359,16 @@ fn fetched(fetched: &Fetched) -> Append {
 }
 
 fn profile(it: &Profile) -> pb::Profile {
-    let Profile { lease_promise, priority, fitness, last_resort, feed, compare_after, digest_cost } =
-        *it;
+    let Profile {
+        lease_promise,
+        priority,
+        fitness,
+        last_resort,
+        feed,
+        compare_after,
+        digest_cost,
+        compares_on_request,
+    } = *it;
     let fitness = match fitness {
         Fitness::Unknown => 0,
         Fitness::Fit => 1,
@@ -380,6 +388,7 @@ fn profile(it: &Profile) -> pb::Profile {
         feed_complete_at,
         compare_after,
         digest_cost,
+        compares_on_request,
     }
 }
 

@@ -301,6 +301,9 @@ pub struct Profile {
     /// The nanoseconds that the sender's digest takes.
     #[prost(uint64, tag = "8")]
     pub digest_cost: u64,
+    /// The sender has turned automatic comparisons of digests off.
+    #[prost(bool, tag = "9")]
+    pub compares_on_request: bool,
 }
 /// The log time that the sender has counted up to since its last entry. From feature level 5 on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
