@@ -33,8 +33,12 @@ impl Member {
             let is_own = self.digests.appended.take().is_some();
             let is_useful = is_own || !self.is_outdated(last.position(), cx);
             let members = self.raft.memberships_from(last.index).next().cloned();
-            // A durable state machine that has stored later entries is past this one.
-            if let Some(members) = members.filter(|_| is_useful && last.index >= self.stored()) {
+            // A durable state machine that has stored later entries is past this one. So may be one
+            // that has stored only this entry, since a migration can follow without a batch record.
+            let may_have_migrated =
+                cx.local.policy.writes_environment && last.index == self.stored();
+            let is_past = last.index < self.stored() || may_have_migrated;
+            if let Some(members) = members.filter(|_| is_useful && !is_past) {
                 self.digests.begin(last.index, members, cx.local.now);
                 self.schedule.digest_requested(last.index, cx.local.now);
                 cx.local.push(Job::Digest { index: last.index });

@@ -148,9 +148,7 @@ impl Digests {
             verdict => Some((own.index, verdict)),
         };
         let (index, verdict) = self.own.iter().rev().find_map(decided)?;
-        // An agreement is final. Peers that replay the entry with a faulty program, one after the
-        // other, must not stop the last correct member.
-        if self.agreed.is_some_and(|known| known.index >= index) {
+        if self.has_agreed_at(index) {
             return None;
         }
         if verdict == Verdict::Diverged {
@@ -158,6 +156,12 @@ impl Digests {
         }
         self.agreed = Some(Agreement { index, found_at: now });
         None
+    }
+
+    /// An agreement is final. Peers that replay the entry with a faulty program, one after the
+    /// other, must not outvote the last correct member.
+    fn has_agreed_at(&self, index: Index) -> bool {
+        self.agreed.is_some_and(|known| known.index >= index)
     }
 
     fn verdict(&self, own: &Own, me: Me) -> Verdict {
@@ -204,7 +208,11 @@ impl Digests {
     /// majority it first waits for `delay`, since further digests may be in flight.
     pub(super) fn report(&mut self, me: Me, now: Instant, delay: u64) -> Option<Comparison> {
         let newest = self.own.iter().rposition(|own| own.value.is_some())?;
-        let (found, _) = self.comparison(self.own.get(newest)?, me);
+        let own = self.own.get(newest)?;
+        if self.has_agreed_at(own.index) && self.verdict(own, me) == Verdict::Diverged {
+            return None;
+        }
+        let (found, _) = self.comparison(own, me);
         let own = self.own.get_mut(newest)?;
         let is_one_of_many = found.different.len() == 1 && found.equal.is_empty();
         let waits = found.equal.is_empty() && now < own.since.after(delay);
@@ -257,6 +265,12 @@ mod tests {
         hear(&mut digests, 3, 10, 7);
         assert_eq!(digests.check(ME, NOW), None, "the newest word of each counts");
         assert_eq!(digests.agreed(), Some(Agreement { index: Index(10), found_at: NOW }));
+        hear(&mut digests, 3, 10, 8);
+        assert_eq!(
+            (digests.check(ME, NOW), digests.report(ME, NOW, 0)),
+            (None, None),
+            "it is final"
+        );
     }
 
     #[test]
