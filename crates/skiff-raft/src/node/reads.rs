@@ -162,7 +162,7 @@ impl RunningNode {
             _ => None,
         };
         match index {
-            Some(index) if self.applied.index() >= index => Ok(()),
+            Some(index) if self.applied.visible() >= index => Ok(()),
             Some(index) => match timeout_at(until, self.applied.reached(index)).await {
                 Ok(true) => Ok(()),
                 Ok(false) => Err(ReadError::Stopped),
