@@ -14,6 +14,7 @@ const PHRASES = [
   // Options.
   [/with `?--rejoin`?/g, 'with the option rejoin: true'],
   ['without --learner', 'without the option learner'],
+  ['a state machine with that `VERSION`', 'a program with that version'],
   ['(--peers)', '(options.peers)'],
   ['(`--tls DIR`)', '(the option tls)'],
   [', or with `--peer-cert-file`, its key and its CAs if the node uses those', ''],

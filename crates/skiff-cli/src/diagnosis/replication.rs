@@ -9,7 +9,7 @@ use super::{
     finding::is_explained,
     remedy::{Command, Setting},
 };
-use crate::output::text::{HumanDuration, names};
+use crate::output::text::HumanDuration;
 
 /// A member lags once it lacks an entry of this age, in election timeouts and at least.
 const LAG_TIMEOUTS: u64 = 10;

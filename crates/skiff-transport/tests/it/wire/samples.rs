@@ -404,7 +404,7 @@ fn any_results() -> impl Strategy<Value = Body> {
         hash,
     });
     let digest = (index(), number()).prop_map(|(index, value)| Digest { index, value });
-    let parts = (index(), index(), proptest::collection::vec(range, 0..4), option::of(digest));
+    let parts = (index(), index(), vec(range, 0..4), option::of(digest));
     parts.prop_map(|(applied, since, rejections, migration)| {
         Body::Results(Box::new(Results { applied, since, rejections, migration }))
     })
