@@ -8,10 +8,10 @@
 //! | `skiff_seal` | The [checksum](crate::seal) of the database |
 //! | `skiff_migration_runs` | The [record] of each migration |
 //!
-//! The first environment entry creates `skiff_rules` and `skiff_seal`. The leader appends that entry
-//! only once no member runs release 0.1.1, which would neither follow the [rules](crate::sandbox) nor
-//! update the seal. Likewise, the first entry of the second form creates `skiff_migration_runs`, and
-//! the second rules apply to a database that has this table.
+//! The first environment entry creates `skiff_rules` and `skiff_seal`. The leader appends that
+//! entry only once no member runs release 0.1.1, which would neither follow the
+//! [rules](crate::sandbox) nor update the seal. Likewise, the first entry of the second form
+//! creates `skiff_migration_runs`, and the second rules apply to a database that has this table.
 
 use rusqlite::{Connection, Result};
 use skiff::{At, Bytes, Checkpoint, Environment, Index, LogTime, MigrationOutcome, Opened};

@@ -1,19 +1,21 @@
 //! Rejects a command that writes too much, before it fills the disk of every node.
 //!
-//! The pages that a command changes differ between nodes, because a compacted file has fuller pages.
-//! So the limit applies to the *content*: the bytes of all rows and index entries, which are the same
-//! in any layout. A command's *allowance* is its limit, or a share of the content if that is more.
+//! The pages that a command changes differ between nodes, because a compacted file has fuller
+//! pages. So the limit applies to the *content*: the bytes of all rows and index entries, which are
+//! the same in any layout. A command's *allowance* is its limit, or a share of the content if that
+//! is more.
 //!
 //! Measuring the content reads the whole database. But a command that changes few pages cannot add
-//! much, so it first runs with a [`Budget`] that proves it to be within its allowance. Only a command
-//! that exceeds this budget runs again, between two measurements. The share keeps the cost of those
-//! measurements in proportion to the command's own work.
+//! much, so it first runs with a [`Budget`] that proves it to be within its allowance. Only a
+//! command that exceeds this budget runs again, between two measurements. The share keeps the cost
+//! of those measurements in proportion to the command's own work.
 //!
-//! The measured run has a budget too, which ends a command that would fill the disk before the second
-//! measurement. No layout needs that much space for content within the allowance.
+//! The measured run has a budget too, which ends a command that would fill the disk before the
+//! second measurement. No layout needs that much space for content within the allowance.
 //!
-//! For example, with a limit of 24 MiB and an empty database, a command that inserts 1 MiB runs once.
-//! One that inserts 30 MiB is measured and rejected. One that inserts 1 GiB is ended at 61 MiB.
+//! For example, with a limit of 24 MiB and an empty database, a command that inserts 1 MiB runs
+//! once. One that inserts 30 MiB is measured and rejected. One that inserts 1 GiB is ended at 61
+//! MiB.
 
 use std::mem;
 
@@ -45,7 +47,8 @@ const OVERHEAD_BYTES: u64 = 1 << 20;
 /// must never change. The prefix `temp` keeps a table of the application from hiding `dbstat`.
 const MEASURE: &str = "
     SELECT coalesce(sum(pgsize), 0), coalesce(sum((path = '/') * pgsize / 2 + CASE
-        WHEN pagetype = 'overflow' THEN pgsize WHEN payload > 0 THEN payload + 6 * ncell ELSE 0 END), 0)
+        WHEN pagetype = 'overflow' THEN pgsize
+        WHEN payload > 0 THEN payload + 6 * ncell ELSE 0 END), 0)
     FROM temp.dbstat('main') WHERE name = ?";
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,11 +1,11 @@
 //! The policy for *scripts*: `SCHEMA`, and migrations under the second rules.
 //!
-//! People and generators write a script for a connection of its own, so it has `BEGIN`, `COMMIT` and
-//! pragmas. Skiff runs it in one transaction, and replaces the connection afterwards. So a script
-//! may change the connection, and SQLite skips the statements whose work is Skiff's.
+//! People and generators write a script for a connection of its own, so it has `BEGIN`, `COMMIT`
+//! and pragmas. Skiff runs it in one transaction, and replaces the connection afterwards. So a
+//! script may change the connection, and SQLite skips the statements whose work is Skiff's.
 //!
-//! For example, of `PRAGMA synchronous = OFF; PRAGMA legacy_alter_table = ON; BEGIN`, only the second
-//! statement has an effect, which ends with the script.
+//! For example, of `PRAGMA synchronous = OFF; PRAGMA legacy_alter_table = ON; BEGIN`, only the
+//! second statement has an effect, which ends with the script.
 
 use rusqlite::hooks::{AuthAction, AuthContext, TransactionOperation};
 

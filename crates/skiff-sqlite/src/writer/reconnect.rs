@@ -23,7 +23,8 @@ impl Writer {
         let enforces_keys = self.enforces_keys;
         let is_copy = self.path != file.path();
         if !is_copy && file.needs_rescue() {
-            wait_for_space(|| self.rescue_if_displaced(&file))?;
+            // Reads run beside a batch, but must not see the files being replaced.
+            wait_for_space(|| file.readers.gate.closed_during(|| self.rescue_if_displaced(&file)))?;
             return self.enforce_keys(enforces_keys);
         }
         let mut new =

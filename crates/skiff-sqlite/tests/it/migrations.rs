@@ -122,6 +122,21 @@ fn a_start_completes_a_migration_that_a_crash_interrupted() {
     }
 }
 
+#[cfg(unix)]
+#[test]
+fn a_migration_survives_the_deletion_of_the_files() {
+    let mut log = Log::of(&["INSERT INTO t VALUES (1, 1)"]);
+    let mut replica = Replica::<1>::open(<Replica>::new().stop());
+    replica.apply(&log, 1);
+    for suffix in ["", "-wal", "-shm"] {
+        fs::remove_file(replica.file(suffix)).unwrap();
+    }
+    // The connection is replaced after the migration, and only the old one has the data.
+    log.environment(1);
+    replica.apply(&log, 1);
+    assert_eq!(Replica::<1>::open(replica.stop()).query("SELECT * FROM t"), ["1|1|10"]);
+}
+
 #[test]
 fn a_later_version_can_replace_a_failed_migration() {
     let (mut log, mut replica) = with_duplicate::<3>();
