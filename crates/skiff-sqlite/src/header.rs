@@ -52,6 +52,12 @@ pub(crate) fn has_current_format(db: &Db) -> Fallible<bool> {
     Ok(db.pages().is_first_page_current() && format == CURRENT_FORMAT)
 }
 
+/// Whether the file has an earlier format. Even an outdated header shows that, because no
+/// transaction gives such a file the current format.
+pub(crate) fn has_old_format(db: &Db) -> Fallible<bool> {
+    Ok((1..CURRENT_FORMAT).contains(&Header::of(db)?.number(SCHEMA_FORMAT)))
+}
+
 /// Fails if the header contradicts the schema.
 pub(crate) fn check(db: &Db) -> Fallible {
     // A newer first page in the write-ahead log has passed SQLite's checksum for that log.

@@ -59,7 +59,7 @@ pub(crate) struct Space {
     /// As of the last commit.
     pub(crate) size: Size,
     /// `false` for a file that release 0.1.1 or another program has created.
-    can_shrink: bool,
+    pub(crate) can_shrink: bool,
     /// The file shrinks with the next complete checkpoint of the write-ahead log.
     awaits_truncation: bool,
     /// The size of the write-ahead log at which commands next wait for readers.
@@ -117,7 +117,7 @@ impl Space {
         self.compaction_failed_at = Some(Instant::now());
     }
 
-    pub(crate) const fn used_bytes(&self) -> u64 {
+    const fn used_bytes(&self) -> u64 {
         self.size.used_pages() as u64 * self.page_bytes as u64
     }
 

@@ -14,7 +14,7 @@
 use rusqlite::{Connection, ffi};
 use skiff::{At, Bytes, Encoded};
 
-use super::write_limit::{Content, WriteLimit};
+use super::write_limit::{Stage, WriteLimit};
 use crate::{
     application::{Application, Transaction},
     catalog,
@@ -47,8 +47,8 @@ pub(super) enum Mode {
     /// caller discards it and runs the command alone.
     Shared,
     /// In its own transaction, on a connection that was reset. The result is final, unless the
-    /// write limit needs to know more about the content.
-    Alone(Content),
+    /// write limit needs a further stage.
+    Alone(Stage),
     /// After a rollback undid the accepted command. Its result is known, and only its changes are
     /// needed.
     Again,
@@ -151,11 +151,11 @@ pub(super) fn attempt_command<A: Application>(
             Ok(Accepted { response, items, retries_migration })
         })
     };
-    let write_limit = |content| WriteLimit { bytes, command_bytes: encoded.len() as u64, content };
+    let write_limit = |stage| WriteLimit { bytes, command_bytes: encoded.len() as u64, stage };
     let attempt = match mode {
         _ if !writer.catalog.has_second_rules => run(writer),
-        Mode::Shared => write_limit(Content::AtLeast(0)).enforce(writer, run),
-        Mode::Alone(content) => write_limit(content).enforce(writer, run),
+        Mode::Shared => write_limit(Stage::Unmeasured).enforce(writer, run),
+        Mode::Alone(stage) => write_limit(stage).enforce(writer, run),
         Mode::Again => run(writer),
     }?;
     let retries_migration = attempt.result.as_ref().is_ok_and(|it| it.retries_migration);

@@ -5,17 +5,19 @@
 //! the same in any layout. A command's *allowance* is its limit, or a share of the content if that
 //! is more.
 //!
-//! Measuring the content reads the whole database. But a command that changes few pages cannot add
-//! much, so it first runs with a [`Budget`] that proves it to be within its allowance. Only a
-//! command that exceeds this budget runs again, between two measurements. The share keeps the cost
-//! of those measurements in proportion to the command's own work.
+//! A command must also end before it fills the disk, so its runs have a [`Budget`] of pages. In a
+//! node's own file, an exceeded budget decides nothing. The command only moves to the next
+//! [`Stage`]:
 //!
-//! The measured run has a budget too, which ends a command that would fill the disk before the
-//! second measurement. No layout needs that much space for content within the allowance.
+//! 1. A command that changes few pages cannot add much, so it is accepted without a measurement.
+//! 2. A larger command runs between two measurements, each of which reads the whole database. Its
+//!    budget is so low that it would also pass the next stage.
+//! 3. A still larger command runs on a *canonical copy*, which has the same layout on all nodes. It
+//!    is rejected if it exceeds the budget there. Otherwise it runs in the node's file without one.
 //!
 //! For example, with a limit of 24 MiB and an empty database, a command that inserts 1 MiB runs
 //! once. One that inserts 30 MiB is measured and rejected. One that inserts 1 GiB is ended at 61
-//! MiB.
+//! MiB, on the copy.
 
 use std::mem;
 
@@ -29,6 +31,7 @@ use crate::{
     meter::{Budget, Meter},
     rejection::Rejection,
     sandbox::Observed,
+    space::wait_for_space,
     writer::Writer,
 };
 
@@ -36,8 +39,9 @@ use crate::{
 const SHARE: u64 = 4;
 /// A byte of a page holds at most this much content, as [`MEASURE`] counts it.
 const DENSITY_MAX: u64 = 2;
-/// A byte of content takes fewer bytes of pages, since SQLite merges pages that are a third full.
-const SPARSENESS_MAX: u64 = 8;
+/// New entries take at most this many times the pages that they take in another layout, because a
+/// split leaves pages at least a third full.
+const LAYOUT_FACTOR: u64 = 3;
 /// Covers the pages of the schema and of SQLite's bookkeeping, however low the limit is.
 const OVERHEAD_BYTES: u64 = 1 << 20;
 
@@ -57,11 +61,24 @@ pub(super) struct Usage {
     content: u64,
 }
 
-/// What is known about the content before a command.
+/// Selects the budget of a run. A `Usage` was measured before the command.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Content {
-    AtLeast(u64),
+pub(super) enum Stage {
+    Unmeasured,
     Measured(Usage),
+    OnCanonicalCopy(Usage),
+    WithoutBudget(Usage),
+}
+
+impl Stage {
+    const fn usage(self) -> Option<Usage> {
+        match self {
+            Self::Unmeasured => None,
+            Self::Measured(usage) | Self::OnCanonicalCopy(usage) | Self::WithoutBudget(usage) => {
+                Some(usage)
+            }
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -69,12 +86,12 @@ pub(super) struct WriteLimit {
     /// As the application has stated it.
     pub(super) bytes: u64,
     pub(super) command_bytes: u64,
-    pub(super) content: Content,
+    pub(super) stage: Stage,
 }
 
 impl WriteLimit {
     /// Runs an attempt. If that sets `exceeds_write_limit`, the caller must roll the transaction
-    /// back, and the rejection is final only if the content was measured.
+    /// back. The budget was then exceeded, which is final only on the canonical copy.
     pub(super) fn enforce<T>(
         self,
         writer: &mut Writer,
@@ -91,40 +108,46 @@ impl WriteLimit {
             Ok(attempt)
         });
         let meter = mem::take(&mut *writer.db.meter());
-        let attempt = match attempt {
+        let mut attempt = match attempt {
             // SQLite takes a refused write for a full disk.
             Ok(_) | Err(Failure::Full) if meter.is_exceeded => return Ok(self.rejection()),
             attempt => attempt?,
         };
-        if let Content::Measured(before) = self.content
+        if let Some(before) = self.stage.usage()
             && attempt.result.is_ok()
             && measure(&writer.db)?.content.saturating_sub(before.content) > self.allowance()
         {
-            return Ok(self.rejection());
+            attempt.result = Err(Rejection::WriteLimit(self.bytes));
         }
         Ok(attempt)
     }
 
     fn allowance(self) -> u64 {
-        let (Content::AtLeast(content) | Content::Measured(Usage { content, .. })) = self.content;
+        let content = self.stage.usage().unwrap_or_default().content;
         self.bytes.saturating_add(self.command_bytes).max(content / SHARE)
     }
 
     fn budget(self) -> Budget {
         let allowance = self.allowance();
-        // Sorting may take two copies of what the database holds.
-        let temporary = |content: u64| allowance.saturating_add(2 * content);
-        match self.content {
-            Content::AtLeast(content) => {
-                Budget { log_bytes: allowance / DENSITY_MAX, temporary_bytes: temporary(content) }
-            }
-            Content::Measured(Usage { page_bytes, content }) => {
+        let Usage { page_bytes, content } = self.stage.usage().unwrap_or_default();
+        // With the content, only a command that rewrites most of the database pays for a copy.
+        let in_own_file = allowance / DENSITY_MAX + content;
+        let log_bytes = match self.stage {
+            Stage::Unmeasured | Stage::Measured(_) => in_own_file,
+            Stage::OnCanonicalCopy(_) => {
                 // Every page may change and split, and new pages may be just under half full.
                 let existing = page_bytes + content + OVERHEAD_BYTES;
-                let new = allowance.saturating_mul(5) / 2;
-                Budget { log_bytes: existing + new, temporary_bytes: temporary(content) }
+                let allowed = allowance.saturating_mul(5) / 2;
+                // Another node may have accepted the command in its own file.
+                let accepted_elsewhere = in_own_file.saturating_mul(LAYOUT_FACTOR);
+                existing.saturating_add(allowed.max(accepted_elsewhere))
             }
-        }
+            Stage::WithoutBudget(_) => {
+                return Budget { log_bytes: u64::MAX, temporary_bytes: u64::MAX };
+            }
+        };
+        // Sorting may take two copies of what the database holds.
+        Budget { log_bytes, temporary_bytes: allowance.saturating_add(2 * content) }
     }
 
     fn rejection<T>(self) -> Attempt<T> {
@@ -133,53 +156,48 @@ impl WriteLimit {
     }
 }
 
-/// Applies a command alone, and learns only as much about the content as its result needs.
+/// Applies a command alone, in as few stages as its result needs.
 /// `is_large` tells that the command has already exceeded the smallest budget.
 pub(super) fn apply_alone<A: Application>(
     writer: &mut Writer,
     command: &Command,
     is_large: bool,
 ) -> Fallible<Attempt<Accepted<A::Response>>> {
-    let run = |writer: &mut Writer, content| {
-        alone(writer, |writer| attempt_command::<A>(writer, command, Mode::Alone(content)))
+    let run = |writer: &mut Writer, stage| {
+        alone(writer, |writer| attempt_command::<A>(writer, command, Mode::Alone(stage)))
     };
-    // Most commands that run alone are small, and need not even the estimate.
     if !is_large {
-        let attempt = run(writer, Content::AtLeast(0))?;
+        let attempt = run(writer, Stage::Unmeasured)?;
         if !attempt.observed.exceeds_write_limit {
             return Ok(attempt);
         }
     }
-    let attempt = run(writer, Content::AtLeast(least_content(writer)?))?;
-    if !attempt.observed.exceeds_write_limit {
-        return Ok(attempt);
-    }
-    let attempt = run(writer, Content::Measured(measure(&writer.db)?))?;
-    if attempt.observed.exceeds_write_limit {
+    let usage = measure(&writer.db)?;
+    let attempt = run(writer, Stage::Measured(usage))?;
+    if attempt.result.is_err() {
         // The discarded pages may have taken most of the free space.
         writer.release_log()?;
     }
-    Ok(attempt)
-}
-
-/// A lower bound of the content, for which no table of the application is read.
-fn least_content(writer: &Writer) -> Fallible<u64> {
-    let others = usage_of(&writer.db, OWN_TABLES.into_iter().chain(["sqlite_schema"]))?;
-    // The file also has a map with a few bytes for each page, even a free one.
-    let bookkeeping = 8 * writer.space.size.pages as u64;
-    Ok(writer.space.used_bytes().saturating_sub(others.page_bytes + bookkeeping) / SPARSENESS_MAX)
+    if !attempt.observed.exceeds_write_limit {
+        return Ok(attempt);
+    }
+    // A database that cannot be copied has no budget on any node.
+    if let Some(mut copy) = wait_for_space(|| writer.canonical_copy())? {
+        let stage = Stage::OnCanonicalCopy(measure(&copy.writer.db)?);
+        let attempt = run(&mut copy.writer, stage)?;
+        if matches!(attempt.result, Err(Rejection::WriteLimit(_))) {
+            return Ok(attempt);
+        }
+    }
+    run(writer, Stage::WithoutBudget(usage))
 }
 
 fn measure(db: &Connection) -> Fallible<Usage> {
     let mut select = db.prepare("SELECT name FROM main.sqlite_schema WHERE rootpage > 0")?;
     let names: Vec<String> = select.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
-    usage_of(db, names.iter().map(String::as_str).filter(|name| !OWN_TABLES.contains(name)))
-}
-
-fn usage_of<'n>(db: &Connection, names: impl Iterator<Item = &'n str>) -> Fallible<Usage> {
     let mut select = db.prepare(MEASURE)?;
     let mut usage = Usage::default();
-    for name in names {
+    for name in names.iter().filter(|name| !OWN_TABLES.contains(&name.as_str())) {
         let (page_bytes, content): (u64, u64) = select.query_row([name], |row| row.try_into())?;
         usage.page_bytes += page_bytes;
         usage.content += content;

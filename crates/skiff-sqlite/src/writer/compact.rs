@@ -3,38 +3,83 @@
 //! Each node does this at another time, so no command may notice it. `VACUUM INTO` keeps hidden row
 //! IDs, unlike a plain `VACUUM`. The differences that it does cause are undone here, and a copy with
 //! other rows is discarded.
+//!
+//! The layout of such a copy depends only on its rows, which the write limit relies on.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::Path,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use rusqlite::{Connection, types::ValueRef};
+use skiff::Checkpoint;
 use tempfile::NamedTempFile;
 
 use super::Writer;
 use crate::{
-    catalog::has_table,
+    catalog::{self, has_table},
     digest,
     failure::{Failure, Fallible},
     file::File,
+    header,
+    rejection::Rejection,
 };
+
+/// An open copy of the database, which is deleted when it is dropped.
+pub(crate) struct Compacted {
+    /// Closes before its file is deleted, and so removes its write-ahead log.
+    pub(crate) writer: Writer,
+    path: NamedTempFile,
+}
 
 impl Writer {
     /// Returns a copy without free pages.
     pub(crate) fn compact_copy(&self, file: &Arc<File>) -> Fallible<NamedTempFile> {
-        let copy = file.create_copy()?;
-        // As text, because SQLite would read a blob in the database's encoding.
-        let path = ValueRef::Text(copy.path().as_os_str().as_encoded_bytes());
-        self.committing(|| {
-            self.db.execute_batch("PRAGMA auto_vacuum = INCREMENTAL")?;
-            self.db.execute("VACUUM INTO ?", [path])
-        })?;
-        restore_schema_rows(&self.db, copy.path())?;
-
-        let compacted = Self::open_rearranged(file, copy.path())?;
-        if digest::of(&compacted.db)? != digest::of(&self.db)? {
+        let copy = self.vacuum(file)?;
+        if digest::of(&copy.writer.db)? != digest::of(&self.db)? {
             return Err(Failure::CopyDiffers);
         }
-        compacted.merge_log()?;
-        Ok(copy)
+        copy.writer.merge_log()?;
+        Ok(copy.path)
+    }
+
+    /// Returns a copy that has the same layout on all nodes, or `None` if no node can make one.
+    pub(crate) fn canonical_copy(&self) -> Fallible<Option<Compacted>> {
+        if header::has_old_format(&self.db)? {
+            return Ok(None);
+        }
+        let _earlier = self.db.take_fault();
+        let mut first = match (self.vacuum(&self.file), self.db.take_fault()) {
+            (Ok(copy), _) => copy,
+            (Err(_), Some(fault)) => return Err(fault),
+            (Err(Failure::CopyDiffers), None) => return Ok(None),
+            (Err(Failure::Sqlite(error)), None) => {
+                // For example, the schema names a function that only a migration had registered.
+                let _same_on_all_nodes = Rejection::of(error)?;
+                return Ok(None);
+            }
+            (Err(failure), None) => return Err(failure),
+        };
+        // The batch records differ between nodes, and would shift the other pages.
+        first.writer.transaction(|db| catalog::set_checkpoint(db, &Checkpoint::default()))?;
+        first.writer.vacuum(&self.file).map(Some)
+    }
+
+    fn vacuum(&self, file: &Arc<File>) -> Fallible<Compacted> {
+        let path = file.create_copy()?;
+        // In a file that can shrink, the pragma would write the first page without a seal.
+        if !self.space.can_shrink {
+            self.committing(|| self.db.execute_batch("PRAGMA auto_vacuum = INCREMENTAL"))?;
+        }
+        // As text, because SQLite would read a blob in the database's encoding.
+        let name = ValueRef::Text(path.path().as_os_str().as_encoded_bytes());
+        // Only the copy is committed, so reads need not wait as they do for `committing`.
+        self.may_commit.store(true, Relaxed);
+        let copied = self.db.execute("VACUUM INTO ?", [name]);
+        self.may_commit.store(false, Relaxed);
+        copied?;
+        restore_schema_rows(&self.db, path.path())?;
+        Ok(Compacted { writer: Self::open_rearranged(file, path.path())?, path })
     }
 }
 

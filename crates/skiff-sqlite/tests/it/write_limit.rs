@@ -75,6 +75,54 @@ fn the_limit_falls_at_the_same_byte_in_any_layout() {
     assert!((100_000..110_000).contains(&accepted), "{accepted}");
 }
 
+/// Two replicas with equal rows. The first has one nearly empty page for each row.
+fn sparse_and_compacted() -> (Log, [Replica; 2]) {
+    let mut log = Log::of(&[
+        &fill(500, 3_000),
+        "UPDATE t SET v = NULL",
+        "CREATE TABLE ballast AS SELECT zeroblob(3000000);\nDROP TABLE ballast",
+    ]);
+    // Only the first replica keeps this item in its file.
+    log.push(Command { item_bytes: 300_000, .."SELECT 1".into() });
+    let mut replicas = [<Replica>::new(), Replica::adopting("auto_vacuum = NONE")];
+    for replica in &mut replicas {
+        replica.apply(&log, usize::MAX);
+    }
+    replicas[1].checkpoint();
+    let pages = "SELECT count(*) > 400 FROM dbstat WHERE name = 't'";
+    assert_eq!(replicas.each_ref().map(|it| it.query(pages)), [["1"], ["0"]]);
+    (log, replicas)
+}
+
+#[test]
+fn nearly_empty_pages_do_not_raise_the_allowance() {
+    let (mut log, replicas) = sparse_and_compacted();
+    log.push(limited(&fill(1, 3_000), 100));
+    for mut replica in replicas {
+        assert_eq!(replica.apply(&log, 1), [Err(Rejection::WriteLimit(100))]);
+    }
+}
+
+#[test]
+fn the_working_space_ends_at_the_same_byte_in_any_layout() {
+    let (mut log, mut replicas) = sparse_and_compacted();
+    let sql = "UPDATE t SET v = zeroblob(2500);\nUPDATE t SET v = NULL";
+    let mut rejected = 0;
+    let mut accepted = 1 << 19;
+    while accepted - rejected > 1 {
+        let limit = u64::midpoint(rejected, accepted);
+        log.push(limited(sql, limit));
+        let [one, other] = replicas.each_mut().map(|it| it.apply(&log, 1));
+        assert_eq!(one, other, "{limit}");
+        if one[0].is_ok() { accepted = limit } else { rejected = limit }
+    }
+    assert!((1..(1 << 19) - 1).contains(&rejected), "{rejected}");
+    for replica in replicas {
+        assert_eq!(std::fs::read_dir(&replica.dir).unwrap().count(), 3, "a copy is left");
+        assert_eq!(<Replica>::open(replica.killed()).digest(), replica.digest());
+    }
+}
+
 #[test]
 fn work_in_proportion_to_the_data_or_the_command_is_accepted() {
     let mut log = Log::new();
