@@ -121,11 +121,12 @@ fn compile_writes(db: &Connection, table: &str) -> Result<()> {
 fn find_orphan(db: &Connection, table: &str) -> Result<Option<Failure>> {
     let check = format!("PRAGMA main.foreign_key_check({})", quoted(table));
     let orphan = db.query_row(&check, [], |found| {
-        let row = match found.get::<_, Option<i64>>("rowid")? {
+        let (_table, row_id, parent): (String, Option<i64>, String) = found.try_into()?;
+        let row = match row_id {
             Some(id) => format!("row {id}"),
             None => "a row".to_owned(),
         };
-        Ok(Failure::OrphanedRow { table: table.to_owned(), row, parent: found.get("parent")? })
+        Ok(Failure::OrphanedRow { table: table.to_owned(), row, parent })
     });
     orphan.optional()
 }

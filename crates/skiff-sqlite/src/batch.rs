@@ -34,7 +34,6 @@ use crate::{
     failure::{Failure, Fallible},
     machine::Sqlite,
     migration::{self, Migration, record},
-    schema,
     space::wait_for_space,
     writer::Writer,
 };
@@ -285,7 +284,6 @@ fn migrate(writer: &mut Writer, step: &Migration, at: At) -> Fallible<bool> {
 /// Commits either the migration or the reason why it fails.
 fn commit_migration(writer: &mut Writer, step: &Migration, at: At) -> Fallible {
     let Migration { from, to, .. } = *step;
-    let shape_before = schema::shape(&writer.db)?;
     let failure = writer.waiting_for_space(|writer| {
         let outcome = alone(writer, |writer| attempt_migration(writer, step, at))?;
         let failure = outcome.result.err().map(|rejection| {
@@ -301,9 +299,7 @@ fn commit_migration(writer: &mut Writer, step: &Migration, at: At) -> Fallible {
             }
         }
         if writer.catalog.has_second_rules {
-            // Only the change counts, because `upgrade` may have left schemas that differ slightly.
-            let change = schema::shape(&writer.db)?.wrapping_sub(shape_before);
-            record::add(&writer.db, step, at, failure.is_none().then_some(change))?;
+            record::add(&writer.db, step, at, failure.is_none())?;
         }
         writer.commit()?;
         Ok(failure)

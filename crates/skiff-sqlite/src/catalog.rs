@@ -128,17 +128,16 @@ impl Rules {
         if !has_table(db, "skiff_rules")? {
             return Ok(None);
         }
-        db.query_row("SELECT * FROM main.skiff_rules", [], |row| {
+        // Columns are read by position, because a pragma of the application can change their names.
+        let select =
+            "SELECT origin, target, failure, log_index, log_time, random FROM main.skiff_rules";
+        db.query_row(select, [], |row| {
+            let (origin, target, failure, index, time, random) = row.try_into()?;
             let mut trigger = At::default();
-            trigger.index = Index(row.get("log_index")?);
-            trigger.time = LogTime(row.get("log_time")?);
-            trigger.random = row.get::<_, i64>("random")?.cast_unsigned();
-            Ok(Some(Self {
-                origin: row.get("origin")?,
-                target: row.get("target")?,
-                failure: row.get("failure")?,
-                trigger,
-            }))
+            trigger.index = Index(index);
+            trigger.time = LogTime(time);
+            trigger.random = i64::cast_unsigned(random);
+            Ok(Some(Self { origin, target, failure, trigger }))
         })
     }
 

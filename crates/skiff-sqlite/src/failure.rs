@@ -50,13 +50,17 @@ pub(crate) enum Failure {
     InvalidMigrations(String),
     #[error(
         "the migration from version {from} to {to} cannot work ({reason}): correct that step; the \
-         data is unchanged, so the previous program can start again"
+         data is unchanged, so the previous program can start again; but if all members have \
+         already reached version {to}, this node only lags: move the file and its -wal file away \
+         and start this program, which rebuilds them from a snapshot and the log"
     )]
     DefectiveMigration { from: u32, to: u32, reason: Rejection },
     #[error(
         "the migration from version {from} to {to} was edited after it ran at index {index}, so new \
          members would diverge: put its statements back, and make the change in a step to a new \
-         version, which starts at version {from} if the old step has failed"
+         version, which starts at version {from} if the old step has failed; if the step was edited \
+         during its rollout, so that members ran different statements, keep those of the \
+         majority, and replace each other member with an empty node"
     )]
     EditedMigration { from: u32, to: u32, index: Index },
     #[error(

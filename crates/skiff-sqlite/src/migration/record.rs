@@ -3,6 +3,9 @@
 //! The record finds a step that was edited after it ran, in two ways. A node that has the record
 //! compares the step's text with the recorded *fingerprint*, and refuses the program. A new member
 //! has no record and replays the edited step, so members also compare a hash of the outcomes.
+//!
+//! That hash covers only which steps have succeeded. The schemas of correct members may differ
+//! slightly, before and after a step, because each member has called `upgrade` at another index.
 
 use rusqlite::{Connection, OptionalExtension, Result};
 use skiff::{At, Index};
@@ -33,19 +36,15 @@ pub(crate) struct Run {
 }
 
 pub(crate) fn last(db: &Connection) -> Result<Option<Run>> {
-    let select = "SELECT * FROM main.skiff_migration_runs ORDER BY id DESC";
+    let select = "SELECT log_index, random, hash FROM main.skiff_migration_runs ORDER BY id DESC";
     let run = db.query_row(select, [], |row| {
-        Ok(Run {
-            index: Index(row.get("log_index")?),
-            random: row.get::<_, i64>("random")?.cast_unsigned(),
-            hash: row.get::<_, i64>("hash")?.cast_unsigned(),
-        })
+        let (index, random, hash): (u64, i64, i64) = row.try_into()?;
+        Ok(Run { index: Index(index), random: random.cast_unsigned(), hash: hash.cast_unsigned() })
     });
     run.optional()
 }
 
-/// `change` is a hash of what the step did to the schema, or `None` if the step failed.
-pub(crate) fn add(db: &Connection, step: &Migration, at: At, change: Option<u64>) -> Fallible {
+pub(crate) fn add(db: &Connection, step: &Migration, at: At, has_succeeded: bool) -> Fallible {
     let previous = last(db)?.unwrap_or_default();
     let index = if previous.random == at.random {
         previous.index
@@ -56,7 +55,7 @@ pub(crate) fn add(db: &Connection, step: &Migration, at: At, change: Option<u64>
     } else {
         at.index
     };
-    let parts = [previous.hash, step.to.into(), change.is_some().into(), change.unwrap_or(0)];
+    let parts = [previous.hash, step.to.into(), has_succeeded.into()];
     let hash = xxh3_64(parts.map(u64::to_le_bytes).as_flattened());
     db.execute(
         "INSERT INTO main.skiff_migration_runs VALUES (NULL, ?, ?, ?, ?, ?, ?)",

@@ -52,6 +52,7 @@ pub(crate) fn check<A: Application>(file: &Arc<File>, writer: &mut Writer) -> Fa
     let first = next::<A>(version, A::VERSION);
     let steps: Vec<_> = iter::successors(first, |step| next::<A>(step.to, A::VERSION)).collect();
     // Once all members have a step, no older program can return. A refusal would lock them out.
+    // A node that lags cannot know that yet, so the error also tells how to rebuild its database.
     let reached = writer.catalog.rules.as_ref().map_or(0, |rules| rules.target);
     let is_new = !catalog::has_table(&writer.db, "skiff_state")?;
     if is_new || steps.iter().all(|step| step.to <= reached) {

@@ -4,7 +4,7 @@ use std::{cell::Cell, fs};
 
 use skiff::{At, Snapshots};
 use skiff_sqlite::{
-    Application, Migration, Sqlite, Transaction, migration_failure,
+    Application, Migration, Rejection, Sqlite, Transaction, migration_failure,
     rusqlite::{Connection, Result, functions::FunctionFlags},
     schema_version,
 };
@@ -80,6 +80,10 @@ impl<const CASE: u8> Application for Program<CASE> {
 
     fn query(_: &Connection, (): ()) -> Result<()> {
         Ok(())
+    }
+
+    fn write_limit(command: &Command) -> u64 {
+        <Sql>::write_limit(command)
     }
 
     fn configure(db: &Connection) -> Result<()> {
@@ -285,7 +289,7 @@ fn a_step_that_was_edited_after_it_ran_is_refused_by_name() {
 }
 
 #[test]
-fn the_outcome_differs_exactly_if_a_step_leaves_another_schema() {
+fn the_outcome_tells_a_failure_from_a_success() {
     let hash = |sql| {
         TEXT.set(sql);
         let (mut log, mut replica) = upgraded::<FUNCTION>();
@@ -297,18 +301,77 @@ fn the_outcome_differs_exactly_if_a_step_leaves_another_schema() {
         assert_eq!(restored.machine().last_migration().unwrap(), outcome);
         outcome.hash
     };
-    let hashes = [
-        "ALTER TABLE t ADD w INT",
-        "ALTER TABLE t ADD w INT DEFAULT 1",
-        "CREATE INDEX i ON t (v)",
-        "CREATE INDEX i ON t (v, id)",
-        "CREATE UNIQUE INDEX i ON t (v)",
-        "CREATE TABLE pragma_index_list (n)",
-        "",
-    ]
-    .map(hash);
-    assert_eq!(std::collections::BTreeSet::from(hashes).len(), hashes.len());
-    assert_eq!(hash("alter table t add column \"w\" int"), hashes[0]);
+    let succeeded = hash("CREATE INDEX i ON t (v)");
+    assert_ne!(hash("CREATE UNIQUE INDEX i ON t (v)"), succeeded);
     // Members of different releases compare it.
-    assert_eq!(hashes[0], 11_457_467_583_023_927_055);
+    assert_eq!(succeeded, 1_240_448_405_887_446_500);
+}
+
+#[test]
+fn schemas_that_differed_before_a_step_give_the_same_outcome() {
+    TEXT.set("CREATE INDEX IF NOT EXISTS i ON t (v)");
+    // These stand for what `upgrade` has left on each member.
+    let outcomes = ["CREATE INDEX i ON t (v)", "CREATE INDEX other ON t (v)"].map(|sql| {
+        let mut log = Log::of(&[sql]);
+        log.environment(1);
+        let mut replica = <Upgraded>::open(<Replica>::new().stop());
+        replica.apply(&log, 1);
+        replica.machine().last_migration().unwrap()
+    });
+    assert_eq!(outcomes[0], outcomes[1]);
+}
+
+#[test]
+fn a_lagging_member_that_is_refused_is_told_how_to_catch_up() {
+    TEXT.set("ALTER TABLE child ADD w");
+    let mut log = Log::of(&["SELECT 1", "CREATE TABLE child AS SELECT 7 AS n"]);
+    log.environment(1);
+    let mut lagging = <Replica>::new();
+    lagging.try_apply(&log, 2).unwrap();
+    let snapshot = lagging.snapshot().unwrap();
+    let dir = lagging.stop();
+    let reason = refusal::<FUNCTION>(&dir);
+    assert!(reason.contains("move the file and its -wal file away"), "{reason}");
+
+    fs::remove_file(file(dir.path(), "")).unwrap();
+    let mut rebuilt = <Upgraded>::open(dir);
+    rebuilt.restore(&snapshot);
+    rebuilt.apply(&log, 1);
+    assert_eq!(rebuilt.query("SELECT n, w FROM child"), ["7|NULL"]);
+}
+
+#[test]
+fn a_member_that_ran_another_text_is_told_how_to_follow_the_others() {
+    let reason = refusal::<REBUILD>(&upgraded::<UNIQUE>().1.stop());
+    assert!(reason.contains("during its rollout") && reason.contains("replace"), "{reason}");
+
+    let mut replacement = Upgraded::<REBUILD>::new();
+    replacement.restore(&upgraded::<REBUILD>().1.snapshot().unwrap());
+    assert_eq!(failure(&Upgraded::<REBUILD>::open(replacement.stop())), None);
+}
+
+#[test]
+fn a_step_may_change_the_names_of_result_columns() {
+    TEXT.set(
+        "PRAGMA short_column_names = OFF; PRAGMA full_column_names = ON;
+         CREATE UNIQUE INDEX i ON t (v)",
+    );
+    let (mut log, mut replica) = upgraded::<FUNCTION>();
+    log.push(Command { retries_migration: true, .."DELETE FROM t WHERE id = 2".into() });
+    replica.apply(&log, 1);
+    assert_eq!(failure(&replica), None);
+}
+
+#[test]
+fn the_write_limit_holds_in_a_database_that_cannot_be_copied() {
+    STEP.set(|db| {
+        db.create_scalar_function("own", 1, FunctionFlags::SQLITE_DETERMINISTIC, |_| Ok(8))?;
+        db.execute_batch("CREATE TABLE u (n); CREATE INDEX i ON u (own(n))")
+    });
+    let (mut log, mut replica) = upgraded::<FUNCTION>();
+    assert_eq!(failure(&replica), None);
+    for sql in ["UPDATE t SET v = zeroblob(900000)", "UPDATE t SET v = zeroblob(400000)"] {
+        log.push(Command { write_limit: Some(1_000_000), ..sql.into() });
+    }
+    assert_eq!(replica.apply(&log, 1), [Err(Rejection::WriteLimit(1_000_000)), Ok(Vec::new())]);
 }
