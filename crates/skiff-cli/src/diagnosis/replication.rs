@@ -39,9 +39,9 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         let remedy = format!(
             "find the cause, such as a program that differs between the members, a \
              nondeterministic command or faulty memory. The node may have acknowledged writes that \
-             the others lack. If it still runs, remove it from the cluster. Then start it with its \
-             usual options and {rejoin}, which quarantines its data and fetches the state from the \
-             others"
+             the others lack. If it still runs, and a restart with the right program does not help, \
+             remove it from the cluster. Then start it with its usual options and {rejoin}, which \
+             quarantines its data and fetches the state from the others"
         );
         findings.push(
             Finding::critical(
