@@ -101,9 +101,10 @@ pub trait Application: 'static {
     /// The most bytes of rows and index entries that a command may add, beyond its own encoded size.
     /// A command may always add a quarter of what the database holds. `u64::MAX` removes the limit.
     /// The limit decides the command's result, so change it only for commands that are new.
+    /// By default, a command that [frees space](Self::frees_space) has no limit.
     fn write_limit(command: &Self::Command) -> u64 {
-        let _ = command;
-        DEFAULT_WRITE_LIMIT
+        // Checking a large deletion would take space just when the disk is short of it.
+        if Self::frees_space(command) { u64::MAX } else { DEFAULT_WRITE_LIMIT }
     }
 
     /// See [`StateMachine::frees_space`](skiff::StateMachine::frees_space).

@@ -52,7 +52,7 @@ pub(crate) enum Failure {
         "the migration from version {from} to {to} cannot work ({reason}): correct that step; the \
          data is unchanged, so the previous program can start again; but if all members have \
          already reached version {to}, this node only lags: move the file and its -wal file away \
-         and start this program, which rebuilds them from a snapshot and the log"
+         and start this program, which rebuilds them from its own snapshot or another member's"
     )]
     DefectiveMigration { from: u32, to: u32, reason: Rejection },
     #[error(

@@ -71,6 +71,8 @@ impl Writer {
         if !self.space.can_shrink {
             self.committing(|| self.db.execute_batch("PRAGMA auto_vacuum = INCREMENTAL"))?;
         }
+        // The copy would otherwise get a page size that `configure` has asked for in vain.
+        self.db.execute_batch(&format!("PRAGMA page_size = {}", self.space.page_bytes))?;
         // As text, because SQLite would read a blob in the database's encoding.
         let name = ValueRef::Text(path.path().as_os_str().as_encoded_bytes());
         // Only the copy is committed, so reads need not wait as they do for `committing`.
@@ -86,7 +88,8 @@ impl Writer {
 /// Makes the copy's `sqlite_schema` list the same objects as the original's, in the same order.
 fn restore_schema_rows(original: &Connection, copy: &Path) -> Fallible {
     let copy = Connection::open(copy)?;
-    copy.execute_batch("PRAGMA writable_schema = ON; BEGIN")?;
+    // The copy may have taken the last free space, and is worthless after a crash anyway.
+    copy.execute_batch("PRAGMA journal_mode = MEMORY; PRAGMA writable_schema = ON; BEGIN")?;
     // The copy has this table only while another one uses `AUTOINCREMENT`.
     if has_table(original, "sqlite_sequence")? && !has_table(&copy, "sqlite_sequence")? {
         copy.execute_batch("CREATE TABLE sqlite_sequence(name,seq)")?;

@@ -117,6 +117,8 @@ impl<const VERSION: u32> Application for Sql<VERSION> {
     }
 
     fn configure(db: &Connection) -> Result<()> {
+        // An existing file ignores this, and so must its copies.
+        db.execute_batch("PRAGMA page_size = 4096")?;
         let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC;
         db.create_scalar_function("twice", 1, flags, |context| {
             Ok(context.get::<i64>(0)?.wrapping_mul(2))

@@ -95,6 +95,15 @@ fn sparse_and_compacted() -> (Log, [Replica; 2]) {
 }
 
 #[test]
+fn a_compaction_keeps_the_page_size_on_which_the_content_depends() {
+    let mut replica = <Replica>::adopting("page_size = 1024");
+    replica.apply(&Log::of(&[&fill(1, 3_000_000), "DELETE FROM t"]), usize::MAX);
+    replica.checkpoint();
+    assert_eq!(replica.query("PRAGMA auto_vacuum"), ["2"], "the file was not compacted");
+    assert_eq!(replica.query("PRAGMA page_size"), ["1024"]);
+}
+
+#[test]
 fn nearly_empty_pages_do_not_raise_the_allowance() {
     let (mut log, replicas) = sparse_and_compacted();
     log.push(limited(&fill(1, 3_000), 100));
