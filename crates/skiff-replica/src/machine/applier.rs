@@ -388,9 +388,10 @@ impl<M: Snapshots> Applier<M> {
         }
         self.unexecuted.extend(answers.iter().filter(|one| !one.executed).map(|one| one.index));
         self.emitted.extend(emitted);
-        let mut remaining = entries.iter();
         for index in rejected {
-            if let Some(entry) = remaining.find(|entry| entry.index == index) {
+            // The entries are consecutive, and follow the applied index.
+            let offset = usize::try_from(index.0.wrapping_sub(self.applied.next().0));
+            if let Some(entry) = offset.ok().and_then(|offset| entries.get(offset)) {
                 self.sessions.add_rejection(entry);
             }
         }
