@@ -35,7 +35,7 @@ impl Reference {
         self.entries.get(usize::try_from(index.0.checked_sub(GENESIS.index.next().0)?).ok()?)
     }
 
-    /// Records the membership of a state that a node stores or loads, if that state is a genesis.
+    /// Records the membership of a state that a node stores, if that state is a genesis.
     pub(crate) fn record_genesis(
         &mut self,
         instance: InstanceId,

@@ -330,6 +330,7 @@ impl Node {
                 self.durable_identity.identity_saved(identity)
             }
             (Job::SaveSnapshot { meta, .. }, Input::SnapshotSaved { result: Ok(()) }) => {
+                cx.reference.record_genesis(meta.instance, meta.position, &meta.membership);
                 self.durable_identity.snapshot_saved(meta.position.index)
             }
             (Job::BeginAnew(identity), Input::BegunAnew { result: Ok(_) }) => {

@@ -156,7 +156,6 @@ impl Machine {
             Job::Capture => Input::Captured { result: self.applier.capture().map_err(text) },
             Job::Restore { content, mark } => {
                 cx.checkers.restored(self.node, mark.position.index);
-                cx.reference.record_genesis(mark.instance, mark.position, &mark.membership);
                 Input::Restored { result: self.applier.restore(&content, *mark).map_err(text) }
             }
             Job::RestoreSnapshot { position, node } => self.restore(cx, host, position, node)?,
