@@ -11,10 +11,10 @@ use anyhow::{Context, Result, bail, ensure};
 /// The encoding, the callers, the commands, and the recorded instructions per command on x86-64.
 /// The first workload is long enough for two compactions.
 const WORKLOADS: [(&str, u64, u64, u64); 4] = [
-    ("raw", 256, 1_536_000, 2_892),
-    ("raw", 64, 256_000, 3_637),
-    ("raw", 1, 20_000, 64_504),
-    ("serde", 256, 128_000, 9_510),
+    ("raw", 256, 1_536_000, 2_902),
+    ("raw", 64, 256_000, 3_650),
+    ("raw", 1, 20_000, 64_970),
+    ("serde", 256, 128_000, 9_523),
 ];
 const RISE_PERCENT_MAX: u64 = 10;
 
