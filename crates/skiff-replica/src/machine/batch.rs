@@ -207,7 +207,8 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     #[inline]
     fn note_rejection(&mut self, response: &M::Response) {
         // The constant comes first, because its function can be inlined.
-        if M::IS_REJECTION.or(self.is_rejection).is_some_and(|is_rejection| is_rejection(response)) {
+        if M::IS_REJECTION.or(self.is_rejection).is_some_and(|is_rejection| is_rejection(response))
+        {
             self.progress.rejected.push(self.progress.current);
         }
     }

@@ -230,7 +230,7 @@ fn a_step_that_cannot_work_is_refused_while_the_old_program_can_return() {
         for (sql, cause) in [
             ("UPDATE t SET v = 1; ALTER TABLE t ADD v", "duplicate column"),
             ("UPDATE t SET v = absent(v)", "absent"),
-            ("CREATE TABEL u (n)", "syntax"),
+            ("CREATE u (n)", "syntax"),
             ("CREATE TABLE u (n REFERENCES t (v))", "mismatch"),
             ("ATTACH ':memory:' AS other", "ATTACH"),
             ("PRAGMA page_count", "page_count"),
