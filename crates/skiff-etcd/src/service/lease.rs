@@ -39,6 +39,10 @@ const BATCH_MAX: usize = 8192;
 const QUEUE_MAX: usize = 16 * BATCH_MAX;
 /// A batch that is in flight for this long no longer holds back the next one.
 const OVERLAP_DELAY: Duration = Duration::from_millis(250);
+/// A batch without a response is proposed again at this interval, which is below any lease's TTL.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// It is not repeated while this many of its commands are in flight, since copies add to an overload.
+const ATTEMPTS_MAX: usize = 3;
 /// The most batches that are in flight.
 const BATCHES_MAX: usize = 32;
 /// The limit of the read that confirms a refusal. The other renewals of the batch wait for it.
@@ -184,22 +188,39 @@ async fn permitted(backend: &Backend, queue: Vec<Renewal>) -> Vec<(i64, Waiter)>
 /// unknown: a second renewal only makes a lease end later, while waiting for a hung leader would
 /// let the new leader end it.
 ///
+/// The command is also repeated while its response is overdue. A leader with a stalled disk commits
+/// commands without answering them, and a holder may send no renewal before it has the last response.
+///
 /// The leader's response is enough. This node's own disk may be stalled, and a renewal changes
 /// nothing that a serializable read or a watch could miss.
 async fn renew_all(backend: &Backend, leases: &[i64]) -> Result<Outcome, Error> {
     let attempts = async {
+        // An earlier attempt may only be slow, so its response still counts.
+        let mut pending = FuturesUnordered::new();
+        let mut is_due = true;
         loop {
             let term = backend.node.term();
             let mut statuses = backend.node.watch();
-            let command = Kind::Renew(proto::Renewals { leases: leases.to_vec() });
-            tokio::select! {
+            if is_due {
+                let command = Kind::Renew(proto::Renewals { leases: leases.to_vec() });
+                pending.push(backend.commit_as_root(command));
+            }
+            is_due = tokio::select! {
                 biased;
-                result = backend.commit_as_root(command) => match result {
-                    Err(Error::Timeout) => sleep(RETRY_INTERVAL).await,
+                Some(result) = pending.next() => match result {
+                    Err(Error::Timeout) => {
+                        sleep(RETRY_INTERVAL).await;
+                        true
+                    }
+                    // A copy may be refused as overload, although the original succeeds.
+                    Err(_) if !pending.is_empty() => false,
                     result => return result,
                 },
-                Some(_) = statuses.wait_for(|status| status.term != term) => {}
-            }
+                Some(_) = statuses.wait_for(|status| status.term != term) => true,
+                () = sleep(REPEAT_INTERVAL) => {
+                    pending.len() < ATTEMPTS_MAX && backend.node.leader().is_some()
+                }
+            };
         }
     };
     timeout(backend.timeout(), attempts).await.unwrap_or(Err(Error::Timeout))

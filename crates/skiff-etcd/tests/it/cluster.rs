@@ -3,8 +3,8 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
+        Arc, OnceLock,
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -133,14 +133,22 @@ impl Cluster {
         self.network.lose_nothing(from, to);
     }
 
-    /// Drops the next request that a follower forwards. Returns a flag that is set once it has.
-    pub(crate) async fn lose_next_request(&self, follower: &Member) -> Arc<AtomicBool> {
-        let is_lost = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&is_lost);
+    /// Drops the next request that a follower forwards, and its repetitions, `limit` times in all.
+    /// Returns the number of dropped requests.
+    pub(crate) async fn lose_next_request(
+        &self,
+        follower: &Member,
+        limit: usize,
+    ) -> Arc<AtomicUsize> {
+        let lost = Arc::new(AtomicUsize::new(0));
+        let count = Arc::clone(&lost);
+        let first = OnceLock::new();
         self.network.lose(follower.node.id(), self.leader().await.node.id(), move |envelope| {
-            matches!(envelope.body, Body::Request(_)) && !flag.swap(true, Ordering::Relaxed)
+            let Body::Request(request) = &envelope.body else { return false };
+            *first.get_or_init(|| request.ask.clone()) == request.ask
+                && count.fetch_add(1, Ordering::Relaxed) < limit
         });
-        is_lost
+        lost
     }
 
     pub(crate) fn reconnect(&self, member: &Member) {

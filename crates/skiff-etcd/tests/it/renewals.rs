@@ -57,15 +57,26 @@ async fn a_stuck_renewal_holds_back_no_later_one() {
     let cluster = Cluster::new().await;
     let follower = cluster.follower().await;
     let id = follower.client.grant(600).await;
-    let is_lost = cluster.lose_next_request(follower).await;
+    let other = follower.client.grant(600).await;
+    let lost = cluster.lose_next_request(follower, usize::MAX).await;
     let stuck = follower.client.call::<LeaseResponse>("Lease/LeaseKeepAlive", LeaseId { id });
     let later = async {
-        until(async || is_lost.load(Ordering::Relaxed)).await;
-        keep_alive(&follower.client, id).await.next().await
+        until(async || lost.load(Ordering::Relaxed) > 0).await;
+        keep_alive(&follower.client, other).await.next().await
     };
     tokio::select! {
         biased;
         result = stuck => panic!("the lost renewal has ended first: {result:?}"),
         response = later => assert_eq!(response.ttl, 600),
     }
+}
+
+#[tokio::test]
+async fn a_renewal_without_a_response_is_repeated() {
+    let cluster = Cluster::new().await;
+    let follower = cluster.follower().await;
+    let id = follower.client.grant(600).await;
+    let lost = cluster.lose_next_request(follower, 1).await;
+    assert_eq!(keep_alive(&follower.client, id).await.next().await.ttl, 600);
+    assert!(lost.load(Ordering::Relaxed) > 0);
 }
