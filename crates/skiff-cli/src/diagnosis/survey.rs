@@ -14,6 +14,9 @@ use crate::{clock, output::quoted};
 
 /// The longest wait for a discovered address, and for a member that the others report as down.
 pub(crate) const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The wait is this many times as long while an address shows no fault. A connection with TLS and a
+/// status take five round trips.
+const DISTANT_FACTOR: u32 = 3;
 /// The most addresses that are discovered, whatever the nodes report.
 const DISCOVERED_MAX: usize = 256;
 /// The longest wait for the name lookups that match unresponsive addresses to members.
@@ -141,7 +144,8 @@ impl SurveyedNode {
 }
 
 /// Queries `seeds` and every member that they lead to, concurrently. A seed has the client's
-/// timeout to respond, and a discovered address [`DISCOVERY_TIMEOUT`].
+/// timeout to respond, and a discovered address [`DISCOVERY_TIMEOUT`], or longer if it may only
+/// be distant.
 pub(crate) async fn survey(client: &Client<Kv>, seeds: &[String]) -> Survey {
     survey_within(client, seeds, DISCOVERY_TIMEOUT).await
 }
@@ -155,20 +159,27 @@ pub(crate) async fn survey_within(
     let mut nodes: Vec<_> = seeds.iter().map(|at| SurveyedNode::new(at.clone(), None)).collect();
     let mut queries = JoinSet::new();
     let mut started = 0;
-    let mut deadline = Instant::now() + limit;
+    let mut queried_at = Instant::now();
     loop {
         for (position, node) in nodes.iter().enumerate().skip(started) {
             let client = client.clone();
             let address = node.address.clone();
             queries.spawn(async move { (position, client.status(&address).await) });
-            deadline = Instant::now() + limit;
+            queried_at = Instant::now();
         }
         started = nodes.len();
         let pending = || nodes.iter().filter(|node| node.is_pending());
         let next = if pending().any(|node| !node.discovered && !is_down(&nodes, &node.address)) {
             queries.join_next().await
         } else if pending().any(|node| !node.discovered || !has_responded(&nodes, &node.node)) {
-            timeout_at(deadline, queries.join_next()).await.unwrap_or(None)
+            match timeout_at(queried_at + limit, queries.join_next()).await {
+                Ok(next) => next,
+                Err(_) if pending().any(|node| may_be_distant(node, &nodes, client)) => {
+                    let deadline = queried_at + limit * DISTANT_FACTOR;
+                    timeout_at(deadline, queries.join_next()).await.unwrap_or(None)
+                }
+                Err(_) => None,
+            }
         } else {
             None
         };
@@ -218,6 +229,14 @@ fn is_down(nodes: &[SurveyedNode], address: &str) -> bool {
     let peers = statuses.flat_map(|status| &status.peers);
     let mut views = peers.filter(|peer| peer.address == address).peekable();
     views.peek().is_some() && views.all(|peer| !peer.connected)
+}
+
+/// Whether a member that has not responded may only be far away: neither its peers nor this client
+/// have lost or failed a connection to it.
+fn may_be_distant(node: &SurveyedNode, nodes: &[SurveyedNode], client: &Client<Kv>) -> bool {
+    !has_responded(nodes, &node.node)
+        && !is_down(nodes, &node.address)
+        && client.connection_errors().iter().all(|failure| failure.address != node.address)
 }
 
 /// Adds why the client cannot connect to each address without a response. A query itself only
