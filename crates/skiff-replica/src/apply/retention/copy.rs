@@ -18,8 +18,10 @@ use skiff_transport::{Body, FeedChunk, FeedFetch, Fitness};
 use super::{CopiedChunk, FeedTask, NOT_STARTED, chunks::Chunks};
 use crate::{apply::Member, context::Context, log_io::space_policy::free_outside_log};
 
-/// The copy has stalled after this many requests without an answer, of eight election timeouts each.
+/// The copy has stalled after this many requests without an answer.
 const UNANSWERED_MAX: u32 = 5;
+/// On a slow link, the timeout of a request doubles at most this often.
+const DOUBLINGS_MAX: u32 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct FeedCopy {
@@ -31,6 +33,8 @@ pub(super) struct FeedCopy {
     unanswered: u32,
     /// Counts the timeouts, so that the next request goes to another peer.
     timeouts: usize,
+    /// How often the timeout of a request is doubled, because the link is slow.
+    doublings: u32,
     refusals: Vec<Refusal>,
     /// When the node first tried to copy the ranges that start at these indexes.
     needed_since: BTreeMap<Index, Instant>,
@@ -60,6 +64,7 @@ enum Store {
 struct Request {
     peer: NodeId,
     range: FeedFetch,
+    sent_at: Instant,
     until: Instant,
 }
 
@@ -121,6 +126,7 @@ impl FeedCopy {
 
         let Some(range) = self.next_range(held, member, cx) else {
             self.unanswered = 0;
+            self.doublings = 0;
             self.needed_since.clear();
             self.expected_from = None;
             return;
@@ -138,8 +144,8 @@ impl FeedCopy {
 
         if !sources.is_empty() && self.may_request(cx) {
             let peer = sources[self.timeouts % sources.len()];
-            let timeout = cx.local.timeouts.repair_response.saturating_mul(2);
-            self.request = Some(Request { peer, range, until: now.after(timeout) });
+            let until = now.after(request_timeout(self.doublings, cx));
+            self.request = Some(Request { peer, range, sent_at: now, until });
             cx.peers.send_to(peer, Body::FeedFetch(range), &mut cx.local);
         }
     }
@@ -148,7 +154,10 @@ impl FeedCopy {
     /// range.
     pub(super) fn received(&mut self, peer: NodeId, chunk: FeedChunk, cx: &Context) {
         if chunk.is_busy() {
-            // The request is repeated when it times out.
+            // The request is repeated when it times out. No chunk is in flight, however slow the link.
+            if let Some(request) = &mut self.request {
+                request.until = request.until.min(cx.local.now.after(request_timeout(0, cx)));
+            }
             self.unanswered = 0;
             return;
         }
@@ -156,8 +165,15 @@ impl FeedCopy {
         let is_answer = |request: &mut Request| {
             chunk.first == request.range.first && chunk.last <= request.range.last
         };
-        if self.request.take_if(is_answer).is_none() {
+        let Some(request) = self.request.take_if(is_answer) else {
+            // A repeated request was answered twice, so the first answer was only slow. Further
+            // copies would delay each later chunk more.
+            self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
             return;
+        };
+        // A long timeout also delays the detection of a lost request.
+        if cx.local.now.since(request.sent_at) < request_timeout(self.doublings, cx) / 4 {
+            self.doublings = self.doublings.saturating_sub(1);
         }
         if chunk.is_refusal() {
             // Right after a hold is created, the peer may be about to copy the range itself.
@@ -276,6 +292,11 @@ impl FeedCopy {
             && self.request.is_none()
             && self.retry_at <= cx.local.now
     }
+}
+
+/// Eight election timeouts, doubled this often.
+fn request_timeout(doublings: u32, cx: &Context) -> u64 {
+    cx.local.timeouts.repair_response.saturating_mul(2 << doublings)
 }
 
 /// A connection can stay open for a while after the network has failed.

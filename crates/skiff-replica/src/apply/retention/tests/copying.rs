@@ -195,6 +195,23 @@ fn refusals_that_alternate_between_two_holds_do_not_stay_early() {
 }
 
 #[test]
+fn a_chunk_that_arrives_twice_makes_the_next_requests_wait_longer() {
+    let mut node = Node::copying(&[2]);
+    let is_repeated_after_one_timeout = |node: &mut Node| {
+        sent(&mut node.cx);
+        node.wait(true);
+        sent(&mut node.cx).iter().any(|body| matches!(body, Body::FeedFetch(_)))
+    };
+    let first = FeedChunk { first: Index(3), last: Index(4), content: Bytes::from_static(b"x") };
+    assert!(is_repeated_after_one_timeout(&mut node));
+    node.receive(first.clone());
+    node.receive(first);
+    node.finish(FeedResult::Stored(Some(chunk(3, 4, 1))));
+    assert!(!is_repeated_after_one_timeout(&mut node));
+    assert!(is_repeated_after_one_timeout(&mut node));
+}
+
+#[test]
 fn a_failed_listing_is_repeated() {
     let mut node = Node::restarted(&[2]);
     node.replay();
