@@ -65,7 +65,7 @@ impl ForwardedReads {
 
     /// Repeats the last request if that has had no reply for two heartbeat intervals.
     pub(crate) fn retry_if_overdue(&mut self, now: Instant, heartbeat: u64) {
-        // Without a reply, the batches of cancelled reads would accumulate.
+        // A request for reads that are all cancelled is not repeated.
         while self.in_flight.front().is_some_and(|batch| batch.tokens.is_empty()) {
             self.in_flight.pop_front();
         }
@@ -75,8 +75,11 @@ impl ForwardedReads {
 
     pub(crate) fn cancel(&mut self, token: Token) {
         let in_flight = self.in_flight.iter_mut().map(|batch| &mut batch.tokens);
-        let mut all = in_flight.chain([&mut self.waiting]);
-        all.any(|tokens| remove_first(tokens, |one| *one == token).is_some());
+        let is_removed = |tokens| remove_first(tokens, |one| *one == token).is_some();
+        in_flight.chain([&mut self.waiting]).any(is_removed);
+        // Without a reply, empty batches would accumulate. The newest has the ID for a retry.
+        let newest = self.in_flight.back().map(|batch| batch.id);
+        self.in_flight.retain(|batch| !batch.tokens.is_empty() || Some(batch.id) == newest);
     }
 
     pub(crate) fn reject(&mut self, local: &mut Local, leader: Option<NodeId>) {
