@@ -28,6 +28,8 @@ pub(crate) struct ApplyQueue {
     /// The unanswered local proposals, by ascending index.
     pub(crate) proposals: VecDeque<Proposal>,
     pub(crate) proposal_bytes: usize,
+    /// No later proposal belongs to a session. It spares a search through all proposals.
+    pub(crate) last_session: Index,
     pub(crate) restore: Option<Restore>,
     /// The confirmed reads, by ascending read index.
     pub(crate) reads: VecDeque<ConfirmedRead>,
@@ -51,6 +53,8 @@ pub(crate) struct Proposal {
     token: Token,
     /// The size of its entry, including [`Entry::OVERHEAD`].
     bytes: usize,
+    /// Whether the entry belongs to a client session, so that its caller can safely repeat it.
+    pub(crate) is_session: bool,
 }
 
 /// A read that waits only for the state machine.
@@ -78,8 +82,17 @@ impl ApplyQueue {
         self.checkpoint = self.checkpoint.map(|checkpoint| checkpoint.max(index.min(self.applied)));
     }
 
-    pub(crate) fn track_proposal(&mut self, index: Index, token: Token, size: usize) {
-        self.proposals.push_back(Proposal { index, token, bytes: size });
+    pub(crate) fn track_proposal(
+        &mut self,
+        index: Index,
+        token: Token,
+        size: usize,
+        is_session: bool,
+    ) {
+        self.proposals.push_back(Proposal { index, token, bytes: size, is_session });
+        if is_session {
+            self.last_session = index;
+        }
         self.proposal_bytes += size;
     }
 
@@ -89,6 +102,7 @@ impl ApplyQueue {
             index: entry.index,
             token: Token(first.0 + at as u64),
             bytes: entry.size(),
+            is_session: false,
         };
         self.proposals.extend(run.iter().enumerate().map(proposal));
         self.proposal_bytes += run.size();
@@ -119,6 +133,24 @@ impl ApplyQueue {
         self.proposal_bytes -= taken.clone().map(|proposal| proposal.bytes).sum::<usize>();
         let taken = taken.map(|proposal| (proposal.index, proposal.token)).collect();
         self.proposals.drain(from..to);
+        taken
+    }
+
+    /// Removes and returns the proposals of sessions with an index above `after`.
+    pub(crate) fn take_session_proposals(&mut self, after: Index) -> Vec<(Index, Token)> {
+        let mut taken = Vec::new();
+        if self.last_session <= after {
+            return taken;
+        }
+        self.last_session = after;
+        self.proposals.retain(|proposal| {
+            let is_taken = proposal.is_session && proposal.index > after;
+            if is_taken {
+                self.proposal_bytes -= proposal.bytes;
+                taken.push((proposal.index, proposal.token));
+            }
+            !is_taken
+        });
         taken
     }
 

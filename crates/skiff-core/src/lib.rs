@@ -30,6 +30,7 @@ pub mod quorum;
 mod raft;
 mod rng;
 mod role;
+mod round_trip;
 mod run;
 mod run_queue;
 mod term_history;

@@ -87,6 +87,17 @@ impl Local {
         self.election_deadline = Some(self.now.after(self.rng.between(min, max)));
     }
 
+    /// Backs off until an election can span a long round trip. The target of a transfer has only one
+    /// attempt. If that fails, the other voters campaign after their usual timeouts.
+    pub(crate) fn allow_for_distance(&mut self) {
+        const ROUND_TRIP_MAX: u64 = 500_000_000;
+        while self.failed_elections < DOUBLINGS_MAX
+            && self.election_timeout_range().0 < ROUND_TRIP_MAX
+        {
+            self.failed_elections += 1;
+        }
+    }
+
     pub(crate) fn election_timeout_range(&self) -> (u64, u64) {
         if self.config.options == Options::foreign() {
             return (self.config.min_election_timeout, self.config.max_election_timeout);

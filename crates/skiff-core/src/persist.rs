@@ -109,7 +109,14 @@ impl Local {
     #[cold]
     pub(crate) fn release_unstored(&mut self, leader: Option<NodeId>) {
         let stored = self.log.durable;
-        for (index, token) in self.apply.take_proposals(stored, self.log.last.index) {
+        // A command without a session cannot be retried, because it is committed. Its caller's only
+        // chance of a response is that the write ends in time, which a refused one will not.
+        let commands = if self.disk.refusals > 0 {
+            self.apply.take_proposals(stored, self.log.last.index)
+        } else {
+            self.apply.take_session_proposals(stored)
+        };
+        for (index, token) in commands {
             let position = self.log.position_at(index).unwrap_or_default();
             self.reject(token, Reject::LeadershipLost { position, leader });
         }

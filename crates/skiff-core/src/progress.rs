@@ -11,6 +11,7 @@
 use crate::{
     inflights::{Inflight, Inflights},
     local::Local,
+    round_trip::RoundTrip,
     run::Run,
     types::{Index, Instant, Position, Round},
 };
@@ -46,6 +47,7 @@ pub(crate) struct Progress {
     pub(crate) awaited: Index,
     pub(crate) round_sent: Round,
     pub(crate) round_acked: Round,
+    pub(crate) round_trip: RoundTrip,
     /// See [`Raft::set_promise`](crate::Raft::set_promise).
     pub(crate) promise: u64,
     /// The peer supports no election before this instant of the leader's clock.
@@ -185,6 +187,7 @@ impl Progress {
         self.last_contact = now;
         self.has_replied = true;
         self.paused = false;
+        self.round_trip.reply_received(round, now);
         // A delayed reply confirms only the round that it echoes, not a later one.
         self.round_acked = self.round_acked.max(round.min(self.round_sent));
     }

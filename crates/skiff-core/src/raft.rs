@@ -449,6 +449,9 @@ impl Raft {
             }
             Transition::Campaign { transfer } => {
                 local.hard = HardState { term: local.hard.term.next(), vote: Some(local.id()) };
+                if transfer {
+                    local.allow_for_distance();
+                }
                 local.restart_election_timer();
                 self.role = Role::Candidate(Candidate::new(local, transfer));
             }

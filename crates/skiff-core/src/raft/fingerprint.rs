@@ -2,9 +2,10 @@
 //! recognise states it has visited.
 //!
 //! Times are hashed relative to now, and capped where a larger value makes no difference. Omitted
-//! are write and load IDs, the configuration, leases, the RNG (see [`Raft::seed_rng`]), payloads (implied
-//! by Log Matching) and the next heartbeat time, so the checker must always advance by a full
-//! heartbeat interval. A collision can hide states, but cannot produce an unreachable one.
+//! are write and load IDs, the configuration, leases, measured round trips, the RNG (see
+//! [`Raft::seed_rng`]), payloads (implied by Log Matching) and the next heartbeat time, so the
+//! checker must always advance by a full heartbeat interval. A collision can hide states, but cannot
+//! produce an unreachable one.
 
 use core::hash::{Hash, Hasher};
 
@@ -25,6 +26,7 @@ use crate::{
         leader::{
             DEAD_DISK_TIMEOUTS, Leader,
             membership_change::{CHANGE_TIMEOUTS, CatchUp, Changes, Leaving},
+            stall_limit,
         },
         pre_candidate::PreCandidate,
     },
@@ -113,7 +115,7 @@ fn follower(role: &Follower, local: &Local, to: &mut impl Hasher) {
 
 fn leader(role: &Leader, local: &Local, members: &[NodeId], to: &mut impl Hasher) {
     (role.round, role.seq_floor, role.term_start).hash(to);
-    let timeout = 2 * local.config.max_election_timeout;
+    let timeout = stall_limit(local);
     role.behind_commit.map(|lag| (lag.index, age(lag.since, local, timeout))).hash(to);
     let dead = DEAD_DISK_TIMEOUTS * local.config.max_election_timeout;
     role.behind_voter.map(|lag| (lag.index, age(lag.since, local, dead))).hash(to);

@@ -38,11 +38,13 @@ pub(crate) fn check(raft: &Raft) -> Checked {
     must(apply.dispatched <= log.committed, "only committed entries are applied")?;
     must(local.disk.durable.term <= hard.term, "the durable term is at most the current term")?;
     must(log.cached_from() <= last.index.next(), "the cache ends where the log ends")?;
-    let awaits_disk = apply.proposals.back().is_some_and(|proposal| proposal.index > log.durable);
-    must(
-        raft.is_leader() || !(awaits_disk && local.is_disk_reported_stuck()),
-        "a deposed leader keeps no command waiting for a stuck disk",
-    )?;
+    if !raft.is_leader() && local.is_disk_reported_stuck() {
+        let mut waiting = apply.proposals.iter().filter(|proposal| proposal.index > log.durable);
+        must(
+            !waiting.any(|proposal| proposal.is_session || local.disk.refusals > 0),
+            "a deposed leader keeps no command waiting for a full disk, nor a session for a stuck one",
+        )?;
+    }
     match &raft.role {
         Role::Leader(leader) => check_leader(raft, leader),
         Role::Candidate(_) => must(hard.vote == Some(local.id()), "a candidate votes for itself"),

@@ -33,7 +33,7 @@ impl Raft {
     }
 
     /// Whether this leader is about to transfer leadership by itself: it is no longer a voter, or
-    /// its disk will count as failing within `max_election_timeout`.
+    /// its disk will soon count as failing.
     #[must_use]
     pub fn needs_nominee(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
@@ -46,6 +46,15 @@ impl Raft {
     #[must_use]
     pub fn has_slow_disk(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.disk_speed.is_slow(self.local.now))
+    }
+
+    /// On a leader, the longest round trip to a voter that responds, in nanoseconds. Zero if none is
+    /// known. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn round_trip(&self) -> u64 {
+        let Role::Leader(leader) = &self.role else { return 0 };
+        leader.round_trip(&self.local, |id| self.local.membership().is_voter(id))
     }
 
     /// Names the voter that this leader prefers, in this term, for a transfer without a target.

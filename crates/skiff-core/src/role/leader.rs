@@ -31,11 +31,13 @@ use crate::{
     types::{Index, Instant, LogTime, NodeId, Round, Token},
 };
 
-/// How long the local disk may lag the commit index, in multiples of `max_election_timeout`. One is
-/// too few: with equally slow disks, the local write may start a whole write after the others.
-pub(crate) const SLOW_DISK_TIMEOUTS: u64 = 2;
-/// How long the local disk may lag another voter before it counts as dead, in the same unit (12 s
-/// by default). If all disks stall for ten seconds, one may be a whole stall behind.
+/// A leadership transfer may take this many round trips. It needs two, and the time for its writes.
+const EXCHANGE_ROUND_TRIPS: u64 = 4;
+/// A stalled disk delays all responses, so long election timeouts do not lengthen its limit beyond
+/// this many nanoseconds. The holder of a lease of a few seconds then still gets its renewal.
+const STALL_MAX: u64 = 2_000_000_000;
+/// How long the local disk may lag another voter before it counts as dead, in multiples of
+/// `max_election_timeout`. If all disks stall for ten seconds, one may be a whole stall behind.
 pub(crate) const DEAD_DISK_TIMEOUTS: u64 = 40;
 
 #[derive(Clone, Debug, Default)]
@@ -152,8 +154,9 @@ impl Leader {
         if bytes > 0 && has_own && bytes + size + Entry::OVERHEAD > local.config.uncommitted_bytes {
             return local.reject(token, Reject::Busy { bytes });
         }
+        let is_session = matches!(payload, Payload::Session(_));
         let index = local.append_own(payload, time);
-        local.apply.track_proposal(index, token, size + Entry::OVERHEAD);
+        local.apply.track_proposal(index, token, size + Entry::OVERHEAD, is_session);
     }
 
     /// Appends all of `commands`, or none if [`propose`](Self::propose) might reject one.
@@ -274,24 +277,41 @@ impl Leader {
         let timeout = local.config.max_election_timeout;
         let since = |behind: Option<DiskLag>| behind.map_or(local.now, |lag| lag.since);
         let is_active = |id| self.peers.get(&id).is_some_and(|progress| progress.is_active(local));
-        let is_slow = local.now.since(since(self.behind_commit)) >= SLOW_DISK_TIMEOUTS * timeout;
+        let is_slow = local.now.since(since(self.behind_commit)) >= stall_limit(local);
         let is_dead = local.now.since(since(self.behind_voter)) >= DEAD_DISK_TIMEOUTS * timeout;
         is_slow || (is_dead && local.membership().has_quorum(is_active))
     }
 
-    /// Whether the local disk is within `max_election_timeout` of counting as failing.
+    /// Whether the local disk will soon count as failing, so that a driver can choose a successor.
     pub(crate) fn has_lagging_disk(&self, local: &Local) -> bool {
-        let lags = |behind: Option<DiskLag>, timeouts: u64| {
-            let limit = (timeouts - 1) * local.config.max_election_timeout;
+        let lags = |behind: Option<DiskLag>, limit: u64| {
             behind.is_some_and(|lag| local.now.since(lag.since) >= limit)
         };
-        lags(self.behind_commit, SLOW_DISK_TIMEOUTS) || lags(self.behind_voter, DEAD_DISK_TIMEOUTS)
+        let nearly_dead = (DEAD_DISK_TIMEOUTS - 1) * local.config.max_election_timeout;
+        lags(self.behind_commit, stall_limit(local) / 2) || lags(self.behind_voter, nearly_dead)
+    }
+
+    /// The longest round trip to a peer that responds and is selected, in nanoseconds.
+    pub(crate) fn round_trip(&self, local: &Local, is_selected: impl Fn(NodeId) -> bool) -> u64 {
+        let peers =
+            self.peers.iter().filter(|(id, peer)| is_selected(**id) && peer.is_active(local));
+        peers.map(|(_, peer)| peer.round_trip.estimate()).max().unwrap_or(0)
+    }
+
+    /// The time for an exchange of several messages with the selected peers, such as a leadership
+    /// transfer. It is `max_election_timeout`, unless one of them is too distant for that.
+    pub(crate) fn exchange_timeout(
+        &self,
+        local: &Local,
+        is_selected: impl Fn(NodeId) -> bool,
+    ) -> u64 {
+        let round_trips = self.round_trip(local, is_selected).saturating_mul(EXCHANGE_ROUND_TRIPS);
+        round_trips.max(local.config.max_election_timeout)
     }
 
     pub(crate) fn deadline(&self, local: &Local) -> Option<Instant> {
-        let timeout = local.config.max_election_timeout;
         let quorum_check = local.config.options.check_quorum.then_some(self.quorum_check_at);
-        let disk = self.behind_commit.map(|lag| lag.since.after(SLOW_DISK_TIMEOUTS * timeout));
+        let disk = self.behind_commit.map(|lag| lag.since.after(stall_limit(local)));
         // During a transfer, the transfer's deadline replaces the disk's.
         let ends = self.transfer.map(|transfer| transfer.deadline).or(disk);
         // A commit index that is due already goes out with the next poll.
@@ -332,4 +352,11 @@ impl Leader {
             local.reject(token, Reject::LeadershipLost { position, leader });
         }
     }
+}
+
+/// How long the local disk may lag the commit index. One `max_election_timeout` is too short if a
+/// write can take about that long: the local write may start a whole write after the others.
+pub(crate) fn stall_limit(local: &Local) -> u64 {
+    let timeout = local.config.max_election_timeout;
+    STALL_MAX.clamp(timeout, timeout.saturating_mul(2))
 }

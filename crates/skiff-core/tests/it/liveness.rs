@@ -3,8 +3,8 @@
 //! leader-initiated transfer and snapshots are tested with those features.
 
 use skiff_core::{
-    Append, AppendOutcome, Event, Fault, Index, Input, Membership, Message, NodeId, Options,
-    Position, Reject, Round, StateName, Term, Token,
+    Append, AppendOutcome, Event, Fault, Index, Input, LogTime, Membership, Message, NodeId,
+    Options, Payload, Position, Reject, Round, StateName, Term, Token,
 };
 
 use crate::common::{
@@ -246,21 +246,40 @@ fn rule_9_a_leader_with_a_stuck_disk_steps_down() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
     cluster.member(A).slow_disk = true;
-    cluster.propose(A, 1, "x");
+    let payload = Payload::Session("x".into());
+    cluster.step(A, Input::Propose { token: Token(1), payload, time: LogTime(1) });
+    cluster.propose(A, 2, "y");
     cluster.settle();
-    assert_eq!(cluster.raft(A).committed(), Index(2));
+    assert_eq!(cluster.raft(A).committed(), Index(3));
     let since = cluster.now;
     assert!(cluster.run_until(1_000, |c| !c.raft(A).is_leader()));
     assert!((600..=660).contains(&(cluster.now.since(since) / MS)));
     assert!(cluster.run_until(2_000, |c| c.leader().is_some_and(|id| id != A)));
-    // The old leader cannot apply the command, so it releases the caller to retry elsewhere.
+    // The old leader cannot apply the command, so it releases a session to retry elsewhere.
     let position = Position::new(1, 2);
     assert_eq!(cluster.answer(A, 1), Some(Err(Reject::LeadershipLost { position, leader: None })));
-    // The command stays committed, and is applied there too once the disk comes back.
+    // Any other caller could not retry, and gets its response once the disk comes back.
+    assert_eq!(cluster.answer(A, 2), None);
     cluster.member(A).slow_disk = false;
     cluster.persist(A);
     cluster.run(1_000);
-    assert!(cluster.raft(A).status().applied >= position.index);
+    assert!(cluster.raft(A).status().applied >= Index(3));
+    assert!(matches!(cluster.answer(A, 2), Some(Ok(_))));
+}
+
+#[test]
+fn rule_9_long_election_timeouts_do_not_lengthen_a_stall() {
+    let mut cluster = Cluster::new(&[1, 2, 3], |config| {
+        config.min_election_timeout = 1_000 * MS;
+        config.max_election_timeout = 2_000 * MS;
+    });
+    cluster.make_leader(A);
+    cluster.member(A).slow_disk = true;
+    cluster.propose(A, 1, "x");
+    cluster.settle();
+    let since = cluster.now;
+    assert!(cluster.run_until(5_000, |c| !c.raft(A).is_leader()));
+    assert!((2_000..=2_060).contains(&(cluster.now.since(since) / MS)));
 }
 
 /// A released read may be retried as a linearizable one, which need not see an uncommitted index.

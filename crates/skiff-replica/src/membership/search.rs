@@ -14,6 +14,9 @@ use crate::{apply::Member, context::Context, local::Local};
 /// How long a leader waits for a better voter, in heartbeat intervals.
 const WAIT_HEARTBEATS: u64 = 2;
 
+/// A distant voter first learns the commit index, and is then asked. That takes this many round trips.
+const REPORT_ROUND_TRIPS: u64 = 2;
+
 /// The first polls are a heartbeat interval divided by this apart. The gap doubles up to a whole one.
 const POLL_DIVISOR: u64 = 8;
 
@@ -31,10 +34,13 @@ pub(super) struct Search {
     period: Period,
 }
 
-/// Reports expire with their period, which lasts for `max_election_timeout`.
+/// Reports expire with their period, which lasts for `max_election_timeout`, or for twice the
+/// time that a distant voter's report takes.
 #[derive(Debug)]
 struct Period {
     began_at: Instant,
+    /// The time that the report of the most distant voter takes.
+    report_time: u64,
     /// A voter is current once it has applied this entry.
     target: Index,
     applied: BTreeMap<NodeId, Index>,
@@ -95,7 +101,8 @@ impl Search {
         if now < self.poll_at {
             return;
         }
-        if now.since(self.period.began_at) >= cx.local.timeouts.election {
+        let length = cx.local.timeouts.election.max(2 * self.period.report_time);
+        if now.since(self.period.began_at) >= length {
             self.found_at = self.found_at.filter(|_| self.period.has_found);
             self.period = Period::new(&member.raft, now);
         }
@@ -121,7 +128,8 @@ impl Search {
             one.is_current = reached >= Some(period.target);
         }
         let wait = local.settings.core.heartbeat_interval.saturating_mul(WAIT_HEARTBEATS);
-        let has_waited = now.since(period.began_at) >= wait.min(local.timeouts.election / 2);
+        let wait = wait.min(local.timeouts.election / 2).max(period.report_time);
+        let has_waited = now.since(period.began_at) >= wait;
         let Some(best) = successor::choose(candidates, self.reason) else {
             return if has_waited || candidates.is_empty() {
                 Choice::Nobody
@@ -151,6 +159,7 @@ impl Period {
         // A new leader's commit index may be far behind its predecessor's.
         let is_known = raft.term_at(raft.committed()) == Some(raft.term());
         let target = if is_known { raft.committed() } else { raft.last().index };
-        Self { began_at, target, applied: BTreeMap::new(), has_found: false }
+        let report_time = REPORT_ROUND_TRIPS * raft.round_trip();
+        Self { began_at, report_time, target, applied: BTreeMap::new(), has_found: false }
     }
 }

@@ -240,7 +240,7 @@ impl Leader {
 
     /// Rejects the waiting change after `CHANGE_TIMEOUTS`.
     pub(super) fn expire_waiting(&mut self, local: &mut Local) {
-        let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
+        let timeout = CHANGE_TIMEOUTS * self.exchange_timeout(local, |_| true);
         let overdue = |request: &mut Waiting| local.now >= request.since.after(timeout);
         let Some(Waiting { token, goal, .. }) = self.changes.waiting.take_if(overdue) else {
             return;
@@ -290,11 +290,13 @@ impl Leader {
     }
 
     pub(super) fn advance_catch_up(&mut self, local: &Local) {
-        let catch_up = &mut self.changes.catch_up;
-        if local.now >= catch_up.at {
+        if local.now >= self.changes.catch_up.at {
+            // Under load, a distant member always lacks the entries of its last round trip.
+            let period = self.exchange_timeout(local, |_| true);
+            let catch_up = &mut self.changes.catch_up;
             catch_up.target = catch_up.next;
             catch_up.next = local.log.last.index;
-            catch_up.at = local.now.after(local.config.max_election_timeout);
+            catch_up.at = local.now.after(period);
         }
     }
 
@@ -304,6 +306,7 @@ impl Leader {
         if let Some(Waiting { token, .. }) = self.changes.waiting.take() {
             local.respond(token, Err(Reject::NotLeader { leader: None }));
         }
+        let nominee_timeout = self.exchange_timeout(local, |id| membership.is_voter(id));
         let start = Leaving { since: local.now, round: None, timeout_now_sent: false };
         let leaving = self.changes.leaving.get_or_insert(start);
         let last = local.log.last.index;
@@ -323,8 +326,8 @@ impl Leader {
         };
         // The driver may nominate the successor. If that one is not ready in time, any voter will
         // do.
-        let awaits_nominee = local.awaits_nominee
-            && local.now.since(leaving.since) < local.config.max_election_timeout;
+        let awaits_nominee =
+            local.awaits_nominee && local.now.since(leaving.since) < nominee_timeout;
         let is_wanted = |id: &&NodeId| !awaits_nominee || self.nominee == Some(**id);
         if let Some(successor) = membership.voters.iter().filter(is_wanted).find(is_informed) {
             leaving.timeout_now_sent = true;
@@ -334,8 +337,9 @@ impl Leader {
 
     /// Whether a removed leader has sent `TimeoutNow` or run out of time.
     pub(super) fn has_left(&self, local: &Local) -> bool {
-        let timeout = LEAVE_TIMEOUTS * local.config.max_election_timeout;
         self.changes.leaving.is_some_and(|leaving| {
+            let is_voter = |id| local.membership().is_voter(id);
+            let timeout = LEAVE_TIMEOUTS * self.exchange_timeout(local, is_voter);
             leaving.timeout_now_sent || local.now >= leaving.since.after(timeout)
         })
     }

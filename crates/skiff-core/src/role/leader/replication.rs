@@ -210,6 +210,9 @@ impl Progress {
         if self.commit_sent < commit {
             self.commit_sent_at = local.now;
         }
+        if self.heartbeat_due && self.round_sent < round {
+            self.round_trip.heartbeat_sent(round, local.now);
+        }
         self.round_sent = round;
         self.heartbeat_due = false;
         self.commit_sent = commit;

@@ -43,7 +43,7 @@ impl Leader {
         };
         match successor {
             Ok(to) => {
-                let deadline = local.now.after(local.config.max_election_timeout);
+                let deadline = local.now.after(self.exchange_timeout(local, |id| id == to));
                 self.transfer = Some(Transfer { token, to, deadline, timeout_now_sent: false });
                 local.outbox.event(Event::TransferStarted { to });
             }
