@@ -20,7 +20,10 @@ use std::{
 
 use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
-use skiff_replica::{Comparison, MigrationOutcome, RescueStatus, transport::CertificateStatus};
+use skiff_replica::{
+    Comparison, MigrationOutcome, RescueStatus, ShortTimeouts, TimeoutEvidence,
+    transport::CertificateStatus,
+};
 
 use crate::{
     FeedHoldStatus, Status,
@@ -242,6 +245,34 @@ pub(crate) fn of_migration(migration: &MigrationOutcome) -> Option<Condition> {
     let remedy = "correct the data in a command that retries the migration, or release a version \
                   with a step that bypasses it";
     Some(Condition::new("migration-failed", Impact::Warning, problem, remedy))
+}
+
+/// Only a warning, because the cluster serves between its elections.
+pub(crate) fn of_short_timeouts(found: ShortTimeouts) -> Condition {
+    let ms = |nanos| Duration::from_nanos(nanos).as_millis();
+    let evidence = match found.evidence {
+        TimeoutEvidence::RoundTrip { nanos } => {
+            format!("a round trip to a voter takes {} ms, and an election needs two", ms(nanos))
+        }
+        TimeoutEvidence::Elections { count, within } => {
+            let minutes = Duration::from_nanos(within).as_secs() / 60;
+            format!(
+                "{count} elections in {minutes} minutes replaced a leader that was only delayed"
+            )
+        }
+    };
+    let problem = format!(
+        "the minimum election timeout of {} ms is too short: {evidence}",
+        ms(found.current)
+    );
+    let min = ms(found.advised);
+    let heartbeat = min / 10;
+    let max = min * 2;
+    let remedy = format!(
+        "on every node, set the heartbeat interval to {heartbeat} ms, the minimum election timeout \
+         to {min} ms and the maximum to {max} ms"
+    );
+    Condition::new("timeouts-too-short", Impact::Warning, problem, remedy)
 }
 
 pub(crate) const fn divergence_remedy(found: &Comparison) -> &'static str {

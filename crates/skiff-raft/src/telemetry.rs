@@ -97,11 +97,12 @@ impl Telemetry {
         *known = conditions;
     }
 
-    /// Updates the conditions that follow from corrupt data or a failed migration.
+    /// Updates the conditions that follow from corrupt data, a failed migration or short timeouts.
     pub(crate) fn report_replica(&mut self, replica: &Replica) {
         const SOURCE: &str = "skiff::replica";
         let mut conditions = condition::of_rescue(replica.rescue_status());
         conditions.extend(replica.last_migration().and_then(condition::of_migration));
+        conditions.extend(replica.short_timeouts().map(condition::of_short_timeouts));
         // Most nodes never need the entry, and a host has thousands.
         if !conditions.is_empty() || self.reported.contains_key(SOURCE) {
             self.report(SOURCE, conditions);

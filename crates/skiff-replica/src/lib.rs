@@ -19,6 +19,7 @@ mod log_io;
 mod machine;
 mod membership;
 mod notice;
+mod pause;
 mod peers;
 mod policy;
 mod repair;
@@ -87,5 +88,7 @@ pub use status::{
     Conflict, Health, HeldLog, PeerProgress, PeerStatus, State, Status, TrailsBy, TransferStatus,
     Waiting,
 };
+#[doc(hidden)]
+pub use status::{ShortTimeouts, TimeoutEvidence};
 pub use taken_snapshot::TakenSnapshot;
 pub use types::{Chunk, LinkId, MachineError, MachineErrorKind, Malformed, is_remote};

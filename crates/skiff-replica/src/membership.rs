@@ -11,6 +11,7 @@ pub(crate) mod removal;
 mod search;
 pub(crate) mod shutdown;
 mod successor;
+pub(crate) mod timing;
 pub(crate) mod transfer;
 
 use std::{collections::BTreeSet, mem, sync::Arc};

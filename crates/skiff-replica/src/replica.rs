@@ -52,8 +52,9 @@ use crate::{
     log_io::LogIo,
     membership::{
         Roster, fitness::Application, peer_list::PeerListCheck, progress::Progress,
-        shutdown::Shutdown, transfer::Transfers,
+        shutdown::Shutdown, timing::Timing, transfer::Transfers,
     },
+    pause::Pause,
     peers::recorded_successor,
     policy::Policy,
     repair::RepairServer,
@@ -62,7 +63,7 @@ use crate::{
     settings::{Settings, Start},
     sleep::Sleep,
     snapshot::Snapshots,
-    status::{Health, PeerStatus, Status},
+    status::{Health, PeerStatus, ShortTimeouts, Status},
 };
 
 /// A complete node without I/O: the Raft core plus bootstrap, snapshots, repair and routing.
@@ -84,6 +85,8 @@ pub struct Replica {
     roster: Roster,
     peer_list: PeerListCheck,
     progress: Progress,
+    timing: Timing,
+    pause: Pause,
     /// Leadership transfers. Snapshot transfers belong to `snapshots`.
     transfers: Transfers,
     application: Application,
@@ -166,6 +169,8 @@ impl Replica {
             roster: Roster::default(),
             peer_list: PeerListCheck::default(),
             progress: Progress::default(),
+            timing: Timing::default(),
+            pause: Pause::default(),
             transfers: Transfers::default(),
             application: Application::default(),
             timer: Timer::default(),
@@ -387,6 +392,13 @@ impl Replica {
             &self.progress,
             &self.cx,
         )
+    }
+
+    /// The evidence that the election timeouts are too short. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn short_timeouts(&self) -> Option<ShortTimeouts> {
+        self.timing.report(&self.cx.local)
     }
 
     /// All other nodes that this node knows of (`peers` in the 2014 API).

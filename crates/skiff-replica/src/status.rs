@@ -170,6 +170,28 @@ pub struct Health {
     pub commit_stalled: Option<u64>,
 }
 
+/// The finding that the election timeouts are too short. Internal; not a stable API.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShortTimeouts {
+    /// What shows it.
+    pub evidence: TimeoutEvidence,
+    /// The `min_election_timeout` in nanoseconds.
+    pub current: u64,
+    /// A value for it that is long enough.
+    pub advised: u64,
+}
+
+/// Why the election timeouts are too short. Internal; not a stable API.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeoutEvidence {
+    /// The leader's round trip to a voter takes this long.
+    RoundTrip { nanos: u64 },
+    /// This many elections within so many nanoseconds have replaced a leader that was alive.
+    Elections { count: usize, within: u64 },
+}
+
 /// The log that a node keeps for a feed hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -54,6 +54,7 @@ fn rules() -> Vec<(&'static str, Rule)> {
         ("migration-failed", Specific(SameNodes("skiff status"))),
         ("quota-low", Specific(KeyValue("skiff delete KEY"))),
         ("quota-reached", Specific(KeyValue("skiff delete KEY"))),
+        ("timeouts-too-short", Specific("skiff serve --help".into())),
         // These depend on the node's clock. The check of certificates uses this program's clock,
         // and so may derive other codes from the same status.
         ("ca-expired", Omit),

@@ -595,6 +595,7 @@ impl Replica {
         if let Some(member) = self.phase.member() {
             self.peer_list.check(&member.raft, &mut self.cx);
             self.progress.observe(&member.raft, &self.cx.local);
+            self.timing.observe(&member.raft, &self.cx);
             member.schedule_digest(&mut self.cx);
             member.append_due_digest(&self.cx);
             self.transfers.place(&mut member.raft, &self.cx);

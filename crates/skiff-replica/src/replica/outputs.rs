@@ -134,8 +134,13 @@ impl Replica {
             }
             Output::SendSnapshot { to, position } => self.snapshots.send(to, position, member, cx),
             // `REFRESH` is the node's own periodic read. Its completion proves how recently the
-            // state was current, which reads with bounded staleness rely on.
-            Output::ReadReady { token: REFRESH, .. } => member.refresh_completed(),
+            // state was current, which reads with bounded staleness and commands after a pause rely on.
+            Output::ReadReady { token: REFRESH, .. } => {
+                member.refresh_completed();
+                if self.pause.is_recent() {
+                    self.route_deferred();
+                }
+            }
             Output::Rejected { token: REFRESH, .. } => member.refresh_failed(),
             // Backups and membership checks also use reads, to learn that this node's state is
             // current. The stage tells which kind of request waits. There is none if the request
@@ -196,6 +201,9 @@ impl Replica {
                 Event::State(state.into())
             }
             core::Event::Leader { leader, term } => {
+                if let Some(leader) = leader {
+                    self.timing.leader_known(leader, term, cx);
+                }
                 // The `REFRESH` read needs a leader, so it starts as soon as there is one.
                 if cx.local.policy.tracks_staleness() {
                     member.refresh(cx.local.now);

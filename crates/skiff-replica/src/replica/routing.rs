@@ -292,9 +292,16 @@ impl Replica {
         // support it.
         let must_wait = validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local)
             || validation::awaits_quota_usage(&member.raft, &cx.local);
+        // A sole voter stays the leader, and needs no connection.
+        let is_held = self.pause.holds_commands(member.current_at(), cx.local.now)
+            && !member.raft.membership().has_quorum(|id| id == cx.local.id())
+            && (member.raft.is_leader()
+                || cx.requests.may_forward_proposal(token, &proposal, &cx.local));
         match member.raft.leader() {
             _ if must_wait => {}
             None => return self.defer_or_refuse(token, Operation::Command(proposal)),
+            // The process was paused, so that leader or the connection to it may be gone.
+            Some(_) if is_held => member.refresh(cx.local.now),
             // During a leadership transfer, commands wait for the next leader.
             Some(_) if member.raft.is_leader() && member.raft.holds_proposals() => {}
             // An ordered command waits while an earlier one is deferred or was forwarded.

@@ -70,6 +70,7 @@ impl Replica {
         let is_ordered = |one: &LocalCommand| one.mode == CommandMode::Ordered;
         if !raft.is_leader()
             || self.environment.is_blocked()
+            || self.pause.is_recent()
             || (cx.requests.is_order_blocked(first, None) && commands.iter().any(is_ordered))
         {
             return None;

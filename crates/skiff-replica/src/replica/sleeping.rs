@@ -7,7 +7,10 @@ use skiff_core::{Instant, NodeId, Raft, Round};
 use skiff_transport::{Body, Fitness};
 
 use super::Replica;
-use crate::sleep::{Duties, Point, failover_rank, is_work, may_fall_asleep, wake_peers};
+use crate::{
+    pause::Pause,
+    sleep::{Duties, Point, failover_rank, is_work, may_fall_asleep, wake_peers},
+};
 
 impl Replica {
     /// Whether the replica has stopped its timers because its group is [idle](crate::Policy::sleep).
@@ -49,6 +52,9 @@ impl Replica {
     #[inline]
     pub(super) fn set_now(&mut self, now: Instant) {
         let gap = now.since(self.cx.local.now);
+        if Pause::may_matter(gap, &self.cx.local) && !self.is_asleep() {
+            self.pause.examine(self.deadline(), now, &self.cx.local);
+        }
         self.cx.local.now = self.cx.local.now.max(now);
         if self.is_asleep()
             && let Some(member) = self.phase.member()
