@@ -25,6 +25,7 @@ mod lab;
 mod lab_cluster;
 mod lab_links;
 mod one_cluster;
+mod paused_node;
 mod progress;
 mod removed_leader;
 mod sleep_trial;
@@ -168,6 +169,7 @@ impl Liveness {
             removed_leader::check(cluster)?;
             slow_cluster::check(cluster)?;
             slow_leader::check(cluster)?;
+            paused_node::check(cluster)?;
         }
         Ok(())
     }

@@ -40,7 +40,10 @@ pub(super) struct Lab<'w> {
     pub(super) has_restarts: bool,
     pub(super) traffic: Traffic,
     in_flight: Vec<InFlight>,
+    /// The dialled end comes first.
     connections: Vec<[End; 2]>,
+    /// The connections that only one end knows to be closed.
+    half_closed: Vec<[End; 2]>,
     accepted: u64,
 }
 
@@ -124,6 +127,7 @@ impl<'w> Lab<'w> {
             traffic: Traffic::default(),
             in_flight: Vec::new(),
             connections: Vec::new(),
+            half_closed: Vec::new(),
             accepted: 0,
         }
     }
@@ -207,11 +211,7 @@ impl<'w> Lab<'w> {
             Job::Connect { link, address } => {
                 let target = self.nodes.iter().position(|it| it.addresses.contains(&address));
                 let Some(target) = target else { return };
-                self.accepted += 1;
-                let accepted = End { node: target, link: LinkId::Accepted(self.accepted) };
-                let ends = [End { node, link }, accepted];
-                self.connections.push(ends);
-                queue.extend(ends.map(|end| end.gets(Signal::Up)));
+                queue.extend(self.connect(End { node, link }, target));
             }
             Job::Send { link: CLIENT_LINK, envelope } => {
                 if let Body::Answer(answer) = envelope.body {
@@ -246,6 +246,38 @@ impl<'w> Lab<'w> {
             }
             _ => {}
         }
+    }
+
+    fn connect(&mut self, dialler: End, target: usize) -> [Delivery; 2] {
+        self.accepted += 1;
+        let ends = [dialler, End { node: target, link: LinkId::Accepted(self.accepted) }];
+        self.connections.push(ends);
+        ends.map(|end| end.gets(Signal::Up))
+    }
+
+    /// The peers close their connections to a node. The node does not know, and what it sends is lost.
+    pub(super) fn close_at_peers(&mut self, node: usize) -> Fallible {
+        let is_own = |ends: &mut [End; 2]| ends.iter().any(|end| end.node == node);
+        self.half_closed = self.connections.extract_if(.., is_own).collect();
+        self.signal_closed(|end| end.node != node)
+    }
+
+    /// The node learns of [`close_at_peers`](Self::close_at_peers), and the transports dial again.
+    pub(super) fn reconnect(&mut self, node: usize) -> Fallible {
+        self.signal_closed(|end| end.node == node)?;
+        for [dialler, acceptor] in std::mem::take(&mut self.half_closed) {
+            for Delivery { node, input } in self.connect(dialler, acceptor.node) {
+                self.step(node, input)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn signal_closed(&mut self, is_selected: impl Fn(&End) -> bool) -> Fallible {
+        for end in self.half_closed.concat().into_iter().filter(is_selected) {
+            self.step(end.node, end.gets(Signal::Down(String::new())).input)?;
+        }
+        Ok(())
     }
 
     fn opposite(&self, end: End) -> Option<End> {

@@ -3,7 +3,8 @@
 //! The other checks end the delays before they require progress, so they accept a node that discards
 //! or repeats slow work. Here the distances, the links' rate and the disks' speed stay as they are.
 //! The cluster must elect a leader and keep it, answer each request within a bound that follows from
-//! those values, and send each entry and each chunk of a snapshot once.
+//! those values, and send each entry and each chunk of a snapshot once. A leader must also find a
+//! successor, transfer its leadership, and report a distance for which its timeouts are too short.
 //!
 //! The check runs at the end of a run, on a cluster of its own. The nodes have the library's default
 //! timeouts, which are shorter than many of the round trips.
@@ -35,6 +36,8 @@ const REQUEST_INTERVAL: u64 = 200 * MS;
 const LARGE_COMMAND_TIME: u64 = 800 * MS;
 /// Each node is paused once for this long. With a heartbeat interval, it is below the election timeout.
 const PAUSE: u64 = 60 * MS;
+/// With slower disks, the target of a transfer does not store its vote within the deadline.
+const TRANSFER_SYNC_MAX: u64 = 10 * MS;
 /// The lab's ticks, and the heartbeat interval for which a commit index may wait.
 const SLACK: u64 = 150 * MS;
 
@@ -116,7 +119,30 @@ fn check_hardware(seed: u64, hardware: &Hardware) -> Fallible {
     let needed = (leader.last().index.0 - first.0) * (size as u64 - 1);
     let sent = cluster.lab.traffic.entries;
     must(sent <= needed, || format!("the followers needed {needed} entries, but got {sent}"))?;
-    check_silent_loss(cluster)
+    check_silent_loss(cluster)?;
+    check_report(cluster, hardware)?;
+    // With these timeouts, near voters may elect one of their own before a distant target has won.
+    let is_even = hardware.distances.iter().all(|distance| *distance == hardware.distances[0]);
+    if is_even && hardware.sync_time <= TRANSFER_SYNC_MAX {
+        cluster.request(cluster.leader, &Ask::Transfer { to: None })?;
+    }
+    Ok(())
+}
+
+/// The leader reports round trips over 75 ms, which is half of its minimum election timeout.
+fn check_report(cluster: &mut LabCluster<'_>, hardware: &Hardware) -> Fallible {
+    cluster.run_for(12 * SECOND)?;
+    let leader = cluster.leader;
+    let others = hardware.distances.iter().enumerate().filter(|(node, _)| *node != leader);
+    let farthest = others.map(|(_, distance)| *distance).max().unwrap_or(0);
+    let round_trip = 2 * (hardware.distances[leader] + farthest);
+    let report = cluster.replica(leader).short_timeouts();
+    // Each direction is rounded up to a tick.
+    let is_right = match report {
+        Some(report) => round_trip + 2 * TICK > 75 * MS && report.advised >= 5 * round_trip,
+        None => round_trip <= 75 * MS,
+    };
+    Ok(must(is_right, || format!("the report for {} ms is {report:?}", round_trip / MS))?)
 }
 
 fn settled_leader(cluster: &LabCluster<'_>) -> Option<usize> {

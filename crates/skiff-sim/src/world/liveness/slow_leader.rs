@@ -1,5 +1,5 @@
 //! Checks that a leader whose disk stays far slower than the others' transfers leadership once,
-//! and that no command fails meanwhile.
+//! and that no command fails meanwhile. Nor may a single stall fail the command that it delays.
 //!
 //! The check runs at the end of a run, on a cluster of its own. The disk is too quick to count as
 //! failing, and its node has the highest priority, which must not bring the leadership back.
@@ -19,6 +19,8 @@ use crate::{
 const SEED_INTERVAL: u64 = 64;
 /// Writes of this length leave a node fit for a transfer by priority.
 const SLOW_SYNC: u64 = 80 * MS;
+/// Long enough for the leader to step down.
+const STALL: u64 = 2 * SECOND;
 const TRANSFERS_WITHIN: u64 = 6 * SECOND;
 
 pub(super) fn check(cluster: &Cluster<'_>) -> Step {
@@ -38,8 +40,18 @@ fn check_seed(seed: u64) -> Fallible {
         require_terms(cluster, 1, TRANSFERS_WITHIN, "a disk that stayed slow")?;
         require_terms(cluster, 0, TRANSFERS_WITHIN, "the slow disk of a former leader")?;
         cluster.lab.nodes[slow].process.sync_time = 0;
-        require_terms(cluster, 1, TRANSFERS_WITHIN, "the recovery of the preferred node's disk")
+        require_terms(cluster, 1, TRANSFERS_WITHIN, "the recovery of the preferred node's disk")?;
+        check_stall(cluster)
     })
+}
+
+/// The followers commit the command, and elect another leader. Only the former one can respond.
+fn check_stall(cluster: &mut LabCluster<'_>) -> Fallible {
+    let stalled = cluster.wait_for("a leader", LabCluster::common_leader)?;
+    let term = cluster.raft(stalled)?.term();
+    cluster.lab.nodes[stalled].process.sync_time = STALL;
+    cluster.request(stalled, &Ask::Command(Registers.command(1)))?;
+    Ok(must(cluster.raft(stalled)?.term() > term, || "a stalled leader has stayed".into())?)
 }
 
 /// Sends commands through a follower for `duration`, and requires this number of new terms.
