@@ -178,7 +178,7 @@ impl Kernel {
         loop {
             self.deliver_segments();
             let Some(thread) = self.scheduler.take_runnable() else {
-                let events = [self.scheduler.next_alarm(), self.network.next_delivery()];
+                let events = [self.scheduler.next_alarm(), self.network.next_event()];
                 self.scheduler.now = events.into_iter().flatten().min()?;
                 self.calls_when_idle = self.calls;
                 continue;

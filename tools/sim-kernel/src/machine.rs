@@ -1,6 +1,6 @@
 //! The handles through which a test creates machines and processes, and injects faults.
 
-use std::{mem, net::Ipv4Addr, thread, time::Duration};
+use std::{mem, net::Ipv4Addr, num::NonZero, thread, time::Duration};
 
 use crate::{
     DiskOperation,
@@ -187,6 +187,24 @@ impl Machine {
         let mut call = Call::expect();
         let now = call.now();
         call.network.unblock(now, Link { from: self.0, to: to.0 });
+    }
+
+    /// Adds a fixed delay to the later segments from this machine to `to`.
+    pub fn set_delay(self, to: Self, delay: Duration) {
+        Call::expect().network.delays.insert(Link { from: self.0, to: to.0 }, nanos(delay));
+    }
+
+    /// Limits what this machine sends to all others together. Its sockets share the rate equally,
+    /// and a socket accepts no data while 128 KiB are unsent.
+    pub fn set_send_rate(self, bytes_per_second: NonZero<u64>) {
+        Call::expect().network.set_rate(self.0, bytes_per_second.get());
+    }
+
+    /// The bytes of data that have left this machine for `to`, on all connections.
+    #[must_use]
+    pub fn bytes_sent(self, to: Self) -> usize {
+        let link = Link { from: self.0, to: to.0 };
+        Call::expect().network.bytes_sent.get(&link).copied().unwrap_or(0)
     }
 
     /// Resets about half of the machine's connections.

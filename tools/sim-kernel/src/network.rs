@@ -4,9 +4,14 @@
 //! random delay. While a link is down the queue waits, as TCP would retransmit, and the sender's
 //! window fills.
 //!
+//! A link can have a further, fixed delay, and a machine a limited [rate](uplink). Neither draws a
+//! random number unless it is set, so they do not change the schedule of a run without them.
+//!
 //! A closed socket stays in the table, and answers segments with a reset. A power cut closes a
 //! machine's sockets without sending anything. Its peers therefore notice only if they send a
 //! segment after the machine is back.
+
+mod uplink;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -17,6 +22,7 @@ use std::{
 
 use fastrand::Rng;
 
+use self::uplink::{SendBuffer, Uplink};
 use crate::types::{Errno, MachineId, Nanos, SocketId, SysResult};
 
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
@@ -46,6 +52,15 @@ enum Payload {
     Reset,
 }
 
+impl Payload {
+    const fn len(&self) -> usize {
+        match self {
+            Self::Data(bytes) => bytes.len(),
+            Self::Syn | Self::SynAck | Self::Fin | Self::Reset => 0,
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Segment {
     arrival: Nanos,
@@ -61,6 +76,8 @@ pub(crate) struct Socket {
     /// Reported once, by the next read or write, or through `SO_ERROR`.
     pub(crate) error: Option<Errno>,
     peer: Option<SocketId>,
+    /// Always empty on a machine without an [`Uplink`].
+    unsent: SendBuffer,
     outgoing: VecDeque<Segment>,
     received: VecDeque<u8>,
     /// The bytes that this socket has sent and its peer has not read.
@@ -69,6 +86,23 @@ pub(crate) struct Socket {
     has_received_fin: bool,
     /// The connections that a listener has not accepted yet.
     backlog: VecDeque<SocketId>,
+}
+
+impl Socket {
+    fn discard_output(&mut self) {
+        self.unsent = SendBuffer::default();
+        self.outgoing.clear();
+    }
+
+    /// `None` if no machine can have the remote address.
+    fn link(&self) -> Option<Link> {
+        let to = match self.remote?.ip().octets() {
+            [127, ..] => self.machine,
+            [10, 0, 0, last] => MachineId(last.into()),
+            _ => return None,
+        };
+        Some(Link { from: self.machine, to })
+    }
 }
 
 /// The time at which the first segment of a socket's queue arrives.
@@ -102,6 +136,10 @@ pub(crate) struct Network {
     /// The sockets whose first segment waits for a link or a machine.
     stalled: Vec<SocketId>,
     blocked: BTreeSet<Link>,
+    pub(crate) delays: BTreeMap<Link, Nanos>,
+    /// The machines with a limited rate.
+    uplinks: BTreeMap<MachineId, Uplink>,
+    pub(crate) bytes_sent: BTreeMap<Link, usize>,
     powered: BTreeSet<MachineId>,
     /// The sockets whose readiness may have changed. The kernel passes them to `epoll`.
     pub(crate) changed: Vec<SocketId>,
@@ -119,6 +157,9 @@ impl Network {
             deliveries: BTreeSet::new(),
             stalled: Vec::new(),
             blocked: BTreeSet::new(),
+            delays: BTreeMap::new(),
+            uplinks: BTreeMap::new(),
+            bytes_sent: BTreeMap::new(),
             powered: BTreeSet::new(),
             changed: Vec::new(),
         }
@@ -136,6 +177,7 @@ impl Network {
             remote: None,
             error: None,
             peer: None,
+            unsent: SendBuffer::default(),
             outgoing: VecDeque::new(),
             received: VecDeque::new(),
             unread_by_peer: 0,
@@ -190,8 +232,22 @@ impl Network {
         self.transmit(now, id, Payload::Syn);
     }
 
-    /// Sends as much as the window allows, and returns that length.
+    /// Whether a socket's segments pass an [`Uplink`]. Those within one machine do not.
+    fn is_limited(&self, id: SocketId) -> bool {
+        let link = self.sockets[id.0].link();
+        link.is_some_and(|link| link.to != link.from && self.uplinks.contains_key(&link.from))
+    }
+
+    /// The bytes that fit both the window and the send buffer.
+    fn writable_bytes(&self, id: SocketId) -> usize {
+        let socket = &self.sockets[id.0];
+        let in_window = self.window - socket.unread_by_peer;
+        if self.is_limited(id) { in_window.min(socket.unsent.free_bytes()) } else { in_window }
+    }
+
+    /// Sends as much as fits, and returns that length.
     pub(crate) fn send(&mut self, now: Nanos, id: SocketId, bytes: &[u8]) -> SysResult<usize> {
+        let writable = self.writable_bytes(id);
         let socket = &mut self.sockets[id.0];
         if let Some(error) = socket.error.take() {
             return Err(error);
@@ -199,10 +255,10 @@ impl Network {
         if socket.state != State::Connected || socket.has_sent_fin {
             return Err(Errno(libc::EPIPE));
         }
-        if socket.unread_by_peer == self.window {
+        if writable == 0 {
             return Err(Errno(libc::EAGAIN));
         }
-        let length = bytes.len().min(self.window - socket.unread_by_peer);
+        let length = bytes.len().min(writable);
         socket.unread_by_peer += length;
         // Receivers must cope with a message that arrives in two parts, split at any byte.
         let split = if self.rng.u8(..16) == 0 { self.rng.usize(..=length) } else { 0 };
@@ -271,11 +327,11 @@ impl Network {
             State::New | State::Listening => self.bound.retain(|_, bound| *bound != id),
             // As on Linux, unread data turns the close into a reset, which discards unsent data.
             State::Connected if has_unread_data => {
-                socket.outgoing.clear();
+                socket.discard_output();
                 self.transmit(now, id, Payload::Reset);
             }
             State::Connected if !socket.has_sent_fin => self.transmit(now, id, Payload::Fin),
-            State::Connecting => socket.outgoing.clear(),
+            State::Connecting => socket.discard_output(),
             State::Connected | State::Reset | State::Closed => {}
         }
         for unaccepted in backlog {
@@ -293,7 +349,7 @@ impl Network {
         if socket.has_received_fin {
             events |= libc::EPOLLIN | libc::EPOLLRDHUP;
         }
-        if socket.state == State::Connected && socket.unread_by_peer < self.window {
+        if socket.state == State::Connected && self.writable_bytes(id) > 0 {
             events |= libc::EPOLLOUT;
         }
         if socket.state == State::Reset || (socket.has_received_fin && socket.has_sent_fin) {
@@ -310,7 +366,50 @@ impl Network {
     }
 
     fn transmit(&mut self, now: Nanos, from: SocketId, payload: Payload) {
-        let arrival = now + self.latency();
+        let is_limited = self.is_limited(from);
+        let socket = &mut self.sockets[from.0];
+        match self.uplinks.get_mut(&socket.machine) {
+            Some(uplink) if is_limited => {
+                socket.unsent.push(payload);
+                uplink.enqueue(now, from);
+            }
+            _ => self.depart(now, from, payload),
+        }
+    }
+
+    pub(crate) fn set_rate(&mut self, machine: MachineId, bytes_per_second: u64) {
+        self.uplinks.entry(machine).or_default().bytes_per_second = bytes_per_second;
+    }
+
+    /// Sends one packet whose turn has come. Returns `false` if there is none.
+    fn take_turn(&mut self, now: Nanos) -> bool {
+        for uplink in self.uplinks.values_mut() {
+            while let Some(from) = uplink.take_turn(now) {
+                let unsent = &mut self.sockets[from.0].unsent;
+                let was_full = unsent.free_bytes() == 0;
+                // A reset or a power cut may have emptied the buffer.
+                let Some(packet) = unsent.pop() else { continue };
+                let left_at = uplink.occupy(&packet);
+                if !unsent.is_empty() {
+                    uplink.enqueue(now, from);
+                }
+                if was_full {
+                    self.changed.push(from);
+                }
+                self.depart(left_at, from, packet);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Puts a segment in flight, which leaves its machine at the time `at`.
+    fn depart(&mut self, at: Nanos, from: SocketId, payload: Payload) {
+        let mut arrival = at + self.latency();
+        if let Some(link) = self.sockets[from.0].link() {
+            arrival += self.delays.get(&link).copied().unwrap_or(0);
+            *self.bytes_sent.entry(link).or_default() += payload.len();
+        }
         let outgoing = &mut self.sockets[from.0].outgoing;
         if outgoing.is_empty() {
             self.deliveries.insert(Delivery { at: arrival, from });
@@ -318,12 +417,15 @@ impl Network {
         outgoing.push_back(Segment { arrival, payload });
     }
 
-    pub(crate) fn next_delivery(&self) -> Option<Nanos> {
-        self.deliveries.first().map(|delivery| delivery.at)
+    /// The next time at which a segment arrives or a packet may leave.
+    pub(crate) fn next_event(&self) -> Option<Nanos> {
+        let arrival = self.deliveries.first().map(|delivery| delivery.at);
+        self.uplinks.values().filter_map(Uplink::next_turn).chain(arrival).min()
     }
 
     pub(crate) fn deliver_due(&mut self, now: Nanos) {
-        while self.next_delivery().is_some_and(|at| at <= now) {
+        while self.take_turn(now) {}
+        while self.deliveries.first().is_some_and(|delivery| delivery.at <= now) {
             if let Some(delivery) = self.deliveries.pop_first() {
                 self.deliver_from(now, delivery.from);
             }
@@ -332,14 +434,8 @@ impl Network {
 
     /// The machine that a socket's segments reach now, if any.
     fn destination(&self, id: SocketId) -> Option<MachineId> {
-        let socket = &self.sockets[id.0];
-        let to = match socket.remote?.ip().octets() {
-            [127, ..] => socket.machine,
-            [10, 0, 0, last] => MachineId(last.into()),
-            _ => return None,
-        };
-        let is_blocked = self.blocked.contains(&Link { from: socket.machine, to });
-        (self.powered.contains(&to) && !is_blocked).then_some(to)
+        let link = self.sockets[id.0].link()?;
+        (self.powered.contains(&link.to) && !self.blocked.contains(&link)).then_some(link.to)
     }
 
     fn deliver_from(&mut self, now: Nanos, from: SocketId) {
@@ -399,7 +495,7 @@ impl Network {
         let socket = self.socket(id);
         socket.state = State::Reset;
         socket.error = Some(Errno(error));
-        socket.outgoing.clear();
+        socket.discard_output();
     }
 
     /// Resets about half of a machine's connections. Each peer learns of that after a delay.
@@ -434,7 +530,7 @@ impl Network {
         self.bound.retain(|port, _| port.machine != machine);
         for socket in self.sockets.iter_mut().filter(|socket| socket.machine == machine) {
             socket.state = State::Closed;
-            socket.outgoing.clear();
+            socket.discard_output();
             socket.backlog.clear();
         }
     }

@@ -8,6 +8,7 @@ use std::{
     collections::{BTreeSet, HashSet},
     fs::{self, File},
     io::{ErrorKind, Write},
+    num::NonZero,
     sync::{Arc, Mutex, mpsc},
     thread,
     time::{Duration, Instant},
@@ -230,5 +231,103 @@ fn a_power_cut_is_silent_until_the_machine_is_back() {
             assert_eq!(stream.read_u8().await.unwrap_err().kind(), ErrorKind::ConnectionReset);
         };
         assert!(in_process(Machine::new("client"), || block_on(talk)).is_some());
+    });
+}
+
+/// Starts a server on port 80 that reads each connection to its end, and then closes it.
+fn sink(machine: Machine) {
+    let serve = async {
+        let listener = TcpListener::bind("0.0.0.0:80").await.expect("a free port");
+        while let Ok((mut stream, _)) = listener.accept().await {
+            tokio::spawn(async move { tokio::io::copy(&mut stream, &mut tokio::io::sink()).await });
+        }
+    };
+    machine.spawn("sink", || block_on(serve));
+    thread::sleep(SECOND);
+}
+
+/// The times from the start of an upload, in milliseconds.
+struct Upload {
+    written_ms: u128,
+    confirmed_ms: u128,
+}
+
+async fn upload(to: Machine, bytes: usize) -> Upload {
+    let began = now();
+    let mut stream = TcpStream::connect((to.ip(), 80)).await.expect("a sink");
+    stream.write_all(&vec![7; bytes]).await.expect("no fault");
+    let written_ms = (now() - began).as_millis();
+    stream.shutdown().await.expect("no fault");
+    stream.read_to_end(&mut Vec::new()).await.expect("no fault");
+    Upload { written_ms, confirmed_ms: (now() - began).as_millis() }
+}
+
+#[test_fork::test]
+fn a_delay_applies_to_one_direction_of_one_link() {
+    simulate(1, || {
+        let [client, near, far] = ["client", "near", "far"].map(Machine::new);
+        sink(near);
+        sink(far);
+        client.set_delay(far, SECOND / 10);
+        let talk = async move {
+            assert!(upload(near, 1).await.confirmed_ms < 10);
+            // The handshake and the data each cross the link once.
+            assert!((200..210).contains(&upload(far, 1).await.confirmed_ms));
+        };
+        assert!(in_process(client, || block_on(talk)).is_some());
+    });
+}
+
+#[test_fork::test]
+fn a_slow_link_blocks_the_writer_and_counts_its_bytes() {
+    let main = || {
+        let [client, server] = ["client", "server"].map(Machine::new);
+        sink(server);
+        sink(client);
+        client.set_send_rate(NonZero::new(128 << 10).unwrap());
+        let talk = async move {
+            let Upload { written_ms, confirmed_ms } = upload(server, 512 << 10).await;
+            // The send buffer holds the data of the last second.
+            assert!((2_950..3_050).contains(&written_ms), "{written_ms}");
+            assert!((4_000..4_050).contains(&confirmed_ms), "{confirmed_ms}");
+            assert!(upload(client, 512 << 10).await.confirmed_ms < 50, "loopback has no limit");
+        };
+        assert!(in_process(client, || block_on(talk)).is_some());
+        assert_eq!([client.bytes_sent(server), server.bytes_sent(client)], [512 << 10, 0]);
+    };
+    // With this window, only the send buffer can block the writer.
+    assert_eq!(run(Config { window_bytes: 1 << 20, ..Config::default() }, main).error, None);
+}
+
+#[test_fork::test]
+fn the_sockets_of_a_machine_share_its_rate() {
+    simulate(1, || {
+        let [client, first, second] = ["client", "first", "second"].map(Machine::new);
+        sink(first);
+        sink(second);
+        client.set_send_rate(NonZero::new(1_000_000).unwrap());
+        let talk = async move {
+            let large = [first, second].map(|to| tokio::spawn(upload(to, 1_000_000)));
+            tokio::time::sleep(SECOND).await;
+            assert!(upload(first, 1).await.confirmed_ms < 50, "a small message overtakes");
+            for task in large {
+                assert!((1_980..2_050).contains(&task.await.unwrap().confirmed_ms));
+            }
+        };
+        assert!(in_process(client, || block_on(talk)).is_some());
+    });
+}
+
+#[test_fork::test]
+fn a_power_cut_discards_the_send_buffers() {
+    simulate(1, || {
+        let [client, server] = ["client", "server"].map(Machine::new);
+        sink(server);
+        client.set_send_rate(NonZero::new(10_000).unwrap());
+        client.spawn("upload", move || _ = block_on(upload(server, 100_000)));
+        thread::sleep(SECOND);
+        client.cut_power();
+        thread::sleep(60 * SECOND);
+        assert!((10_000..20_000).contains(&client.bytes_sent(server)));
     });
 }
