@@ -30,6 +30,7 @@ pub(crate) enum Check {
     NoLeak,
     Space,
     Liveness,
+    SlowCluster,
     Determinism,
     /// The simulator itself could not continue.
     Simulator,

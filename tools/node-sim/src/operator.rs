@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 pub(crate) use self::{
     instances::make_room_for_copy,
+    members::Change,
     repairs::{files_below, readmit},
 };
 use crate::{
@@ -157,7 +158,7 @@ impl Operator {
     }
 
     /// Makes a server run the group.
-    async fn place(&self, server: &Server, start: Start) {
+    pub(crate) async fn place(&self, server: &Server, start: Start) {
         self.group.set_start(server.index, Some(start));
         // A program that is down reads the placement when it starts.
         server.program.run(|program| async move { program.reload() }).await;

@@ -5,6 +5,7 @@
 
 mod generate;
 mod settings;
+mod slow;
 mod steps;
 
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::{
     generate::generate,
     settings::{Hardware, Settings},
+    slow::Slowness,
     steps::{
         Action, ClientCall, Corrupted, DiskOperation, Fault, HostCall, NodeCall, Partition,
         Procedure, Restart, Step, Who,
@@ -59,6 +61,8 @@ pub(crate) struct Plan {
     pub(crate) hardware: Hardware,
     pub(crate) settings: Settings,
     #[serde(default)]
+    pub(crate) slowness: Option<Slowness>,
+    #[serde(default)]
     pub(crate) etcd: crate::etcd::Options,
     pub(crate) ending: Ending,
     #[serde(default)]
@@ -91,6 +95,12 @@ impl Plan {
             ensure!(has_its_service, "the step at {} ms needs the engine `Etcd`", step.at_ms);
         }
         ensure!(self.steps.is_sorted_by_key(|step| step.at_ms), "sort the steps by `at_ms`");
+        if let Some(slowness) = &self.slowness {
+            let has_all_distances = slowness.distances_ms.len() == self.servers;
+            ensure!(has_all_distances, "`distances_ms` needs one value for each server");
+            let has_valid_rate = (1..=100_000).contains(&slowness.megabits_per_second);
+            ensure!(has_valid_rate, "`megabits_per_second` must be 1 to 100,000");
+        }
         if let Some(trial) = self.trial {
             ensure!(
                 trial.applies_to(self),

@@ -79,6 +79,7 @@ impl io::Write for TraceWriter {
 }
 
 async fn direct(world: &'static World) {
+    crate::trials::slow_down(world);
     for machine in world.clients.iter().chain([&world.console]) {
         client::spawn(world, machine);
     }

@@ -30,6 +30,7 @@ mod recovery;
 mod replace;
 mod rescue;
 mod roles;
+mod slow;
 mod split_write;
 mod start;
 mod stop;
@@ -38,6 +39,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use self::site::Site;
+pub(crate) use self::slow::slow_down;
 use crate::{
     ending::wait_for_calls,
     operator::readmit,
@@ -98,6 +100,8 @@ pub(crate) enum Trial {
     LoneRejection,
     /// One member has another digest, and no comparison is requested
     LoneDigest,
+    /// The servers are far apart, and their links and disks are slow
+    SlowCluster,
 }
 
 impl Trial {
@@ -105,7 +109,7 @@ impl Trial {
     /// has a higher weight.
     const fn weight(self) -> usize {
         match self {
-            Self::FullMember | Self::LossBeforeStop => 1,
+            Self::FullMember | Self::LossBeforeStop | Self::SlowCluster => 1,
             Self::OtherDirectory | Self::LostFiles | Self::HungDisk | Self::LaggingLeader => 2,
             Self::StalledBackup | Self::CorruptEntry | Self::DelayedFollower | Self::ManyHolds => 3,
             Self::FullVolume | Self::UnsavedHistory | Self::SpaceReturns | Self::SegmentEnd => 4,
@@ -170,6 +174,10 @@ impl Trial {
                 is_host && is_memory && has_space && !settings.group_metrics
             }
             Self::LoneRejection | Self::LoneDigest => is_memory && plan.voters >= 3,
+            Self::SlowCluster => {
+                let has_followers = plan.voters >= 3 && settings.forwards;
+                plan.slowness.is_some() && is_memory && has_followers && has_spare
+            }
             Self::SpaceReturns => is_host && is_memory && plan.voters == 3,
             Self::SegmentEnd => settings.segment_bytes == Some(start::SMALL_SEGMENT_BYTES as u64),
             Self::SplitWrite => settings.segment_bytes == Some(split_write::SEGMENT_BYTES),
@@ -245,6 +253,7 @@ pub(crate) async fn run(world: &'static World) {
         Trial::BusyGroups => Box::pin(busy::routine_checks(site)).await,
         Trial::LoneRejection => Box::pin(divergence::of_rejections(site)).await,
         Trial::LoneDigest => Box::pin(divergence::of_digests(site)).await,
+        Trial::SlowCluster => Box::pin(slow::cluster(site, rng)).await,
         Trial::SplitWrite => Box::pin(split_write::without_segment(site)).await,
     }
 }

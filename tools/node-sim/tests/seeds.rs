@@ -31,6 +31,26 @@ fn a_few_seeds_pass_and_repeat_long_form() {
     assert!(output.contains("10 seeds from 1, 0 failed, 5 run twice"), "{output}");
 }
 
+/// Runs one seed, which must be that of a slow cluster with this topology.
+fn check_slow_cluster(seed: &str, topology: &str) {
+    let filters = ["--trial", "slow-cluster", "--topology", topology];
+    let Finished { code, output } =
+        simulate(&[&["--first", seed, "--seeds", "1"], &filters[..]].concat());
+    assert_eq!(code, Some(0), "{output}");
+}
+
+/// The links have 5 Mbit/s, and the new member receives the log.
+#[test]
+fn slow_nodes_answer_in_time_and_send_each_entry_once() {
+    check_slow_cluster("2303", "nodes");
+}
+
+/// There are three groups, one leader has a slow disk, and the new member receives a snapshot.
+#[test]
+fn slow_hosts_answer_in_time_and_send_each_entry_once() {
+    check_slow_cluster("2543", "hosts");
+}
+
 #[test]
 fn neither_a_trace_nor_a_saved_plan_changes_a_run() {
     let file = format!("{}/plan-{}.json", env!("CARGO_TARGET_TMPDIR"), std::process::id());

@@ -8,6 +8,7 @@ use fastrand::Rng;
 use super::{
     Action, ClientCall, Corrupted, DiskOperation, Ending, Engine, Fault, Hardware, HostCall,
     NodeCall, Partition, Plan, Procedure, Restart, Settings, Step, Topology, Who, settings::pick,
+    slow,
 };
 
 const MIB: usize = 1 << 20;
@@ -32,6 +33,9 @@ struct Generator {
 }
 
 pub(crate) fn generate(seed: u64) -> Plan {
+    if slow::has_seed(seed) {
+        return slow::generate(seed);
+    }
     let mut generator = Generator::new(seed);
     generator.add_calls();
     generator.add_faults();
@@ -82,6 +86,7 @@ impl Generator {
             victim: rng.usize(..voters),
             hardware: Hardware::generate(&mut rng, volume_mib * MIB),
             settings: Settings::generate(&mut rng, topology, engine),
+            slowness: None,
             etcd: crate::etcd::Options::default(),
             ending: pick(&mut rng, &[Ending::PowerCut, Ending::PowerCut, Ending::Stop]),
             trial: None,

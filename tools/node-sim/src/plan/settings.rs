@@ -48,6 +48,15 @@ impl Hardware {
         }
     }
 
+    /// Hardware whose own delays are negligible beside those of a [`Slowness`](super::Slowness).
+    pub(super) fn generate_steady(rng: &mut Rng) -> Self {
+        let mut hardware = Self::generate(rng, 4_096 * MIB);
+        hardware.stall_max_us = 1_000;
+        hardware.latency_max_us = 100;
+        hardware.widen_network();
+        hardware
+    }
+
     /// Lets large commands pass within their timeouts.
     pub(super) fn widen_network(&mut self) {
         self.window_bytes = 2 * MIB;
@@ -82,6 +91,8 @@ pub(crate) struct Settings {
     isolated: Option<bool>,
     offloads: bool,
     election_timeout_ms: Option<u64>,
+    /// Without it, an `election_timeout_ms` has three heartbeat intervals.
+    heartbeat_ms: Option<u64>,
     pub(crate) forwards: bool,
     pub(crate) has_leases: bool,
     has_priorities: bool,
@@ -127,6 +138,7 @@ impl Settings {
             isolated: rarely(rng, 3, &[false]).filter(|_| is_standalone),
             offloads: rng.bool(),
             election_timeout_ms: rarely(rng, 2, &[300, 600, 1_000]),
+            heartbeat_ms: None,
             forwards: engine == Engine::Etcd || rng.bool(),
             has_leases: rng.u32(..3) == 0,
             has_priorities: rng.u32(..4) == 0,
@@ -157,6 +169,19 @@ impl Settings {
         }
     }
 
+    /// The defaults of the library, or with the timeouts of `skiff serve`.
+    pub(super) fn for_slow_cluster(has_program_timeouts: bool, compacts: bool) -> Self {
+        Self {
+            election_timeout_ms: has_program_timeouts.then_some(1_000),
+            heartbeat_ms: has_program_timeouts.then_some(100),
+            forwards: true,
+            log_keep: compacts.then_some(0),
+            // The trial has its own bounds, and some of them exceed the default.
+            command_timeout_ms: Some(20_000),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn command_timeout(&self) -> Duration {
         Duration::from_millis(self.command_timeout_ms.unwrap_or(3_000))
     }
@@ -178,6 +203,7 @@ impl Settings {
             let builder = builder.heartbeat_interval(millis(ms / 3));
             builder.min_election_timeout(millis(ms)).max_election_timeout(millis(2 * ms))
         });
+        builder = set(builder, self.heartbeat_ms.map(millis), Builder::heartbeat_interval);
         if self.offloads && server == 0 {
             builder = builder.offload(|_| true);
         } else if self.offloads {

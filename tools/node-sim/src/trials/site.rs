@@ -96,7 +96,7 @@ impl Site {
     }
 
     /// A unique command for a key that no check reads.
-    pub(super) fn unread_put(self, key: &'static str, length: usize) -> Command {
+    pub(super) fn unread_put(self, key: &str, length: usize) -> Command {
         // `Value::encode` is too slow for large values in an unoptimised build.
         let mut value = vec![b'x'; length];
         value[..4].copy_from_slice(&self.world.unique().to_be_bytes());
