@@ -40,7 +40,7 @@ const QUIET_TIME: Duration = Duration::from_secs(8);
 const LARGE_COMMAND_TIME: Duration = Duration::from_secs(3);
 const LARGE_COMMAND_BYTES_MAX: usize = 1_000_000;
 const LARGE_COMMANDS: usize = 3;
-/// After a snapshot, a standalone node fills a new segment of its log with zeros, in this many syncs.
+/// After a snapshot, a standalone node fills a new log segment with zeros, in this many syncs.
 const SEGMENT_SYNCS: u32 = 64;
 
 /// Gives the machines the plan's slowness, if it has one.
@@ -93,7 +93,10 @@ pub(super) async fn cluster(site: Site, rng: &mut Rng) {
 
     for (site, before) in sites.iter().zip(before) {
         let after = persist("find the leader", || leadership(*site)).await;
-        let transfers = u64::from(Some(before.server) == slow_server);
+        let had_slow_disk = Some(before.server) == slow_server;
+        // A host's preferred leader is unfit while its writes are slow, so it may take over late.
+        let is_preferred = after.priority > before.priority;
+        let transfers = u64::from(had_slow_disk || is_preferred);
         let has_stayed = after.term <= before.term + transfers;
         require!(has_stayed, SlowCluster, "group {} had {before:?}, then {after:?}", site.group.id);
     }
@@ -106,19 +109,22 @@ pub(super) async fn cluster(site: Site, rng: &mut Rng) {
 struct Leadership {
     server: usize,
     term: u64,
+    priority: u32,
 }
 
 /// Fails unless all members follow the same leader.
 async fn leadership(site: Site) -> Result<Leadership, String> {
     let leader = site.leader();
-    let term = on_node!(leader, node => Ok(node.status().await.term)).await?;
+    let status = on_node!(leader, node => Ok(node.status().await)).await?;
+    let found =
+        Leadership { server: leader.server.index, term: status.term, priority: status.priority };
     for member in site.members() {
         let status = on_node!(member, node => Ok(node.status().await)).await?;
-        if status.term != term || status.leader.as_ref() != Some(&leader.server.name) {
+        if status.term != found.term || status.leader.as_ref() != Some(&leader.server.name) {
             return Err(format!("{} does not follow {}", member.server.name, leader.server.name));
         }
     }
-    Ok(Leadership { server: leader.server.index, term })
+    Ok(found)
 }
 
 /// Waits until the groups keep their leaders while they are idle.
