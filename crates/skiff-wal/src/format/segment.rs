@@ -142,6 +142,8 @@ pub(crate) struct SegmentRequest {
     pub(crate) reuse: Option<String>,
     /// The mean size of recent batches.
     pub(crate) batch_bytes: u64,
+    /// Whether the log can write nothing until the segment exists.
+    pub(crate) is_awaited: bool,
 }
 
 /// Creates a segment durably. On failure, tries to remove the file.
@@ -202,7 +204,8 @@ fn create<D: Disk>(disk: &D, request: &SegmentRequest, name: &str) -> io::Result
     {
         file.sync()?;
     } else {
-        write_zeros(&file, 0, size)?;
+        let syncs = if request.is_awaited { Syncs::AtEnd } else { Syncs::EachChunk };
+        fill_with_zeros(&file, 0, size, syncs)?;
     }
     finish(disk, request, file, size, false)
 }
@@ -224,9 +227,21 @@ fn finish<D: Disk>(
     Ok(Segment { number: request.number, size, file: Arc::new(file) })
 }
 
-/// Writes zeros from `from` to `to`. Syncs after each chunk, so that concurrent log writes never
-/// wait for a large flush.
+/// When a run of zeros is synced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Syncs {
+    /// Concurrent log writes then never wait for a large flush.
+    EachChunk,
+    /// The quickest way. On a slow disk, a sync for each chunk would take many seconds.
+    AtEnd,
+}
+
+/// Writes and syncs zeros from `from` to `to`, without delaying concurrent log writes.
 pub(crate) fn write_zeros(file: &impl DiskFile, from: u64, to: u64) -> io::Result<()> {
+    fill_with_zeros(file, from, to, Syncs::EachChunk)
+}
+
+fn fill_with_zeros(file: &impl DiskFile, from: u64, to: u64, syncs: Syncs) -> io::Result<()> {
     const CHUNK: usize = 256 << 10;
     let zeros = vec![0; CHUNK.min(usize::try_from(to.saturating_sub(from)).unwrap_or(CHUNK))];
     let mut at = from;
@@ -234,9 +249,36 @@ pub(crate) fn write_zeros(file: &impl DiskFile, from: u64, to: u64) -> io::Resul
         let count = usize::try_from(to - at).unwrap_or(CHUNK).min(zeros.len());
         file.write_at(&zeros[..count], at)?;
         at += count as u64;
-        if at < to {
+        if at < to && syncs == Syncs::EachChunk {
             file.sync()?;
         }
     }
     file.sync()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::sim::SimDisk;
+
+    #[test]
+    fn only_a_segment_that_no_write_awaits_is_synced_in_chunks() {
+        let syncs = |is_awaited| {
+            let disk = SimDisk::new();
+            let log = LogId::default();
+            let request = SegmentRequest {
+                log,
+                number: 1,
+                size: 4 << 20,
+                reuse: None,
+                batch_bytes: 0,
+                is_awaited,
+            };
+            allocate(&disk, &request).unwrap();
+            disk.counts().syncs
+        };
+        // The header has a sync of its own.
+        assert_eq!(syncs(true), 1 + 1);
+        assert_eq!(syncs(false), 16 + 1);
+    }
 }

@@ -207,6 +207,7 @@ fn create<D: Disk>(
         size: setup.options.segment_size(),
         reuse: None,
         batch_bytes: 0,
+        is_awaited: true,
     };
     let current = segment::allocate(&disk, &request)?;
     let synced_file = SyncedFile::create(&disk, log, 0)?;

@@ -373,8 +373,7 @@ impl<D: Disk> Log<D> {
         self.group.flushed();
         // The allocator has the second half of this segment as time to create the next one.
         if !self.is_requested && self.offset > self.current.size / 2 {
-            self.allocator.prepare_to_look_ahead();
-            self.request_segment(self.options.segment_size());
+            self.request_segment_ahead();
         }
         Ok(())
     }

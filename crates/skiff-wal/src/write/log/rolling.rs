@@ -72,7 +72,8 @@ impl<D: Disk> Log<D> {
                 Err(error) => return Err(error),
             }
         }
-        self.request_segment(needed.max(self.options.segment_size()));
+        let request = self.next_segment_request(needed.max(self.options.segment_size()));
+        self.request_segment(SegmentRequest { is_awaited: true, ..request });
         self.take_segment()
     }
 
@@ -96,9 +97,14 @@ impl<D: Disk> Log<D> {
     }
 
     /// Requests the next segment, so that it is ready when the current one is full.
-    pub(super) fn request_segment(&mut self, size: u64) {
+    pub(super) fn request_segment_ahead(&mut self) {
+        self.allocator.prepare_to_look_ahead();
+        let request = self.next_segment_request(self.options.segment_size());
+        self.request_segment(request);
+    }
+
+    fn request_segment(&mut self, request: SegmentRequest) {
         self.is_requested = true;
-        let request = self.next_segment_request(size);
         self.allocator.request(request);
         self.remove_spare();
     }
@@ -124,7 +130,8 @@ impl<D: Disk> Log<D> {
         self.next_segment += 1;
         // A spare file of the default size cannot be recycled as a larger segment.
         let reuse = if size > self.options.segment_size() { None } else { self.take_spare() };
-        SegmentRequest { log: self.log, number, size, reuse, batch_bytes: self.mean_batch }
+        let batch_bytes = self.mean_batch;
+        SegmentRequest { log: self.log, number, size, reuse, batch_bytes, is_awaited: false }
     }
 
     /// The number of spare files that can be renamed now.
