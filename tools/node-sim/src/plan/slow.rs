@@ -72,14 +72,13 @@ pub(super) fn generate(seed: u64) -> Plan {
     // A round trip has four distances.
     let longest = pick(rng, &[4, 30, 70, 150, 300, 400]) / 4;
     let shortest = pick(rng, &[0, longest]);
-    let slowest_sync_ms = if has_short_timeouts { 100 } else { 500 };
-    let sync_ms = pick(rng, &[2, 10, 100, slowest_sync_ms]);
+    let sync_ms = pick(rng, &[2, 10, 100, 500]);
     let has_slow_leader = sync_ms <= 10 && rng.bool();
     let slowness = Slowness {
         distances_ms: (0..servers).map(|_| rng.u64(shortest..=longest)).collect(),
         megabits_per_second: pick(rng, &[5, 5, 10, 100]),
         sync_ms,
-        leader_sync_ms: has_slow_leader.then_some(slowest_sync_ms),
+        leader_sync_ms: has_slow_leader.then_some(500),
         pause_ms: if has_short_timeouts { 60 } else { 300 },
         joins_by_snapshot: rng.bool(),
     };

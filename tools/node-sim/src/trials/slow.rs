@@ -40,8 +40,6 @@ const QUIET_TIME: Duration = Duration::from_secs(8);
 const LARGE_COMMAND_TIME: Duration = Duration::from_secs(3);
 const LARGE_COMMAND_BYTES_MAX: usize = 1_000_000;
 const LARGE_COMMANDS: usize = 3;
-/// After a snapshot, a standalone node fills a new log segment with zeros, in this many syncs.
-const SEGMENT_SYNCS: u32 = 64;
 
 /// Gives the machines the plan's slowness, if it has one.
 pub(crate) fn slow_down(world: &World) {
@@ -196,7 +194,7 @@ async fn add_learner(
     // The creation of its files takes many syncs, and does not involve the others.
     persist("start the new member", || on_node!(new, _node => Ok(()))).await;
 
-    let limit = join_time_max(new.world, slowness, state_bytes);
+    let limit = join_time_max(slowness, state_bytes);
     let join = async {
         operator.change(Change::AddLearner(new.server)).await;
         while !on_node!(new, node => Ok(node.applied())).await.is_ok_and(|applied| applied >= end) {
@@ -222,15 +220,12 @@ async fn add_learner(
 }
 
 /// The longest that a running, empty node may take to catch up.
-fn join_time_max(world: &World, slowness: &Slowness, state_bytes: usize) -> Duration {
+fn join_time_max(slowness: &Slowness, state_bytes: usize) -> Duration {
     // The requests take a part of the link.
     let transfer = slowness.time_to_send(state_bytes) * 3 / 2;
     // The node connects, is added, finds its place in the log, and stores what it receives.
     let round_trips = 12;
-    let mut syncs = 30;
-    if slowness.joins_by_snapshot && world.plan.topology == Topology::Nodes {
-        syncs += SEGMENT_SYNCS;
-    }
+    let syncs = 30;
     let retries = Duration::from_secs(3);
     transfer + round_trips * slowness.round_trip_max() + syncs * slowness.sync_max() + retries
 }
