@@ -27,8 +27,9 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The shortest interval between refreshes.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// How long a request for an absent group waits for the first response from a new address.
-const FIRST_RESPONSE: Duration = Duration::from_millis(500);
+/// How long a request for an absent group waits for the first response from a new address. That
+/// takes four round trips with TLS.
+const FIRST_RESPONSE: Duration = Duration::from_millis(1_700);
 /// A host is forgotten once it has been silent and unlisted for this long.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 /// The most addresses that a client contacts besides the given ones.
