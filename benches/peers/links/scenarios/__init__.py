@@ -1,0 +1,1 @@
+"""Each scenario causes one situation, and returns its figures. rows.py names them."""

@@ -1,0 +1,36 @@
+"""A leader whose disk is slow, or stalls."""
+
+import asyncio
+import time
+
+from cluster import Cluster
+from figures import Figure
+from load import Load
+
+
+async def slow_leader(cluster: Cluster) -> list[Figure]:
+    slow = await cluster.leader()
+    slow.disk.set_sync_time(500)
+    load = Load(cluster)
+    async with load.through(cluster.others(slow)):
+        # The first half leaves time for a transfer of leadership.
+        await asyncio.sleep(10)
+        halfway = time.monotonic()
+        await asyncio.sleep(10)
+    still_leads = await cluster.leader() is slow
+    return [
+        *await load.figures(allowed_terms=1),
+        Figure("Leaders with a slow disk at the end", int(still_leads), limit=0),
+        Figure("Median put, ms", load.median_put_ms(since=halfway), target=50),
+    ]
+
+
+async def leader_stalls(cluster: Cluster) -> list[Figure]:
+    stalls = (0.8, 1.5, 2.2, 3)
+    load = Load(cluster)
+    async with load.through(cluster.nodes):
+        for seconds in stalls:
+            leader = await cluster.leader()
+            leader.disk.stall(seconds)
+            await asyncio.sleep(seconds + 3)
+    return await load.figures(allowed_terms=len(stalls))
