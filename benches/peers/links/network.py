@@ -91,10 +91,11 @@ class Network:
         """Returns a host on which packets to 127.0.0.1 take the delay of the link."""
         # link.c takes the address for that of the first host, and so returns the packets.
         host = self.hosts[0]
+        # CUBIC would take a delay that begins later for congestion, and need seconds to recover.
         shell(f"""
             ip netns exec {host.name} sh -c 'echo 1 >/proc/sys/net/ipv4/conf/all/accept_local'
             ip -n {host.name} -batch - <<END
-                route add 127.0.0.1 dev wire src 127.0.0.1 congctl cubic table 100
+                route add 127.0.0.1 dev wire src 127.0.0.1 congctl reno table 100
                 rule add priority 1 iif lo to 127.0.0.1 table 100
                 rule add priority 2 table local
                 rule delete priority 0\nEND""")

@@ -62,6 +62,7 @@ ROWS = CHECKED_ROWS | {
     "large-puts-100mbit": compared(partial(links.large_puts, megabits=100), 30),
     "catch-up-10mbit": compared(partial(links.catch_up, megabits=10, megabytes=20), 30),
     "failover-2": compared(interruptions.failover, 2),
+    "leader-stalls-long": compared(disks.leader_stalls_long),
     "full-rate-30": compared(full_rate.etcd_api, 30),
     "full-rate-150": compared(full_rate.etcd_api, 150),
     "full-rate-30-tls": compared(full_rate.etcd_api, 30, has_tls=True),

@@ -34,3 +34,13 @@ async def leader_stalls(cluster: Cluster) -> list[Figure]:
             leader.disk.stall(seconds)
             await asyncio.sleep(seconds + 3)
     return await load.figures(allowed_terms=len(stalls))
+
+
+async def leader_stalls_long(cluster: Cluster) -> list[Figure]:
+    """The stall outlasts the clients' deadline, so only another leader can answer in time."""
+    stalled = await cluster.leader()
+    load = Load(cluster)
+    async with load.through(cluster.others(stalled)):
+        stalled.disk.stall(8)
+        await asyncio.sleep(10)
+    return await load.figures(allowed_terms=1)

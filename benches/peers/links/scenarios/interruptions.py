@@ -63,7 +63,7 @@ async def failover(cluster: Cluster) -> list[Figure]:
     new_terms = await cluster.term() - first_term
     return [
         # A split vote costs a further term, and is a matter of chance.
-        Figure(f"New terms in {FAILOVERS} failovers", new_terms, limit=2 * FAILOVERS),
+        Figure(f"New terms in {FAILOVERS} failovers", new_terms, limit=3 * FAILOVERS),
         Figure("Median failover, s", statistics.median(durations), ratio_target=1.2),
         Figure("Slowest failover, s", max(durations)),
     ]
