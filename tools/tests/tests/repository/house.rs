@@ -112,7 +112,7 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["apply", "sleep"],
     &["context"],
     &["requests"],
-    &["peers", "log_io"],
+    &["peers", "log_io", "pause"],
     &["local", "view"],
     &["input"],
     &["job"],
