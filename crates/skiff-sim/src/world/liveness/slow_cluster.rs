@@ -11,7 +11,10 @@
 
 use bytes::Bytes;
 use fastrand::Rng;
-use skiff_replica::transport::{Ask, Consistency};
+use skiff_replica::{
+    Notice,
+    transport::{Ask, Consistency},
+};
 
 use super::{
     lab::Traffic,
@@ -125,8 +128,25 @@ fn check_hardware(seed: u64, hardware: &Hardware) -> Fallible {
     let is_even = hardware.distances.iter().all(|distance| *distance == hardware.distances[0]);
     if is_even && hardware.sync_time <= TRANSFER_SYNC_MAX {
         cluster.request(cluster.leader, &Ask::Transfer { to: None })?;
+        check_search_under_load(cluster)?;
     }
     Ok(())
+}
+
+/// An unavailable leader needs a successor that is current, although each report is a round trip old.
+fn check_search_under_load(cluster: &mut LabCluster<'_>) -> Fallible {
+    const STEP: u64 = 5 * TICK;
+    const LIMIT: u64 = 5 * SECOND;
+
+    let leader = cluster.wait_for("a leader after the transfer", settled_leader)?;
+    for step in 0..(LOAD_TIME + LIMIT) / STEP {
+        if step == LOAD_TIME / STEP {
+            cluster.lab.nodes[leader].process.notify(Notice::Available(false));
+        }
+        cluster.send(leader, Ask::Command(Registers.command(1)))?;
+        cluster.run_for(STEP)?;
+    }
+    Ok(must(!cluster.raft(leader)?.is_leader(), || "an unavailable leader has stayed".into())?)
 }
 
 /// The leader reports round trips over 75 ms, which is half of its minimum election timeout.
