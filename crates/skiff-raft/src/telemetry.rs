@@ -109,6 +109,14 @@ impl Telemetry {
         }
     }
 
+    /// A replica without a core, such as a removed one, has no term. A node's term must not go back.
+    pub(crate) fn keep_term(&self, status: &mut Status) {
+        let published = self.status.borrow();
+        if published.node == status.node {
+            status.term = status.term.max(published.term);
+        }
+    }
+
     pub(crate) fn conditions(&self, status: &Status) -> Vec<Condition> {
         let mut conditions = condition::derive(status);
         conditions.extend(self.reported.values().flatten().cloned());

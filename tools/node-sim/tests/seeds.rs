@@ -31,6 +31,13 @@ fn a_few_seeds_pass_and_repeat_long_form() {
     assert!(output.contains("10 seeds from 1, 0 failed, 5 run twice"), "{output}");
 }
 
+/// In this seed, a former leader is asked for its status just as it learns of its removal.
+#[test]
+fn a_removed_node_keeps_its_term() {
+    let Finished { code, output } = simulate(&["--seed", "410606"]);
+    assert_eq!(code, Some(0), "{output}");
+}
+
 /// Runs one seed, which must be that of a slow cluster with this topology.
 fn check_slow_cluster(seed: &str, topology: &str) {
     let filters = ["--trial", "slow-cluster", "--topology", topology];

@@ -194,6 +194,7 @@ impl Driver {
             ..self.telemetry.describe(&self.replica, self.now)
         };
         self.add_dial_errors(&mut status);
+        self.telemetry.keep_term(&mut status);
         Status { conditions: self.telemetry.conditions(&status), ..status }
     }
 
