@@ -18,6 +18,7 @@ class System(StrEnum):
 class Programs:
     skiff: Path
     sharded_kv: Path
+    group_host: Path
     etcd: Path
     link: Path
     disk: Path

@@ -54,14 +54,14 @@ class Load:
         recent = [put.seconds for put in self._acknowledged if put.sent_at >= since]
         return statistics.median(recent) * 1000
 
-    async def figures(self, allowed_terms: int = 0) -> list[Figure]:
+    async def figures(self, allowed_terms: int = 0, allowed_failures: int = 0) -> list[Figure]:
         leader = await self._cluster.leader()
         versions = await leader.client.versions(PREFIX)
         lost = sum(put.key not in versions for put in self._acknowledged)
         repeated = sum(version > 1 for version in versions.values())
         return [
             Figure("Requests", self._sent),
-            Figure("Failed requests", self._failed, limit=0),
+            Figure("Failed requests", self._failed, limit=allowed_failures),
             Figure("Puts lost or applied twice", lost + repeated, limit=0),
             Figure("New terms", self._new_terms, limit=allowed_terms),
         ]

@@ -17,6 +17,7 @@ from trial import Trial, TrialError
 
 SOURCES = Path(__file__).resolve().parent
 RELEASE_BUILD = SOURCES.parents[2] / "target/release"
+BENCHMARK_BUILD = SOURCES.parent / "target/release"
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -26,6 +27,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--check", action="store_true", help="run only Skiff, on the rows of CI")
     parser.add_argument("--skiff", type=Path, default=RELEASE_BUILD / "skiff")
     parser.add_argument("--sharded-kv", type=Path, default=RELEASE_BUILD / "examples/sharded_kv")
+    parser.add_argument("--group-host", type=Path, default=BENCHMARK_BUILD / "group-host")
     parser.add_argument("--etcd", type=Path, default=shutil.which("etcd") or "etcd")
     args = parser.parse_args()
     if os.geteuid() != 0:
@@ -82,6 +84,7 @@ def main() -> None:
     programs = Programs(
         skiff=args.skiff.resolve(),
         sharded_kv=args.sharded_kv.resolve(),
+        group_host=args.group_host.resolve(),
         etcd=args.etcd.resolve(),
         link=compile_program("link", root),
         disk=compile_program("disk", root),

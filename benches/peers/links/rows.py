@@ -7,7 +7,7 @@ from functools import partial
 from cluster import Cluster, Setup
 from figures import Figure
 from lab import Lab, System
-from scenarios import commands, disks, full_rate, groups, interruptions, leases, links
+from scenarios import commands, disks, full_rate, group_rate, groups, interruptions, leases, links
 
 Measure = Callable[[Lab], Awaitable[list[Figure]]]
 
@@ -72,4 +72,6 @@ ROWS = CHECKED_ROWS | {
     "commands-300-tls": Row(partial(commands.distant_commands, round_trip_ms=300)),
     "groups-30": Row(partial(groups.requests, round_trip_ms=30)),
     "groups-150": Row(partial(groups.requests, round_trip_ms=150)),
+    "group-rate-30": Row(partial(group_rate.full_rate, round_trip_ms=30)),
+    "group-rate-150": Row(partial(group_rate.full_rate, round_trip_ms=150)),
 }

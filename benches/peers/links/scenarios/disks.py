@@ -37,10 +37,14 @@ async def leader_stalls(cluster: Cluster) -> list[Figure]:
 
 
 async def leader_stalls_long(cluster: Cluster) -> list[Figure]:
-    """The stall outlasts the clients' deadline, so only another leader can answer in time."""
+    """The stall outlasts the clients' deadline, so only another leader can answer in time.
+
+    The puts that the stalled leader has accepted are applied, but get no response.
+    """
     stalled = await cluster.leader()
     load = Load(cluster)
     async with load.through(cluster.others(stalled)):
         stalled.disk.stall(8)
         await asyncio.sleep(10)
-    return await load.figures(allowed_terms=1)
+    # Two followers forward five puts a second, and the leader hands over within 2.5 s.
+    return await load.figures(allowed_terms=1, allowed_failures=25)
