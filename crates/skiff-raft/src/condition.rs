@@ -256,9 +256,7 @@ pub(crate) fn of_short_timeouts(found: ShortTimeouts) -> Condition {
         }
         TimeoutEvidence::Elections { count, within } => {
             let minutes = Duration::from_nanos(within).as_secs() / 60;
-            format!(
-                "{count} elections in {minutes} minutes replaced a leader that was only delayed"
-            )
+            format!("at least {count} elections in {minutes} minutes replaced a delayed leader")
         }
     };
     let problem = format!(
@@ -269,8 +267,8 @@ pub(crate) fn of_short_timeouts(found: ShortTimeouts) -> Condition {
     let heartbeat = min / 10;
     let max = min * 2;
     let remedy = format!(
-        "on every node, set the heartbeat interval to {heartbeat} ms, the minimum election timeout \
-         to {min} ms and the maximum to {max} ms"
+        "restart one node after another with a heartbeat interval of {heartbeat} ms, and election \
+         timeouts of at least {min} ms and at most {max} ms"
     );
     Condition::new("timeouts-too-short", Impact::Warning, problem, remedy)
 }

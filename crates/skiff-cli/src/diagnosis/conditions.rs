@@ -12,6 +12,9 @@ use skiff::{Condition, Impact, Problem};
 use super::{Finding, Survey, remedy::Command};
 use crate::output::text::names;
 
+const SET_TIMEOUTS: &str =
+    "--heartbeat-ms MS --min-election-timeout-ms MS --max-election-timeout-ms MS";
+
 /// What becomes of a condition, whether or not this program derives it too.
 enum Rule {
     /// A finding with the condition's code and this command.
@@ -25,7 +28,7 @@ enum Rule {
 
 /// The rule for each code that needs one.
 fn rules() -> Vec<(&'static str, Rule)> {
-    use Command::{KeyValue, SameNodes, ServerOnly};
+    use Command::{KeyValue, SameNodes, Serve, ServerOnly};
     use Rule::{Generic, Omit, Specific};
     vec![
         ("ca-revoked", Specific("skiff cert show TLS_DIR".into())),
@@ -54,7 +57,7 @@ fn rules() -> Vec<(&'static str, Rule)> {
         ("migration-failed", Specific(SameNodes("skiff status"))),
         ("quota-low", Specific(KeyValue("skiff delete KEY"))),
         ("quota-reached", Specific(KeyValue("skiff delete KEY"))),
-        ("timeouts-too-short", Specific("skiff serve --help".into())),
+        ("timeouts-too-short", Specific(Serve(SET_TIMEOUTS))),
         // These depend on the node's clock. The check of certificates uses this program's clock,
         // and so may derive other codes from the same status.
         ("ca-expired", Omit),
