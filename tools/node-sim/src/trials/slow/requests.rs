@@ -86,6 +86,10 @@ impl Load {
             }
             self.requests.set(self.requests.get() + requests.len());
             for (site, request) in requests {
+                // The console is at the hub. Its way to a member and back takes half of the longest
+                // round trip, and a redirection repeats that.
+                let is_remote = matches!(request, Request::ClientCommand);
+                let limit = if is_remote { limit + self.slowness.round_trip_max() } else { limit };
                 tasks.push(tokio::spawn(require_success(site, request, limit)));
             }
             if round.is_multiple_of(ROUNDS_PER_PAUSE) {
