@@ -57,8 +57,8 @@ async def full_rate(lab: Lab, round_trip_ms: int) -> list[Figure]:
         return await asyncio.gather(*(process.execute(line) for process in processes))
 
     await execute_on_all(f"start {GROUPS}")
-    # The hosts first balance their leaders.
-    await execute_on_all("settle 3")
+    # The hosts first balance their leaders, even if the groups sleep in between.
+    await execute_on_all("settle 15")
     terms_before = await processes[0].execute(f"terms {GROUPS}")
     loads = await execute_on_all(f"load {GROUPS} {CALLERS} {LOAD_MS}")
     new_terms = await processes[0].execute(f"terms {GROUPS}") - terms_before
