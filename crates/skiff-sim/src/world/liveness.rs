@@ -39,6 +39,8 @@ mod successors;
 mod timer_trial;
 mod transfer_trial;
 
+use skiff_replica::core::Raft;
+
 pub(crate) use self::progress::REPLACE_TIMEOUT;
 use self::{
     conditions::{Conditions, PROBE_INTERVAL, Subject},
@@ -280,6 +282,13 @@ impl Stages {
         let successors: Vec<_> = conditions.successors(cluster, leader).collect();
         let is_fair = conditions.is_fault_free(&cluster.cx) && !cluster.is_crash_point_run();
         if successors.is_empty() || !is_fair {
+            return Ok(None);
+        }
+        // A transfer waits until the whole log is committed. Without a no-op, a new leader cannot
+        // commit its predecessor's last entries before the next command.
+        let awaits_command =
+            |raft: &Raft| raft.committed() < raft.last().index && raft.last().term < raft.term();
+        if !cluster.cx.plan.knobs.noop && cluster.raft(leader).is_some_and(awaits_command) {
             return Ok(None);
         }
         if cluster.cx.plan.stall_timeout.is_some() && self.stall_trial.is_none() {
