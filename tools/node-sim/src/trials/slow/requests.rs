@@ -19,7 +19,7 @@ use crate::{
     server::ServerProgram,
     trials::site::{Site, text},
     workload::Caller,
-    world::World,
+    world::{Server, World},
 };
 
 /// The time between two rounds. A round has requests for every member of one group.
@@ -60,6 +60,11 @@ impl Load {
     /// The number of small requests so far.
     pub(super) const fn requests(&self) -> usize {
         self.requests.get()
+    }
+
+    pub(super) fn groups_led_by(&self, server: &Server) -> usize {
+        let leaders = self.groups.iter().map(|members| members[0].leader().server);
+        leaders.filter(|leader| leader.index == server.index).count()
     }
 
     /// The longest that a request may take, if large messages can hold it up for `delay`.

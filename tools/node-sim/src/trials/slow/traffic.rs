@@ -11,7 +11,7 @@ use crate::world::{Server, World};
 const PERCENT_MAX: usize = 120;
 /// The overhead of a small request at any member: its entry, its forwarding and the replies.
 const BYTES_PER_REQUEST: usize = 300;
-/// The overhead of heartbeats and keepalives, for each group.
+/// The overhead of heartbeats and keepalives, for each group, and on a leader for each follower.
 const BYTES_PER_SECOND: usize = 2_000;
 
 /// The counters at the start of a phase.
@@ -40,8 +40,10 @@ impl<'a> Traffic<'a> {
         let world = self.load.world;
         let received = received_by(world, server) - self.received[server.index];
         let seconds = usize::try_from((now() - self.began).as_secs()).expect("a phase is short");
+        // A leader also receives the replies of all its followers.
+        let followers = self.load.groups_led_by(server) * (world.plan.voters - 1);
         let overhead = (self.load.requests() - self.requests) * BYTES_PER_REQUEST
-            + seconds * world.groups.len() * BYTES_PER_SECOND;
+            + seconds * (world.groups.len() + followers) * BYTES_PER_SECOND;
         let limit = needed * PERCENT_MAX / 100 + overhead;
         let summary = format!("{} needed {needed} bytes, and received {received}", server.name);
         note!("{summary} of at most {limit}");
