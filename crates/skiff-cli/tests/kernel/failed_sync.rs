@@ -77,7 +77,7 @@ fn failed_sync_stops_the_node_and_restart_rewrites_the_last_write() {
 
 /// In a used directory, the failing syncs are those of the rewritten log tail and its directory
 /// entry, `IDENTITY` and its directory entry, and the marker that opening the log writes. In a new
-/// directory, they are those of `IDENTITY`, the segment's chunks, and both directory entries.
+/// directory, they are those of `IDENTITY`, the new segment, and both directory entries.
 #[test]
 fn a_sync_that_fails_while_a_node_starts_refuses_the_start_and_loses_nothing() {
     if !can_trace() {
@@ -93,7 +93,7 @@ fn a_sync_that_fails_while_a_node_starts_refuses_the_start_and_loses_nothing() {
 
     let history = History::new();
     let mut new = Nodes::new(1);
-    for change in ["fdatasync:1", "fsync:2", "fdatasync:2", "fdatasync:40", "fsync:3"] {
+    for change in ["fdatasync:1", "fsync:2", "fdatasync:2", "fdatasync:3", "fsync:3"] {
         refuses_to_start(&mut new, change);
     }
     new.start(0);
