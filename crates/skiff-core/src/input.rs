@@ -43,8 +43,8 @@ pub enum Input {
         token: Token,
     },
     /// Transfers leadership to another voter. The response is [`Done`](crate::Output::Done) once
-    /// the target is known to be leader, or [`Rejected`](crate::Output::Rejected) within
-    /// `max_election_timeout`. Proposals are rejected during the transfer.
+    /// the target is known to be leader, or [`Rejected`](crate::Output::Rejected) if its
+    /// catch-up or its election exceeds `max_election_timeout`. Proposals are rejected meanwhile.
     TransferLeadership {
         /// Identifies the request.
         token: Token,

@@ -7,7 +7,9 @@ pub(crate) struct Transfer {
     /// The request; zero if the leader started the transfer itself or the request was cancelled.
     pub(crate) token: Token,
     pub(crate) to: NodeId,
+    /// The end of the current step: first the target's catch-up, then its election.
     pub(crate) deadline: Instant,
+    pub(crate) has_caught_up: bool,
     /// Reset on each heartbeat, so that a lost `TimeoutNow` is sent again.
     pub(crate) timeout_now_sent: bool,
 }

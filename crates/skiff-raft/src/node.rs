@@ -354,8 +354,8 @@ impl<M: Snapshots> Node<M> {
 
     /// Transfers leadership to the named member, or to the best voter by health, apply backlog and
     /// priority, and returns once it leads. Once the target is chosen, commands wait, and are then
-    /// handled as on any follower. If the transfer has not completed within
-    /// `max_election_timeout`, this node remains the leader.
+    /// handled as on any follower. The target has `max_election_timeout` to catch up, and as long
+    /// again to be elected. Otherwise this node remains the leader.
     ///
     /// The transfer first waits for [graceful leader tasks](Self::while_leader_graceful).
     ///

@@ -127,8 +127,10 @@ fn leader(role: &Leader, local: &Local, members: &[NodeId], to: &mut impl Hasher
 }
 
 fn transfer(transfer: Option<Transfer>, local: &Local, to: &mut impl Hasher) {
-    let left =
-        |one: Transfer| (one.token, one.to, one.deadline.since(local.now), one.timeout_now_sent);
+    let left = |one: Transfer| {
+        let time = one.deadline.since(local.now);
+        (one.token, one.to, time, one.has_caught_up, one.timeout_now_sent)
+    };
     transfer.map(left).hash(to);
 }
 

@@ -31,7 +31,7 @@ use crate::{
     types::{Index, Instant, LogTime, NodeId, Round, Token},
 };
 
-/// A leadership transfer may take this many round trips. It needs two, and the time for its writes.
+/// An exchange may take this many round trips. An election needs two, and the time for its writes.
 const EXCHANGE_ROUND_TRIPS: u64 = 4;
 /// A stalled disk delays all responses, so long election timeouts do not lengthen its limit beyond
 /// this many nanoseconds. The holder of a lease of a few seconds then still gets its renewal.
@@ -298,7 +298,7 @@ impl Leader {
         peers.map(|(_, peer)| peer.round_trip.estimate()).max().unwrap_or(0)
     }
 
-    /// The time for an exchange of several messages with the selected peers, such as a leadership
+    /// The time for an exchange of several messages with the selected peers, such as a step of a
     /// transfer. It is `max_election_timeout`, unless one of them is too distant for that.
     pub(crate) fn exchange_timeout(
         &self,

@@ -6,8 +6,8 @@ use skiff_transport::Fitness;
 use crate::{apply::Member, context::Context, local::Local};
 
 /// The target of a transfer must fit this many log writes into `max_election_timeout`: the one in
-/// flight, the remaining entries, and its vote. After that time the leader appends entries again,
-/// so the target's election deposes the leader but fails.
+/// flight, the remaining entries, and its vote. A slower target risks that the leader appends
+/// entries again, so that the target's election deposes the leader but fails.
 const TRANSFER_WRITES: u64 = 3;
 
 /// An idle node forgets its slow writes after this many times `max_election_timeout`.

@@ -3,6 +3,9 @@
 //! The leader stops accepting proposals, brings the target up to date and sends it `TimeoutNow`.
 //! The target then runs an ordinary election in a higher term, so all voting rules still apply. The
 //! leader also waits until its whole log is committed, so no proposal has an unknown outcome.
+//!
+//! The catch-up and the election each have their own timeout. `TimeoutNow` cannot be withdrawn, so
+//! proposals that the leader accepted during a late election would fail.
 
 use super::Leader;
 use crate::{
@@ -12,7 +15,7 @@ use crate::{
     output::Event,
     progress::{PeerState, Progress},
     transfer::Transfer,
-    types::{Index, NodeId, Token},
+    types::{Index, Instant, NodeId, Token},
 };
 
 impl Transfer {
@@ -43,12 +46,22 @@ impl Leader {
         };
         match successor {
             Ok(to) => {
-                let deadline = local.now.after(self.exchange_timeout(local, |id| id == to));
-                self.transfer = Some(Transfer { token, to, deadline, timeout_now_sent: false });
+                self.transfer = Some(Transfer {
+                    token,
+                    to,
+                    deadline: self.step_deadline(local, to),
+                    has_caught_up: false,
+                    timeout_now_sent: false,
+                });
                 local.outbox.event(Event::TransferStarted { to });
             }
             Err(why) => local.respond(token, Err(Reject::NotTransferred { to, why })),
         }
+    }
+
+    /// The deadline of a step that begins now, in a transfer to `to`.
+    fn step_deadline(&self, local: &Local, to: NodeId) -> Instant {
+        local.now.after(self.exchange_timeout(local, |id| id == to))
     }
 
     fn validate_successor(&self, local: &Local, to: NodeId) -> Result<NodeId, TransferFailure> {
@@ -105,7 +118,13 @@ impl Leader {
         if timeout_now_sent || !self.is_up_to_date(local, to) {
             return None;
         }
-        self.transfer.as_mut()?.timeout_now_sent = true;
+        let election_deadline = self.step_deadline(local, to);
+        let transfer = self.transfer.as_mut()?;
+        if !transfer.has_caught_up {
+            transfer.has_caught_up = true;
+            transfer.deadline = election_deadline;
+        }
+        transfer.timeout_now_sent = true;
         Some((to, Message::TimeoutNow))
     }
 

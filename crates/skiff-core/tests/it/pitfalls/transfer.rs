@@ -1,8 +1,8 @@
 //! Successful and failed leadership transfers.
 
 use skiff_core::{
-    Append, Change, CommitStatus, Event, Input, Message, NodeId, Position, Reject, Term, Token,
-    TransferFailure,
+    Append, Change, CommitStatus, Event, Input, Message, NodeId, Position, Reject, StateName, Term,
+    Token, TransferFailure,
 };
 
 use crate::common::{
@@ -168,6 +168,28 @@ fn fails_shortly(mut cluster: Cluster, what: &str, why: TransferFailure) {
     assert!(is_taken(&mut cluster, A, 8), "{what}");
     let aborted = Event::TransferAborted { to: B, why };
     assert!(cluster.member(A).events.contains(&aborted), "{what}");
+}
+
+/// The target used most of the timeout to catch up. The leader accepted commands again while the
+/// target campaigned, and those commands failed.
+#[test]
+fn late_target_has_time_for_its_election() {
+    let mut cluster = three();
+    cluster.member(B).slow_disk = true;
+    cluster.propose(A, 1, "x");
+    cluster.settle();
+    transfer(&mut cluster, A, B);
+    cluster.run(220);
+    // The target catches up, and is still storing its new term when the first timeout has passed.
+    cluster.persist(B);
+    cluster.run(90);
+    assert_eq!(cluster.state(B), StateName::Candidate);
+    assert!(cluster.raft(A).transferring().is_some(), "the leader still holds commands back");
+    cluster.member(B).slow_disk = false;
+    cluster.persist(B);
+    cluster.settle();
+    assert!(cluster.member(A).done.contains(&Token(TRANSFER)));
+    assert_eq!(cluster.leader(), Some(B));
 }
 
 /// An entry was truncated, and its caller learnt of that only at the next write.

@@ -17,7 +17,7 @@ use crate::{
     world::node::{Fallible, Launcher},
 };
 
-const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+pub(super) const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const USUAL_SIZE: usize = 3;
 /// The step of the clocks, which is well below the heartbeat interval.
 pub(super) const TICK: u64 = 10 * MS;

@@ -100,6 +100,7 @@ pub(super) fn check(cluster: &Cluster<'_>) -> Step {
 fn check_seed(seed: u64) -> Fallible {
     let hardware = Hardware::draw(&mut stream(seed, 171));
     check_hardware(seed, &hardware).map_err(|error| format!("{error}, with {hardware:?}"))?;
+    check_transfer_under_load(seed)?;
     check_snapshot(seed)
 }
 
@@ -131,6 +132,23 @@ fn check_hardware(seed: u64, hardware: &Hardware) -> Fallible {
         check_search_under_load(cluster)?;
     }
     Ok(())
+}
+
+/// The target of a transfer waits for two writes to catch up, and its election takes two more. Only
+/// each step by itself fits into the election timeout.
+fn check_transfer_under_load(seed: u64) -> Fallible {
+    const SYNC_TIME: u64 = 100 * MS;
+
+    let plan = SimPlan::new(seed, 3, 0);
+    let cluster = &mut LabCluster::bootstrap(lab_cluster::lab_for(&plan), 3, SYNC_TIME)?;
+    cluster.leader = cluster.wait_for("a leader whose log all nodes have", settled_leader)?;
+    let [target, _] = cluster.followers();
+    for number in 0..2 {
+        cluster.send(cluster.leader, Ask::Command(Registers.command(number)))?;
+        cluster.run_for(TICK)?;
+    }
+    let to = Some(lab_cluster::NAMES[target].to_owned());
+    cluster.request(cluster.leader, &Ask::Transfer { to }).map(drop)
 }
 
 /// An unavailable leader needs a successor that is current, although each report is a round trip old.
