@@ -39,7 +39,8 @@ pub(crate) struct Local {
     pub(crate) rng: Rng,
     /// `None` on a leader, and while a granted vote is being persisted.
     pub(crate) election_deadline: Option<Instant>,
-    pub(crate) failed_elections: u32,
+    /// The backoff of the election timeout. Each failed election adds one, and a leader resets it.
+    pub(crate) timeout_doublings: u32,
     /// A transfer that was still in progress when this node stepped down.
     pub(crate) pending_transfer: Option<Transfer>,
     /// Whether this node's removal is known to be committed.
@@ -91,10 +92,10 @@ impl Local {
     /// attempt. If that fails, the other voters campaign after their usual timeouts.
     pub(crate) fn allow_for_distance(&mut self) {
         const ROUND_TRIP_MAX: u64 = 500_000_000;
-        while self.failed_elections < DOUBLINGS_MAX
+        while self.timeout_doublings < DOUBLINGS_MAX
             && self.election_timeout_range().0 < ROUND_TRIP_MAX
         {
-            self.failed_elections += 1;
+            self.timeout_doublings += 1;
         }
     }
 
@@ -102,7 +103,7 @@ impl Local {
         if self.config.options == Options::foreign() {
             return (self.config.min_election_timeout, self.config.max_election_timeout);
         }
-        let factor = 1 << self.failed_elections.min(DOUBLINGS_MAX);
+        let factor = 1 << self.timeout_doublings.min(DOUBLINGS_MAX);
         let Config { min_election_timeout: min, heartbeat_interval, .. } = self.config;
         // Without jitter, two nodes could split the vote forever.
         let max = self.config.max_election_timeout.max(min.saturating_add(heartbeat_interval));

@@ -94,7 +94,7 @@ impl Raft {
             outbox: Outbox::default(),
             rng,
             election_deadline: None,
-            failed_elections: 0,
+            timeout_doublings: 0,
             pending_transfer: None,
             removed: false,
             is_compaction_paused: false,
@@ -387,7 +387,7 @@ impl Raft {
         }
         self.local.outbox.event(Event::ElectionTimeout);
         if matches!(self.role, Role::Candidate(_)) {
-            self.local.failed_elections += 1;
+            self.local.timeout_doublings += 1;
         }
         self.transition(if self.local.config.options.pre_vote {
             Transition::PreCampaign

@@ -43,7 +43,7 @@ impl Raft {
         let local = &self.local;
         let due = local.election_deadline.map(|at| at.since(local.now));
         (self.stopped.is_some(), local.removed).hash(to);
-        (local.hard, due, local.failed_elections.min(DOUBLINGS_MAX)).hash(to);
+        (local.hard, due, local.timeout_doublings.min(DOUBLINGS_MAX)).hash(to);
         log(&local.log, to);
         disk(&local.disk, local, to);
         let apply = &local.apply;

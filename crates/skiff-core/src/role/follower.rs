@@ -201,7 +201,7 @@ impl Follower {
         }
         self.last_contact = Some(local.now);
         local.promise();
-        local.failed_elections = 0;
+        local.timeout_doublings = 0;
         local.restart_election_timer();
         true
     }

@@ -82,7 +82,7 @@ impl Leader {
         // If only a longer timeout let this election succeed, the first replies may need it too.
         let (_, first_check) = local.election_timeout_range();
         local.election_deadline = None;
-        local.failed_elections = 0;
+        local.timeout_doublings = 0;
         let last = local.log.last.index;
         let mut leader = Self {
             round: Round(1),
