@@ -51,6 +51,8 @@ impl Pause {
         // With long timeouts, the peers may close their connections before any deadline has passed.
         let is_long = now.since(local.now) > CLOSING_SILENCE.max(heartbeat.saturating_mul(2));
         if is_late || is_long {
+            // A wait that ran out before this pause holds no command any more.
+            self.held_since.take_if(|since| local.now.since(*since) >= WAIT_MAX);
             self.resumed_at = Some(now);
         }
     }
@@ -89,6 +91,18 @@ mod tests {
             held.push(pause.holds_commands(None, now));
         }
         assert_eq!(held, [true, true, true, false]);
+    }
+
+    #[test]
+    fn a_command_that_expired_does_not_shorten_the_next_wait() {
+        let mut local = context().local;
+        let mut pause = Pause::default();
+        for _ in 0..2 {
+            let now = local.now.after(400 * MILLISECOND);
+            pause.examine(Some(local.now), now, &local);
+            assert!(pause.holds_commands(None, now));
+            local.now = now.after(60 * SECOND);
+        }
     }
 
     #[test]
