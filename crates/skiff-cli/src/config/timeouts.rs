@@ -33,7 +33,9 @@ impl Timeouts {
             let heartbeats = heartbeat.unwrap_or(0).saturating_mul(HEARTBEATS_PER_TIMEOUT);
             let preferred = MIN_ELECTION_MS.max(heartbeats);
             let Some(max) = max else { return preferred };
-            (max / 2).clamp(FORMER_MIN_ELECTION_MS, preferred).min(max)
+            let half = (max / 2).clamp(FORMER_MIN_ELECTION_MS, preferred).min(max);
+            // An error must not be about a value that the operator did not choose.
+            if heartbeat >= Some(half) { max } else { half }
         });
         let max = max.unwrap_or_else(|| min.saturating_mul(2).max(FORMER_MAX_ELECTION_MS));
         let heartbeat =
@@ -72,6 +74,7 @@ mod tests {
             (None, None, Some(5000), [100, 1000, 5000]),
             (None, Some(500), Some(600), [100, 500, 600]),
             (Some(100), None, Some(300), [100, 150, 300]),
+            (Some(200), None, Some(300), [200, 300, 300]),
             (Some(10), Some(60), None, [10, 60, 300]),
         ] {
             let Timeouts { heartbeat, min, max } = Timeouts::derive(heartbeat, min, max);
