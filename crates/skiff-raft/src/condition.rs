@@ -367,3 +367,19 @@ fn describe_expiry(certificate: &CertificateStatus, has_expired: bool) -> String
 fn unix_seconds() -> i64 {
     Duration::from_nanos(unix_time()).as_secs().cast_signed()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_timeouts_name_the_evidence_and_the_values_to_set() {
+        const MS: u64 = 1_000_000;
+        let evidence = TimeoutEvidence::RoundTrip { nanos: 300 * MS };
+        let found = ShortTimeouts { evidence, current: 150 * MS, advised: 1_500 * MS };
+        let Condition { problem, remedy, .. } = of_short_timeouts(found);
+        assert!(problem.contains("of 150 ms") && problem.contains("takes 300 ms"), "{problem}");
+        assert!(remedy.contains("interval of 150 ms"), "{remedy}");
+        assert!(remedy.contains("at least 1500 ms and at most 3000 ms"), "{remedy}");
+    }
+}

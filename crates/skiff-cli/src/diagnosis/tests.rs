@@ -232,6 +232,16 @@ fn a_derived_condition_without_its_own_check_is_reported() {
 }
 
 #[test]
+fn short_timeouts_are_reported_with_their_flags() {
+    let condition = json!({ "code": "timeouts-too-short", "impact": "warning" });
+    let found = findings(|all| all[0]["conditions"] = json!([condition]));
+    let [finding] = &found[..] else { panic!("{found:?}") };
+    assert_eq!(finding.code, "timeouts-too-short");
+    assert!(finding.command.starts_with("skiff serve"), "{finding:?}");
+    assert!(finding.command.contains("--min-election-timeout-ms"), "{finding:?}");
+}
+
+#[test]
 fn no_transfer_is_suggested_that_a_priority_would_undo() {
     let command = |priority: u32| {
         let found = findings(|all| {
