@@ -1,5 +1,6 @@
 """What a trial runs on: the programs, the network, and the system that it measures."""
 
+import asyncio
 import subprocess
 from dataclasses import dataclass
 from enum import StrEnum
@@ -46,3 +47,23 @@ class Machine:
 
     def spawn(self, command: list[str]) -> subprocess.Popen[bytes]:
         return subprocess.Popen([*self.launcher, *command], stdout=self.log, stderr=self.log)
+
+
+class LineServer(Machine):
+    """A machine whose program answers each line of its input with one line."""
+
+    _process: asyncio.subprocess.Process
+
+    async def launch(self, command: list[str]) -> None:
+        self._process = await asyncio.create_subprocess_exec(
+            *self.launcher, *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log
+        )
+
+    async def execute(self, line: str) -> str:
+        assert self._process.stdin is not None
+        self._process.stdin.write(f"{line}\n".encode())
+        return await self.read_line()
+
+    async def read_line(self) -> str:
+        assert self._process.stdout is not None
+        return (await self._process.stdout.readuntil()).decode().strip()

@@ -5,11 +5,10 @@ The callers run inside the hosts, beside the leader of their group.
 
 import asyncio
 import json
-import subprocess
 from typing import Any
 
 from figures import Figure
-from lab import Lab, Machine
+from lab import Lab, LineServer
 from network import Host
 
 GROUPS = 100
@@ -18,9 +17,7 @@ CALLERS = 16_384
 LOAD_MS = 8_000
 
 
-class GroupHost(Machine):
-    _process: asyncio.subprocess.Process
-
+class GroupHost(LineServer):
     async def start(self, lab: Lab, hosts: list[Host]) -> None:
         peers = [f"{host.ip}:{PEER_PORT}" for host in hosts]
         position = hosts.index(self.host)
@@ -30,16 +27,10 @@ class GroupHost(Machine):
             "peers": peers,
             "dir": self.host.name,
         }
-        command = [str(lab.programs.group_host), "skiff", json.dumps(placement)]
-        self._process = await asyncio.create_subprocess_exec(
-            *self.launcher, *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log
-        )
+        await self.launch([str(lab.programs.group_host), "skiff", json.dumps(placement)])
 
-    async def execute(self, line: str) -> Any:
-        assert self._process.stdin is not None
-        assert self._process.stdout is not None
-        self._process.stdin.write(f"{line}\n".encode())
-        reply = json.loads(await self._process.stdout.readuntil())
+    async def call(self, line: str) -> Any:
+        reply = json.loads(await self.execute(line))
         # A single failed command ends a load with an error.
         if isinstance(reply, dict) and "error" in reply:
             raise RuntimeError(f"`{line}` failed on {self.host.name}: {reply['error']}")
@@ -54,14 +45,14 @@ async def full_rate(lab: Lab, round_trip_ms: int) -> list[Figure]:
         await process.start(lab, hosts)
 
     async def execute_on_all(line: str) -> list[Any]:
-        return await asyncio.gather(*(process.execute(line) for process in processes))
+        return await asyncio.gather(*(process.call(line) for process in processes))
 
     await execute_on_all(f"start {GROUPS}")
     # The hosts first balance their leaders, even if the groups sleep in between.
     await execute_on_all("settle 15")
-    terms_before = await processes[0].execute(f"terms {GROUPS}")
+    terms_before = await processes[0].call(f"terms {GROUPS}")
     loads = await execute_on_all(f"load {GROUPS} {CALLERS} {LOAD_MS}")
-    new_terms = await processes[0].execute(f"terms {GROUPS}") - terms_before
+    new_terms = await processes[0].call(f"terms {GROUPS}") - terms_before
     return [
         Figure("Commands per second", sum(load["per_second"] for load in loads)),
         Figure("Ceiling of the callers, per second", CALLERS * 1000 / round_trip_ms),

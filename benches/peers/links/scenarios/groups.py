@@ -7,12 +7,11 @@ uses Skiff's own client, and each key selects a group.
 import asyncio
 import re
 import statistics
-import subprocess
 import time
 import urllib.request
 
 from figures import Figure
-from lab import Lab, Machine
+from lab import Lab, LineServer
 from network import Host
 from system import wait_for
 
@@ -22,23 +21,14 @@ HTTP_PORT = 9464
 LOAD_SECONDS = 15
 
 
-class Store(Machine):
-    _process: asyncio.subprocess.Process
-
+class Store(LineServer):
     async def start(self, lab: Lab, hosts: list[Host]) -> None:
         ip = self.host.ip
         peers = ",".join(f"{host.ip}:{PEER_PORT}" for host in hosts)
         command = ["env", f"HTTP_ADDRESS={ip}:{HTTP_PORT}", str(lab.programs.sharded_kv)]
         command += [self.host.name, f"{ip}:{PEER_PORT}", self.host.name, str(GROUPS), peers]
-        self._process = await asyncio.create_subprocess_exec(
-            *self.launcher, *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log
-        )
-        await self._read_line()
-
-    async def execute(self, line: str) -> str:
-        assert self._process.stdin is not None
-        self._process.stdin.write(f"{line}\n".encode())
-        return await self._read_line()
+        await self.launch(command)
+        await self.read_line()
 
     async def is_ready(self) -> bool:
         return f" {GROUPS} ready" in await self.execute("status")
@@ -49,10 +39,6 @@ class Store(Machine):
         pattern = r"^skiff_leader_changes_total\S* (\S+)$"
         [count] = re.findall(pattern, response.read().decode(), re.MULTILINE)
         return float(count)
-
-    async def _read_line(self) -> str:
-        assert self._process.stdout is not None
-        return (await self._process.stdout.readuntil()).decode().strip()
 
 
 async def requests(lab: Lab, round_trip_ms: int) -> list[Figure]:
