@@ -20,7 +20,11 @@
 
 use skiff_core::Instant;
 
-use crate::local::{Local, MILLISECOND, SECOND};
+use crate::{
+    context::Context,
+    local::{Local, MILLISECOND, SECOND},
+    requests::{Operation, Stage},
+};
 
 /// The shortest silence after which a peer's TCP transport closes a connection by default.
 const CLOSING_SILENCE: u64 = 1_500 * MILLISECOND;
@@ -43,7 +47,8 @@ impl Pause {
     }
 
     /// Examines such a gap, which ends `now`. The node had asked for a step at `deadline`.
-    pub(crate) fn examine(&mut self, deadline: Option<Instant>, now: Instant, local: &Local) {
+    pub(crate) fn examine(&mut self, deadline: Option<Instant>, now: Instant, cx: &Context) {
+        let local = &cx.local;
         // A punctual node was only waiting, usually for a leader that has failed. A read would delay
         // the first commands after that failover.
         let heartbeat = local.settings.core.heartbeat_interval;
@@ -51,8 +56,10 @@ impl Pause {
         // With long timeouts, the peers may close their connections before any deadline has passed.
         let is_long = now.since(local.now) > CLOSING_SILENCE.max(heartbeat.saturating_mul(2));
         if is_late || is_long {
-            // A wait that ran out before this pause holds no command any more.
-            self.held_since.take_if(|since| local.now.since(*since) >= WAIT_MAX);
+            // The commands of an earlier wait may have expired, or been cancelled.
+            let is_command =
+                |stage: &Stage| matches!(stage, Stage::Deferred(Operation::Command(_)));
+            self.held_since.take_if(|_| cx.requests.find(is_command).is_empty());
             self.resumed_at = Some(now);
         }
     }
@@ -76,41 +83,41 @@ impl Pause {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::testing::context;
+    use skiff_core::Token;
 
-    #[test]
-    fn repeated_pauses_hold_a_command_for_a_limited_time() {
-        let mut local = context().local;
+    use super::*;
+    use crate::{sessions::Proposal, testing::context};
+
+    /// Returns whether commands wait after each of four pauses.
+    fn holds_after_pauses(cx: &mut Context) -> [bool; 4] {
         let mut pause = Pause::default();
-        let mut held = Vec::new();
-        for _ in 0..4 {
-            let now = local.now.after(400 * MILLISECOND);
-            pause.examine(Some(local.now), now, &local);
-            local.now = now;
-            held.push(pause.holds_commands(None, now));
-        }
-        assert_eq!(held, [true, true, true, false]);
+        [(); 4].map(|()| {
+            let now = cx.local.now.after(400 * MILLISECOND);
+            pause.examine(Some(cx.local.now), now, cx);
+            cx.local.now = now;
+            pause.holds_commands(None, now)
+        })
     }
 
     #[test]
-    fn a_command_that_expired_does_not_shorten_the_next_wait() {
-        let mut local = context().local;
-        let mut pause = Pause::default();
-        for _ in 0..2 {
-            let now = local.now.after(400 * MILLISECOND);
-            pause.examine(Some(local.now), now, &local);
-            assert!(pause.holds_commands(None, now));
-            local.now = now.after(60 * SECOND);
-        }
+    fn repeated_pauses_hold_a_command_for_a_limited_time() {
+        let mut cx = context();
+        cx.requests.open(Token(1), Instant(u64::MAX), false);
+        cx.defer(Token(1), Operation::Command(Proposal::Digest));
+        assert_eq!(holds_after_pauses(&mut cx), [true, true, true, false]);
+    }
+
+    #[test]
+    fn a_command_that_has_expired_does_not_shorten_the_next_wait() {
+        assert_eq!(holds_after_pauses(&mut context()), [true; 4]);
     }
 
     #[test]
     fn a_punctual_timeout_is_no_pause() {
-        let local = context().local;
+        let cx = context();
         let mut pause = Pause::default();
-        let now = local.now.after(SECOND);
-        pause.examine(Some(now), now, &local);
+        let now = cx.local.now.after(SECOND);
+        pause.examine(Some(now), now, &cx);
         assert!(!pause.holds_commands(None, now));
     }
 }

@@ -53,7 +53,7 @@ impl Replica {
     pub(super) fn set_now(&mut self, now: Instant) {
         let gap = now.since(self.cx.local.now);
         if Pause::may_matter(gap, &self.cx.local) && !self.is_asleep() {
-            self.pause.examine(self.deadline(), now, &self.cx.local);
+            self.pause.examine(self.deadline(), now, &self.cx);
         }
         self.cx.local.now = self.cx.local.now.max(now);
         if self.is_asleep()
