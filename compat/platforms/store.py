@@ -113,6 +113,6 @@ class Store:
         self.request("compare")
 
     def _make_leader(self, member: int) -> None:
-        # A transfer ends after one election timeout, which an emulated member can miss.
+        # Each step of a transfer has one election timeout, which an emulated member can miss.
         command = self._host.skiff("transfer", f"--to={self.name}{member}", *self.client_flags())
         wait_for("a transfer", lambda: self._workspace.attempt(command).returncode == 0, TIMEOUT)

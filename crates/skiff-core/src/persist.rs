@@ -103,9 +103,9 @@ impl Local {
         self.disk.refusals > 0 || self.disk.outstanding.is_some_and(|write| write.reported)
     }
 
-    /// Rejects the commands and reads that wait for entries which this node has not stored. It
-    /// applies only stored entries, so they would wait for as long as the disk is stuck, although
-    /// the leader can answer a retry.
+    /// Rejects the sessions' commands and the reads that wait for entries which this node has not
+    /// stored, and after a refused write all commands. The node applies only stored entries, so
+    /// they would wait for as long as the disk is stuck, although the leader can answer a retry.
     #[cold]
     pub(crate) fn release_unstored(&mut self, leader: Option<NodeId>) {
         let stored = self.log.durable;

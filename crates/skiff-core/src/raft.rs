@@ -215,7 +215,7 @@ impl Raft {
         self.settle_transfer();
         self.check_removal();
         // A node applies only entries that it has stored. Requests that wait for a stuck disk are
-        // rejected, so that their clients can retry on the leader.
+        // rejected if their clients can safely retry on the leader.
         if self.local.is_disk_reported_stuck() && !self.is_leader() {
             self.local.release_unstored(self.leader());
         }

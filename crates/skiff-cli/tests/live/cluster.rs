@@ -149,8 +149,7 @@ impl Cluster {
         let client = self.client().with_timeout(TIMEOUT);
         eventually("a leadership transfer", || {
             match self.run(client.transfer_leadership(Some(&name(to)))) {
-                // A leader aborts a transfer after one election timeout, which a busy machine can
-                // exceed.
+                // Each step of a transfer has one election timeout, which a busy machine can exceed.
                 Err(TransferError::NotTransferred {
                     why: why @ (TransferFailure::NotTaken | TransferFailure::Behind),
                 }) => Err(why),

@@ -36,7 +36,7 @@ fn transfers(each: u64) -> (usize, usize) {
     (during, after)
 }
 
-/// `max_election_timeout` is 300 ms, so three consecutive writes outlast a transfer.
+/// `max_election_timeout` is 300 ms, and three consecutive writes of a target must fit into it.
 #[test]
 fn slow_disks_postpone_priority_transfers_until_they_recover() {
     for each in [120 * MS, 170 * MS, 400 * MS] {
