@@ -4,6 +4,7 @@
 pub(crate) mod admission;
 pub(crate) mod changes;
 pub(crate) mod fitness;
+pub(crate) mod known_leader;
 pub(crate) mod peer_list;
 mod placement;
 pub(crate) mod progress;

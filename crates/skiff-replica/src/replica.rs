@@ -51,8 +51,8 @@ use crate::{
     local::Local,
     log_io::LogIo,
     membership::{
-        Roster, fitness::Application, peer_list::PeerListCheck, progress::Progress,
-        shutdown::Shutdown, timing::Timing, transfer::Transfers,
+        Roster, fitness::Application, known_leader::KnownLeader, peer_list::PeerListCheck,
+        progress::Progress, shutdown::Shutdown, timing::Timing, transfer::Transfers,
     },
     pause::Pause,
     peers::recorded_successor,
@@ -83,6 +83,7 @@ pub struct Replica {
     bootstrap: Bootstrap,
     /// The memberships seen at the end of the last step, to detect changes.
     roster: Roster,
+    known_leader: KnownLeader,
     peer_list: PeerListCheck,
     progress: Progress,
     timing: Timing,
@@ -167,6 +168,7 @@ impl Replica {
             phase: Phase::New,
             bootstrap: Bootstrap::new(founders, &local),
             roster: Roster::default(),
+            known_leader: KnownLeader::default(),
             peer_list: PeerListCheck::default(),
             progress: Progress::default(),
             timing: Timing::default(),

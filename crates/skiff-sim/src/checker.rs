@@ -47,6 +47,7 @@ pub(crate) mod durable_log;
 mod election_safety;
 mod election_timer;
 pub(crate) mod environment;
+mod events;
 mod feed;
 mod holds;
 mod hooks;
@@ -159,6 +160,7 @@ pub(crate) struct Checkers {
 pub(crate) struct ProcessCheckers {
     monotonic: Monotonic,
     election_timer: election_timer::ElectionTimer,
+    pub(crate) events: events::Events,
     pub(crate) notices: notices::Notices,
     pub(crate) rescue: rescue::Rescue,
     pub(crate) sleep: sleep::Sleep,

@@ -15,7 +15,7 @@
 use std::mem;
 
 use bytes::Bytes;
-use skiff_core::{Node, NodeId};
+use skiff_core::{Node, NodeId, Raft};
 use skiff_storage::{Identity, InstanceId, SnapshotInfo, Standing};
 use skiff_transport::Genesis;
 
@@ -219,6 +219,10 @@ impl Replica {
     /// Drops the core, and keeps its durable progress for the node's remaining hellos.
     fn exit(&mut self, exit: Exit) {
         self.removal = None;
+        let term = self.raft().map(Raft::term).unwrap_or_default();
+        if let Some(event) = self.known_leader.set(None, term, self.phase.view()) {
+            self.cx.local.emit(event);
+        }
         self.transition(Phase::Exiting(exit, self.phase.durable()));
     }
 
@@ -280,6 +284,7 @@ impl Replica {
                 reason,
             }));
             self.cx.local.persist_standing(Standing::Lost);
+            self.cx.local.emit(Event::State(State::Idle));
         }
     }
 
@@ -309,6 +314,7 @@ impl Replica {
         self.cx.peers.restart_hello_interval(&self.cx.local);
         self.refuse_all();
         self.cx.local.persist_standing(Standing::Differs);
+        self.cx.local.emit(Event::State(State::Idle));
     }
 
     /// The store has recorded why the node exits, or has failed to.

@@ -548,12 +548,16 @@ impl Replica {
 
     /// Keeps the connections in line with the core's membership.
     pub(super) fn follow_membership(&mut self) {
-        if self.phase.member().is_some_and(|member| self.roster.update(&member.raft, &mut self.cx))
-        {
-            self.reject_misnamed();
-            self.undial_others();
-            self.seek_successor();
+        let Some(member) = self.phase.member() else { return };
+        if !self.roster.update(&member.raft, &mut self.cx) {
+            return;
         }
+        if let Some(event) = self.known_leader.membership_changed(&member.raft) {
+            self.cx.local.emit(event);
+        }
+        self.reject_misnamed();
+        self.undial_others();
+        self.seek_successor();
     }
 
     /// Rejects the peers that were accepted before this node learned the name for their ID.

@@ -212,10 +212,7 @@ impl Replica {
                 self.seek_successor();
                 // Requests that waited for a leader can be routed if one is known.
                 self.route_deferred();
-                Event::LeaderChanged {
-                    leader: leader.and_then(|id| self.phase.view().contact(id)),
-                    term,
-                }
+                self.known_leader.set(leader, term, self.phase.view())?
             }
             // A follower has lost entries that it acknowledged. It may have lost a vote too, so it
             // must learn that its data directory is stale.

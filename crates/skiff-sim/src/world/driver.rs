@@ -115,6 +115,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             )?;
             let verdict = cx.checkers.processes[self.node].notices.observe(replica);
             cx.check("notices", verdict)?;
+            let verdict = cx.checkers.processes[self.node].events.observe(replica);
+            cx.check("events", verdict)?;
         }
         // A stall is reported by a job, so it can be checked only now.
         if let (Some(timeout), Some(_)) = (cx.plan.stall_timeout, node.raft())

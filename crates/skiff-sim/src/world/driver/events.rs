@@ -11,6 +11,7 @@ use crate::{
 pub(super) fn handle(cluster: &mut Cluster<'_>, node: usize, event: &Event) -> Step {
     cluster.cx.trace(node, || format!("emits {event:?}"));
     cluster.nodes[node].record_event(&mut cluster.cx, event);
+    cluster.cx.checkers.processes[node].events.record(event);
     count(cluster, node, event);
     check(cluster, node, event)
 }
