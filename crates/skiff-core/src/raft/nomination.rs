@@ -25,6 +25,20 @@ impl Raft {
         self.local.promotable = learners;
     }
 
+    /// Keeps this node, while it leads, from promoting the learner that replaces it. Internal; not a
+    /// stable API.
+    #[doc(hidden)]
+    pub const fn defer_own_replacement(&mut self, is_deferred: bool) {
+        self.local.defers_own_replacement = is_deferred;
+    }
+
+    /// Whether this leader could promote the learner that replaces it. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_own_replacement_due(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.is_own_replacement_due(&self.local))
+    }
+
     /// On a leader, the other voters that respond and can catch up without a snapshot.
     pub fn possible_successors(&self) -> impl Iterator<Item = (NodeId, PeerStatus)> {
         let leader = if let Role::Leader(leader) = &self.role { Some(leader) } else { None };

@@ -122,7 +122,7 @@ impl<M: Snapshots> Node<M> {
     /// to end, and waits until it has returned. The node leads meanwhile, so commands work.
     ///
     /// The planned changes are a graceful shutdown, a requested transfer, a transfer by priority or
-    /// from a last resort, and the leader's removal or demotion. They wait for at most the
+    /// from a last resort, and the leader's removal, demotion or replacement. They wait for at most the
     /// [stall timeout](crate::Builder::stall_timeout), or 5 s if that is off. A request waits for at
     /// most half of its own timeout. The run is still dropped as soon as leadership ends.
     ///

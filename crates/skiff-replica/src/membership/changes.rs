@@ -121,6 +121,22 @@ pub(super) fn is_retirement_requested(raft: &Raft, cx: &Context) -> bool {
     !requests.is_empty()
 }
 
+/// Delays this leader's replacement until its leader tasks have ended. The tasks are asked to end
+/// only once the new member is ready, because its catch-up may take long.
+pub(super) fn pace_own_replacement(raft: &mut Raft, cx: &mut Context) {
+    let mut must_wait = cx.drain.has_tasks();
+    if must_wait && raft.is_own_replacement_due() {
+        let requests = cx.requests.find(|stage| match stage {
+            Stage::Changing(ChangeRequest::Member(MemberChange::Replace { name, .. })) => {
+                *name == cx.local.identity.name
+            }
+            _ => false,
+        });
+        must_wait = cx.awaits_leader_tasks(requests.first().copied());
+    }
+    raft.defer_own_replacement(must_wait);
+}
+
 /// On the leader, passes a change to the core, or invites the node that it names.
 fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) {
     let mut members = raft.membership();

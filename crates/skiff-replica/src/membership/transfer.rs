@@ -179,6 +179,7 @@ impl Transfers {
         }
         self.continue_search(member, application, is_stopping, cx);
         self.is_choice_pending &= self.search.is_some();
+        changes::pace_own_replacement(&mut member.raft, cx);
         if cx.drain.is_active() && self.is_change_pending(&member.raft, cx) {
             cx.drain.schedule_check(&cx.local);
         } else {
@@ -192,6 +193,7 @@ impl Transfers {
             && (self.pending.is_some()
                 || self.is_choice_pending
                 || self.is_shutdown_pending
+                || raft.is_own_replacement_due()
                 || changes::is_retirement_requested(raft, cx))
     }
 

@@ -80,8 +80,8 @@ impl Replica {
                 replica.cx.drain.set_tasks(timeout);
                 if replica.cx.drain.is_active() {
                     replica.route_deferred();
-                    replica.seek_successor();
                 }
+                replica.seek_successor();
             }),
             Notice::TrimLog => self.step_with(now, Self::reclaim_log),
             // The driver has skipped a sync of the state machine, so it must be requested again.

@@ -251,20 +251,40 @@ impl Leader {
         local.respond(token, Err(reason));
     }
 
-    /// Returns the joint membership that promotes the first eligible learner. The core sees only
-    /// logs, so its driver can hold learners back for other reasons, through `promotable`.
+    /// Returns the joint membership that promotes the first eligible learner.
     fn promotion(&self, local: &Local, membership: &Membership) -> Option<Membership> {
         membership.wishes.iter().find_map(|(id, replaces)| {
-            let next = membership.promote(*id);
-            // Do not enlarge the quorum while a voter is down, except to replace a voter.
-            let all_active = || membership.voters.iter().all(|voter| self.is_active(local, *voter));
-            let eligible = membership.learners.contains(id)
-                && local.promotable.as_ref().is_none_or(|learners| learners.contains(id))
-                && self.is_ready(local, *id)
-                && (replaces.is_some() || all_active())
-                && self.first_unready(local, &next.voters).is_none();
-            eligible.then_some(next)
+            let is_deferred = local.defers_own_replacement && *replaces == Some(local.id());
+            self.promotion_of(local, membership, *id, *replaces).filter(|_| !is_deferred)
         })
+    }
+
+    /// Whether a learner that is to replace this leader is eligible for its promotion.
+    pub(crate) fn is_own_replacement_due(&self, local: &Local) -> bool {
+        let membership = local.membership();
+        let own = Some(local.id());
+        let mut learners = membership.wishes.iter().filter(|(_, replaces)| **replaces == own);
+        learners.any(|(id, _)| self.promotion_of(local, membership, *id, own).is_some())
+    }
+
+    /// Returns the joint membership that promotes this learner, if it is eligible. The core sees only
+    /// logs, so its driver can hold learners back for other reasons, through `promotable`.
+    fn promotion_of(
+        &self,
+        local: &Local,
+        membership: &Membership,
+        id: NodeId,
+        replaces: Option<NodeId>,
+    ) -> Option<Membership> {
+        let next = membership.promote(id);
+        // Do not enlarge the quorum while a voter is down, except to replace a voter.
+        let all_active = || membership.voters.iter().all(|voter| self.is_active(local, *voter));
+        let eligible = membership.learners.contains(&id)
+            && local.promotable.as_ref().is_none_or(|learners| learners.contains(&id))
+            && self.is_ready(local, id)
+            && (replaces.is_some() || all_active())
+            && self.first_unready(local, &next.voters).is_none();
+        eligible.then_some(next)
     }
 
     /// Returns a voter that is not ready, or `None` if a majority of `voters` is ready.

@@ -8,7 +8,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Clockwork, Cluster, Op, eventually, ms};
+use super::{Clockwork, Cluster, Op, eventually, ms, node_on};
 
 /// What the runs on all nodes have done.
 struct Log(mpsc::UnboundedReceiver<&'static str>);
@@ -97,6 +97,16 @@ async fn a_run_records_its_job_before_the_next_run_starts() {
         // A removed leader keeps its role until it has recorded the removal.
         eventually("the end of the leadership", async || leader.role() != Role::Leader).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_records_its_job_before_its_node_is_replaced() {
+    let (cluster, mut log) = working(500).await;
+    let [leader, other, _] = cluster.by_role().await;
+    let new = node_on(&cluster.network, "d", Clockwork::default()).forbid_bootstrap();
+    let _new = new.start().await.unwrap();
+    other.replace(leader.id(), "d").await.unwrap();
+    log.assert_next(&["recorded"]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,16 +1,18 @@
 //! Checks that a leader answers a committed command although it is removed before its state machine
 //! has applied that command. Otherwise, moving a busy group would fail requests.
+//! Also checks that a leader's replacement waits for its leader task.
 //!
-//! The check runs at the end of a run, on a cluster of its own.
+//! The checks run at the end of a run, on clusters of their own.
 
 use skiff_replica::{
-    Input,
+    Input, InstanceId, Notice,
     transport::{Ask, MemberChange},
 };
 
 use super::lab_cluster::{self, LabCluster};
 use crate::{
     failure::must,
+    plan::{SECOND, SimPlan},
     registers::Registers,
     workload::Workload,
     world::{cluster::Cluster, context::Step, node::Fallible},
@@ -24,6 +26,8 @@ pub(super) fn check(cluster: &Cluster<'_>) -> Step {
     if cx.plan.seed % SEED_INTERVAL != 9 || cluster.is_crash_point_run() {
         return Ok(());
     }
+    let plan = SimPlan::new(cx.plan.seed, 3, 0);
+    cx.check("notices", lab_cluster::run(&plan, check_replacement))?;
     cx.check("busy_group", lab_cluster::run(&lab_cluster::group_plan(cx.plan.seed), check_cluster))
 }
 
@@ -48,9 +52,38 @@ fn check_cluster(cluster: &mut LabCluster<'_>) -> Fallible {
     Ok(must(has_left, || "the removed leader runs on after its last answer".to_owned())?)
 }
 
+fn check_replacement(cluster: &mut LabCluster<'_>) -> Fallible {
+    const ADDRESS: &str = "new:1";
+
+    let leader = cluster.leader;
+    cluster.lab.nodes[leader].process.notify(Notice::LeaderTasks(Some(u64::MAX)));
+    cluster.lab.start("new", ADDRESS, InstanceId(9))?;
+    let name = cluster.replica(leader).identity().name.clone();
+    cluster.send(leader, Ask::Change(MemberChange::Replace { name, address: ADDRESS.into() }))?;
+    cluster.wait_for("the request to end the leader task", |cluster| {
+        cluster.replica(leader).leader_task_term().is_none().then_some(())
+    })?;
+    cluster.run_for(SECOND)?;
+    let stays =
+        cluster.raft(leader).is_ok_and(|raft| raft.membership().voters.contains(&raft.id()));
+    must(stays, || "the leader was replaced before its leader task had ended".to_owned())?;
+
+    cluster.lab.nodes[leader].process.notify(Notice::LeaderTasks(None));
+    let answer = cluster.answer()?;
+    Ok(must(answer.is_ok(), || format!("the replacement's answer is {answer:?}"))?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replacement_waits_for_the_leader_task() {
+        for seed in 0..20 {
+            let result = lab_cluster::run(&SimPlan::new(seed, 3, 0), check_replacement);
+            result.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        }
+    }
 
     #[test]
     fn a_removed_leader_answers_its_committed_command() {
