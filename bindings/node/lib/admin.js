@@ -28,7 +28,8 @@ const adminMethods = (call) => ({
     return exemptDuring(name, () => call(this, 'remove', { do: 'remove', name }));
   },
   async replace(id, address) {
-    return call(this, 'replace', { do: 'replace', name: check.text('id', id), address: check.address('address', address) });
+    const request = { do: 'replace', name: check.text('id', id), address: check.address('address', address) };
+    return exemptDuring(request.name, () => call(this, 'replace', request));
   },
   async transferLeadership(id) {
     const to = id === undefined || id === null ? null : check.text('id', id);

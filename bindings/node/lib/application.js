@@ -28,8 +28,8 @@ const { promised, wait } = require('./wait');
 
 /**
  * @typedef {object} FeedSource
- * @property {import('./wait').Start<FeedItem[] | undefined>} next Yields no batch once the node has stopped,
- *   or after the last command of a node that is excluded from its cluster.
+ * @property {import('./wait').Start<FeedItem[] | undefined>} next Yields no batch once the node has stopped.
+ *   Fails after the last command of a node that is excluded from its cluster.
  * @property {() => void} close
  */
 

@@ -12,6 +12,8 @@ const { Lifetime, aborted, wait } = require('./wait');
 
 /** @import { Backend, FeedItem, FeedSource } from './application' */
 
+const EXCLUSIONS = ['EREMOVED', 'EOTHERINSTANCE'];
+
 /**
  * @param {FeedItem} item
  * @returns {object | null} The item as a consumer gets it, if at all.
@@ -42,7 +44,6 @@ async function* commands(lifetime, loop, source, signal) {
   try {
     for (;;) {
       const items = await wait((done) => source.next(done), { signal, lifetime });
-      if (!items && loop.ended && !lifetime.ended) return await loop.ignoreStop(loop.error());
       if (!items) throw lifetime.error();
       for (const item of items) {
         if (spent()) await nextTurn();
@@ -52,7 +53,12 @@ async function* commands(lifetime, loop, source, signal) {
         if (presented) yield presented;
       }
     }
-  } catch (error) {
+  } catch (/** @type {any} */ error) {
+    if (EXCLUSIONS.includes(error?.code)) {
+      // The feed can learn of the exclusion before the node does.
+      await loop.until(() => loop.ended);
+      return await withCallers(loop.ignoreStop(loop.error()));
+    }
     await withCallers(lifetime.ignoreStop(error));
   } finally {
     source.close();

@@ -28,8 +28,6 @@ class NativeBackend {
   progress = new Progress();
   leadership = new Leadership();
   isLearner = true;
-  /** Whether the node has run as a member since its start. */
-  wasMember = false;
   #engine;
   #handles = 0;
   #watchesLeadership = false;
@@ -103,13 +101,6 @@ class NativeBackend {
     await wait(this.#call({ do: 'resign', term })).catch(() => {});
   }
 
-  /** @param {Error & { code: string }} exclusion Why the node is out of its cluster. */
-  exclude(exclusion) {
-    this.membership.exclude(exclusion);
-    // Only the addon knows when a feed has delivered every applied command.
-    this.#call({ do: 'endFeeds', applied: this.progress.index })(() => {});
-  }
-
   /** @type {Backend['countStuckRuns']} */
   countStuckRuns(change) {
     this.#stuckRuns += change;
@@ -161,8 +152,7 @@ class NativeBackend {
       next: (done) => {
         const request = isOpen ? { do: 'step', handle, step: 'next' } : { do: 'open', handle, what: { feed: from } };
         isOpen = true;
-        // A node that is superseded at its start never opens its log, for which the addon would wait.
-        return this.#whileMember(this.#call(request), () => this.wasMember)(done);
+        return this.#call(request)(done);
       },
       close: () => {
         forgotten.unregister(source);
@@ -248,14 +238,13 @@ class NativeBackend {
    * Fails an operation once the node is removed or superseded.
    * @template T
    * @param {Start<T>} start
-   * @param {() => boolean} [endsByItself] Whether the operation needs no such failure.
    * @returns {Start<T>}
    */
-  #whileMember(start, endsByItself) {
+  #whileMember(start) {
     return (done) => {
       const { membership } = this;
       const checkMembership = () => {
-        if (membership.ended && !this.lifetime.ended && !endsByItself?.()) done(membership.error());
+        if (membership.ended && !this.lifetime.ended) done(membership.error());
       };
       const cancel = start(done);
       const unsubscribe = membership.subscribe(checkMembership);

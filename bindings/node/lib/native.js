@@ -309,7 +309,6 @@ class Native {
   members({ members, isLearner }) {
     if (!this.removal) this.peers.update(members);
     this.backend.isLearner = isLearner;
-    this.backend.wasMember = true;
   }
 
   removed() {
@@ -324,7 +323,7 @@ class Native {
   exclude(error) {
     if (this.removal) return;
     this.removal = error;
-    this.backend.exclude(error);
+    this.backend.membership.exclude(error);
     this.peers.update([]);
     this.enter({ state: 'idle', term: this.term });
     this.emit('new leader', undefined);

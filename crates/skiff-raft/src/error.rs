@@ -158,6 +158,34 @@ pub enum NodeError {
     /// The node was stopped before the wait ended.
     #[error("the node stopped")]
     Stopped,
+    /// The node was removed from its cluster, so the wait would never end. The node still runs.
+    #[error("{}", Exclusion::Removed)]
+    Removed,
+    /// A recovered or restored [instance](crate::Status::superseded_by) has replaced the node's own,
+    /// so the wait would never end. The node still runs.
+    #[error("{}", Exclusion::Superseded)]
+    Superseded,
+}
+
+/// Why a running node takes no part in its cluster any more.
+#[derive(Clone, Copy, Debug, Error)]
+pub(crate) enum Exclusion {
+    #[error("this node was removed from the cluster: stop it, and use another member")]
+    Removed,
+    #[error(
+        "this node is superseded by a recovered or restored cluster instance: stop it, and use a \
+         member of that instance"
+    )]
+    Superseded,
+}
+
+impl From<Exclusion> for NodeError {
+    fn from(exclusion: Exclusion) -> Self {
+        match exclusion {
+            Exclusion::Removed => Self::Removed,
+            Exclusion::Superseded => Self::Superseded,
+        }
+    }
 }
 
 impl StartError {

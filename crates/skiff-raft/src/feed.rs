@@ -154,7 +154,8 @@ impl<M: StateMachine> Feed<M> {
     /// # Errors
     ///
     /// If the log cannot be read, or a command cannot be decoded. A feed that was opened at a cursor
-    /// also fails at a gap, and stays before the cause of any error.
+    /// also fails at a gap, and stays before the cause of any error. On a node that was
+    /// [removed](FeedError::Removed) or superseded, a feed fails after the last applied command.
     pub async fn next(&mut self) -> Result<Option<FeedItem<M::Command>>, FeedError> {
         Ok(Some(match self.reader.peek().await {
             Ok(FeedItem::Command { command, at, emitted }) => {
@@ -226,7 +227,8 @@ pub struct Changes {
 
 impl Changes {
     /// Returns the applied index: at once on the first call, and afterwards when a batch or a restore
-    /// has changed it. `None` once the node has stopped and its last index was seen. Cancel safe.
+    /// has changed it. `None` once the node has stopped, was removed or is superseded, and its last
+    /// index was seen. Cancel safe.
     pub async fn next(&mut self) -> Option<Index> {
         let seen = self.seen;
         let index =

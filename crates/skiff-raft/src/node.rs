@@ -148,18 +148,22 @@ impl<M: Snapshots> Node<M> {
     ///
     /// # Errors
     ///
-    /// If the node stops first.
+    /// If the node stops first, or is [removed](NodeError::Removed) or
+    /// [superseded](NodeError::Superseded).
     pub async fn ready(&self) -> Result<(), NodeError> {
+        self.await_status(Status::is_ready).await
+    }
+
+    /// Waits for a status that only a member can reach.
+    async fn await_status(&self, is_reached: impl Fn(&Status) -> bool) -> Result<(), NodeError> {
         let mut status = self.shared.status.clone();
-        let ready = tokio::select! {
+        let has_ended = |status: &Status| is_reached(status) || status.exclusion().is_some();
+        let ended = async { status.wait_for(has_ended).await.ok().map(|it| it.exclusion()) };
+        tokio::select! {
             biased;
-            ready = status.wait_for(Status::is_ready) => ready.is_ok(),
-            _ = self.stopped() => false,
-        };
-        if ready {
-            return Ok(());
+            Some(exclusion) = ended => exclusion.map_or(Ok(()), |exclusion| Err(exclusion.into())),
+            error = self.stop_error() => Err(error),
         }
-        Err(self.stop_error().await)
     }
 
     /// Like [`ready`](Self::ready), with a timeout.

@@ -15,7 +15,7 @@ pub use self::{
     host::{GroupStatus, HostStatus},
     roles::{MemberRole, NodeStanding, Role},
 };
-use crate::Condition;
+use crate::{Condition, error::Exclusion};
 
 /// A node's status, from [`Node::status`](crate::Node::status) and
 /// [`Node::watch`](crate::Node::watch). The field names are also its JSON keys.
@@ -448,6 +448,13 @@ impl Status {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.standing() == NodeStanding::Member && self.leader.is_some() && self.unready.is_none()
+    }
+
+    pub(crate) fn exclusion(&self) -> Option<Exclusion> {
+        if self.standing() == NodeStanding::Removed {
+            return Some(Exclusion::Removed);
+        }
+        self.superseded_by.as_ref().map(|_| Exclusion::Superseded)
     }
 }
 

@@ -1,18 +1,15 @@
 //! Objects that outlive a request: sessions, feeds and the leadership watch. Each is a task that
 //! JavaScript names by a number.
 
-use std::{
-    collections::HashMap, future::poll_fn, mem, pin::pin, sync::Arc, task::Poll, time::Duration,
-};
+use std::{collections::HashMap, future::poll_fn, mem, pin::pin, sync::Arc, task::Poll};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use skiff::{CommandError, Cursor, EndSignal, Feed, FeedError, FeedItem, Index, Node, Outcome};
+use skiff::{CommandError, Cursor, EndSignal, FeedItem, Index, Node, Outcome};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,
-    time::{Instant, timeout},
 };
 
 use super::{
@@ -28,12 +25,6 @@ use super::{
 /// A feed answers each request with at most this many items, and stops adding items at this size.
 const FEED_BATCH_ITEMS: usize = 512;
 const FEED_BATCH_BYTES: usize = 256 << 10;
-
-/// On an excluded node, the interval between checks whether a feed has passed the applied index.
-const FEED_END_INTERVAL: Duration = Duration::from_millis(10);
-/// On an excluded node, the timeout for an entry before the log. The feed reads such an entry from
-/// the copy of a held feed, which no peer will complete.
-const FEED_COPY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What to open.
 #[derive(Debug, Deserialize)]
@@ -77,8 +68,6 @@ type Steps = mpsc::UnboundedReceiver<QueuedStep>;
 #[derive(Default)]
 pub(crate) struct Handles {
     open: HashMap<u64, Handle>,
-    /// JavaScript's applied index when the node was *excluded*, that is removed or superseded.
-    excluded_at: watch::Sender<Option<Index>>,
     /// The highest ticket of a `Job::EndRuns` that JavaScript has returned.
     runs_ended: watch::Sender<u64>,
 }
@@ -106,10 +95,7 @@ impl Handles {
         let (steps, received) = mpsc::unbounded_channel();
         let task = match what {
             Open::Session => tokio::spawn(session(node, link, token, received)),
-            Open::Feed(from) => {
-                let excluded_at = self.excluded_at.subscribe();
-                tokio::spawn(feed(node, from, link, token, received, excluded_at))
-            }
+            Open::Feed(from) => tokio::spawn(feed(node, from, link, token, received)),
             Open::Leadership => {
                 tokio::spawn(leadership(node, link, token, self.runs_ended.subscribe()))
             }
@@ -133,11 +119,6 @@ impl Handles {
     /// Ends the handle's task. Its pending requests get no answer.
     pub(crate) fn close(&mut self, handle: u64) {
         self.open.remove(&handle);
-    }
-
-    /// Makes every present and future feed end where it would wait for another command.
-    pub(crate) fn end_feeds(&self, applied: Index) {
-        self.excluded_at.send_replace(Some(applied));
     }
 }
 
@@ -189,7 +170,6 @@ async fn feed<P: Profile>(
     link: Arc<Link>,
     mut token: u32,
     mut steps: Steps,
-    mut excluded_at: watch::Receiver<Option<Index>>,
 ) {
     let (feed, has_cursor) = match from {
         #[expect(deprecated, reason = "the JavaScript API has this form too")]
@@ -204,7 +184,7 @@ async fn feed<P: Profile>(
     let mut bytes = 0;
     loop {
         let item = {
-            let mut next = pin!(next_item(&mut feed, &node, &mut excluded_at));
+            let mut next = pin!(feed.next());
             let mut polled = Poll::Pending;
             if items.len() < FEED_BATCH_ITEMS && bytes < FEED_BATCH_BYTES {
                 polled = poll_fn(|context| Poll::Ready(next.as_mut().poll(context))).await;
@@ -249,37 +229,6 @@ async fn feed<P: Profile>(
             Ok(Some(_)) => {}
             Ok(None) => return settle(&link, token, Ok(Bytes::new())),
             Err(error) => return settle(&link, token, Err(error.into())),
-        }
-    }
-}
-
-/// Like [`Feed::next`], but also returns `None` after the last applied entry of an excluded node.
-async fn next_item<P: Profile>(
-    feed: &mut Feed<Machine<P>>,
-    node: &Node<Machine<P>>,
-    excluded_at: &mut watch::Receiver<Option<Index>>,
-) -> Result<Option<FeedItem<Json>>, FeedError> {
-    let excluded = async { excluded_at.wait_for(Option::is_some).await.ok().and_then(|at| *at) };
-    let excluded_at = tokio::select! {
-        biased;
-        item = feed.next() => return item,
-        Some(index) = excluded => index,
-    };
-    let copy_deadline = Instant::now() + FEED_COPY_TIMEOUT;
-    loop {
-        // JavaScript is ahead of the library while it applies a batch.
-        let applied = excluded_at.max(node.applied());
-        // A pending `next` may be reading the log or waiting. Only its position shows which.
-        if let Ok(item) = timeout(FEED_END_INTERVAL, feed.next()).await {
-            return item;
-        }
-        // Index 1 is the initial state, which no feed delivers.
-        let passed = feed.cursor().index().max(Index(1));
-        if passed >= applied {
-            return Ok(None);
-        }
-        if Instant::now() >= copy_deadline && passed.next().0 < node.status().await.first {
-            return Ok(None);
         }
     }
 }

@@ -92,7 +92,12 @@ impl From<BackupError> for Refusal {
 
 impl From<NodeError> for Refusal {
     fn from(error: NodeError) -> Self {
-        Self::new(&error, "ESTOPPED", None)
+        let code = match error {
+            NodeError::Removed => "EREMOVED",
+            NodeError::Superseded => "EOTHERINSTANCE",
+            _ => "ESTOPPED",
+        };
+        Self::new(&error, code, None)
     }
 }
 

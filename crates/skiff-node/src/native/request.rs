@@ -4,7 +4,7 @@ use std::{future::poll_fn, path::PathBuf, sync::Arc, task::Poll, time::Duration}
 
 use bytes::Bytes;
 use serde::Deserialize;
-use skiff::{Cursor, Index, Node, Term};
+use skiff::{Cursor, Node, Term};
 use tokio::sync::mpsc;
 
 use super::{
@@ -54,7 +54,6 @@ pub(crate) enum Call {
     HoldFeed { name: String, cursor: Cursor },
     ReleaseFeed { name: String },
     FeedHolds,
-    EndFeeds { applied: u64 },
     Open { handle: u64, what: Open },
     Step { handle: u64, step: Step },
     Close { handle: u64 },
@@ -108,11 +107,6 @@ pub(crate) async fn serve<P: Profile>(
                 }
                 Call::Close { handle } => {
                     handles.close(handle);
-                    settle(&link, token, Ok(Bytes::new()));
-                    continue;
-                }
-                Call::EndFeeds { applied } => {
-                    handles.end_feeds(Index(applied));
                     settle(&link, token, Ok(Bytes::new()));
                     continue;
                 }
@@ -208,7 +202,6 @@ async fn execute_call<P: Profile>(node: &Node<Machine<P>>, call: Call) -> Result
         Call::SetAvailable { .. }
         | Call::SetTaskStuck { .. }
         | Call::RunsEnded { .. }
-        | Call::EndFeeds { .. }
         | Call::Open { .. }
         | Call::Step { .. }
         | Call::Close { .. } => Ok(Bytes::new()),

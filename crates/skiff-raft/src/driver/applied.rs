@@ -1,14 +1,17 @@
 //! Publishes the state machine's progress to the node's handles.
 
-use std::sync::atomic::{
-    AtomicBool, AtomicU64,
-    Ordering::{Acquire, Release, SeqCst},
+use std::sync::{
+    OnceLock,
+    atomic::{
+        AtomicBool, AtomicU64,
+        Ordering::{Acquire, Release, SeqCst},
+    },
 };
 
 use skiff_replica::Index;
 use tokio::sync::Notify;
 
-use crate::feed::history::History;
+use crate::{error::Exclusion, feed::history::History};
 
 /// What the state machine's task shares with handles and feeds, which read it without a message to
 /// the driver.
@@ -18,6 +21,7 @@ pub(crate) struct AppliedLog {
     visible: AtomicU64,
     quota_usage: AtomicU64,
     is_closed: AtomicBool,
+    exclusion: OnceLock<Exclusion>,
     has_diverged: AtomicBool,
     changed: Notify,
     pub(crate) history: History,
@@ -77,13 +81,26 @@ impl AppliedLog {
         self.notify();
     }
 
-    /// Waits until `check` returns a value; `None` if the node stops first. Cancel safe.
+    /// Ends all waits, because the node has applied its last entry, although it keeps running.
+    pub(crate) fn exclude(&self, exclusion: Exclusion) {
+        if self.exclusion.set(exclusion).is_ok() {
+            self.notify();
+        }
+    }
+
+    /// Why a wait has ended without a value; `None` if the node has stopped.
+    pub(crate) fn exclusion(&self) -> Option<Exclusion> {
+        self.exclusion.get().copied().filter(|_| !self.is_closed.load(SeqCst))
+    }
+
+    /// Waits until `check` returns a value; `None` if the node stops or is
+    /// [excluded](Self::exclude) first. Cancel safe.
     pub(crate) async fn wait_for<T>(&self, check: impl Fn(&Self) -> Option<T>) -> Option<T> {
         loop {
             // Subscribe before the check, or a change between the check and the wait would be lost.
             // Likewise, read the flag first, so that the check sees all that preceded the close.
             let changed = self.changed.notified();
-            let is_closed = self.is_closed.load(SeqCst);
+            let is_closed = self.is_closed.load(SeqCst) || self.exclusion.get().is_some();
             match check(self) {
                 None if !is_closed => changed.await,
                 found => return found,
@@ -91,7 +108,7 @@ impl AppliedLog {
         }
     }
 
-    /// Waits until `index` is applied. Returns `false` if the node stops first.
+    /// Waits until `index` is applied. Returns `false` if the node stops or is excluded first.
     pub(crate) async fn reached(&self, index: Index) -> bool {
         self.wait_for(|log| (log.index() >= index).then_some(())).await.is_some()
     }

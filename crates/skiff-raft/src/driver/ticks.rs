@@ -223,6 +223,10 @@ impl Driver {
         let counts = self.network.transport().counts();
         let batches = self.machine.batches_in_flight();
         let status = self.status(with_process);
+        // Feeds still deliver the batches in flight. A later tick gets here again.
+        if let Some(exclusion) = status.exclusion().filter(|_| batches == 0) {
+            self.machine.applied_log().exclude(exclusion);
+        }
         self.routine.status_published(&status);
         if let Some(share) = &mut self.share {
             share.set_peers(&status.peers);

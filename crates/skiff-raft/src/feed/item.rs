@@ -6,6 +6,7 @@ use skiff_replica::{
 use thiserror::Error;
 
 use super::cursor::Cursor;
+use crate::error::Exclusion;
 
 /// An item of a [`Feed`](crate::Feed).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,6 +139,21 @@ pub enum FeedError {
     /// A hold could not be changed, or the outcome is unknown.
     #[error("cannot change the feed hold: {0}")]
     Write(#[source] CommandError),
+    /// The node was removed from its cluster, and the feed has delivered all that the node applied.
+    #[error("{}", Exclusion::Removed)]
+    Removed,
+    /// The same for a node whose instance is [superseded](crate::Status::superseded_by).
+    #[error("{}", Exclusion::Superseded)]
+    Superseded,
+}
+
+impl From<Exclusion> for FeedError {
+    fn from(exclusion: Exclusion) -> Self {
+        match exclusion {
+            Exclusion::Removed => Self::Removed,
+            Exclusion::Superseded => Self::Superseded,
+        }
+    }
 }
 
 impl FeedError {
@@ -153,6 +169,8 @@ impl FeedError {
             Self::InvalidHold { .. } => "EINVALIDHOLD",
             Self::Write(CommandError::UpgradeRequired { .. }) => "EUPGRADE",
             Self::Read(_) | Self::Write(_) => "EUNAVAILABLE",
+            Self::Removed => "EREMOVED",
+            Self::Superseded => "EOTHERINSTANCE",
         }
     }
 }

@@ -211,7 +211,7 @@ impl Reader {
             let is_ready = first > Index::ZERO && last >= next.max(first.prev());
             self.check_instance(bounds).map(|()| is_ready.then_some(bounds)).transpose()
         });
-        let bounds @ Bounds { first, last, .. } = available.await.ok_or(Halt::Stopped)??;
+        let bounds @ Bounds { first, last, .. } = available.await.ok_or_else(|| self.end())??;
         if next >= first {
             let (reply, entries) = oneshot::channel();
             let _ended =
@@ -228,11 +228,16 @@ impl Reader {
                     (now.first != seen.first || now.expected_from != seen.expected_from)
                         .then_some(())
                 });
-                changed.await.ok_or(Halt::Stopped)?;
+                changed.await.ok_or_else(|| self.end())?;
             }
             Location::Lost => return Ok(Some(self.skip(first.prev())?)),
         }
         Ok(None)
+    }
+
+    /// Why the node will apply no further entry.
+    fn end(&self) -> Halt {
+        self.log.exclusion().map_or(Halt::Stopped, |exclusion| Halt::Failed(exclusion.into()))
     }
 
     /// Finds the next entry, which may be compacted. Cancel safe.

@@ -75,7 +75,8 @@ impl<M: Snapshots> Node<M> {
     ///
     /// # Errors
     ///
-    /// If the node stops first: [`NodeError::Stopped`], or the error that stopped it.
+    /// If the node stops first: [`NodeError::Stopped`], or the error that stopped it. Also if the
+    /// node is [removed](NodeError::Removed) or [superseded](NodeError::Superseded).
     ///
     /// # Panics
     ///
@@ -161,9 +162,13 @@ impl<M: Snapshots> Node<M> {
         &self,
         leadership: &mut watch::Receiver<Option<Term>>,
     ) -> Result<Term, NodeError> {
-        let leads = leadership.wait_for(Option::is_some).await.map(|term| *term);
-        let Ok(Some(term)) = leads else { return Err(self.stop_error().await) };
-        Ok(term)
+        let leads =
+            async { leadership.wait_for(Option::is_some).await.ok().and_then(|term| *term) };
+        tokio::select! {
+            biased;
+            Some(term) = leads => Ok(term),
+            Err(error) = self.await_status(|_| false) => Err(error),
+        }
     }
 
     /// Polls `run` while this node leads in `term`; `None` if that ends first. If the run panics,

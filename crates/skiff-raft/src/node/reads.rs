@@ -124,12 +124,9 @@ impl<M: Snapshots> Node<M> {
     ///
     /// # Errors
     ///
-    /// If the node stops first.
+    /// As [`ready`](Self::ready).
     pub async fn replayed(&self) -> Result<(), NodeError> {
-        let mut status = self.shared.status.clone();
-        let is_replayed =
-            status.wait_for(|status| status.is_ready() && !status.replaying).await.is_ok();
-        if is_replayed { Ok(()) } else { Err(self.stop_error().await) }
+        self.await_status(|status| status.is_ready() && !status.replaying).await
     }
 }
 
@@ -165,6 +162,9 @@ impl RunningNode {
             Some(index) if self.applied.visible() >= index => Ok(()),
             Some(index) => match timeout_at(until, self.applied.reached(index)).await {
                 Ok(true) => Ok(()),
+                Ok(false) if self.applied.exclusion().is_some() => {
+                    Err(ReadError::NotLeader { leader: None })
+                }
                 Ok(false) => Err(ReadError::Stopped),
                 Err(_) => Err(ReadError::Timeout),
             },

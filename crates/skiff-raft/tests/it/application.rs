@@ -7,6 +7,7 @@ mod holds;
 mod leadership;
 mod placement;
 mod reads;
+mod removal;
 mod setup;
 mod streams;
 mod timers;

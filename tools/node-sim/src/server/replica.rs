@@ -294,7 +294,7 @@ async fn run_leader_task<M: Snapshots>(node: &Node<M>, instance: &Instance, serv
 
     // A killed process has left its entry behind.
     lock(&instance.leader_tasks).remove(&server);
-    let _stopped = node
+    let _stopped_or_removed = node
         .while_leader(|leadership| async move {
             let applied = node.applied().0;
             lock(&instance.log).record_leader_task(server, leadership.token, applied);
@@ -303,4 +303,6 @@ async fn run_leader_task<M: Snapshots>(node: &Node<M>, instance: &Instance, serv
             pending::<()>().await;
         })
         .await;
+    // The other tasks continue on a removed node.
+    pending::<()>().await;
 }
