@@ -53,9 +53,11 @@ impl Run {
         self.is_uniform
     }
 
-    /// The entries at these offsets. They keep the whole run in memory.
+    /// The entries at these offsets. They keep the whole run in memory. Internal; not a stable API.
+    #[doc(hidden)]
     #[inline]
-    pub(crate) fn slice(&self, range: Range<usize>) -> Self {
+    #[must_use]
+    pub fn slice(&self, range: Range<usize>) -> Self {
         let size = self.size_of(range.clone());
         let start = self.range.start;
         Self { range: start + range.start..start + range.end, size, ..self.clone() }

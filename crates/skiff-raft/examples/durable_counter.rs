@@ -59,6 +59,7 @@ impl Counter {
     /// Applies a batch and records its position in one transaction. The transaction must be atomic,
     /// but need not be durable, because the log is.
     fn add(&self, mut batch: Batch<'_, Self>) -> Result<(), Box<dyn Error>> {
+        batch.allow_early_end();
         let mut transaction = self.database.begin_write()?;
         transaction.set_durability(Durability::None)?;
         {

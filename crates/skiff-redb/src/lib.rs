@@ -82,6 +82,7 @@ impl RedbKv {
 
     /// Applies a batch in one transaction, which need not be durable because the log is.
     fn apply_all(&self, mut batch: Batch<'_, Self>) -> Result<(), MachineError> {
+        batch.allow_early_end();
         let mut transaction = self.database.begin_write().map_err(MachineError::new)?;
         transaction.set_durability(Durability::None).map_err(MachineError::new)?;
         {

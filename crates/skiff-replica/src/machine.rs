@@ -15,8 +15,8 @@ mod snapshots;
 mod stateless;
 
 pub use applier::{Applier, ApplyError, StartedQuery};
-pub(crate) use batch::Progress;
 pub use batch::{Answer, Batch, Step};
+pub(crate) use batch::{IsOverdue, Progress, Remaining};
 pub(crate) use checkpoint::Stored;
 pub use checkpoint::{Checkpoint, Opened};
 pub use chunks::{Incoming, read_piece, restore_snapshot, write_snapshot};

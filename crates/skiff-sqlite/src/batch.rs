@@ -41,6 +41,7 @@ use crate::{
 pub(crate) fn apply<A: Application>(writer: &mut Writer, batch: Batch<'_, Sqlite<A>>) -> Fallible {
     let mut run =
         Run { writer, batch, accepted: Vec::new(), committed: Index::ZERO, is_dirty: false };
+    run.batch.allow_early_end();
     // The start may have had no space to complete an interrupted migration.
     migrate_if_due::<A>(run.writer)?;
     while let Some(step) = run.batch.next_step()? {

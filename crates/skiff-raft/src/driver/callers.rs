@@ -77,6 +77,17 @@ pub(crate) fn remove_waiter(callers: &BatchWaiters, token: Token) -> Option<Call
     Some(callers.remove(at).caller)
 }
 
+/// Removes the callers of the first requests of a batch, which have these tokens.
+pub(crate) fn take_waiters(callers: &BatchWaiters, tokens: &[(Index, Token)]) -> Vec<BatchWaiter> {
+    let mut callers = callers.lock().unwrap_or_else(PoisonError::into_inner);
+    // A remote request has no caller in the list, nor has one that has timed out.
+    let mut count = 0;
+    for (_, token) in tokens {
+        count += usize::from(callers.get(count).is_some_and(|one| one.token == *token));
+    }
+    callers.drain(..count).collect()
+}
+
 /// Cancels a request when its caller drops the reply channel.
 struct CancelWaker {
     token: Token,

@@ -437,6 +437,10 @@ impl MachineLane {
     pub(super) fn applied(&mut self, index: Index, now: Instant) {
         let done = self.batches.partition_point(|batch| batch.last <= index);
         self.batches.drain(..done);
+        // A slow batch is applied in parts.
+        if let Some(batch) = self.batches.front_mut() {
+            batch.first = batch.first.max(index.next());
+        }
         self.busy_since = Some(now);
         self.progressed_at = now;
     }

@@ -38,6 +38,7 @@ mod recovery;
 mod rescue;
 mod retention;
 mod sessions;
+mod slow_apply;
 mod slow_clients;
 mod snapshot_lane;
 mod snapshot_pitfalls;

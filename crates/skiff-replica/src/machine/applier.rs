@@ -17,9 +17,9 @@ use skiff_storage::{InstanceId, SnapshotMeta};
 use thiserror::Error;
 
 use super::{
-    Answer, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted, Encoded, MachineResults,
-    Opened, Progress, Queries, ResultsKey, SnapshotWriter, Snapshots, Stored, chunks::prefix,
-    encode_command, replay::Replay, snapshots::CHECKPOINT_IGNORED,
+    Answer, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted, Encoded, IsOverdue,
+    MachineResults, Opened, Progress, Queries, Remaining, ResultsKey, SnapshotWriter, Snapshots,
+    Stored, chunks::prefix, encode_command, replay::Replay, snapshots::CHECKPOINT_IGNORED,
 };
 use crate::{
     error::{CommandError, Outcome, Refused},
@@ -297,13 +297,27 @@ impl<M: Snapshots> Applier<M> {
         tokens: &[(Index, Token)],
         responses: &mut Vec<(Token, M::Response)>,
     ) -> Result<Index, ApplyError> {
+        self.apply_until(run, tokens, responses, &|| false)
+    }
+
+    /// Like [`apply_run`](Self::apply_run), but may [end early](Batch::allow_early_end) once
+    /// `is_overdue` returns `true`. The caller then passes the entries after the returned index
+    /// again. Shared with `skiff`; not a stable API.
+    #[doc(hidden)]
+    pub fn apply_until(
+        &mut self,
+        run: &Run,
+        tokens: &[(Index, Token)],
+        responses: &mut Vec<(Token, M::Response)>,
+        is_overdue: &(dyn Fn() -> bool + Sync),
+    ) -> Result<Index, ApplyError> {
         if let Some(failed) = &self.failed {
             return Err(failed.clone());
         }
         self.unexecuted.clear();
         self.emitted.clear();
         let answered = responses.len();
-        let result = self.apply_new(run, tokens, responses);
+        let result = self.apply_new(run, tokens, responses, is_overdue);
         if let Err(failed) = &result {
             responses.truncate(answered);
             self.failed = Some(failed.clone());
@@ -322,6 +336,7 @@ impl<M: Snapshots> Applier<M> {
         run: &Run,
         tokens: &[(Index, Token)],
         responses: &mut Vec<(Token, M::Response)>,
+        is_overdue: IsOverdue<'_>,
     ) -> Result<Index, ApplyError> {
         let known = run.partition_point(|entry| entry.index <= self.applied);
         let (stored, entries) = run.split_at(known);
@@ -338,19 +353,25 @@ impl<M: Snapshots> Applier<M> {
         let waiting = &tokens[known..];
         let answered = responses.len();
         // `apply_batch` takes the batch by value, so the batch records its work in `progress`.
-        let mut progress = Progress { current: self.applied, ..Progress::default() };
+        let mut progress =
+            Progress { last: last.position(), current: self.applied, ..Progress::default() };
         let machine = &mut self.machine;
         let sessions = &mut self.sessions;
-        let batch = Batch::new(self.instance, entries, waiting, sessions, &mut progress, responses);
+        let remaining = Remaining::new(entries, is_overdue);
+        let batch =
+            Batch::new(self.instance, remaining, waiting, sessions, &mut progress, responses);
         // A panic in the state machine becomes an error.
         let done = catch(|| machine.apply_batch(batch));
         let emitted = mem::take(progress.seal_items());
-        let Progress { current, pending, answers, failed, rejected, .. } = progress;
+        let Progress { last, current, pending, answers, failed, rejected, .. } = progress;
         // The batch's own error comes first, because the state machine may have ignored it.
         if let Some(failure) = failed {
             return Err(ApplyError { index: failure.index, reason: failure.error.reason });
         }
         done.map_err(|error| ApplyError { index: current, reason: error.reason })?;
+        // The batch may have ended early.
+        let entries = &entries[..entries.partition_point(|entry| entry.index <= last.index)];
+        let waiting = &waiting[..waiting.partition_point(|(index, _)| *index <= last.index)];
         // A skipped command would make this node diverge silently. `current` is the last command or
         // session entry that was taken; other kinds of entry need not be.
         if current < last_command(entries) {

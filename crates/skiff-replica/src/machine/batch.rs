@@ -11,14 +11,16 @@
 //! *environment entry* carries the leader's wall clock and the members' lowest state machine
 //! version. The third restarts the record of rejected commands.
 
+mod remaining;
 mod steps;
 
-use std::{collections::BTreeMap, fmt, mem, ops::RangeBounds, slice};
+use std::{collections::BTreeMap, fmt, mem, ops::RangeBounds};
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, Payload, Position, Token};
 use skiff_storage::InstanceId;
 
+pub(crate) use self::remaining::{IsOverdue, Remaining};
 pub use self::steps::Step;
 use super::{At, Emitted, Emitter, Encoded, StateMachine, Stored, emit::ItemWriter};
 use crate::{
@@ -34,8 +36,7 @@ use crate::{
 /// Retries of session commands that were already executed are skipped.
 pub struct Batch<'a, M: StateMachine> {
     instance: InstanceId,
-    entries: slice::Iter<'a, Entry>,
-    last: Position,
+    entries: Remaining<'a>,
     /// The requests waiting for the remaining entries, in index order.
     waiting: &'a [(Index, Token)],
     sessions: &'a mut Sessions,
@@ -76,6 +77,8 @@ impl From<Verdict> for Result<Bytes, Refused> {
 /// The state of a batch that outlives the state machine's borrow of it.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
+    /// The batch's last entry. It moves back if the batch ends early.
+    pub(crate) last: Position,
     /// The command or session entry taken last; before the first, the applied index.
     pub(crate) current: Index,
     /// A session command that was taken and still needs a response.
@@ -129,24 +132,22 @@ impl Progress {
 
 impl<M: StateMachine> fmt::Debug for Batch<'_, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Batch").field("last", &self.last).finish_non_exhaustive()
+        f.debug_struct("Batch").field("last", &self.last()).finish_non_exhaustive()
     }
 }
 
 impl<'a, M: StateMachine> Batch<'a, M> {
     pub(crate) fn new(
         instance: InstanceId,
-        entries: &'a [Entry],
+        entries: Remaining<'a>,
         waiting: &'a [(Index, Token)],
         sessions: &'a mut Sessions,
         progress: &'a mut Progress,
         responses: &'a mut Vec<(Token, M::Response)>,
     ) -> Self {
-        let last = entries.last().map(Entry::position).unwrap_or_default();
         Self {
             instance,
-            entries: entries.iter(),
-            last,
+            entries,
             waiting,
             sessions,
             progress,
@@ -163,8 +164,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         const { assert!(M::EMITS || !N::EMITS, "a wrapper must pass on `StateMachine::EMITS`") };
         Batch {
             instance: self.instance,
-            entries: mem::take(&mut self.entries),
-            last: self.last,
+            entries: self.entries.lend(),
             waiting: mem::take(&mut self.waiting),
             sessions: self.sessions,
             progress: self.progress,
@@ -173,10 +173,27 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         }
     }
 
+    /// Lets the batch end early once it has taken 50 ms, so that the commands so far get their
+    /// responses and count as progress. The other commands follow in the next batch.
+    ///
+    /// Call it before taking a command, and read [`last`](Self::last) only after the end of the
+    /// batch. It has no effect on a [lent](Self::lend) batch, unless the wrapper has called it too.
+    pub fn allow_early_end(&mut self) {
+        self.entries.allow_early_end();
+    }
+
+    /// Ends the batch after the command at `index`, which has its response. The later ones of the
+    /// [commands taken last](Self::next_commands) must be untouched. Internal; not a stable API.
+    #[doc(hidden)]
+    pub fn end_after(&mut self, index: Index) {
+        self.entries.end_after(index, &mut self.progress.last);
+        self.progress.taken.retain(|taken| *taken <= index);
+    }
+
     /// The position of the batch's last entry.
     #[must_use]
     pub const fn last(&self) -> Position {
-        self.last
+        self.progress.last
     }
 
     /// Returns the record that an engine which commits each batch must store in the same
@@ -193,7 +210,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         let answers = self.progress.executed.clone();
         let emitted = self.progress.seal_items().clone();
         let rejected = self.rejected_within(&..);
-        Ok(Stored { version: M::VERSION, last: self.last.index, answers, emitted, rejected }
+        Ok(Stored { version: M::VERSION, last: self.last().index, answers, emitted, rejected }
             .encode())
     }
 
@@ -239,7 +256,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     #[inline]
     fn take_command(&mut self) -> Result<Option<(M::Command, At)>, MachineError> {
         self.ensure_answered()?;
-        while let Some(entry) = self.entries.next() {
+        while let Some(entry) = self.entries.next(&mut self.progress.last) {
             let command = match &entry.payload {
                 Payload::Command(bytes) => {
                     self.progress.current = entry.index;
@@ -272,7 +289,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         while let Some(one) = self.next_command()? {
             commands.push(one);
             // Whether a session command executes can depend on the previous response.
-            let next = self.entries.as_slice().first().map(|entry| &entry.payload);
+            let next = self.entries.peek().map(|entry| &entry.payload);
             if self.progress.pending.is_some() || !matches!(next, Some(Payload::Command(_))) {
                 break;
             }
@@ -299,6 +316,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
 
     /// Applies and answers all remaining commands, one by one.
     pub(super) fn apply_to(&mut self, machine: &mut M) -> Result<(), MachineError> {
+        self.allow_early_end();
         while let Some((command, at)) = self.next_command()? {
             let mut emitter = Emitter::default();
             let response = machine.apply_and_emit(command, at, &mut emitter);
@@ -313,13 +331,13 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         Ok(())
     }
 
-    /// Applies the commands up to the next entry of another kind. They involve no session or item.
+    /// Applies the commands up to the next entry of another kind, or the next check of the time. They
+    /// involve no session or item.
     #[inline(never)]
     fn apply_plain_to(&mut self, machine: &mut M) -> Result<(), MachineError> {
-        while let Some(entry @ Entry { payload: Payload::Command(bytes), .. }) =
-            self.entries.as_slice().first()
+        while let Some(entry @ Entry { payload: Payload::Command(bytes), .. }) = self.entries.peek()
         {
-            self.entries.next();
+            self.entries.skip();
             self.progress.current = entry.index;
             let command = M::Command::decode(bytes).map_err(|error| self.fail(error.into()))?;
             let at = At::new(self.instance, entry.position(), entry.time);

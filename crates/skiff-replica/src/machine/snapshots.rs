@@ -55,7 +55,7 @@ pub trait Snapshots: StateMachine {
     const KEEPS_MARKS: bool = true;
 
     /// Calls [`StateMachine::apply_and_emit`] for each command. An engine can use one transaction
-    /// instead, and then needs no `apply`.
+    /// instead, and then needs no `apply`. It should call [`Batch::allow_early_end`].
     ///
     /// # Errors
     ///

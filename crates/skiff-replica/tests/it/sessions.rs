@@ -1,7 +1,9 @@
 //! Sessions: a command is executed once, however often, wherever and in whatever order it is sent.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
 use bytes::Bytes;
-use skiff_core::{Entry, Payload};
+use skiff_core::{Entry, Payload, Run};
 use skiff_replica::{
     Applier, Apply, At, Batch, Call, Checkpoint, Encoded, Event, Index, Limits, MachineError,
     Opened, Refused, SessionAsk, SessionEntry, SessionId, Snapshots, StateMachine, Token,
@@ -128,6 +130,7 @@ impl StateMachine for Durable {
 
 impl Snapshots for Durable {
     fn apply_batch(&mut self, mut batch: Batch<'_, Self>) -> Result<(), MachineError> {
+        batch.allow_early_end();
         while let Some((by, at)) = batch.next_command()? {
             let response = self.apply(by, at);
             batch.respond(response);
@@ -186,6 +189,45 @@ fn sessions_with_durable_machine() {
     let mut applier = Applier::new(kept);
     assert_eq!(apply(&mut applier, vec![in_session(4, 1, 2, 100)]), [answered(110)]);
     assert_eq!(applier.machine().sum.value, 110);
+}
+
+#[test]
+fn results_do_not_depend_on_where_a_batch_ends() {
+    let mut entries = vec![begin(1)];
+    for index in 2..60 {
+        // Every second command of the session is a retry.
+        entries.push(match index % 5 {
+            0 => in_session(index, 1, index / 10 + 1, 100),
+            1 => entry(index, Payload::Noop),
+            _ => entry(index, Payload::Command(bytes(1))),
+        });
+    }
+    let awaited = entries.iter().filter(|entry| entry.payload != Payload::Noop);
+    let tokens: Vec<_> = awaited.map(|entry| (entry.index, Token(entry.index.0))).collect();
+    let run = Run::from(entries);
+    let apply_with_end_at_check = |period: usize| {
+        let machine =
+            Durable { sum: Sum::default(), checkpoint: checkpoint(0), stored: Vec::new() };
+        let mut applier = Applier::new(machine);
+        let mut responses = Vec::new();
+        let checks = AtomicUsize::new(1);
+        let is_overdue = || checks.fetch_add(1, Relaxed).is_multiple_of(period);
+        while applier.apply_until(&run, &tokens, &mut responses, &is_overdue).unwrap() < Index(59) {
+        }
+        // The records of the parts must restore the same sessions.
+        let mut restarted = Applier::new(applier.machine().clone());
+        restarted.apply_run(&run, &[], &mut Vec::new()).unwrap();
+        assert_eq!(restarted.sessions().encode(), applier.sessions().encode());
+        let parts = applier.machine().stored.len();
+        (parts, (responses, applier.take_answers(), applier.sessions().encode()))
+    };
+    let (parts, expected) = apply_with_end_at_check(usize::MAX);
+    assert_eq!(parts, 1);
+    for period in 1..7 {
+        let (parts, results) = apply_with_end_at_check(period);
+        assert!(parts > 1);
+        assert_eq!(results, expected, "period {period}");
+    }
 }
 
 /// A snapshot contains the sessions, so a retry on the receiving node gets the original response.

@@ -4,6 +4,7 @@
 use std::{
     any::Any,
     sync::{Arc, mpsc},
+    time::{Duration, Instant},
     vec,
 };
 
@@ -20,6 +21,9 @@ use crate::driver::{
     callers::{BatchWaiter, Caller},
     wakeups::Wakeups,
 };
+
+/// A batch may end early after this time. A shorter one would cost an engine more commits.
+const BATCH_TIME: Duration = Duration::from_millis(50);
 
 /// The state machine, shared by the task that applies entries and by readers.
 pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
@@ -74,7 +78,8 @@ impl MachineType {
 
 /// The methods of [`Applier`], for any state machine.
 pub(crate) trait Machine: ErasedApplier {
-    fn apply(&mut self, apply: &Committed) -> Applied;
+    /// Applies the batch, or its first part if that takes [`BATCH_TIME`] from `began`.
+    fn apply(&mut self, apply: &Committed, began: Instant) -> Applied;
     fn scrub(&self) -> Option<Scrub>;
     fn defer_digest(&self, index: Index) -> Result<Option<DeferredDigest>, MachineError>;
     fn snapshot_version(&self) -> u32;
@@ -105,9 +110,10 @@ impl dyn Machine {
 }
 
 impl<M: Snapshots> Machine for Applier<M> {
-    fn apply(&mut self, apply: &Committed) -> Applied {
+    fn apply(&mut self, apply: &Committed, began: Instant) -> Applied {
         let mut responses = Vec::with_capacity(apply.tokens.len());
-        let result = self.apply_run(&apply.entries, &apply.tokens, &mut responses);
+        let is_overdue = || began.elapsed() >= BATCH_TIME;
+        let result = self.apply_until(&apply.entries, &apply.tokens, &mut responses, &is_overdue);
         let responses =
             (!responses.is_empty()).then(|| Box::new(ResponsesOf::<M>(responses.into_iter())) as _);
         Applied { result, responses, answers: self.take_answers() }
@@ -143,6 +149,19 @@ pub(crate) struct Committed {
     pub(crate) entries: Run,
     /// The requests that wait for these entries, in log order.
     pub(crate) tokens: Vec<(Index, Token)>,
+}
+
+impl Committed {
+    /// Removes the entries after `last` and their requests, and returns them if there are any.
+    pub(crate) fn split_off(&mut self, last: Index) -> Option<Self> {
+        self.entries.last().filter(|entry| entry.index > last)?;
+        let count = self.entries.partition_point(|entry| entry.index <= last);
+        let entries = self.entries.slice(count..self.entries.len());
+        self.entries = self.entries.slice(0..count);
+        let tokens =
+            self.tokens.split_off(self.tokens.partition_point(|(index, _)| *index <= last));
+        Some(Self { entries, tokens })
+    }
 }
 
 /// The results of one batch.

@@ -249,7 +249,9 @@ impl MachineTask {
             let is_large =
                 matches!(&one, Work::Apply { apply, .. } if apply.entries.size() > LARGE_BATCH);
             match one {
-                Work::Apply { apply, callers } => self.apply(apply, callers.as_ref()).await,
+                Work::Apply { apply, callers } => {
+                    self.apply_in_parts(apply, callers.as_ref()).await
+                }
                 Work::Capture { log } => self.capture(&log).await,
                 Work::Restore { content, mark } => self.restore(&content, *mark).await,
                 Work::RestoreSnapshot { position, node } => {
@@ -297,6 +299,18 @@ impl MachineTask {
             self.save_history().await;
         }
         last
+    }
+
+    /// Applies a batch. Callers, reads and the driver run between the parts of a slow one.
+    async fn apply_in_parts(&mut self, mut apply: Committed, callers: Option<&BatchWaiters>) {
+        while let Some(rest) = self.apply(apply, callers).await {
+            self.flush();
+            tokio::task::yield_now().await;
+            if self.is_abandoned.load(Ordering::Relaxed) {
+                return;
+            }
+            apply = rest;
+        }
     }
 
     /// The next job; `None` once the driver has ended.

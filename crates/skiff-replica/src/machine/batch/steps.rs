@@ -34,7 +34,7 @@ impl<M: StateMachine> Batch<'_, M> {
 
     fn take_step(&mut self) -> Result<Option<Step>, MachineError> {
         self.ensure_answered()?;
-        while let Some(entry) = self.entries.next() {
+        while let Some(entry) = self.entries.next(&mut self.progress.last) {
             let (Payload::Command(bytes) | Payload::Session(bytes)) = &entry.payload else {
                 continue;
             };

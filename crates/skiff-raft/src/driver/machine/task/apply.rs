@@ -27,7 +27,7 @@ use skiff_replica::{
 use super::MachineTask;
 use crate::{
     driver::{
-        callers::{BatchWaiters, Caller},
+        callers::{BatchWaiters, Caller, take_waiters},
         machine::erased::{Applied, Committed, Machine, Waiting},
         mailbox::{Message, Timer},
     },
@@ -46,31 +46,41 @@ impl MachineTask {
     /// may apply them. The replica is then told to stop the node, and refuses the remote requests
     /// as it stops.
     ///
+    /// Returns the rest of a slow batch that has ended early. That rest counts as the next batch.
+    ///
     /// `self.results` and `self.wakeups` only collect. The task's loop flushes them after this job.
-    pub(super) async fn apply(&mut self, apply: Committed, callers: Option<&BatchWaiters>) {
+    pub(super) async fn apply(
+        &mut self,
+        apply: Committed,
+        callers: Option<&BatchWaiters>,
+    ) -> Option<Committed> {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let began = Instant::now();
         // A batch with a slow command is offloaded, so that it does not block a thread that the
         // driver may share. It takes the lock to a blocking thread, and returns it with the result.
         // On either path, `interrupt` lets the state machine notice that the node is stopping.
-        let (applied, machine, apply) = if self.offloads(&apply) {
+        let (applied, machine, mut apply) = if self.offloads(&apply) {
             let interrupt = self.interrupt.clone();
-            let work = move || (interrupt.during(|| machine.apply(&apply)), machine, apply);
+            let work = move || (interrupt.during(|| machine.apply(&apply, began)), machine, apply);
             match tokio::task::spawn_blocking(work).await {
                 Ok(done) => done,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime is shutting down and did not apply the batch, so no other may follow.
                 // The callers stay in the list that the driver shares, and the driver refuses or
                 // drops them as it ends.
-                Err(_) => return self.is_abandoned.store(true, Ordering::Relaxed),
+                Err(_) => {
+                    self.is_abandoned.store(true, Ordering::Relaxed);
+                    return None;
+                }
             }
         } else {
-            (self.interrupt.during(|| machine.apply(&apply)), machine, apply)
+            (self.interrupt.during(|| machine.apply(&apply, began)), machine, apply)
         };
         // `responses` are those to plain commands, and `None` if no request awaits one. `answers`
         // are the results of session entries.
         let Applied { result, mut responses, answers } = applied;
         let result = result.map_err(|error| self.blame_timer(error, &apply));
+        let rest = result.as_ref().ok().and_then(|last| apply.split_off(*last));
         self.measure(machine.sessions());
         let mut is_save_due = false;
         // Record the progress under the write lock, so that a reader sees the index, and the
@@ -104,8 +114,11 @@ impl MachineTask {
         }
         // The driver shares this list, and removes a caller that times out. Taking the list only
         // now keeps those timeouts working while a slow batch is applied.
-        let callers = callers.map(|all| all.lock().unwrap_or_else(PoisonError::into_inner));
-        let callers = callers.map(|mut all| mem::take(&mut *all)).unwrap_or_default();
+        let callers = match callers {
+            Some(all) if rest.is_some() => take_waiters(all, &apply.tokens),
+            Some(all) => mem::take(&mut *all.lock().unwrap_or_else(PoisonError::into_inner)),
+            None => Vec::new(),
+        };
         // This metric counts the local requests that get a response.
         self.done.increment(if result.is_ok() { callers.len() as u64 } else { 0 });
         let mut waiting = Waiting { tokens: &apply.tokens, callers: callers.into_iter() };
@@ -144,6 +157,7 @@ impl MachineTask {
         if is_save_due {
             self.save_history().await;
         }
+        rest
     }
 
     /// Whether a batch has a command that must be applied on a blocking thread.
