@@ -396,6 +396,8 @@ declare namespace Node {
     waiting_bytes: number;
     /** Whether the node has yet to replay the log that it started with. */
     replaying: boolean;
+    /** The index that `applied` must reach to end the replay, if it is known. */
+    replay_end: number | null;
     /** Why the node refuses writes while it leads. */
     writes_refused: string | null;
     /** Other instances of the cluster that recently used a member's name or address. */

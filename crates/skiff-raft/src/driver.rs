@@ -163,6 +163,8 @@ pub(crate) struct Driver {
     started_at: Instant,
     ticked_at: Instant,
     published_at: Instant,
+    /// When a timeout was last attributed to the replay.
+    replay_explained_at: Option<Instant>,
     /// Nanoseconds between ticks. For a group, each status update chooses it again.
     interval: u64,
     /// Whether a watch or a metric showed the status of this group at its last tick.
@@ -224,6 +226,7 @@ impl Driver {
             started_at: now,
             ticked_at: now,
             published_at: now,
+            replay_explained_at: None,
             slow_apply,
             last_batch: 0,
             run: Vec::new(),

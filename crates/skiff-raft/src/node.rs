@@ -146,6 +146,9 @@ impl<M: Snapshots> Node<M> {
     /// [`ready_within`](Self::ready_within). [`Status::waiting_for`] and the events show the cause
     /// of a wait.
     ///
+    /// After a restart, requests also wait for the replay of the log, and so may time out. A node
+    /// with stored data should await [`replayed`](Self::replayed) instead.
+    ///
     /// # Errors
     ///
     /// If the node stops first, or is [removed](NodeError::Removed) or

@@ -94,6 +94,8 @@ pub struct Status {
     pub waiting_bytes: usize,
     /// Whether the node has yet to replay the log that it started with. Local reads wait meanwhile.
     pub replaying: bool,
+    /// The index that [`applied`](Self::applied) must reach to end the replay, if it is known.
+    pub replay_end: Option<u64>,
     /// Why the node refuses writes while it leads: its disk is full or its files are gone.
     pub writes_refused: Option<String>,
     /// Other instances of the cluster that recently used a member's name or address.
@@ -370,6 +372,7 @@ impl Status {
             unavailable: health.unavailable,
             lease_ms: health.lease.map(|nanos| nanos / MILLISECOND),
             replaying: health.replaying,
+            replay_end: health.replay_end.map(|index| index.0),
             stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
             commit_stalled_ms: health.commit_stalled.map(|nanos| nanos / MILLISECOND),
             writes_refused: health.writes_refused,

@@ -388,7 +388,7 @@ impl Replica {
     pub fn health(&self) -> Health {
         report::health(
             &self.phase,
-            self.is_replaying(),
+            self.replay.as_ref(),
             &self.application,
             &self.retention,
             &self.progress,

@@ -121,6 +121,8 @@ impl From<StateName> for State {
 pub struct Health {
     /// See [`Replica::is_replaying`](crate::Replica::is_replaying).
     pub replaying: bool,
+    /// The index at which the replay ends, while it lasts and that index is known.
+    pub replay_end: Option<Index>,
     /// The node's [priority](crate::Policy::priority).
     pub priority: u32,
     /// Whether the node is a [last resort](crate::Policy::last_resort).

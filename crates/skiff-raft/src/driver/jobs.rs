@@ -189,6 +189,9 @@ impl Driver {
             Job::ReadReady { token, .. } => self.callers.allow_read(token),
             Job::Respond { token, response } => self.callers.respond(token, response),
             Job::Refuse { token, reason } => {
+                if self.replica.is_replaying() && matches!(reason, Refused::Timeout { .. }) {
+                    self.explain_timeout_during_replay();
+                }
                 // `refuse` returns the reason if `callers` does not have the token. The reply
                 // channel may then have left with a batch that is still being applied.
                 if let Some(reason) = self.callers.refuse(token, reason) {

@@ -171,6 +171,25 @@ impl Driver {
         self.telemetry.emit(&self.replica, event, self.share.as_ref().map(|it| || it.may_warn()));
     }
 
+    /// Reports the replay's progress, for which the error of a timeout has no field.
+    #[cold]
+    pub(super) fn explain_timeout_during_replay(&mut self) {
+        const INTERVAL: u64 = 5_000 * MILLISECOND;
+        // Without a batch, the replay waits for a leader, and so would any request.
+        if self.machine.batches_in_flight() == 0
+            || self.replay_explained_at.is_some_and(|at| self.now.since(at) < INTERVAL)
+        {
+            return;
+        }
+        let Some(end) = self.replica.health().replay_end else { return };
+        self.replay_explained_at = Some(self.now);
+        let applied = self.machine.applied_log().index();
+        self.emit(Event::Remark(format!(
+            "a request timed out because the node is replaying its log, at index {applied} of \
+             {end}: await `replayed()` before the first request"
+        )));
+    }
+
     /// Builds the node's status. `with_process` adds the memory use and the TLS status. Those
     /// concern the whole process and are costly, so a group adds them only on request.
     pub(super) fn status(&mut self, with_process: bool) -> Status {

@@ -10,7 +10,9 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use skiff::{At, Builder, Node, StateMachine};
+use skiff::{At, Builder, CommandError, Event, Node, StateMachine, storage::MemoryPersistence};
+
+use crate::common::{eventually, soon};
 
 /// Each command takes as many milliseconds as it says.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -59,4 +61,40 @@ async fn a_response_does_not_wait_for_the_rest_of_a_slow_batch() {
         assert!(applied < 100, "{applied} slow commands preceded the response to the eleventh");
         pending.last().unwrap().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_timeout_during_the_replay_is_reported_with_the_progress() {
+    let probe = Arc::<Probe>::default();
+    let store = Arc::new(MemoryPersistence::new());
+    let builder = || builder(&probe).persistence(Arc::clone(&store)).bootstrap();
+    let node = builder().start().await.unwrap();
+    node.ready().await.unwrap();
+    for _ in 0..1_000 {
+        node.command(0u64).await.unwrap();
+    }
+    let end = node.status().await.last;
+    node.stop().await.unwrap();
+
+    probe.extra_ms.store(20, SeqCst);
+    let node = builder().start().await.unwrap();
+    node.ready().await.unwrap();
+    let mut events = node.events();
+    let progress = async || Some(node.status().await).filter(|status| status.applied > 10);
+    assert_eq!(eventually("progress", progress).await.replay_end, Some(end));
+    let result = node.command_within(0u64, Duration::from_millis(100)).await;
+    assert!(matches!(result, Err(CommandError::Timeout { .. })), "{result:?}");
+    let remark = async {
+        loop {
+            if let Event::Remark(remark) = events.next().await.unwrap() {
+                return remark;
+            }
+        }
+    };
+    assert!(soon("the remark", remark).await.contains(&format!(" of {end}")));
+
+    probe.extra_ms.store(0, SeqCst);
+    node.replayed().await.unwrap();
+    assert_eq!(node.status().await.replay_end, None);
+    node.command(0u64).await.unwrap();
 }

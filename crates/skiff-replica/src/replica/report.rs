@@ -19,7 +19,7 @@ use crate::{
     context::Context,
     membership::{self, admission, fitness::Application, progress::Progress},
     peers::{addresses, supersession},
-    requests::validation::full_quorum,
+    requests::{Replay, validation::full_quorum},
     snapshot::Snapshots,
     status::{Health, PeerProgress, PeerStatus, State, Status, TrailsBy, Waiting},
     stored::Durable,
@@ -93,13 +93,13 @@ pub(super) fn status(
 /// `quota_bytes` is the size of the state at which a leader accepts only commands that free space.
 /// The admission policy says whether a new node needs an invitation to join.
 ///
-/// `replaying` is set until a restarted node has applied its stored log again. A node that joins an
+/// `replay` is set until a restarted node has applied its stored log again. A node that joins an
 /// existing cluster may have it set too, until it has caught up. `application` has the
 /// application's own report on whether it can serve. `retention` keeps the log after the *feed
 /// holds*, the positions of the change feed's consumers.
 pub(super) fn health(
     phase: &Phase,
-    replaying: bool,
+    replay: Option<&Replay>,
     application: &Application,
     retention: &Retention,
     progress: &Progress,
@@ -119,7 +119,8 @@ pub(super) fn health(
     let lease = view.raft.and_then(Raft::lease).map(|lease| lease.until.since(cx.local.now));
     let superseded = phase.superseded_by().map(|successor| supersession(successor, &cx.local));
     Health {
-        replaying,
+        replaying: replay.is_some(),
+        replay_end: replay.and_then(Replay::end),
         priority: cx.local.policy.priority,
         last_resort: cx.local.policy.last_resort,
         unavailable: application.is_unavailable(),

@@ -30,6 +30,10 @@ impl Replay {
         has_cluster.then_some(Self { end, waiting: Vec::new() })
     }
 
+    pub(crate) fn end(&self) -> Option<Index> {
+        self.end.map(|end| end.index)
+    }
+
     /// Defers a request until the replay is complete.
     pub(crate) fn defer(&mut self, token: Token, operation: Operation, requests: &mut Requests) {
         // Expired requests would otherwise pile up during a long replay.

@@ -109,7 +109,10 @@ fn problems(survey: &Survey, status: &Status, remarks: &mut Vec<String>) {
                 remarks.push(format!("`{name}` lags, and does not count as fault tolerance"));
             }
             Problem::Replaying => {
-                remarks.push(format!("`{id}` has not replayed its log since it started"));
+                let progress =
+                    status.replay_end.map(|end| format!(" (at index {} of {end})", status.applied));
+                let progress = progress.unwrap_or_default();
+                remarks.push(format!("`{id}` has not replayed its log since it started{progress}"));
             }
             // The table, the conditions and the remarks on TLS show the others, or the doctor does.
             _ => {}
