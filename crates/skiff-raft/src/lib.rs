@@ -48,7 +48,7 @@ pub use skiff_replica::{
     LogTime, MachineError, MachineErrorKind, Malformed, MemberChange, MigrationOutcome, NoSnapshot,
     Opened, Outcome, Queries, Raw, ReadError, Refusal, ReplicaError, SessionId, SnapshotError,
     SnapshotWriter, Snapshots, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError,
-    Waiting,
+    Waiting, forward,
 };
 #[doc(hidden)]
 pub use skiff_replica::{

@@ -9,6 +9,7 @@ mod command;
 mod emit;
 mod encoded;
 mod erased;
+mod forward;
 mod replay;
 mod results;
 mod snapshots;

@@ -18,6 +18,9 @@ use crate::error::StoreError;
 ///
 /// Return [`StoreError::Poisoned`] only if the log has failed too. The node then omits the
 /// checkpoints that would leave a gap in a held feed, until its next write to the log stops it.
+///
+/// A store that wraps another must also forward the methods that have defaults: `size`, `copies` and
+/// the hidden `is_held_open`.
 pub trait FeedStore: Send + Sync {
     /// Returns the names of the segments, in any order.
     ///

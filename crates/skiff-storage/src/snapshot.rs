@@ -71,6 +71,9 @@ pub struct SnapshotInfo {
 /// Stores the snapshots of one node. All methods may be called concurrently.
 ///
 /// A store keeps the two newest snapshots and the cluster's initial snapshot at index 1.
+///
+/// A store that wraps another must also forward `remove_initial` and `remove_stubs`, whose defaults
+/// remove nothing.
 pub trait SnapshotStore: Send + Sync {
     /// Starts writing a snapshot, which is invisible until it is [finished](SnapshotSink::finish).
     /// May block.

@@ -56,6 +56,10 @@ impl fmt::Debug for Store {
 }
 
 /// The durable term, vote and log entries of one node (`saveMeta` and `loadMeta` in the 2014 API).
+///
+/// A store that wraps another must also forward the methods that have defaults, or it loses repair,
+/// the feed's history and the checks after a recovery: `write_run`, `feed`, `mend`, `end_with`,
+/// `begin_anew`, `successor`, `set_successor` and the hidden `former_members`.
 pub trait LogStore: Send {
     /// Returns a summary of the log. Called before any other method, and again after
     /// [`mend`](Self::mend). May block.
@@ -203,6 +207,10 @@ pub trait LogStore: Send {
 }
 
 /// Reads durable log entries.
+///
+/// A reader that wraps another must also forward the methods that have defaults, or the node misses
+/// a full disk and lost files: `room`, `check_present`, and the hidden `corrupt_through`, `reserve`
+/// and `missing_data`.
 pub trait LogReader: Send + Sync {
     /// Reads consecutive entries in the range `from..to`. Stops before their total [`Entry::size`]
     /// would exceed `bytes_max`, but returns at least one entry. May block.

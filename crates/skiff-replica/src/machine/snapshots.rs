@@ -42,7 +42,8 @@ type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
 /// A state machine whose state can be saved and restored.
 ///
 /// Implemented for every state machine that is `Clone + Serialize + DeserializeOwned`. A storage
-/// engine, which must lack one of those traits, implements it itself.
+/// engine, which must lack one of those traits, implements it itself. A type that wraps an engine
+/// uses [`forward!`](crate::forward), so that it keeps the engine's checks.
 pub trait Snapshots: StateMachine {
     /// The name of the snapshot encoding. A snapshot with another name is rejected.
     const CODEC: &'static str = "own";
