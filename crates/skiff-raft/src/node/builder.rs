@@ -90,8 +90,8 @@ impl<M: Snapshots> Builder<M> {
     /// it at run time. The type's `VERSION` is then only an upper bound. `flags` are the bits of a
     /// version that a higher version does not imply. Internal.
     ///
-    /// The state machine must keep no checkpoints, return `version` from `snapshot_version`, and
-    /// submit no command that requires more.
+    /// The state machine must put `version` into its checkpoints, return it from `snapshot_version`,
+    /// and submit no command that requires more.
     #[doc(hidden)]
     pub const fn machine_version(mut self, version: u32, flags: u32) -> Self {
         self.machine.machine_type.version = version;

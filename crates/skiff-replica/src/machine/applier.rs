@@ -17,9 +17,13 @@ use skiff_storage::{InstanceId, SnapshotMeta};
 use thiserror::Error;
 
 use super::{
-    Answer, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted, Encoded, IsOverdue,
+    Answer, At, Batch, Checkpoint, DeferredAnswer, DeferredDigest, Emitted, Encoded, IsOverdue,
     MachineResults, Opened, Progress, Queries, Remaining, ResultsKey, SnapshotWriter, Snapshots,
-    Stored, chunks::prefix, encode_command, replay::Replay, snapshots::CHECKPOINT_IGNORED,
+    Stored,
+    chunks::prefix,
+    encode_command,
+    replay::{Replay, command_of},
+    snapshots::CHECKPOINT_IGNORED,
 };
 use crate::{
     error::{CommandError, Outcome, Refused},
@@ -409,6 +413,10 @@ impl<M: Snapshots> Applier<M> {
             let is_executed = self.replay.update(&mut self.sessions, entry);
             if !is_executed.map_err(|error| ApplyError { index, reason: error.reason })? {
                 self.unexecuted.push(index);
+            } else if let Some(command) = command_of(entry) {
+                let at = At::new(self.instance, entry.position(), entry.time);
+                let replayed = catch(|| self.machine.command_replayed(&command, at));
+                replayed.map_err(|error| ApplyError { index, reason: error.reason })?;
             }
         }
         let last = stored.last().map_or(self.sessions_at, |entry| entry.index);

@@ -202,6 +202,18 @@ impl Stored {
 }
 
 impl Opened {
+    /// Data that includes the entries up to `last`, without records of their results. A retry of a
+    /// session's command after the checkpoint then finds no response. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_records(mark: Checkpoint, last: Index) -> Self {
+        let mut stored = Vec::new();
+        if last > mark.position.index {
+            stored.push(Stored { version: mark.version, last, ..Stored::default() }.encode());
+        }
+        Self::At { mark: Box::new(mark), stored }
+    }
+
     /// The last index applied to the data, and the version of the state machine that last wrote it.
     pub(crate) fn last_applied(&self) -> Result<(Index, u32), Malformed> {
         let Self::At { mark, stored } = self else { return Ok((Index::ZERO, 0)) };

@@ -78,3 +78,17 @@ impl Replay {
         Ok(sessions.replay(entry, session_entry, response.as_ref()))
     }
 }
+
+/// The encoded command in an entry, if it has one.
+pub(super) fn command_of(entry: &Entry) -> Option<Bytes> {
+    match &entry.payload {
+        Payload::Command(command) => Some(command.clone()),
+        Payload::Session(bytes) => match SessionEntry::decode(bytes).ok()? {
+            SessionEntry::Command { command, .. } | SessionEntry::Single { command, .. } => {
+                Some(command)
+            }
+            _ => None,
+        },
+        _ => None,
+    }
+}

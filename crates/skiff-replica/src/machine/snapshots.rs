@@ -6,10 +6,11 @@ use std::{
     mem,
 };
 
+use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use skiff_core::Index;
 
-use super::{Batch, Checkpoint, MigrationOutcome, Opened, StateMachine, codec};
+use super::{At, Batch, Checkpoint, MigrationOutcome, Opened, StateMachine, codec};
 use crate::types::MachineError;
 
 /// The [`Snapshots::CODEC`] of a serde state.
@@ -117,6 +118,15 @@ pub trait Snapshots: StateMachine {
     fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         let _ = mark;
         CHECKPOINT_IGNORED.set(true);
+        Ok(())
+    }
+
+    /// Receives each encoded command between the checkpoint and the end of the stored data, after a
+    /// restart. It serves a state machine that stores a part of its state only with a checkpoint.
+    /// Internal; not a stable API.
+    #[doc(hidden)]
+    fn command_replayed(&mut self, command: &Bytes, at: At) -> Result<(), MachineError> {
+        let _ = (command, at);
         Ok(())
     }
 
