@@ -29,6 +29,7 @@
 //! - `holds` has the replicated *holds*, each of which makes all members keep the log after a
 //!   cursor. A member whose log starts later copies the missing commands from its peers, in
 //!   `driver::feed_copy`.
+//! - `relay` is the consumer of an outbox, built on the public calls.
 //!
 //! A feed that is opened at a cursor is *strict*: it fails rather than pass a command that it
 //! cannot deliver. One that is opened at an index reports the gap, and continues.
@@ -49,6 +50,7 @@ pub(crate) mod history;
 mod holds;
 mod item;
 mod reader;
+mod relay;
 
 use std::{fmt, marker::PhantomData, panic::catch_unwind, sync::Arc};
 

@@ -27,6 +27,7 @@ mod hung;
 mod lease;
 mod reclaim;
 mod recovery;
+mod relay;
 mod replace;
 mod rescue;
 mod roles;
@@ -102,6 +103,8 @@ pub(crate) enum Trial {
     LoneDigest,
     /// The servers are far apart, and their links and disks are slow
     SlowCluster,
+    /// The members relay their feed to an unreliable receiver, while leaders fail
+    Relay,
 }
 
 impl Trial {
@@ -118,6 +121,8 @@ impl Trial {
             Self::ReplaceSoleVoter | Self::CorruptSource | Self::SegmentDue | Self::SplitWrite => 8,
             Self::ExceededHold | Self::DemandBehindBackups => 12,
             Self::Reclaim => 24,
+            // `choose` gives it a part of the plans without another trial.
+            Self::Relay => 0,
         }
     }
 
@@ -178,6 +183,7 @@ impl Trial {
                 let has_followers = plan.voters >= 3 && settings.forwards;
                 plan.slowness.is_some() && is_memory && has_followers && has_spare
             }
+            Self::Relay => is_memory && keeps_holds,
             Self::SpaceReturns => is_host && is_memory && plan.voters == 3,
             Self::SegmentEnd => settings.segment_bytes == Some(start::SMALL_SEGMENT_BYTES as u64),
             Self::SplitWrite => settings.segment_bytes == Some(split_write::SEGMENT_BYTES),
@@ -209,7 +215,10 @@ pub(crate) fn choose(plan: &Plan) -> Option<Trial> {
             choices.extend(vec![Some(*trial); trial.weight()]);
         }
     }
-    Rng::with_seed(plan.seed ^ SEED_MASK).fork().choice(choices).flatten()
+    let rng = &mut Rng::with_seed(plan.seed ^ SEED_MASK).fork();
+    // A weight would move the other trials to other seeds, and so lengthen their mutants' searches.
+    let chosen = rng.choice(choices).flatten();
+    chosen.or_else(|| Some(Trial::Relay).filter(|trial| trial.applies_to(plan) && rng.bool()))
 }
 
 /// Runs the plan's trial on a member of the first group.
@@ -254,6 +263,7 @@ pub(crate) async fn run(world: &'static World) {
         Trial::LoneRejection => Box::pin(divergence::of_rejections(site)).await,
         Trial::LoneDigest => Box::pin(divergence::of_digests(site)).await,
         Trial::SlowCluster => Box::pin(slow::cluster(site, rng)).await,
+        Trial::Relay => Box::pin(relay::under_faults(site, rng)).await,
         Trial::SplitWrite => Box::pin(split_write::without_segment(site)).await,
     }
 }

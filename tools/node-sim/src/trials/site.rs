@@ -26,7 +26,7 @@ pub(super) const PROMPTLY: Duration = Duration::from_secs(20);
 pub(super) const FALL_ASLEEP: Duration = Duration::from_secs(15);
 /// A group of one replica that a trial creates on a host. The ending deletes it.
 pub(super) const SPARE_GROUP: u64 = FIRST_SCRATCH;
-const HOLD: &str = "trial";
+pub(super) const HOLD: &str = "trial";
 
 /// Evaluates an expression with the site's node, inside its process. The expression and the
 /// returned future yield a `Result<_, String>`.
