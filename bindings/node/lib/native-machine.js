@@ -9,6 +9,7 @@ const { failure } = require('./failure');
 const { encodeAnswer, encodeRefusal, encodeRejection, encodeResult } = require('./results');
 const Snapshots = require('./snapshots');
 const StateLock = require('./state-lock');
+const { monotonicNow } = require('./timers');
 const spent = require('./turn');
 
 /**
@@ -38,6 +39,8 @@ const spent = require('./turn');
  * @property {() => { commands: unknown[] }} reparse
  */
 
+/** The milliseconds after which a batch ends. */
+const BATCH_TIME = 50;
 /** Milliseconds before a retry. The delay doubles each time. */
 const RETRY_DELAY = { first: 50, max: 1000 };
 
@@ -69,7 +72,10 @@ class NativeMachine {
   /** @param {Batch} batch */
   async apply(batch) {
     const answers = [];
+    const deadline = monotonicNow() + BATCH_TIME;
     for (let at = 0; at < batch.indices.length; at++) {
+      // The addon sends the other commands again, after it has delivered these results.
+      if (at > 0 && monotonicNow() > deadline) break;
       if (at > 0 && spent()) await nextTurn();
       const reads = this.lock.beginWrite();
       if (reads) await reads;

@@ -63,7 +63,8 @@ pub(crate) enum Job {
         result: Option<Box<RawValue>>,
         error: Option<Refusal>,
     },
-    /// Apply these commands and return their responses and items.
+    /// Apply these commands, or the first of them if they are slow, and return their responses and
+    /// items.
     Apply {
         commands: Vec<Box<RawValue>>,
         indices: Vec<u64>,

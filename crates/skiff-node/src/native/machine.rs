@@ -2,7 +2,6 @@
 
 use std::{
     io::{Read, Write},
-    iter::{self, Peekable},
     marker::PhantomData,
     panic::resume_unwind,
     path::{self, PathBuf},
@@ -10,6 +9,7 @@ use std::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicU32, Ordering},
     },
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -32,6 +32,8 @@ use super::{
 
 /// The bytes of commands per job. Parsing them blocks the event loop.
 const PIECE_BYTES: usize = 256 << 10;
+/// A batch ends after this time, as a Rust state machine's does. JavaScript ends a job after the same.
+const BATCH_TIME: Duration = Duration::from_millis(50);
 
 /// The start of the response to a command for which `options.apply` threw; see `lib/results.js`.
 const REJECTION_PREFIX: &[u8] = br#"{"rejected":true,"#;
@@ -81,6 +83,9 @@ pub(crate) struct Machine<P: Profile> {
     /// Whether the state may have changed since JavaScript was asked for its timer.
     is_timer_stale: bool,
     timer: Option<(LogTime, Json)>,
+    /// The most commands per job. It follows what JavaScript completes, because the rest of a job is
+    /// sent again.
+    piece_commands: usize,
     tickets: AtomicU32,
     /// The answer that `defer_query` got at once, for the call of `query` that follows it.
     answer: Mutex<Json>,
@@ -104,6 +109,7 @@ impl<P: Profile> Machine<P> {
             has_timer: options.has_timer,
             is_timer_stale: true,
             timer: None,
+            piece_commands: usize::MAX,
             tickets: AtomicU32::new(0),
             answer: Mutex::default(),
             profile: PhantomData,
@@ -153,11 +159,13 @@ impl<P: Profile> Machine<P> {
         Ok(())
     }
 
+    /// Applies and answers commands. Returns their number, which is at least one, and less than all if
+    /// JavaScript has run out of time.
     fn run(
         &self,
         commands: &[(Json, At)],
         batch: &mut Batch<'_, Self>,
-    ) -> Result<(), MachineError> {
+    ) -> Result<usize, MachineError> {
         self.check_versions(commands)?;
         let indices: Vec<Index> = commands.iter().map(|(_, at)| at.index).collect();
         let numbers: Vec<u64> = indices.iter().map(|index| index.0).collect();
@@ -166,7 +174,7 @@ impl<P: Profile> Machine<P> {
                 self.link.put(Job::Applied { from: index, to: index });
                 batch.respond_to(Index(index), Json(format!(r#"{{"index":{index}}}"#).into()));
             }
-            return Ok(());
+            return Ok(commands.len());
         }
         let terms = commands.iter().map(|(_, at)| at.term.0).collect();
         let times = commands.iter().map(|(_, at)| milliseconds(at.time)).collect();
@@ -177,9 +185,10 @@ impl<P: Profile> Machine<P> {
         let text =
             self.link.ask(Job::Apply { commands, indices: numbers, terms, times, versions })?;
         let (answers, items): (Vec<Box<RawValue>>, Vec<(u64, Item)>) = read(&text)?;
-        if answers.len() != indices.len() {
+        let count = answers.len();
+        if !(1..=indices.len()).contains(&count) {
             return Err(MachineError::new(
-                "the number of results from JavaScript differs from the number of commands",
+                "the number of results from JavaScript does not fit the number of commands",
             ));
         }
         for (index, item) in items {
@@ -188,19 +197,45 @@ impl<P: Profile> Machine<P> {
         for (index, answer) in indices.into_iter().zip(answers) {
             batch.respond_to(index, Json(Box::<str>::from(answer).into_string().into()));
         }
-        Ok(())
+        Ok(count)
     }
-}
 
-/// As many of the commands as JavaScript is asked for at once.
-fn piece(commands: &mut Peekable<impl Iterator<Item = (Json, At)>>) -> Vec<(Json, At)> {
-    let mut bytes = 0;
-    let mut fits = |(command, _): &(Json, At)| {
-        let fits = bytes < PIECE_BYTES;
-        bytes += command.0.len();
-        fits
-    };
-    iter::from_fn(|| commands.next_if(&mut fits)).collect()
+    /// As many of the commands as JavaScript is asked for at once.
+    fn piece<'a>(&self, commands: &'a [(Json, At)]) -> &'a [(Json, At)] {
+        let mut bytes = 0;
+        let fitting = commands.iter().take(self.piece_commands).take_while(|(command, _)| {
+            let fits = bytes < PIECE_BYTES;
+            bytes += command.0.len();
+            fits
+        });
+        &commands[..fitting.count()]
+    }
+
+    /// Applies commands until the batch ends, or has taken [`BATCH_TIME`].
+    fn run_batch(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), MachineError> {
+        let began = Instant::now();
+        loop {
+            let commands = batch.next_commands()?;
+            if commands.is_empty() {
+                return Ok(());
+            }
+            self.has_applied = true;
+            self.is_timer_stale = true;
+            let mut done = 0;
+            while done < commands.len() {
+                let piece = self.piece(&commands[done..]);
+                let count = self.run(piece, batch)?;
+                let completed = if count < piece.len() { count } else { self.piece_commands };
+                self.piece_commands = completed.saturating_mul(2);
+                done += count;
+                if began.elapsed() >= BATCH_TIME {
+                    let (_, last) = commands[done - 1];
+                    batch.end_after(last.index);
+                    return Ok(());
+                }
+            }
+        }
+    }
 }
 
 impl<P: Profile> StateMachine for Machine<P> {
@@ -272,17 +307,8 @@ impl<P: Profile> Snapshots for Machine<P> {
     const KEEPS_MARKS: bool = false;
 
     fn apply_batch(&mut self, mut batch: Batch<'_, Self>) -> Result<(), MachineError> {
-        loop {
-            let mut commands = batch.next_commands()?.into_iter().peekable();
-            if commands.peek().is_none() {
-                return self.refresh_timer();
-            }
-            self.has_applied = true;
-            self.is_timer_stale = true;
-            while commands.peek().is_some() {
-                self.run(&piece(&mut commands), &mut batch)?;
-            }
-        }
+        self.run_batch(&mut batch)?;
+        self.refresh_timer()
     }
 
     /// Without functions for it there is no state to give but that before the first command.
