@@ -57,6 +57,7 @@ const { promised, wait } = require('./wait');
  * @property {(consistency: check.Consistency, timeout: number) => import('./wait').Start<void>} barrier
  * @property {(look: () => unknown) => Promise<unknown>} look Runs a function between two commands.
  * @property {() => Promise<void>} replayed
+ * @property {() => string | undefined} [replayProgress] Describes a replay that has a leader.
  * @property {(from: number | string) => FeedSource} openFeed Takes an index or a cursor.
  * @property {() => string} cursor
  * @property {(method: 'holdFeed' | 'releaseFeed' | 'feedHolds', request?: any) => Promise<any>} holds
@@ -120,7 +121,7 @@ const methods = {
 
   async replayed(options) {
     const { backend } = this.engine;
-    const explain = () => 'the log is not replayed yet, which needs a leader';
+    const explain = () => backend.replayProgress?.() ?? 'the log is not replayed yet, which needs a leader';
     const limits = { ...check.limits(options), lifetime: backend.membership, explain };
     await wait(promised(() => backend.replayed()), limits);
   },

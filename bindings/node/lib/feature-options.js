@@ -5,6 +5,7 @@
 
 const { inspect } = require('node:util');
 
+const { isLogger, logLevelOf } = require('./observation');
 const { VERSION_RANGE, isVersion } = require('./versions');
 
 /**
@@ -29,6 +30,8 @@ const { VERSION_RANGE, isVersion } = require('./versions');
  * @property {number} [maxQueueBytes]
  * @property {number} [sessionTimeout]
  * @property {number} [changeTimeout]
+ * @property {object} [logger]
+ * @property {boolean} [metrics]
  */
 
 /** @typedef {[expected: string, accepts: (value: any) => boolean]} Kind */
@@ -67,6 +70,8 @@ const KINDS = {
   maxQueueBytes: BYTES,
   sessionTimeout: DURATION,
   changeTimeout: DURATION,
+  logger: ['an object with the methods info, warn and error, such as console', isLogger],
+  metrics: BOOLEAN,
 };
 
 /** The features that also work on an in-memory node without peers. */
@@ -190,6 +195,8 @@ const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   maxQueueBytes: features.maxQueueBytes,
   sessionTimeout: features.sessionTimeout,
   changeTimeout: features.changeTimeout,
+  logLevel: features.logger && logLevelOf(features.logger),
+  hasMetrics: Boolean(features.metrics),
 });
 
 module.exports = { addonOptions, featureOptions };

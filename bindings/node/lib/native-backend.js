@@ -28,6 +28,8 @@ class NativeBackend {
   progress = new Progress();
   leadership = new Leadership();
   isLearner = true;
+  /** @type {number | undefined} The index at which the replay ends, while it lasts. */
+  replayEnd;
   #engine;
   #handles = 0;
   #watchesLeadership = false;
@@ -128,6 +130,23 @@ class NativeBackend {
 
   replayed() {
     return (this.#replayed ??= wait(this.#call({ do: 'replayed' })));
+  }
+
+  replayProgress() {
+    const { index } = this.progress;
+    if (this.replayEnd === undefined || !this.node.leader || index >= this.replayEnd) return undefined;
+    return `the node is replaying its log, at index ${index} of ${this.replayEnd}`;
+  }
+
+  /** @param {Error & { code?: string }} error */
+  explainTimeout(error) {
+    const progress = ['ETIMEOUT', 'ENOTREPLAYED'].includes(error.code ?? '') && this.replayProgress();
+    if (!progress) return error;
+    const problem = error.code === 'ETIMEOUT' ? error.message : 'the request timed out';
+    const message = `${problem}; ${progress}: await node.replayed() before the first request`;
+    // A process that ends with this error prints only the stack.
+    error.stack = error.stack?.replace(error.message, () => message);
+    return Object.assign(error, { message });
   }
 
   cursor() {

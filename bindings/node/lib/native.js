@@ -12,6 +12,7 @@ const { membershipOptions } = require('./membership-options');
 const NativeBackend = require('./native-backend');
 const NativeMachine = require('./native-machine');
 const NativePeers = require('./native-peers');
+const { reportCondition, writeLog } = require('./observation');
 const toError = require('./refusal');
 const { clearTimeout, setImmediate, setTimeout } = require('./timers');
 const Waiting = require('./waiting');
@@ -186,7 +187,7 @@ class Native {
     const done = this.requests.get(token);
     this.requests.delete(token);
     if (!done) return;
-    if (error) done(toError(error));
+    if (error) done(this.backend.explainTimeout(toError(error)));
     else done(null, result ?? undefined);
   }
 
@@ -309,6 +310,22 @@ class Native {
   members({ members, isLearner }) {
     if (!this.removal) this.peers.update(members);
     this.backend.isLearner = isLearner;
+  }
+
+  replay({ end }) {
+    this.backend.replayEnd = end ?? undefined;
+  }
+
+  condition({ condition }) {
+    if (!this.stopped && !this.node.halted) reportCondition(this.node, condition);
+  }
+
+  log({ line, dropped }) {
+    writeLog(this.node, line, dropped);
+  }
+
+  metrics() {
+    return this.core.metrics();
   }
 
   removed() {

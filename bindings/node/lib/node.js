@@ -154,6 +154,13 @@ Node.prototype.status = function status() {
   return ask(this, 'status');
 };
 
+// The node's metrics, in Prometheus's text format.
+Node.prototype.metrics = function metrics() {
+  const text = this.engine.metrics?.();
+  if (typeof text !== 'string') throw failure('metrics needs the option metrics: true, and listen or dataDir', 'EUNSUPPORTED');
+  return text;
+};
+
 // Has this node removed from the cluster. The others go on without it.
 Node.prototype.leave = function leave() {
   return exemptDuring(this.id, () => ask(this, 'leave'));

@@ -9,6 +9,7 @@ mod job;
 mod link;
 mod machine;
 mod mirror;
+mod observation;
 mod offline;
 mod parts;
 mod profile;
@@ -29,6 +30,7 @@ use std::{
     time::Duration,
 };
 
+use metrics_exporter_prometheus::PrometheusHandle;
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use skiff::{
@@ -45,6 +47,7 @@ use self::{
     link::{Link, Wake},
     machine::{Json, Machine},
     mirror::Mirror,
+    observation::Observation,
     profile::{Emitting, Plain, Profile},
     remedies::Exposure,
     request::{Request, Requests, Submitted, serve},
@@ -56,7 +59,7 @@ use self::{
 /// How many deferred queries a node awaits at once, each on a blocking thread.
 const DEFERRED_QUERIES: usize = 32;
 
-/// All nodes of the process share their threads.
+/// The nodes of the process share their threads, unless they are [observed](observation).
 fn runtime() -> Result<&'static Runtime> {
     static RUNTIME: OnceLock<std::io::Result<Runtime>> = OnceLock::new();
     let runtime = RUNTIME.get_or_init(|| {
@@ -67,9 +70,11 @@ fn runtime() -> Result<&'static Runtime> {
             .enable_all()
             .build()
     });
-    runtime.as_ref().map_err(|error| {
-        Error::from_reason(format!("cannot start Skiff's background threads: {error}"))
-    })
+    runtime.as_ref().map_err(thread_failure)
+}
+
+fn thread_failure(error: &std::io::Error) -> Error {
+    Error::from_reason(format!("cannot start Skiff's background threads: {error}"))
 }
 
 /// The options of a [`Native`] node. Durations are in milliseconds.
@@ -156,6 +161,10 @@ pub struct NativeOptions {
     pub session_timeout: Option<f64>,
     /// The timeout for membership changes and snapshots.
     pub change_timeout: Option<f64>,
+    /// The lowest level that the logger gets, if there is a logger.
+    pub log_level: Option<String>,
+    /// Whether the node records metrics.
+    pub has_metrics: bool,
 }
 
 /// A node with Skiff's own transport and log. It queues jobs for JavaScript and calls `wake` when
@@ -167,6 +176,7 @@ pub struct Native {
     requests: mpsc::UnboundedSender<Vec<Submitted>>,
     /// Commands wait here, so that the node wakes and syncs once for all of them.
     unsent: RefCell<Vec<Submitted>>,
+    metrics: Option<PrometheusHandle>,
 }
 
 #[napi]
@@ -186,8 +196,19 @@ impl Native {
             (true, false) => start::<Plain<true>>,
             (true, true) => start::<Emitting<true>>,
         };
-        start(options, tls.map(|credentials| credentials.tls.clone()), &link, received)?;
-        Ok(Self { link, requests, unsent: RefCell::default() })
+        let log_level = options.log_level.as_ref().and_then(|level| level.parse().ok());
+        let observation = Observation::new(&link, log_level, options.has_metrics);
+        let metrics = observation.metrics();
+        let tls = tls.map(|credentials| credentials.tls.clone());
+        start(options, tls, observation, &link, received)?;
+        Ok(Self { link, requests, unsent: RefCell::default(), metrics })
+    }
+
+    /// The metrics in Prometheus's text format, if the node records them.
+    #[napi]
+    #[must_use]
+    pub fn metrics(&self) -> Option<String> {
+        self.metrics.as_ref().map(PrometheusHandle::render)
     }
 
     /// Returns the next batch of jobs as JSON, or `None` if the queue is empty.
@@ -269,6 +290,7 @@ impl Drop for Native {
 fn start<P: Profile>(
     options: NativeOptions,
     tls: Option<Tls>,
+    observation: Observation,
     link: &Arc<Link>,
     requests: Requests,
 ) -> Result<()> {
@@ -284,8 +306,12 @@ fn start<P: Profile>(
     let idle = builder
         .build()
         .map_err(|error| Error::from_reason(remedies::options(&error, is_insecure)))?;
-    runtime()?.spawn(run(idle, exposure, Arc::clone(link), requests));
-    Ok(())
+    let node = Box::pin(run(idle, exposure, Arc::clone(link), requests));
+    if observation.is_empty() {
+        runtime()?.spawn(node);
+        return Ok(());
+    }
+    observation.spawn(node).map_err(|error| thread_failure(&error))
 }
 
 fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Machine<P>> {
@@ -404,7 +430,7 @@ async fn run<P: Profile>(
     let mut watch = node.watch();
     let mut mirror = Mirror::default();
     if let Some(status) = watch.next().await {
-        mirror.update_members(&link, &status);
+        mirror.update(&link, &status);
     }
     link.put(Job::Started { id, cluster, address: node.address() });
     let ending = tokio::spawn(serve(node.clone(), Arc::clone(&link), requests));
@@ -413,7 +439,8 @@ async fn run<P: Profile>(
             biased;
             event = next_event(&mut events) => event,
             Some(status) = watch.next() => {
-                mirror.update_members(&link, &status);
+                mirror.update(&link, &status);
+                mirror.update_conditions(&link, &status);
                 mirror.update_term(&link, status.term);
                 continue;
             }
@@ -428,7 +455,7 @@ async fn run<P: Profile>(
         }
         // Listeners must see the membership that the event refers to.
         if let Some(status) = node.watch().next().await {
-            mirror.update_members(&link, &status);
+            mirror.update(&link, &status);
         }
         events::jobs(event, &node, &mirror).for_each(|job| link.put(job));
     }

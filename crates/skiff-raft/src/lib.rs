@@ -73,6 +73,8 @@ pub use status::{
     FeedHoldStatus, GroupStatus, HostStatus, LogWrite, MemberRole, MemberStatus, NodeStanding,
     PeerStatus, Role, SnapshotTransfer, Status,
 };
+#[doc(hidden)]
+pub use telemetry::DURATION_BUCKETS;
 pub use telemetry::{METRICS, Metric, MetricKind};
 
 /// Compiles the programs in the top-level README.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::{Value, value::RawValue};
-use skiff::{Comparison, MemberStatus};
+use skiff::{Comparison, Condition, MemberStatus};
 
 use super::refusal::Refusal;
 
@@ -26,6 +26,19 @@ pub(crate) enum Job {
     /// This recovered or restored instance has replaced the node's own.
     Superseded {
         instance: String,
+    },
+    /// The replay ends at this index; `None` once it has ended.
+    Replay {
+        end: Option<u64>,
+    },
+    /// The status has a condition with a new code.
+    Condition {
+        condition: Condition,
+    },
+    /// A line of the library's log, after `dropped` lines that did not fit into the queue.
+    Log {
+        line: Box<RawValue>,
+        dropped: u64,
     },
     /// The term increased.
     Advance {

@@ -10,12 +10,16 @@ use napi::{
     Status,
     threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode},
 };
+use serde_json::value::RawValue;
 use skiff::{Cursor, MachineError};
 
 use super::job::Job;
 
 /// The most jobs per batch, and entries per job, so that the event loop is not blocked.
 const AT_ONCE: usize = 1_000;
+
+/// The most lines of the log that wait for the event loop. Further ones are dropped.
+const LOG_LINES_MAX: usize = 1_000;
 
 /// Notifies JavaScript of queued jobs, and keeps its process alive.
 pub(crate) type Wake = ThreadsafeFunction<(), (), (), Status, false>;
@@ -35,6 +39,9 @@ struct State {
     is_abandoned: bool,
     /// Whether JavaScript has looked for jobs since the last probe.
     has_turned: bool,
+    /// The lines of the log among `jobs`, and those that were dropped since the last of them.
+    log_lines: usize,
+    dropped_lines: u64,
     cursor: Option<CursorSource>,
     /// Why this program cannot read its cluster's data, with the remedy.
     incompatibility: Option<String>,
@@ -63,6 +70,8 @@ impl Link {
             answers: HashMap::new(),
             is_abandoned: false,
             has_turned: true,
+            log_lines: 0,
+            dropped_lines: 0,
             cursor: None,
             incompatibility: None,
         }))
@@ -90,12 +99,25 @@ impl Link {
         state.jobs.push_back(job);
     }
 
+    pub(crate) fn log(&self, line: Box<RawValue>) {
+        let mut state = self.state();
+        if state.log_lines >= LOG_LINES_MAX {
+            state.dropped_lines += 1;
+            return;
+        }
+        state.log_lines += 1;
+        let dropped = mem::take(&mut state.dropped_lines);
+        drop(state);
+        self.put(Job::Log { line, dropped });
+    }
+
     /// The next jobs, as JSON. JavaScript is not woken again until this finds the queue empty.
     pub(crate) fn take(&self) -> Option<String> {
         let mut state = self.state();
         state.has_turned = true;
         let count = state.jobs.len().min(AT_ONCE);
         let jobs: Vec<Job> = state.jobs.drain(..count).collect();
+        state.log_lines -= jobs.iter().filter(|job| matches!(job, Job::Log { .. })).count();
         drop(state);
         if jobs.is_empty() {
             return None;

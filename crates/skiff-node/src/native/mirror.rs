@@ -1,6 +1,7 @@
-//! Keeps JavaScript's copy of the term and the membership current. Both can change without an
-//! event.
+//! Keeps JavaScript's copy of the term, the membership, the replay and the conditions current. They
+//! can change without an event.
 
+use serde_json::json;
 use skiff::{MemberRole, MemberStatus, NodeStanding, Status, core::NodeId};
 
 use super::{job::Job, link::Link, values::hex};
@@ -12,10 +13,34 @@ pub(crate) struct Mirror {
     members: Vec<MemberStatus>,
     removed: bool,
     is_superseded: bool,
+    replay_end: Option<u64>,
+    /// Only the codes count, because the text of a condition has values that keep changing.
+    conditions: Vec<String>,
 }
 
 impl Mirror {
-    pub(crate) fn update_members(&mut self, link: &Link, status: &Status) {
+    pub(crate) fn update(&mut self, link: &Link, status: &Status) {
+        self.update_members(link, status);
+        if status.replay_end != self.replay_end {
+            self.replay_end = status.replay_end;
+            link.put(Job::Replay { end: status.replay_end });
+        }
+    }
+
+    pub(crate) fn update_conditions(&mut self, link: &Link, status: &Status) {
+        let has_ended = |code: &mut String| status.conditions.iter().all(|it| it.code != *code);
+        for code in self.conditions.extract_if(.., has_ended) {
+            link.put(Job::Notify { event: "condition cleared", details: json!({ "code": code }) });
+        }
+        for condition in &status.conditions {
+            if !self.conditions.contains(&condition.code) {
+                self.conditions.push(condition.code.clone());
+                link.put(Job::Condition { condition: condition.clone() });
+            }
+        }
+    }
+
+    fn update_members(&mut self, link: &Link, status: &Status) {
         if status.members != self.members {
             self.members.clone_from(&status.members);
             let own = status.members.iter().find(|member| member.node == status.node);

@@ -17,11 +17,6 @@ use crate::error::Failure;
 
 /// Interval at which recorded samples are aggregated, even if nothing scrapes them.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// Bucket bounds of Skiff's duration histograms, in seconds.
-const BUCKETS: &[f64] = &[
-    0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5,
-    1.0, 2.5, 5.0,
-];
 const CALL_BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 const WRITES: &str = "skiff_write_seconds";
 const ETCD_SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
@@ -54,7 +49,7 @@ fn build() -> Result<PrometheusRecorder, BuildError> {
     // etcd's own buckets for this metric: 1 ms, doubling up to about 8 s.
     let syncs: Vec<f64> = (0..14).map(|power| f64::from(1 << power) / 1000.0).collect();
     Ok(PrometheusBuilder::new()
-        .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), BUCKETS)?
+        .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), skiff::DURATION_BUCKETS)?
         .set_buckets_for_metric(Matcher::Full(ETCD_SYNCS.to_owned()), &syncs)?
         .set_buckets_for_metric(Matcher::Prefix("grpc_".to_owned()), CALL_BUCKETS)?
         .build_recorder())
