@@ -13,6 +13,7 @@ const { VERSION_RANGE, isVersion } = require('./versions');
  * @property {number} [version]
  * @property {(command: any) => unknown} [requiredVersion]
  * @property {boolean} [stopOnDivergence]
+ * @property {() => unknown} [lastAppliedCommitIndex]
  * @property {() => any} [timer]
  * @property {(query: any) => unknown} [query]
  * @property {() => unknown} [snapshotParts]
@@ -53,6 +54,7 @@ const KINDS = {
   version: [VERSION_RANGE, isVersion],
   requiredVersion: FUNCTION,
   stopOnDivergence: BOOLEAN,
+  lastAppliedCommitIndex: FUNCTION,
   timer: FUNCTION,
   query: FUNCTION,
   snapshotParts: FUNCTION,
@@ -129,6 +131,19 @@ const checkVersions = ({ version, requiredVersion }, hasProviders) => {
 };
 
 /**
+ * A program that stores its index relies on the option, so a mistake is an error too.
+ * @param {Record<string, unknown>} options
+ */
+const checkDurability = ({ lastAppliedCommitIndex, dataDir, apply, emits }) => {
+  if (typeof lastAppliedCommitIndex !== 'function') return;
+  if (!dataDir || !apply) throw contradiction('options.lastAppliedCommitIndex needs options.dataDir and options.apply');
+  if (emits === true) {
+    const remedy = 'write the items to a table in the transaction of apply, or follow the commands with a feed';
+    throw contradiction(`options.emits cannot be used with options.lastAppliedCommitIndex, because a crash could lose items: ${remedy}`);
+  }
+};
+
+/**
  * Returns the features that take effect, and a warning for each option that does not.
  * @param {Record<string, any>} options
  * @param {string[]} released The names of the options that are checked strictly.
@@ -137,6 +152,7 @@ const featureOptions = (options, released) => {
   const isNative = Boolean(options.listen || options.dataDir);
   const hasProviders = Boolean(options.transport || options.persistence);
   checkVersions(options, hasProviders);
+  if (!hasProviders) checkDurability(options);
   const known = [...released, ...OTHERS, ...Object.keys(KINDS)];
   /** @type {Record<string, any>} */
   const features = {};
@@ -177,6 +193,7 @@ const featureOptions = (options, released) => {
 const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   applies: Boolean(apply || features.locks),
   hasApply: Boolean(apply),
+  isDurable: Boolean(features.lastAppliedCommitIndex),
   version: features.version ?? 0,
   stopOnDivergence: Boolean(features.stopOnDivergence),
   keeps: Boolean(snapshot || features.snapshotParts || (features.locks && !apply)),

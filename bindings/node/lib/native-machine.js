@@ -9,6 +9,7 @@ const { failure } = require('./failure');
 const { encodeAnswer, encodeRefusal, encodeRejection, encodeResult } = require('./results');
 const Snapshots = require('./snapshots');
 const StateLock = require('./state-lock');
+const StoredIndex = require('./stored-index');
 const { monotonicNow } = require('./timers');
 const spent = require('./turn');
 
@@ -49,6 +50,7 @@ class NativeMachine {
   #options;
   #host;
   #snapshots;
+  #storedIndex;
   #closed = false;
   #hasWarnedOfSender = false;
   /** @type {Map<number, import('./part-writer')>} The snapshots in parts that are being written, by ticket. */
@@ -66,6 +68,7 @@ class NativeMachine {
     this.#options = options;
     this.#host = host;
     this.#snapshots = new Snapshots(options, host.warn);
+    this.#storedIndex = new StoredIndex(options, host.warn);
     this.lock = StateLock.of(options.commandTimeout, host.warn);
   }
 
@@ -98,9 +101,27 @@ class NativeMachine {
     await this.lock.beginWrite();
     // After a failure the lock stays taken: the state may be half restored.
     const own = this.#host.machine.unwrapSnapshot(state);
-    if (own !== undefined) await this.#snapshots.restore(own, version);
+    if (own !== undefined) await this.#snapshots.restore(own, version, index);
     this.#host.restored(index);
     this.lock.endWrite();
+    return 'null';
+  }
+
+  async checkpoint() {
+    if (this.#closed) throw failure('the node was stopped', 'ESTOPPED');
+    return JSON.stringify({ index: await this.#storedIndex.read(), locks: this.#host.machine.wrapSnapshot('null') });
+  }
+
+  /** @param {{ locks: unknown, index: number }} job */
+  async resume({ locks, index }) {
+    this.#host.machine.unwrapSnapshot(locks);
+    this.#host.restored(index);
+    return 'null';
+  }
+
+  /** @param {{ command: unknown, index: number, time: number }} job */
+  async replayLock({ command, index, time }) {
+    this.#host.machine.apply(command, index, { term: 0, time });
     return 'null';
   }
 
@@ -141,12 +162,12 @@ class NativeMachine {
     for (const ticket of this.#writers.keys()) this.closeParts({ ticket });
   }
 
-  /** @param {{ head: unknown, version: number }} job */
-  async beginRestore({ head, version }) {
+  /** @param {{ head: unknown, version: number, index: number }} job */
+  async beginRestore({ head, version, index }) {
     // As in `restore`, the lock stays taken after a failure.
     await this.lock.beginWrite();
     this.#host.machine.unwrapSnapshot(head);
-    this.#reader = this.#snapshots.restoreParts(version);
+    this.#reader = this.#snapshots.restoreParts(version, index);
     return 'null';
   }
 
@@ -237,7 +258,9 @@ class NativeMachine {
       const command = decode(batch.commands[at]);
       this.#checkSender(command, batch.versions[at], index);
       const result = this.#host.machine.apply(command, index, context);
-      return typeof result?.then === 'function' ? this.#awaited(result, batch, at, delay) : this.#returned(result, index);
+      if (typeof result?.then === 'function') return this.#awaited(result, batch, at, delay);
+      if (!hasLockMarker(command)) this.#storedIndex.accepted = index;
+      return this.#returned(result, index);
     } catch (error) {
       return this.#threw(error, batch, at, delay);
     }
@@ -264,7 +287,9 @@ class NativeMachine {
    */
   async #awaited(result, batch, at, delay) {
     try {
-      return this.#returned(await result, batch.indices[at]);
+      const value = await result;
+      this.#storedIndex.accepted = batch.indices[at];
+      return this.#returned(value, batch.indices[at]);
     } catch (error) {
       return this.#threw(error, batch, at, delay);
     }

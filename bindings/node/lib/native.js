@@ -215,6 +215,18 @@ class Native {
     this.answer(this.machine.restore(job));
   }
 
+  checkpoint() {
+    this.answer(this.machine.checkpoint());
+  }
+
+  resume(job) {
+    this.answer(this.machine.resume(job));
+  }
+
+  replayLock(job) {
+    this.answer(this.machine.replayLock(job));
+  }
+
   openParts(job) {
     this.answer(this.machine.openParts(job));
   }

@@ -14,8 +14,9 @@ const { isVersion } = require('./versions');
  * @typedef {object} SnapshotOptions
  * @property {Encoding} [encoding]
  * @property {unknown} [version]
+ * @property {unknown} [lastAppliedCommitIndex]
  * @property {() => any} [snapshot]
- * @property {(state: any, ...version: number[]) => unknown} [restore]
+ * @property {(state: any, ...details: number[]) => unknown} [restore]
  * @property {unknown} [snapshotParts]
  * @property {unknown} [restoreParts]
  */
@@ -65,13 +66,14 @@ class Snapshots {
   /**
    * @param {unknown} stored Parsed JSON.
    * @param {number} version The writer's version.
+   * @param {number} index
    */
-  async restore(stored, version) {
+  async restore(stored, version, index) {
     if (!this.#options.restore && typeof this.#options.restoreParts === 'function') {
       throw failure('options.restore is missing, but this snapshot was written by options.snapshot: keep restore beside restoreParts', 'EOPTIONS');
     }
     this.initial = false;
-    await this.#options.restore?.(decode(stored), ...this.#versionArgument(version));
+    await this.#options.restore?.(decode(stored), ...this.#details(version, index));
   }
 
   async takeParts() {
@@ -79,21 +81,26 @@ class Snapshots {
     return new PartWriter(source, (part) => this.#encode('part', part));
   }
 
-  /** @param {number} version The writer's version. */
-  restoreParts(version) {
+  /**
+   * @param {number} version The writer's version.
+   * @param {number} index
+   */
+  restoreParts(version, index) {
     const { restoreParts } = this.#options;
     if (typeof restoreParts !== 'function') {
       throw failure('options.restoreParts is missing, but this snapshot is in parts: set it on every member', 'EOPTIONS');
     }
     this.initial = false;
-    return new PartReader((parts) => restoreParts.call(this.#options, parts, ...this.#versionArgument(version)));
+    return new PartReader((parts) => restoreParts.call(this.#options, parts, ...this.#details(version, index)));
   }
 
   /**
-   * A program without versions gets no second argument, which its function may use for something else.
+   * A program gets only the arguments that it needs, because its function may use others for something else.
    * @param {number} version
+   * @param {number} index
    */
-  #versionArgument(version) {
+  #details(version, index) {
+    if (typeof this.#options.lastAppliedCommitIndex === 'function') return [version, index];
     return isVersion(this.#options.version) ? [version] : [];
   }
 

@@ -3,6 +3,7 @@
 
 mod answer;
 mod client;
+mod durable;
 mod events;
 mod handles;
 mod job;
@@ -48,7 +49,7 @@ use self::{
     machine::{Json, Machine},
     mirror::Mirror,
     observation::Observation,
-    profile::{Emitting, Plain, Profile},
+    profile::{Durable, Emitting, Plain, Profile},
     remedies::Exposure,
     request::{Request, Requests, Submitted, serve},
     tls::Credentials,
@@ -119,6 +120,8 @@ pub struct NativeOptions {
     pub applies: bool,
     /// Whether `options.apply` is set.
     pub has_apply: bool,
+    /// Whether `options.lastAppliedCommitIndex` is set.
+    pub is_durable: bool,
     /// The program's version.
     pub version: u32,
     /// Whether the node stops if it has rejected other commands than a majority.
@@ -191,6 +194,7 @@ impl Native {
         let link = Arc::new(Link::new(wake));
         let (requests, received) = mpsc::unbounded_channel();
         let start = match (options.has_apply, options.emits) {
+            _ if options.is_durable => start::<Durable>,
             (false, false) => start::<Plain<false>>,
             (false, true) => start::<Emitting<false>>,
             (true, false) => start::<Plain<true>>,
@@ -318,8 +322,12 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
     let machine = Machine::new(Arc::clone(link), &options);
     let version = machine.version.to_machine();
     let NativeOptions { keeps, fresh_id, .. } = options;
-    let mut builder = Node::builder()
-        .state_machine(machine)
+    let builder = if P::IS_DURABLE {
+        Node::builder().state_machine_with(|| machine.open())
+    } else {
+        Node::builder().state_machine(machine)
+    };
+    let mut builder = builder
         .machine_version(version, V8_FLAG)
         .stop_on_divergence(options.stop_on_divergence)
         // The runtime already belongs to Skiff, and the state machine has its own thread.

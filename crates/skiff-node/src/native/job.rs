@@ -103,6 +103,19 @@ pub(crate) enum Job {
         version: u32,
         index: u64,
     },
+    /// Return the index that the program has stored, and the package's own state.
+    Checkpoint,
+    /// Take the package's own state. The program's state includes the entries up to `index`.
+    Resume {
+        locks: Box<RawValue>,
+        index: u64,
+    },
+    /// Apply this lock command, which precedes the program's stored index.
+    ReplayLock {
+        command: Box<RawValue>,
+        index: u64,
+        time: u64,
+    },
     /// Start a snapshot in parts, and describe it.
     OpenParts {
         ticket: u32,
@@ -120,6 +133,7 @@ pub(crate) enum Job {
         head: Box<RawValue>,
         /// The version of the program that wrote the parts.
         version: u32,
+        index: u64,
     },
     /// Take these parts, and answer when they are consumed.
     RestoreParts {

@@ -13,15 +13,17 @@ use std::{
 };
 
 use bytes::Bytes;
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use skiff::{
     At, Batch, Checkpoint, DeferredAnswer, Encoded, Index, LogTime, MachineError, Malformed,
-    Queries, SnapshotWriter, Snapshots, StateMachine,
+    Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
 };
 
 use super::{
     NativeOptions,
     answer::read,
+    durable::{CheckpointFile, Saved},
     job::Job,
     link::Link,
     parts,
@@ -37,6 +39,9 @@ const BATCH_TIME: Duration = Duration::from_millis(50);
 
 /// The start of the response to a command for which `options.apply` threw; see `lib/results.js`.
 const REJECTION_PREFIX: &[u8] = br#"{"rejected":true,"#;
+
+/// The start of a command for the lock table; see `lib/encoding.js`.
+const LOCK_PREFIX: &[u8] = br#"{"$skiff.lock":-0"#;
 
 /// JSON text. Nothing of it stands for nothing, the `undefined` of JavaScript. A command may start
 /// with a [header](super::versions).
@@ -62,6 +67,13 @@ pub(crate) fn raw(text: &Bytes) -> serde_json::Result<Box<RawValue>> {
     serde_json::from_slice(text)
 }
 
+/// The answer to [`Job::Checkpoint`].
+#[derive(Deserialize)]
+struct StoredState {
+    index: u64,
+    locks: String,
+}
+
 #[derive(Debug)]
 pub(crate) struct Machine<P: Profile> {
     link: Arc<Link>,
@@ -74,6 +86,9 @@ pub(crate) struct Machine<P: Profile> {
     writes_parts: bool,
     /// Absolute, because the program may change its working directory.
     data_dir: Option<PathBuf>,
+    /// Present for a durable program.
+    checkpoints: Option<CheckpointFile>,
+    opened: Opened,
     /// Whether JavaScript can hash the state.
     digests: bool,
     /// Whether any command was applied.
@@ -94,16 +109,20 @@ pub(crate) struct Machine<P: Profile> {
 
 impl<P: Profile> Machine<P> {
     pub(crate) fn new(link: Arc<Link>, options: &NativeOptions) -> Self {
+        let absolute = |dir: &String| path::absolute(dir).unwrap_or_else(|_| dir.into());
+        let data_dir = options.data_dir.as_ref().map(absolute);
         Self {
             link,
             version: Version { program: options.version, has_v8: options.structured },
             applies: options.applies,
             keeps: options.keeps,
             writes_parts: options.writes_parts,
-            data_dir: options
-                .data_dir
-                .as_ref()
-                .map(|dir| path::absolute(dir).unwrap_or_else(|_| dir.into())),
+            checkpoints: data_dir
+                .as_deref()
+                .filter(|_| P::IS_DURABLE)
+                .map(CheckpointFile::in_directory),
+            opened: Opened::Empty,
+            data_dir,
             digests: options.digests || options.keeps,
             has_applied: false,
             has_timer: options.has_timer,
@@ -113,6 +132,44 @@ impl<P: Profile> Machine<P> {
             tickets: AtomicU32::new(0),
             answer: Mutex::default(),
             profile: PhantomData,
+        }
+    }
+
+    /// Resumes a durable program from its checkpoint, if possible.
+    pub(crate) fn open(mut self) -> Result<Self, MachineError> {
+        let Some(checkpoints) = &self.checkpoints else { return Ok(self) };
+        let StoredState { index, .. } = self.stored_state()?;
+        let index = Index(index);
+        self.has_applied = index > Index::ZERO;
+        let Some(Saved { checkpoint, locks, .. }) = checkpoints.open(index)? else {
+            return Ok(self);
+        };
+        let locks = RawValue::from_string(locks).map_err(MachineError::new)?;
+        let last = index.max(checkpoint.position.index);
+        read::<&RawValue>(&self.link.ask(Job::Resume { locks, index: last.0 })?)?;
+        self.opened = Opened::without_records(checkpoint, last);
+        self.refresh_timer()?;
+        Ok(self)
+    }
+
+    fn stored_state(&self) -> Result<StoredState, MachineError> {
+        read(&self.link.ask(Job::Checkpoint)?)
+    }
+
+    fn restore_content(
+        &self,
+        from: &mut dyn Read,
+        version: u32,
+        index: Index,
+    ) -> Result<(), MachineError> {
+        let mut start = Vec::new();
+        from.take(parts::MAGIC.len() as u64).read_to_end(&mut start)?;
+        if start.is_empty() {
+            Ok(())
+        } else if start == parts::MAGIC.as_bytes() {
+            parts::restore(&self.link, from, version, index)
+        } else {
+            self.restore_whole(&mut start.as_slice().chain(from), version, index)
         }
     }
 
@@ -304,7 +361,7 @@ fn answer_of(text: Result<String, MachineError>) -> Json {
 
 impl<P: Profile> Snapshots for Machine<P> {
     const CODEC: &'static str = "json";
-    const KEEPS_MARKS: bool = false;
+    const KEEPS_MARKS: bool = P::IS_DURABLE;
 
     fn apply_batch(&mut self, mut batch: Batch<'_, Self>) -> Result<(), MachineError> {
         self.run_batch(&mut batch)?;
@@ -343,20 +400,43 @@ impl<P: Profile> Snapshots for Machine<P> {
             let message = "the state has the v8 encoding: restart this node with encoding: 'v8'";
             return Err(self.link.incompatible(message.to_owned()));
         }
-        let mut start = Vec::new();
-        from.take(parts::MAGIC.len() as u64).read_to_end(&mut start)?;
-        if start.is_empty() {
+        if let Some(checkpoints) = &self.checkpoints {
+            checkpoints.clear()?;
+        }
+        self.restore_content(from, writer.program, mark.position.index)?;
+        self.checkpoint(mark)?;
+        self.is_timer_stale = true;
+        self.refresh_timer()
+    }
+
+    fn opened_at(&self) -> Opened {
+        self.opened.clone()
+    }
+
+    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
+        let Some(checkpoints) = &self.checkpoints else { return Ok(()) };
+        let StoredState { index, locks } = self.stored_state()?;
+        let applied = mark.position.index.0;
+        // After a restore, this means that the database has kept commands which the node is about to
+        // apply again.
+        if index > applied {
+            return Err(self.link.incompatible(format!(
+                "options.lastAppliedCommitIndex returned {index}, but the state is at index \
+                 {applied}: store the index that apply and restore receive. A database that the node \
+                 cannot restore must be moved away, so that the node fills an empty one"
+            )));
+        }
+        let checkpoint = mark.with_version(self.version.to_machine());
+        checkpoints.save(&Saved { checkpoint, index: Index(index), locks })
+    }
+
+    fn command_replayed(&mut self, command: &Bytes, at: At) -> Result<(), MachineError> {
+        if !command.starts_with(LOCK_PREFIX) {
             return Ok(());
         }
-        if start == parts::MAGIC.as_bytes() {
-            parts::restore(&self.link, from, writer.program, mark.position.index)?;
-        } else {
-            self.restore_whole(
-                &mut start.as_slice().chain(from),
-                writer.program,
-                mark.position.index,
-            )?;
-        }
+        let command = raw(command).map_err(MachineError::new)?;
+        let job = Job::ReplayLock { command, index: at.index.0, time: milliseconds(at.time) };
+        read::<&RawValue>(&self.link.ask(job)?)?;
         self.is_timer_stale = true;
         self.refresh_timer()
     }

@@ -120,7 +120,7 @@ pub(crate) fn restore(
     let mut lines = BufReader::with_capacity(CHUNK_BYTES, from);
     let head = next_value(&mut lines)?
         .ok_or_else(|| MachineError::new("the snapshot in parts ends before its head"))?;
-    run(Job::BeginRestore { head, version })?;
+    run(Job::BeginRestore { head, version, index: index.0 })?;
     loop {
         let parts = next_values(&mut lines)?;
         if parts.is_empty() {

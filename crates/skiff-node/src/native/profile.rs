@@ -9,6 +9,8 @@ pub(crate) trait Profile: Send + Sync + 'static {
     /// in the comparison of rejections.
     const HAS_APPLY: bool;
     const EMITS: bool;
+    /// Whether the program [keeps its state](super::durable) across restarts.
+    const IS_DURABLE: bool = false;
 
     /// A method, because a call to [`Batch::emit_for`] builds only with `EMITS`.
     fn emit(_: &mut Batch<'_, impl StateMachine>, _: Index, _: Item) {}
@@ -32,6 +34,16 @@ impl<const HAS_APPLY: bool> Profile for Emitting<HAS_APPLY> {
     fn emit(batch: &mut Batch<'_, impl StateMachine>, index: Index, item: Item) {
         batch.emit_for(index, &Stored(item));
     }
+}
+
+/// Such a program cannot emit items, because nothing would store them in its transactions.
+#[derive(Debug)]
+pub(crate) struct Durable;
+
+impl Profile for Durable {
+    const HAS_APPLY: bool = true;
+    const EMITS: bool = false;
+    const IS_DURABLE: bool = true;
 }
 
 /// An item that `apply` emitted.
