@@ -201,6 +201,7 @@ const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   forwardCommands: Boolean(forwardCommands || features.locks),
   hasTimer: Boolean(features.timer || features.locks),
   answersQueries: Boolean(features.query || features.locks),
+  hasLocks: Boolean(features.locks),
   learner: features.learner,
   priority: features.priority,
   lastResort: Boolean(features.lastResort),

@@ -4,10 +4,11 @@
 
 const { encodeLockCommand } = require('./encoding');
 const { failure } = require('./failure');
+const { OwnerWatches } = require('./lock-queries');
 const { decodeResponse } = require('./results');
 const submit = require('./submit');
 const { clearTimeout, setTimeout } = require('./timers');
-const { promised, sleep, wait } = require('./wait');
+const { wait } = require('./wait');
 
 /** @import { Lifetime, Start } from './wait' */
 
@@ -25,8 +26,6 @@ const { promised, sleep, wait } = require('./wait');
 
 /** The milliseconds that a member waits for the leader's result once it has computed its own. */
 const LEADER_GRACE = 50;
-/** The milliseconds between a waiting client's queries. */
-const POLL_INTERVAL = 100;
 /** A client tries another node only after a timeout, which must precede its next renewal. */
 const CLIENT_TIMEOUTS_PER_TTL = 5;
 
@@ -79,22 +78,23 @@ const clientHost = (send, lifetime, commandTimeout) => {
       throw error.code === 'ESTOPPED' ? Object.assign(error, { code: 'EDISCONNECTED' }) : error;
     });
 
-  /** @type {Host['ownerOf']} */
-  const ownerOf = async (name, timeout) => {
-    const request = { do: 'query', query: encodeLockCommand({ name }), consistency: 'linearizable' };
+  /** @type {(query: import('./lock-queries').LockQuery, timeout: number) => Promise<string | null>} */
+  const ask = async (query, timeout) => {
+    const request = { do: 'query', query: encodeLockCommand(query), consistency: 'linearizable' };
     const answer = await call(request, timeout).catch((error) => {
       if (error.code !== 'EUNSUPPORTED') throw error;
     });
     if (answer?.lockOwner !== undefined) return answer.lockOwner;
     throw failure('the leader serves no locks to clients: upgrade every member, and set the option locks: true', 'EUNSUPPORTED');
   };
+  const watches = new OwnerWatches((query) => ask(query, commandTimeout), commandTimeout);
 
   return {
     mustProbe: true,
     lifetime,
     membership: lifetime,
     commandTimeout,
-    ownerOf,
+    ownerOf: (name, timeout) => ask({ name }, timeout),
 
     async submit(command, timeout) {
       const request = { do: 'command', command: encodeLockCommand(command) };
@@ -103,18 +103,7 @@ const clientHost = (send, lifetime, commandTimeout) => {
       return value;
     },
 
-    granted: (name, owner) => (done) => {
-      const cancel = new AbortController();
-      const poll = async () => {
-        for (let holder; holder !== owner && holder !== null; ) {
-          await sleep(POLL_INTERVAL, { signal: cancel.signal });
-          // The waiter's next command reports a lasting failure.
-          holder = await ownerOf(name, commandTimeout).catch(() => undefined);
-        }
-      };
-      promised(poll)(done);
-      return () => cancel.abort();
-    },
+    granted: (name, owner) => watches.granted(name, owner),
   };
 };
 

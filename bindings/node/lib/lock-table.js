@@ -150,6 +150,7 @@ class LockTable extends Notifier {
     }
     this.#locks.delete(name);
     if (this.#locks.size === 0) this.#earliest = Infinity;
+    this.notify();
   }
 
   /**

@@ -6,6 +6,7 @@ const { isApplyFailure } = require('./apply-failure');
 const digest = require('./digest');
 const { decode, encode, encodingOf, hasLockMarker } = require('./encoding');
 const { failure } = require('./failure');
+const { LockQueries } = require('./lock-queries');
 const { encodeAnswer, encodeRefusal, encodeRejection, encodeResult } = require('./results');
 const Snapshots = require('./snapshots');
 const StateLock = require('./state-lock');
@@ -69,6 +70,7 @@ class NativeMachine {
     this.#host = host;
     this.#snapshots = new Snapshots(options, host.warn);
     this.#storedIndex = new StoredIndex(options, host.warn);
+    this.lockQueries = new LockQueries(host.machine.locks);
     this.lock = StateLock.of(options.commandTimeout, host.warn);
   }
 
@@ -198,7 +200,7 @@ class NativeMachine {
   async query({ query }, answerLater) {
     try {
       if (this.#closed) throw failure('the node has stopped', 'ESTOPPED');
-      if (hasLockMarker(query)) return JSON.stringify({ lockOwner: this.#host.machine.locks?.ownerOf(query.name) });
+      if (hasLockMarker(query)) return this.lockQueries.answer(query, answerLater);
       if (!this.#host.query) throw failure('the node answers no queries: set the option query', 'EUNSUPPORTED');
       const answer = await this.#host.query.call(this.#options, decode(query));
       if (typeof answer !== 'function') return encodeAnswer(answer, encodingOf(this.#options));
@@ -241,6 +243,7 @@ class NativeMachine {
   close() {
     this.#closed = true;
     this.lock.close();
+    this.lockQueries.close();
     this.#reader?.close();
   }
 

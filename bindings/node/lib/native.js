@@ -151,6 +151,7 @@ class Native {
   stop(done) {
     this.stopped = true;
     this.stopping = done;
+    this.machine.lockQueries.close();
     if (this.over) return setImmediate(() => this.ended());
     const shutDown = () => {
       if (this.over) return;

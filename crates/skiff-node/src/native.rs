@@ -59,6 +59,8 @@ use self::{
 
 /// How many deferred queries a node awaits at once, each on a blocking thread.
 const DEFERRED_QUERIES: usize = 32;
+/// The further ones for clients that wait for a lock; see `lib/lock-queries.js`.
+const LOCK_QUERIES: usize = 64;
 
 /// The nodes of the process share their threads, unless they are [observed](observation).
 fn runtime() -> Result<&'static Runtime> {
@@ -142,6 +144,8 @@ pub struct NativeOptions {
     pub has_timer: bool,
     /// Whether `options.query` is set.
     pub answers_queries: bool,
+    /// Whether `options.locks` is set.
+    pub has_locks: bool,
     /// Whether the node joins as a learner.
     pub learner: Option<bool>,
     /// The node's priority for leadership.
@@ -383,7 +387,8 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
         builder = builder.admission(admission);
     }
     if options.answers_queries {
-        builder = builder.answer_queries().max_deferred_queries(DEFERRED_QUERIES);
+        let for_locks = if options.has_locks { LOCK_QUERIES } else { 0 };
+        builder = builder.answer_queries().max_deferred_queries(DEFERRED_QUERIES + for_locks);
     }
     if options.learner == Some(true) {
         builder = builder.learner();
