@@ -3,12 +3,17 @@
 // Keeps a change of leader from waiting for the `whileLeader` run that requested it.
 //
 // A planned change waits for the leader's runs to settle. A run that calls `await node.stop()` in
-// turn waits for the change, so both would be stuck until the timeout. Each run therefore has an
-// asynchronous context, and a request made in that context exempts the run from the wait.
+// turn waits for the change, so both would be stuck until the timeout. A request that a run makes
+// therefore exempts that run from the wait. The request may go through a client or another node, so
+// the runs of all nodes are in one list.
 //
-// All nodes share one storage, because the request may go through a client or another node.
+// An AsyncLocalStorage knows the run of any code, but before Node.js 24 it slows down every promise in
+// the process. There, the asynchronous stack trace is used instead, which costs nothing until a change
+// is requested. It shows the functions that await the calling code, and each run has a function with a
+// unique name. It does not lead out of a callback, so a request from a timer of the run is not exempt.
 
 const { AsyncLocalStorage } = require('node:async_hooks');
+const { randomUUID } = require('node:crypto');
 
 /**
  * @typedef {object} Run
@@ -16,13 +21,35 @@ const { AsyncLocalStorage } = require('node:async_hooks');
  * @property {(change: 1 | -1) => void} countRequests Counts the run's own changes of leader in flight.
  */
 
-/** @type {AsyncLocalStorage<Run[]>} A list, because a run can await another `whileLeader`. */
-const storage = new AsyncLocalStorage();
-/** @type {Set<Run>} */
-const active = new Set();
+const isStorageCheap = Number.parseInt(process.versions.node, 10) >= 24 || 'bun' in process.versions || 'deno' in process.versions;
+
+/** @type {AsyncLocalStorage<Run[]> | undefined} A list, because a run can await another `whileLeader`. */
+const storage = isStorageCheap ? new AsyncLocalStorage() : undefined;
+/** @type {Map<Run, string>} The unsettled runs, with the names of their functions. */
+const active = new Map();
+
+/** The names of the functions that have called or await the calling code. */
+const callerNames = () => {
+  const { prepareStackTrace, stackTraceLimit } = Error;
+  try {
+    // Unlike an assignment, this does not throw if the program has frozen `Error`.
+    Reflect.set(Error, 'stackTraceLimit', Infinity);
+    Reflect.set(Error, 'prepareStackTrace', (/** @type {Error} */ _, /** @type {NodeJS.CallSite[]} */ sites) =>
+      sites.map((site) => site.getFunctionName()).join('\n'));
+    return String(new Error().stack);
+  } finally {
+    Reflect.set(Error, 'stackTraceLimit', stackTraceLimit);
+    Reflect.set(Error, 'prepareStackTrace', prepareStackTrace);
+  }
+};
 
 /** The runs that the calling code belongs to. A timer or a socket can outlive its run. */
-const currentRuns = () => (storage.getStore() ?? []).filter((run) => active.has(run));
+const currentRuns = () => {
+  if (active.size === 0) return [];
+  if (storage) return (storage.getStore() ?? []).filter((run) => active.has(run));
+  const names = callerNames();
+  return [...active].filter(([, name]) => names.includes(name)).map(([run]) => run);
+};
 
 /**
  * Calls a task in the context of its run.
@@ -30,16 +57,15 @@ const currentRuns = () => (storage.getStore() ?? []).filter((run) => active.has(
  * @param {() => unknown} task
  */
 const enterRun = (run, task) => {
-  active.add(run);
-  return storage.run([...currentRuns(), run], task);
+  const name = `whileLeader run ${randomUUID()}`;
+  active.set(run, name);
+  if (storage) return storage.run([...currentRuns(), run], task);
+  // Without `await`, the function would be missing from the stack once the task has suspended.
+  return { [name]: async () => await task() }[name]();
 };
 
 /** @param {Run} run A run that has settled. */
-const exitRun = (run) => {
-  active.delete(run);
-  // Before Node.js 24, context tracking slows down every promise in the process.
-  if (active.size === 0) storage.disable();
-};
+const exitRun = (run) => void active.delete(run);
 
 /**
  * Exempts the caller's runs on a node that is stopping. This is final, because a stop cannot fail.
