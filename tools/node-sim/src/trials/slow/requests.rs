@@ -127,15 +127,26 @@ impl Load {
 /// Returns the time that the request has taken.
 async fn require_success(site: Site, request: Request, limit: Duration) -> Duration {
     let began = now();
+    let leader = site.group.leader();
     let result = match request {
         Request::ClientCommand => site.try_write(VALUE_BYTES).await,
         _ => on_server(site.server, move |program| call_node(site, program, request)).await,
     };
     let took = now() - began;
+    // The trial itself checks that the change of leader was allowed.
+    let limit =
+        if site.group.leader() == leader { limit } else { limit + transfer_time(site.world) };
     let subject = format!("a {request:?} in group {} on {}", site.group.id, site.server.name);
     require!(result.is_ok(), SlowCluster, "{subject} failed after {took:?}: {result:?}");
     require!(took <= limit, SlowCluster, "{subject} took {took:?}, of at most {limit:?}");
     took
+}
+
+/// The longest that a transfer by priority holds requests back. The target's catch-up and its election
+/// each take one round trip and two syncs. A transfer away from one slow disk gets no extra time.
+fn transfer_time(world: &World) -> Duration {
+    let slowness = world.plan.slowness.as_ref().filter(|it| it.leader_sync_ms.is_none());
+    slowness.map_or(Duration::ZERO, |it| 2 * it.round_trip_max() + 4 * it.sync_max())
 }
 
 async fn call_node(
