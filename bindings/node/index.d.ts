@@ -397,7 +397,7 @@ declare namespace Node {
     /** Whether the node has yet to replay the log that it started with. */
     replaying: boolean;
     /** The index that `applied` must reach to end the replay, if it is known. */
-    replay_end: number | null;
+    replay_end?: number | null;
     /** Why the node refuses writes while it leads. */
     writes_refused: string | null;
     /** Other instances of the cluster that recently used a member's name or address. */

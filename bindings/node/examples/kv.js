@@ -42,5 +42,5 @@ const server = http.createServer((request, response) => {
   );
 });
 
-node.ready().then(() => server.listen(port, '127.0.0.1', () => console.log('ready')));
+node.replayed().then(() => server.listen(port, '127.0.0.1', () => console.log('ready')));
 process.once('SIGTERM', () => node.stop().then(() => process.exit()));

@@ -32,7 +32,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         nodes.push(builder.forward_commands(true).start().await?);
     }
     for node in &nodes {
-        node.ready().await?;
+        node.replayed().await?;
     }
     for node in &nodes {
         let value = node.command(1).await?;

@@ -116,7 +116,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         nodes.push(builder.persistence(MyPersistence(MemoryPersistence::new())).start().await?);
     }
     for node in &nodes {
-        node.ready().await?;
+        node.replayed().await?;
     }
     let index = nodes[0].command("some command").await?;
     println!("the cluster agreed: entry {index}");

@@ -154,7 +154,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .checkpoint_when_idle(Duration::from_secs(1));
     let builder = builder.snapshot_after(Some(1000), None).log_keep(100, 1 << 20);
     let node = builder.start().await?;
-    node.ready().await?;
+    node.replayed().await?;
     println!("ready");
     tokio::select! {
         ended = node.stopped() => ended?,

@@ -24,7 +24,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let node = Node::builder().state_machine(Counter::default()).listen(&me).peers(peers);
     let node = node.data_dir(format!("data-{}", me.replace(':', "-")));
     let node = node.forward_commands(true).start().await?;
-    node.ready().await?;
+    node.replayed().await?;
     println!("agreed: {}", node.command(1).await?);
     Ok(node.stopped().await?)
 }

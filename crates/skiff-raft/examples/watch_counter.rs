@@ -26,7 +26,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     let node = Node::builder().state_machine(Counter::default()).forward_commands(true);
     let node = node.listen(listen).peers(peers.split(',')).data_dir(dir).start().await?;
-    node.ready().await?;
+    node.replayed().await?;
     let add: i64 = add.parse()?;
     if add != 0 {
         node.command(add).await?;
