@@ -35,6 +35,19 @@ declare namespace Node {
     command: Command;
   }
 
+  /** A whole number, in any form in which database drivers return one. */
+  type StoredIndex = number | bigint | string;
+
+  /** The console, or a logger such as pino, whose methods take the fields first and then the message. */
+  interface Logger {
+    /** With `debug` or `trace`, the logger also gets debug lines. */
+    readonly level?: unknown;
+    debug?(fields: Record<string, unknown>, message: string): unknown;
+    info(fields: Record<string, unknown>, message: string): unknown;
+    warn(fields: Record<string, unknown>, message: string): unknown;
+    error(fields: Record<string, unknown>, message: string): unknown;
+  }
+
   /** The parts of a snapshot, in the order in which `restoreParts` gets them. */
   type Parts = Iterable<unknown> | AsyncIterable<unknown>;
 
@@ -63,6 +76,16 @@ declare namespace Node {
      * always passes one `context`; your own calls may omit it.
      */
     apply?: ((command: Command, index: number, ...context: Context[]) => Result | Promise<Result>) | null | undefined;
+    /**
+     * For a state in a database of your own: returns the index that `apply` or `restore` has stored
+     * last, in the transaction of its data, or 0 for an empty database. A restart applies only later
+     * commands. Needs `dataDir` and `apply`, and excludes `emits`.
+     */
+    lastAppliedCommitIndex?: (() => StoredIndex | Promise<StoredIndex>) | null | undefined;
+    /** Receives the library's log. Needs `listen` or `dataDir`. */
+    logger?: Logger | null | undefined;
+    /** Enables `metrics()`. Needs `listen` or `dataDir`. */
+    metrics?: boolean | null | undefined;
     /**
      * Derives the next timer from the state. It is called after each batch of commands and each
      * restore. Its command must clear or move the timer. Not available with custom providers.
@@ -137,7 +160,8 @@ declare namespace Node {
     snapshot?: (() => any) | null | undefined;
     /**
      * Replaces the state with one that `snapshot` returned. With the option `version`, the second
-     * argument is the version that wrote the state.
+     * argument is the version that wrote the state. With `lastAppliedCommitIndex`, it is that version
+     * too, and the third argument is the index to store.
      */
     restore?: ((state: any, ...version: any[]) => any) | null | undefined;
     /**
@@ -150,7 +174,7 @@ declare namespace Node {
     snapshotParts?: (() => PartSource | Promise<PartSource>) | null | undefined;
     /**
      * Replaces the state with the parts that `snapshotParts` gave. It must read all of them. It gets
-     * the writer's version as `restore` does.
+     * the further arguments of `restore`.
      */
     restoreParts?: ((parts: AsyncIterableIterator<any>, ...version: any[]) => unknown) | null | undefined;
     /**
@@ -827,6 +851,9 @@ declare namespace Node {
      * `dataDir`.
      */
     waiting: string[];
+    /** The status has a condition with a new code. Without a listener, it is a process warning. */
+    condition: [condition: Condition];
+    'condition cleared': [{ code: string }];
     connected: [peer: string];
     disconnected: [peer: string, reason: string];
     refused: [address: string, reason: string];
@@ -1004,6 +1031,8 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   snapshot(): Promise<Node.Backup>;
   /** Returns the node's status; assign it to a `Status` for exact types. Needs `listen` or `dataDir`. */
   status(): Promise<Node.LooseStatus>;
+  /** Returns the node's metrics in Prometheus's text format. Needs the option `metrics`. */
+  metrics(): string;
   /**
    * Reads the `tls` directory now. If its files are unusable, rejects with `ETLS` and keeps the
    * previous credentials.

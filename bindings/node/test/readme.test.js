@@ -29,6 +29,7 @@ test('the examples compile under tsc --strict, and print what their comments say
   const cwd = directory();
   fs.mkdirSync(path.join(cwd, 'node_modules'));
   fs.symlinkSync(root, path.join(cwd, 'node_modules/skiff-raft'), 'junction');
+  fs.symlinkSync(path.join(root, 'node_modules/libsql'), path.join(cwd, 'node_modules/libsql'), 'junction');
   const node = await single(t);
   const events = [...read('../../crates/skiff-node/src/native/events.rs').matchAll(/\(\s*"([a-z ]+)",/g)].map(([, name]) => name);
   const files = {
