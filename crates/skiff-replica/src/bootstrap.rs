@@ -138,6 +138,11 @@ impl Bootstrap {
         survey.members.filter(|_| self.agreement.is_stable(local))
     }
 
+    /// Reports that the node no longer waits, because it has found its cluster.
+    pub(crate) fn end_wait(&mut self, local: &mut Local) {
+        self.agreement.set_waits(Vec::new(), local);
+    }
+
     /// A hello with only the fields that describe the bootstrap.
     pub(crate) fn hello(&self, local: &Local) -> Hello {
         let former = self.lost.as_ref().map(|lost| lost.former).unwrap_or_default();
@@ -174,7 +179,6 @@ impl Bootstrap {
             let founder = members.first().cloned();
             local.emit(Event::Formed { instance, founder, members });
         }
-        self.agreement.set_waits(Vec::new(), local);
         // Only a complete, small genesis is kept in memory. Otherwise new nodes get the newest
         // snapshot.
         let came_in_chunks = is_new && newest_size != genesis.content.len() as u64;

@@ -47,7 +47,10 @@ const JOINS_BY_GENESIS: &str = "this node joins with the cluster's initial snaps
 
 impl Replica {
     /// The one place where the phase changes. Returns the previous phase.
-    const fn transition(&mut self, phase: Phase) -> Phase {
+    fn transition(&mut self, phase: Phase) -> Phase {
+        if matches!(phase, Phase::Joining(_) | Phase::Repairing(_) | Phase::Member(_)) {
+            self.bootstrap.end_wait(&mut self.cx.local);
+        }
         mem::replace(&mut self.phase, phase)
     }
 
