@@ -6,7 +6,8 @@
 //!
 //! Some failures belong to the node: it has a gap in its feed, or its program cannot decode an item.
 //! The relay then transfers leadership to the next voter in the order of their names. If the leader
-//! chose its successor, two nodes with the same gap could keep choosing each other.
+//! chose its successor, two nodes with the same gap could keep choosing each other. No member may
+//! be able to read the item, so a node repeats its transfer for the same item only after minutes.
 
 use std::{
     fmt::Display,
@@ -27,6 +28,8 @@ const ADVANCE_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay after a failure. It doubles with each further one, at most this often.
 const FIRST_DELAY: Duration = Duration::from_millis(250);
 const DOUBLINGS_MAX: u32 = 5;
+/// The time after which a node transfers its leadership again because of the same item.
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(300);
 
 impl<M: Snapshots> Node<M> {
     /// Passes each [emitted item](crate::Emitter::emit) to `deliver`, in order and at least once.
@@ -84,6 +87,12 @@ enum Failure {
     Feed(FeedError),
 }
 
+/// A transfer of leadership, because this node could not read the item after `held`.
+struct Transfer {
+    held: Cursor,
+    at: Instant,
+}
+
 impl From<FeedError> for Failure {
     fn from(error: FeedError) -> Self {
         Self::Feed(error)
@@ -109,11 +118,14 @@ where
                 Err(error) => return Err(error),
             }
         }
+        let mut last_transfer = None;
         loop {
             match self.node.while_leader_graceful(|_, end| self.run(end)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(Failure::Delivery(reason))) => self.pause(&reason).await,
-                Ok(Err(Failure::Feed(error))) => self.recover_from(error).await?,
+                Ok(Err(Failure::Feed(error))) => {
+                    self.recover_from(error, &mut last_transfer).await?
+                }
                 Err(error) => return end_of(&error),
             }
         }
@@ -144,17 +156,27 @@ where
         }
     }
 
+    async fn existing_hold(&self) -> Result<Cursor, FeedError> {
+        self.hold().await?.ok_or_else(|| {
+            let reason = format!("the hold {:?} was released while its relay ran", self.name);
+            FeedError::InvalidHold { reason }
+        })
+    }
+
+    async fn advance_hold(&self, cursor: Cursor) -> Result<(), Failure> {
+        // `hold_feed` would create a released hold again.
+        self.existing_hold().await?;
+        Ok(self.node.hold_feed(self.name, cursor).await?)
+    }
+
     /// Delivers items until the run is asked to end, or fails.
     async fn run(&self, end: EndSignal) -> Result<(), Failure> {
-        let Some(held) = self.hold().await? else {
-            let reason = format!("the hold {:?} was released while its relay ran", self.name);
-            return Err(FeedError::InvalidHold { reason }.into());
-        };
+        let held = self.existing_hold().await?;
         let mut delivered = held;
         let result = self.deliver_after(&mut delivered, &end).await;
         // The next run must not repeat what this one has delivered.
         if delivered != held {
-            let advanced = self.node.hold_feed(self.name, delivered).await.map_err(Failure::Feed);
+            let advanced = self.advance_hold(delivered).await;
             return result.and(advanced);
         }
         result
@@ -169,7 +191,7 @@ where
                 biased;
                 () = end.requested() => return Ok(()),
                 () = sleep_until(advance_at.unwrap_or_else(Instant::now)), if advance_at.is_some() => {
-                    self.node.hold_feed(self.name, *delivered).await?;
+                    self.advance_hold(*delivered).await?;
                     advance_at = None;
                     continue;
                 }
@@ -189,7 +211,11 @@ where
     }
 
     /// Returns the error if no attempt on any member can succeed.
-    async fn recover_from(&self, error: FeedError) -> Result<(), FeedError> {
+    async fn recover_from(
+        &self,
+        error: FeedError,
+        last_transfer: &mut Option<Transfer>,
+    ) -> Result<(), FeedError> {
         match error {
             FeedError::ForeignCursor { .. }
             | FeedError::InvalidHold { .. }
@@ -203,7 +229,7 @@ where
             | FeedError::Undecodable { .. }
             | FeedError::UndecodableItems { .. } => {
                 self.pause(&error).await;
-                self.pass_leadership_on().await;
+                self.pass_leadership_on(last_transfer).await;
             }
         }
         Ok(())
@@ -217,13 +243,20 @@ where
     }
 
     /// Tries the voters after this node, in the order of their names.
-    async fn pass_leadership_on(&self) {
+    async fn pass_leadership_on(&self, last: &mut Option<Transfer>) {
+        let Ok(held) = self.existing_hold().await else { return };
+        let is_repeated =
+            |last: &Transfer| last.held == held && last.at.elapsed() < TRANSFER_INTERVAL;
+        if last.as_ref().is_some_and(is_repeated) {
+            return;
+        }
         let own = self.node.id();
         let mut voters = self.node.status().await.members;
         voters.retain(|member| member.role() == MemberRole::Voter && member.name != own);
         voters.sort_by_key(|member| (member.name.as_str() < own, member.name.clone()));
         for voter in voters {
             if self.node.transfer_leadership(Some(&voter.name)).await.is_ok() {
+                *last = Some(Transfer { held, at: Instant::now() });
                 return;
             }
         }
