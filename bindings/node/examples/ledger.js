@@ -51,11 +51,11 @@ const node = new Node({
     if (!Number.isInteger(amount) || Math.abs(amount) > 1e9) throw new RangeError('the amount must be a whole number of at most a billion');
     try {
       commit(index, () => add.run(account, amount));
+      return balanceOf(account);
     } catch (cause) {
-      // A full disk concerns only this member, which must retry the command.
+      // A full disk concerns only this member, which retries the command unless it was committed.
       throw new Node.ApplyFailure('cannot write to the database', { cause });
     }
-    return balanceOf(account);
   },
   snapshot: () => db.prepare('SELECT name, balance FROM accounts ORDER BY name').raw().all(),
   restore: (accounts, _version, index) =>

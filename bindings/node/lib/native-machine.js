@@ -69,7 +69,7 @@ class NativeMachine {
     this.#options = options;
     this.#host = host;
     this.#snapshots = new Snapshots(options, host.warn);
-    this.#storedIndex = new StoredIndex(options, host.warn);
+    this.#storedIndex = new StoredIndex(options, host);
     this.lockQueries = new LockQueries(host.machine.locks);
     this.lock = StateLock.of(options.commandTimeout, host.warn);
   }
@@ -111,7 +111,7 @@ class NativeMachine {
 
   async checkpoint() {
     if (this.#closed) throw failure('the node was stopped', 'ESTOPPED');
-    return JSON.stringify({ index: await this.#storedIndex.read(), locks: this.#host.machine.wrapSnapshot('null') });
+    return JSON.stringify({ index: await this.#storedIndex.forCheckpoint(), locks: this.#host.machine.wrapSnapshot('null') });
   }
 
   /** @param {{ locks: unknown, index: number }} job */
@@ -244,6 +244,7 @@ class NativeMachine {
     this.#closed = true;
     this.lock.close();
     this.lockQueries.close();
+    this.#storedIndex.close();
     this.#reader?.close();
   }
 
@@ -329,7 +330,24 @@ class NativeMachine {
     error.index = index;
     if (!this.#host.failed(error)) throw error;
     batch.commands = batch.reparse().commands;
-    return sleep(delay).then(() => this.#attempt(batch, at, Math.min(2 * delay, RETRY_DELAY.max)));
+    return this.#retry(batch, at, delay);
+  }
+
+  /**
+   * @param {Batch} batch
+   * @param {number} at
+   * @param {number} delay
+   * @returns {Promise<string>}
+   */
+  async #retry(batch, at, delay) {
+    const index = batch.indices[at];
+    await sleep(delay);
+    if (!this.#closed && (await this.#storedIndex.includes(index))) {
+      this.#storedIndex.accepted = index;
+      const problem = `the database has committed the command at index ${index} although apply failed, so its result is lost`;
+      return encodeRefusal(failure(problem, 'ERESPONSELOST'), index);
+    }
+    return this.#attempt(batch, at, Math.min(2 * delay, RETRY_DELAY.max));
   }
 }
 

@@ -116,6 +116,52 @@ test('a database that has lost commits is rebuilt, and so is one with a corrupt 
   }
 });
 
+test('a commit whose call has failed is not repeated', async (t) => {
+  const db = database();
+  const apply = (command, index) => {
+    const result = db.options.apply(command, index);
+    if (command === 'a' && db.rows.length === 1) throw new Node.ApplyFailure('the connection was lost');
+    return result;
+  };
+  const node = await open(t, directory(), db, { apply });
+  node.on('error', () => {});
+  await assert.rejects(node.command('a'), { code: 'ERESPONSELOST', outcome: 'applied' });
+  assert.strictEqual(await node.command('b'), 2);
+});
+
+test('a checkpoint waits for a database that is unavailable', async (t) => {
+  const db = database();
+  let failures = 0;
+  const lastAppliedCommitIndex = () => {
+    if (failures-- > 0) throw new Error('the database is busy');
+    return db.index;
+  };
+  const node = await open(t, directory(), db, { lastAppliedCommitIndex });
+  const causes = [];
+  node.on('error', (error) => causes.push(error.cause.message));
+  await node.command('a');
+  failures = 2;
+  await eventually(() => failures < 0);
+  assert.strictEqual(await node.command('b'), 2);
+  assert.deepStrictEqual(causes, ['the database is busy', 'the database is busy']);
+});
+
+test('commands that the database had not committed at a checkpoint are not skipped', async (t) => {
+  const dataDir = directory();
+  const db = database();
+  let committed;
+  const node = await open(t, dataDir, db, { lastAppliedCommitIndex: () => (committed ?? db).index });
+  node.on('warning', () => {});
+  await node.command('a');
+  await node.snapshot();
+  committed = { rows: db.rows, index: db.index };
+  await node.command('b');
+  await node.stop();
+  Object.assign(db, committed);
+  await open(t, dataDir, db);
+  assert.deepStrictEqual(db.rows, ['a', 'b']);
+});
+
 test('a database that cannot be restored is not given its commands again', async (t) => {
   const dataDir = directory();
   const db = database();
