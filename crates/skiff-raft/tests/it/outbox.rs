@@ -5,6 +5,7 @@
 mod holds;
 mod items;
 mod machines;
+mod relay;
 
 use std::{ops::RangeInclusive, time::Duration};
 

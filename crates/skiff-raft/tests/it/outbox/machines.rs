@@ -35,7 +35,7 @@ impl Subject for Counter {
     }
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Mailer(i64);
 
 impl StateMachine for Mailer {
