@@ -15,7 +15,7 @@ use crate::{
     checks::Op,
     engine::{AnyNode, KvMachine, key_name},
     operator::on_server,
-    plan::Slowness,
+    plan::{Slowness, Topology},
     server::ServerProgram,
     trials::site::{Site, text},
     workload::Caller,
@@ -74,7 +74,7 @@ impl Load {
     pub(super) fn latency_max(&self, delay: Duration) -> Duration {
         let slowness = self.slowness;
         let pause = Duration::from_millis(slowness.pause_ms);
-        2 * slowness.round_trip_max() + 4 * slowness.sync_max() + pause + delay + SLACK
+        2 * slowness.round_trip_max() + 4 * write_time(self.world, slowness) + pause + delay + SLACK
     }
 
     /// Sends requests and pauses servers until `work` is complete, and then waits for the answers.
@@ -142,11 +142,20 @@ async fn require_success(site: Site, request: Request, limit: Duration) -> Durat
     took
 }
 
+/// The longest that a write occupies its disk. A host's journal syncs its watermark every 250 ms, which
+/// on a slow disk is before each write.
+fn write_time(world: &World, slowness: &Slowness) -> Duration {
+    match world.plan.topology {
+        Topology::Nodes => slowness.sync_max(),
+        Topology::Hosts => 2 * slowness.sync_max(),
+    }
+}
+
 /// The longest that a transfer by priority holds requests back. The target's catch-up and its election
-/// each take one round trip and two syncs. A transfer away from one slow disk gets no extra time.
+/// each take one round trip and two writes. A transfer away from one slow disk gets no extra time.
 fn transfer_time(world: &World) -> Duration {
     let slowness = world.plan.slowness.as_ref().filter(|it| it.leader_sync_ms.is_none());
-    slowness.map_or(Duration::ZERO, |it| 2 * it.round_trip_max() + 4 * it.sync_max())
+    slowness.map_or(Duration::ZERO, |it| 2 * it.round_trip_max() + 4 * write_time(world, it))
 }
 
 async fn call_node(
