@@ -75,7 +75,7 @@ const answer = async (request) => {
 const server = http.createServer((request, response) => {
   answer(request).then(
     (balance) => response.end(`${balance}\n`),
-    (error) => response.writeHead(error.name === 'RangeError' ? 400 : 503).end(`${error.message}\n`),
+    (error) => response.writeHead(['RangeError', 'TypeError'].includes(error.name) ? 400 : 503).end(`${error.message}\n`),
   );
 });
 
