@@ -59,8 +59,11 @@ fn findings(change: impl FnOnce(&mut Vec<Value>)) -> Vec<Finding> {
         .chain(&of_group)
         .filter_map(|finding| finding.command.strip_prefix("skiff "))
     {
-        let words =
-            command.split(' ').map(|word| if word.contains("ADDRESS") { "b:1" } else { word });
+        let words = command.split(' ').map(|word| match word {
+            "MS" => "500",
+            _ if word.contains("ADDRESS") => "b:1",
+            _ => word,
+        });
         if let Err(error) = Cli::try_parse_from(["skiff"].into_iter().chain(words)) {
             panic!("{command}: {error}");
         }
