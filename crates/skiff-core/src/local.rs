@@ -69,6 +69,8 @@ pub(crate) struct Local {
     pub(crate) awaits_nominee: bool,
     /// The only learners that a leader may promote; `None` for any.
     pub(crate) promotable: Option<BTreeSet<NodeId>>,
+    /// See [`Raft::restrict_replacements`](crate::Raft::restrict_replacements).
+    pub(crate) may_replace: Option<BTreeSet<NodeId>>,
     /// See [`Raft::defer_own_replacement`](crate::Raft::defer_own_replacement).
     pub(crate) defers_own_replacement: bool,
 }

@@ -109,6 +109,7 @@ impl Raft {
             leasing: None,
             awaits_nominee: false,
             promotable: None,
+            may_replace: None,
             defers_own_replacement: false,
         };
         let role = Role::Follower(Follower::new(&mut local, None));

@@ -210,7 +210,8 @@ pub struct MemberStatus {
     /// The [state machine version](crate::StateMachine::VERSION) that it last reported.
     #[serde(default)]
     pub machine_version: u32,
-    /// The name of the voter whose place this `joining` member is to take.
+    /// The name of the voter whose place this `joining` member is to take. The leader also reports
+    /// the learner that a `learner` is to replace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<String>,
 }
@@ -339,6 +340,9 @@ impl Status {
             let node = replica::core::NodeId(u128::from_str_radix(&member.node, 16).unwrap_or(0));
             // A connected member's handshake is more recent than the version in the membership.
             member.machine_version = health.machine_versions.get(&node).copied().unwrap_or(0);
+            if let Some((old, raft)) = health.learner_successors.get(&node).zip(replica.raft()) {
+                member.replaces = raft.membership().nodes.get(old).map(|old| old.name.clone());
+            }
             let is_member = |peer: &&mut PeerStatus| {
                 peer.id.as_ref() == Some(&member.name) && peer.address == member.address
             };

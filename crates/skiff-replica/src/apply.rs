@@ -68,6 +68,8 @@ impl Member {
         raft.set_commit_interval(local.policy.commit_interval);
         raft.set_piggybacking(local.policy.sleep);
         raft.enable_nominations();
+        // No learner has reported its applied index yet.
+        raft.restrict_replacements(std::collections::BTreeSet::new());
         if let Some(drift_ppm) = local.policy.lease_drift_ppm {
             raft.enable_leases(drift_ppm);
         }

@@ -2,8 +2,10 @@
 
 mod drain;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use skiff_core::Token;
+use skiff_core::{NodeId, Token};
 use skiff_transport::Body;
 
 use self::drain::Drain;
@@ -24,6 +26,8 @@ pub(crate) struct Context {
     pub(crate) log: LogIo,
     pub(crate) requests: Requests,
     pub(crate) drain: Drain,
+    /// The learner that each of these learners was added to replace. The log has no such record.
+    pub(crate) learner_successors: BTreeMap<NodeId, NodeId>,
 }
 
 impl Context {
@@ -34,6 +38,7 @@ impl Context {
             log,
             requests: Requests::default(),
             drain: Drain::default(),
+            learner_successors: BTreeMap::new(),
         }
     }
 

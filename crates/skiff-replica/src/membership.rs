@@ -9,6 +9,7 @@ pub(crate) mod peer_list;
 mod placement;
 pub(crate) mod progress;
 pub(crate) mod removal;
+pub(crate) mod replacement;
 mod search;
 pub(crate) mod shutdown;
 mod successor;

@@ -170,6 +170,9 @@ pub struct Health {
     /// Nanoseconds for which this leader has committed none of its waiting entries, once that
     /// exceeds the same limit.
     pub commit_stalled: Option<u64>,
+    /// The learner that each of these learners is to replace. Internal; not a stable API.
+    #[doc(hidden)]
+    pub learner_successors: BTreeMap<NodeId, NodeId>,
 }
 
 /// The finding that the election timeouts are too short. Internal; not a stable API.
@@ -390,6 +393,13 @@ pub enum Waiting {
     },
     /// This node may not create a cluster, and has met no member of an existing one.
     BootstrapForbidden,
+    /// This leader is delaying a replacement until the new member has applied the log.
+    Apply {
+        /// The new member's name.
+        learner: String,
+        /// The entry that it has stored, but not reported as applied.
+        index: Index,
+    },
 }
 
 // Operators read these texts in the node's status and log. Where the wait may not end by itself,
@@ -456,6 +466,11 @@ impl fmt::Display for Waiting {
                      it, or run `skiff member remove {one}` or `skiff member replace {one} ADDRESS`"
                 )
             }
+            Self::Apply { learner, index } => write!(
+                f,
+                "`{learner}` replaces no member until it has applied the log up to entry {index}, \
+                 and copied any held feed: if this lasts, see its status and its errors"
+            ),
             // A state machine with its own files can run without full snapshots, so after the loss
             // of those files only another node has the state.
             Self::State { index } => write!(

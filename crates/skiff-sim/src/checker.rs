@@ -64,6 +64,7 @@ mod one_instance;
 mod one_vote;
 pub(crate) mod reads;
 pub(crate) mod reference;
+mod replacements;
 pub(crate) mod rescue;
 pub(crate) mod responses;
 pub(crate) mod sessions;
@@ -152,6 +153,7 @@ pub(crate) struct Checkers {
     pub(crate) timers: Timers,
     pub(crate) environments: environment::Environments,
     pub(crate) holds: holds::Holds,
+    pub(crate) replacements: replacements::Replacements,
     pub(crate) feed: feed::Feed,
 }
 

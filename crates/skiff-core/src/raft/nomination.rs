@@ -25,6 +25,13 @@ impl Raft {
         self.local.promotable = learners;
     }
 
+    /// Lets only these learners take a voter's place. Until the first call, any learner may.
+    /// Internal; not a stable API.
+    #[doc(hidden)]
+    pub fn restrict_replacements(&mut self, learners: BTreeSet<NodeId>) {
+        self.local.may_replace = Some(learners);
+    }
+
     /// Keeps this node, while it leads, from promoting the learner that replaces it. Internal; not a
     /// stable API.
     #[doc(hidden)]

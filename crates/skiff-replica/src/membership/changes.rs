@@ -16,7 +16,7 @@ use bytes::Bytes;
 use skiff_core::{self as core, Change, Membership, Node, NodeId, Raft, Reject, Token};
 use skiff_transport::{Joins, MemberChange, Newcomer, Standing};
 
-use super::{admission::newcomer, successor};
+use super::{admission::newcomer, replacement, successor};
 use crate::{
     context::Context,
     error::{ChangeRejection, Outcome, Refused},
@@ -163,8 +163,11 @@ fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) 
     };
     match resolved {
         Ok(Some(resolved)) => {
+            let Some(step) = replacement::next_step(resolved, raft, cx) else {
+                return retry_in_doubt(token, change.into(), cx);
+            };
             cx.requests.advance(token, Stage::Changing(change.into()));
-            raft.step(cx.local.now, core::Input::ChangeMembership { token, change: resolved });
+            raft.step(cx.local.now, core::Input::ChangeMembership { token, change: step });
         }
         Ok(None) => {
             // The node's ID is unknown until its hello arrives. The request is routed again then.
@@ -437,13 +440,24 @@ fn rejected_at(address: &str, reason: impl fmt::Display) -> String {
     format!("the node at {address} was rejected: {reason}")
 }
 
-/// The core has finished a change or a leadership transfer. During a replacement two members share
-/// a name, and a removal by that name is done only once both are gone.
-pub(crate) fn finished(token: Token, raft: &mut Raft, cx: &mut Context) {
+/// Whether a request needs a further change after the one that the core has finished.
+fn has_further_step(change: &ChangeRequest, raft: &Raft, cx: &Context) -> bool {
     let members = raft.membership();
+    if let ChangeRequest::Member(MemberChange::Replace { name, .. }) = change {
+        // The first step has only added the successor of a learner.
+        let pending = replacement::learner_successors(raft, cx);
+        return pending.values().any(|old| member_named(members, name) == Some(*old));
+    }
+    // During a replacement two members share a name, and a removal by that name is done only once
+    // both are gone.
+    let remaining = change.removes().and_then(|name| member_named(members, name));
+    remaining.is_some_and(|id| members.is_voter(id))
+}
+
+/// The core has finished a change or a leadership transfer.
+pub(crate) fn finished(token: Token, raft: &mut Raft, cx: &mut Context) {
     if let Some(Stage::Changing(change)) = cx.requests.stage(token)
-        && let Some(name) = change.removes()
-        && member_named(members, name).is_some_and(|left| members.is_voter(left))
+        && has_further_step(change, raft, cx)
     {
         let change = change.clone();
         cx.requests.set_in_doubt(token);

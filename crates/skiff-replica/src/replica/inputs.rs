@@ -20,6 +20,7 @@ use crate::{
     bootstrap::Bootstrap,
     error::ReplicaError,
     input::Input,
+    membership::replacement,
     repair::RepairServer,
     types::{MachineErrorKind, is_remote},
 };
@@ -180,11 +181,18 @@ impl Replica {
             // The state machine may finish its queued entries after the core is gone. Requests are
             // therefore updated in every phase, here and in the next arm.
             (phase, Input::Applied { index }) => {
+                let mut is_awaited = false;
                 if let Some(member) = phase.member() {
+                    let previous = member.applied();
                     member.entries_applied(index, &mut cx.local);
+                    is_awaited = replacement::has_just_applied(previous, index, &member.raft);
                 }
                 self.results.applied(index);
                 cx.requests.applied(index);
+                // Otherwise a replacement would wait for the periodic profile.
+                if is_awaited {
+                    self.broadcast_profile();
+                }
             }
             (phase, Input::MachineFailed { index, reason }) => {
                 // From now on, a committed command is not certain to be applied.

@@ -77,6 +77,12 @@ impl Replica {
         }
     }
 
+    pub(super) fn broadcast_profile(&mut self) {
+        for link in self.cx.links().open().collect::<Vec<_>>() {
+            self.send_profile(link);
+        }
+    }
+
     /// Runs `change` as a step, and sends the profile at once if it has changed.
     pub(super) fn change_profile(&mut self, now: Instant, change: impl FnOnce(&mut Self)) {
         self.step_with(now, |replica| {
@@ -84,9 +90,7 @@ impl Replica {
             change(replica);
             if replica.profile() != before {
                 replica.wake();
-                for link in replica.cx.links().open().collect::<Vec<_>>() {
-                    replica.send_profile(link);
-                }
+                replica.broadcast_profile();
             }
             replica.seek_successor();
         });

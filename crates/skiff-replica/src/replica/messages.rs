@@ -27,7 +27,7 @@ use crate::{
     bootstrap::duplicates,
     error::{Refused, ReplicaError},
     event::{Event, Refusal},
-    membership::{self, admission, changes, removal},
+    membership::{self, admission, changes, removal, replacement},
     peers::{MISNAMED, Peer, Received, Verdict, addresses, verify_hello},
     sleep::Point,
     types::LinkId,
@@ -117,6 +117,10 @@ impl Replica {
                 self.cx.peers.set_profile(link, profile);
                 // The profile also says which part of the feed the peer can supply.
                 self.update_retention();
+                // A learner's profile shows whether it may replace a voter.
+                if let Some(member) = self.phase.member() {
+                    replacement::restrict(&mut member.raft, &self.cx);
+                }
                 // A leader whose disk is full or hangs does not poll for a successor while it
                 // sleeps, so this profile may be its only news of a voter that can take over.
                 if self.is_asleep() && self.cx.log.cannot_append() {
@@ -552,6 +556,7 @@ impl Replica {
         if !self.roster.update(&member.raft, &mut self.cx) {
             return;
         }
+        replacement::restrict(&mut member.raft, &self.cx);
         if let Some(event) = self.known_leader.membership_changed(&member.raft) {
             self.cx.local.emit(event);
         }

@@ -17,7 +17,7 @@ use crate::{
     apply::Retention,
     bootstrap::Bootstrap,
     context::Context,
-    membership::{self, admission, fitness::Application, progress::Progress},
+    membership::{self, admission, fitness::Application, progress::Progress, replacement},
     peers::{addresses, supersession},
     requests::{Replay, validation::full_quorum},
     snapshot::Snapshots,
@@ -47,8 +47,13 @@ pub(super) fn status(
         // and only loads a snapshot.
         Phase::Joining(_) if identity.standing == Standing::Fresh => vec![Waiting::Founding],
         Phase::Repairing(repair) => repair.waits(),
-        // A leader lists the learners whose promotion waits for unreachable voters.
-        Phase::Member(member) => membership::blocked_promotions(&member.raft, &cx.local),
+        // A leader lists the learners that wait for unreachable voters, or for their own state
+        // machines.
+        Phase::Member(member) => {
+            let mut waits = membership::blocked_promotions(&member.raft, &cx.local);
+            waits.extend(replacement::waits(&member.raft, cx));
+            waits
+        }
         Phase::Exiting(Exit::Removed, _) => vec![Waiting::Removed],
         Phase::Joining(_) | Phase::Exiting(..) => Vec::new(),
     };
@@ -149,6 +154,10 @@ pub(super) fn health(
         admission: admission::policy(&cx.local),
         machine_versions: versions.collect(),
         lagging: view.raft.map(|raft| lagging_voters(raft, progress, cx)).unwrap_or_default(),
+        learner_successors: view
+            .raft
+            .map(|raft| replacement::learner_successors(raft, cx))
+            .unwrap_or_default(),
         commit_stalled: view.raft.and_then(|raft| progress.commit_stalled_for(raft, &cx.local)),
         // How long the state machine has made no progress, once that exceeds its timeout.
         stalled: if let Phase::Member(member) = phase {

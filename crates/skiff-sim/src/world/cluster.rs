@@ -158,6 +158,9 @@ impl<'w> Cluster<'w> {
         cx.checkers.strict("holds", verdict)?;
         let verdict = cx.checkers.holds.promotes(raft, node.applied().unwrap_or_default());
         cx.checkers.strict("holds", verdict)?;
+        cx.checkers.replacements.applied(raft.id(), node.applied().unwrap_or_default());
+        let verdict = cx.checkers.replacements.observe(raft);
+        cx.checkers.strict("replacements", verdict)?;
         let verdict = cx.checkers.processes[number].rescue.observe(raft.base().index);
         cx.checkers.strict("rescue", verdict)?;
         let changed = cx.checkers.observe(number, instance, raft)?;

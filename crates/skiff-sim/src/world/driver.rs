@@ -262,6 +262,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             Job::Send { link: OUTSIDER_LINK, envelope } => cluster.to_outsider.push(envelope),
             Job::Send { link, envelope } => {
                 cx.checkers.holds.sends(&envelope);
+                cx.checkers.replacements.sends(&envelope);
                 messages::send(cx, node, end(link), &envelope)?;
             }
             Job::ReadReady { token, index } => reply(Reply::ReadReady(token, index)),

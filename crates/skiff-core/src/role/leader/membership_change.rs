@@ -268,7 +268,8 @@ impl Leader {
     }
 
     /// Returns the joint membership that promotes this learner, if it is eligible. The core sees only
-    /// logs, so its driver can hold learners back for other reasons, through `promotable`.
+    /// logs, so its driver can hold learners back for other reasons, through `promotable` and
+    /// `may_replace`.
     fn promotion_of(
         &self,
         local: &Local,
@@ -279,10 +280,11 @@ impl Leader {
         let next = membership.promote(id);
         // Do not enlarge the quorum while a voter is down, except to replace a voter.
         let all_active = || membership.voters.iter().all(|voter| self.is_active(local, *voter));
+        let may_replace = local.may_replace.as_ref().is_none_or(|learners| learners.contains(&id));
         let eligible = membership.learners.contains(&id)
             && local.promotable.as_ref().is_none_or(|learners| learners.contains(&id))
             && self.is_ready(local, id)
-            && (replaces.is_some() || all_active())
+            && if replaces.is_some() { may_replace } else { all_active() }
             && self.first_unready(local, &next.voters).is_none();
         eligible.then_some(next)
     }

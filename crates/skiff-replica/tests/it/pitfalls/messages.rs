@@ -120,6 +120,7 @@ fn waits() -> Vec<Waiting> {
             reason: "the cluster has no leader yet".into(),
         },
         Waiting::Voters { learner: "d".into(), silent: vec![name()] },
+        Waiting::Apply { learner: "d".into(), index: Index(9) },
         Waiting::Snapshot { reason: "it has version 2, this machine knows up to 1".into() },
         Waiting::Removed,
     ]

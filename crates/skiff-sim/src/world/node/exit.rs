@@ -26,6 +26,7 @@ impl Node {
     pub(crate) fn crash(&mut self, cx: &mut Context<'_>, crash: Crash, down: u64) {
         if let Some((raft, applied)) = self.raft().zip(self.applied()) {
             cx.checkers.holds.crashed(raft.id(), applied);
+            cx.checkers.replacements.applied(raft.id(), applied);
         }
         let Some(mut process) = self.process.take() else { return };
         let is_kill = crash == Crash::Kill;

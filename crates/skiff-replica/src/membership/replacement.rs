@@ -1,0 +1,116 @@
+//! Lets a new node take a member's place only once its state machine works.
+//!
+//! The core sees only logs. A node can store the whole log and yet fail to apply it, for example
+//! because its build panics on one command. The replaced member is gone by then, and a host deletes
+//! its data.
+//!
+//! So the new node, the *successor*, first joins as a learner. It must then apply the committed
+//! membership that lists it, and with that entry all that was committed before the replacement
+//! began. Its profile reports the applied index.
+//!
+//! - For a voter, the membership records the pending replacement, so any leader completes it.
+//! - For a learner, the membership has no such record. The request itself takes both steps, and
+//!   must be repeated if it times out between them.
+
+use std::collections::BTreeMap;
+
+use skiff_core::{Change, Index, Membership, NodeId, Raft};
+use skiff_transport::Fitness;
+
+use crate::{context::Context, settings::FEED_HOLDS, status::Waiting};
+
+/// Tells the core which learners may replace a voter. Every role does, since any voter may lead
+/// next.
+pub(crate) fn restrict(raft: &mut Raft, cx: &Context) {
+    let working = voter_successors(raft).filter(|id| has_applied(*id, raft, cx)).collect();
+    raft.restrict_replacements(working);
+}
+
+/// The learners that are to replace voters, according to the committed membership.
+fn voter_successors(raft: &Raft) -> impl Iterator<Item = NodeId> {
+    let wishes = raft.committed_membership().1.wishes.iter();
+    wishes.filter(|(_, old)| old.is_some()).map(|(id, _)| *id)
+}
+
+/// Whether a learner has applied the committed membership, or cannot report its applied index.
+fn has_applied(learner: NodeId, raft: &Raft, cx: &Context) -> bool {
+    let (index, members) = raft.committed_membership();
+    let Some(link) = cx.links().path(learner).filter(|_| members.contains(learner)) else {
+        return false;
+    };
+    let profile = cx.links().profile(link);
+    if let Some(feed) = profile.feed {
+        return feed.complete_at >= *index;
+    }
+    // The profile has arrived once the fitness is known. The oldest releases report neither.
+    let is_old = cx.links().hello_of(learner).is_some_and(|it| it.feature_level < FEED_HOLDS);
+    is_old || profile.fitness != Fitness::Unknown
+}
+
+/// Whether this node is a learner, and has reached the index that a leader may be waiting for by
+/// applying the entries after `previous` up to `applied`.
+pub(crate) fn has_just_applied(previous: Index, applied: Index, raft: &Raft) -> bool {
+    let (index, members) = raft.committed_membership();
+    previous < *index && *index <= applied && members.learners.contains(&raft.id())
+}
+
+/// The change that the core should make next for a request. `None` while a learner's successor has
+/// yet to apply the log.
+pub(super) fn next_step(change: Change, raft: &Raft, cx: &mut Context) -> Option<Change> {
+    let Change::Replace { old, id, node } = &change else { return Some(change) };
+    let members = raft.membership();
+    // A learner that is down serves nothing, so nothing is lost by replacing it at once.
+    let is_running = cx.links().path(*old).is_some();
+    let is_distinct = members
+        .nodes
+        .get(old)
+        .is_some_and(|other| other.name != node.name && other.address != node.address);
+    if !is_plain_learner(*old, members) || !is_running || !is_distinct {
+        return Some(change);
+    }
+    cx.learner_successors.retain(|_, old| members.contains(*old));
+    if !members.contains(*id) {
+        cx.learner_successors.insert(*id, *old);
+        return Some(Change::AddLearner { id: *id, node: node.clone() });
+    }
+    if is_plain_learner(*id, members) && !has_applied(*id, raft, cx) {
+        cx.learner_successors.insert(*id, *old);
+        return None;
+    }
+    Some(change)
+}
+
+fn is_plain_learner(id: NodeId, members: &Membership) -> bool {
+    members.learners.contains(&id) && !members.wishes.contains_key(&id)
+}
+
+/// The learners that this node has added as successors of other learners, each with the learner
+/// that it has yet to replace.
+pub(crate) fn learner_successors(raft: &Raft, cx: &Context) -> BTreeMap<NodeId, NodeId> {
+    let members = raft.membership();
+    let mut pending = cx.learner_successors.clone();
+    pending.retain(|new, old| is_plain_learner(*new, members) && is_plain_learner(*old, members));
+    pending
+}
+
+/// On the leader: the successors that have stored the log, but have yet to apply it.
+pub(crate) fn waits(raft: &Raft, cx: &Context) -> Vec<Waiting> {
+    if !raft.is_leader() {
+        return Vec::new();
+    }
+    let (index, members) = raft.committed_membership();
+    let mut successors: Vec<_> = learner_successors(raft, cx).into_keys().collect();
+    successors.extend(voter_successors(raft));
+
+    let mut waits = Vec::new();
+    for id in successors {
+        let has_stored = raft.status().peers.get(&id).is_some_and(|peer| peer.matched >= *index);
+        if let Some(node) = members.nodes.get(&id)
+            && has_stored
+            && !has_applied(id, raft, cx)
+        {
+            waits.push(Waiting::Apply { learner: node.name.clone(), index: *index });
+        }
+    }
+    waits
+}
